@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::figures::{self, Better};
-use super::plot::{self, Bar, Plot, Scale, Series};
+use super::plot::{self, Bar, Plot, Ratio, Scale, Series};
 use super::results::{Results, Row};
 use super::spec::{Kind, Workload};
 use crate::table::{Spread, significant};
@@ -272,30 +272,50 @@ fn seconds_of(report: &Value, field: &str) -> Vec<(f64, f64)> {
 
 /// Each workload's main figure, Ringlog's against Kafka's: one picture for all.
 pub fn overview(results: &Results, ours: &str, theirs: &str) -> Option<(String, String)> {
-    let mut bars = Vec::new();
-    for workload in results.workloads() {
-        let figure =
-            if workload.is_open_loop() { "p99_us" } else { main_figure(results, workload) };
-        let Some(better) = figures::find(figure).map(|figure| figure.better) else { continue };
-        let values = |broker| results.values(&workload.name, broker, figure);
-        let (mine, base) = (values(ours), values(theirs));
-        let turned = |ratio: f64| if better == Better::Lower { 1.0 / ratio } else { ratio };
-        let pairs = mine.iter().zip(&base).filter(|(a, b)| **a > 0.0 && **b > 0.0);
-        let pairs = Spread::of(pairs.map(|(a, b)| turned(a / b)));
-        let (at, base_at) = ((workload.name.as_str(), ours), (workload.name.as_str(), theirs));
-        let ratio = results.ratio(figure, at, base_at).map(turned);
-        let (Some(pairs), Some(median)) = (pairs, ratio.filter(|ratio| ratio.is_finite())) else {
-            continue;
-        };
-        let (low, high) = (pairs.low.min(median), pairs.high.max(median));
-        let spread = Spread { median, low, high };
-        let text = format!("{} × better {}", significant(median), title_of(figure));
-        let colour = colour_of(results, ours);
-        bars.push(Bar { name: workload.name.clone(), colour, spread, text });
+    let rows = results.workloads().filter_map(|workload| compared(results, workload, ours, theirs));
+    let rows: Vec<Ratio> = rows.collect();
+    let title = format!("{} against {}", results.title_of(ours), results.title_of(theirs));
+    Some((plot::ratios(&title, &rows, false)?, plot::ratios(&title, &rows, true)?))
+}
+
+/// One row of the overview; `None` unless both brokers were measured.
+fn compared(results: &Results, workload: &Workload, ours: &str, theirs: &str) -> Option<Ratio> {
+    let name = if workload.is_open_loop() { "p99_us" } else { main_figure(results, workload) };
+    let figure = figures::find(name)?;
+    let median = |broker| Some(results.spread(&workload.name, broker, name)?.median * figure.scale);
+    let (mine, base) = (median(ours)?, median(theirs)?);
+    let times_better = |mine: f64, base: f64| match figure.better {
+        _ if mine == base => 1.0,
+        Better::Lower => base / mine,
+        _ => mine / base,
+    };
+    let median = times_better(mine, base);
+    let values = |broker| results.values(&workload.name, broker, name);
+    let rounds = values(ours).into_iter().zip(values(theirs)).map(|(a, b)| times_better(a, b));
+    let spread = Spread { median, ..Spread::of(rounds.chain([median]))? };
+    let unit = match name {
+        "p99_us" => "ms at p99",
+        "mean_us" => "ms on average",
+        "start_ms" => "ms to start",
+        "knee_messages_per_second" => "messages/s within the latency bound",
+        _ => figure.title,
+    };
+    let amount = |value: f64| if value == 0.0 { "0".to_string() } else { significant(value) };
+    let detail = format!("{} against {} {unit}", amount(mine), amount(base));
+    Some(Ratio { name: workload.title.clone(), detail, spread, verdict: verdict(median) })
+}
+
+/// A ratio in words, with a factor above 1. Against zero there is no factor.
+fn verdict(times_better: f64) -> String {
+    let (factor, word) =
+        if times_better < 1.0 { (1.0 / times_better, "worse") } else { (times_better, "better") };
+    if factor.is_infinite() {
+        return word.into();
     }
-    let title =
-        format!("{} against {}: times better", results.title_of(ours), results.title_of(theirs));
-    Some((plot::bars(&title, &bars, false)?, plot::bars(&title, &bars, true)?))
+    match significant(factor).as_str() {
+        "1.00" => "the same".into(),
+        factor => format!("{factor} × {word}"),
+    }
 }
 
 #[cfg(test)]

@@ -77,9 +77,28 @@ fn the_overview_turns_latencies_around() {
     let values: [(&str, &[f64]); 2] = [("ringlog", &[10.0, 10.0]), ("kafka", &[200.0, 400.0])];
     let made = results(&open, "p99_us", &values);
     let (svg, _) = overview(&made, "ringlog", "kafka").unwrap();
-    assert!(svg.contains("30.0 × better p99 ms"), "{svg}");
-    let made = results(TWO, "messages_per_second", &values);
-    let (svg, _) = overview(&made, "ringlog", "kafka").unwrap();
-    assert!(svg.contains("0.033 × better messages/s"), "{svg}");
+    assert!(svg.contains(">30.0 × better<") && svg.contains("ms at p99"), "{svg}");
     assert!(overview(&made, "ringlog", "ceiling").is_none());
+}
+
+fn overview_of_rates(ours: f64, theirs: f64) -> String {
+    let titled = TWO.replace("'produce'", "'produce'\ntitle = 'Small messages'");
+    let values: [(&str, &[f64]); 2] = [("ringlog", &[ours]), ("kafka", &[theirs])];
+    overview(&results(&titled, "knee_messages_per_second", &values), "ringlog", "kafka").unwrap().0
+}
+
+#[test]
+fn the_overview_names_rows_in_words_and_draws_worse_to_the_left() {
+    let (worse, better) = (overview_of_rates(10.0, 40.0), overview_of_rates(40.0, 10.0));
+    assert!(worse.contains(">Small messages<") && worse.contains(">4.00 × worse<"), "{worse}");
+    assert!(worse.contains("<rect x=\"430.0\"") && better.contains("<rect x=\"570.0\""));
+}
+
+#[test]
+fn the_overview_keeps_a_rate_of_zero_but_gives_it_no_factor() {
+    let svg = overview_of_rates(0.0, 40.0);
+    assert!(svg.contains(">worse<") && svg.contains(">0 against 40.0 messages/s"), "{svg}");
+    assert!(!svg.contains("NaN") && !svg.contains("inf"), "{svg}");
+    assert!(overview_of_rates(40.0, 0.0).contains(">better<"));
+    assert!(overview_of_rates(0.0, 0.0).contains(">the same<"));
 }

@@ -366,6 +366,62 @@ pub fn bars(title: &str, bars: &[Bar], is_alone: bool) -> Option<String> {
     Some(svg)
 }
 
+/// One row of [`ratios`].
+#[derive(Clone, Debug)]
+pub struct Ratio {
+    /// What was measured.
+    pub name: String,
+    /// The two figures that are compared.
+    pub detail: String,
+    /// Times better, from zero to infinity: below 1 is worse.
+    pub spread: crate::table::Spread,
+    /// The ratio in words.
+    pub verdict: String,
+}
+
+/// Bars on a logarithmic scale from a line that means "the same": green to the right for better,
+/// red to the left for worse. A ratio of zero or infinity reaches the edge. `None` without rows.
+pub fn ratios(title: &str, rows: &[Ratio], is_alone: bool) -> Option<String> {
+    const FULL_WIDTH: f64 = 820.0;
+    const AXIS: f64 = 570.0;
+    const REACH: f64 = 140.0;
+    const STEP: f64 = 44.0;
+    if rows.is_empty() {
+        return None;
+    }
+    let ends = rows.iter().flat_map(|row| [row.spread.low, row.spread.median, row.spread.high]);
+    let most = ends.map(|end| end.log2().abs()).filter(|end| end.is_finite()).fold(1.0, f64::max);
+    let x = |ratio: f64| AXIS + (ratio.log2() / most).clamp(-1.0, 1.0) * REACH;
+    let mut svg = opened(FULL_WIDTH, 34.0 + STEP * rows.len() as f64, title, is_alone);
+    let _ = write!(
+        svg,
+        "<text x=\"8\" y=\"18\" font-weight=\"600\">{}</text><text class=\"soft\" x=\"{AXIS}\" \
+         y=\"18\" text-anchor=\"middle\">← worse · log scale · better →</text>",
+        escaped(title)
+    );
+    for (index, row) in rows.iter().enumerate() {
+        let (end, low, high) = (x(row.spread.median), x(row.spread.low), x(row.spread.high));
+        let colour = if row.spread.median < 1.0 { "c7" } else { "c3" };
+        let _ = write!(
+            svg,
+            "<g transform=\"translate(0 {})\"><path class=\"grid\" d=\"M0 0H{FULL_WIDTH}\"/>\
+             <text x=\"8\" y=\"16\">{}</text><text class=\"soft\" x=\"8\" y=\"34\">{}</text>\
+             <rect x=\"{:.1}\" y=\"22\" width=\"{:.1}\" height=\"16\" \
+             style=\"fill:var(--{colour})\"/><path class=\"whisker\" style=\"stroke:var(--ink)\" \
+             d=\"M{low:.1} 30H{high:.1}M{AXIS} 20V40\"/><text x=\"{:.1}\" y=\"34\">{}</text></g>",
+            30.0 + STEP * index as f64,
+            escaped(&row.name),
+            escaped(&row.detail),
+            end.min(AXIS),
+            (end - AXIS).abs(),
+            high.max(AXIS) + 8.0,
+            escaped(&row.verdict)
+        );
+    }
+    svg.push_str("</svg>\n");
+    Some(svg)
+}
+
 #[cfg(test)]
 #[path = "plot_test.rs"]
 mod plot_test;

@@ -154,11 +154,14 @@ fn manner(results: &Results) -> String {
     rounds.sort_unstable();
     rounds.dedup();
     let rounds: Vec<String> = rounds.iter().map(ToString::to_string).collect();
+    let warmed = match results.workloads().any(|workload| workload.kafka_warmup > 0) {
+        true => "for a fixed time before each workload (`kafka-warmup` in `experiment.json`)",
+        false => "until its rate stopped rising",
+    };
     let kafka = results.head.kafka.as_ref().map_or(String::new(), |version| {
         format!(
             " Apache Kafka {version}: its guide's JVM settings as far as the machine goes, \
-             defaults (it acknowledges from the page cache), one process warmed up until its \
-             rate stopped rising."
+             defaults (it acknowledges from the page cache), one process warmed up {warmed}."
         )
     });
     let failures = &results.head.failures;

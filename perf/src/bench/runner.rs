@@ -27,6 +27,9 @@ const WINDOWS_WITHOUT_RISE: u32 = 3;
 /// As many does a new JVM get in any case: in a bad minute its rate stands still long before it is
 /// warm (1.4 M messages a second after 8 of them, 2.3 M after 16).
 const FRESH_WINDOWS_MIN: u32 = 14;
+/// The longest run of a warm-up of fixed length, seconds. The topic is deleted after each run, so
+/// this bounds the disk space that it takes.
+const FIXED_WINDOW_SECONDS_MAX: u32 = 20;
 const COUNTING: Pace = Pace { warmup: 0.2, seconds: 1.5 };
 /// A freshly started broker that rests may still be tidying up.
 const REST_WAIT: Duration = Duration::from_secs(5);
@@ -123,14 +126,27 @@ impl<'a> Runner<'a> {
     /// What comes before the first round: warmth and counts.
     fn prepare_rounds(&mut self, workload: &Workload, brokers: &[Broker]) -> Result<(), Failure> {
         for broker in brokers {
-            if broker.kind == Kind::Kafka {
-                self.warm_up(workload, broker)?;
+            match broker.kind {
+                Kind::Kafka if workload.kafka_warmup > 0 => self.warm_up_fixed(workload, broker)?,
+                Kind::Kafka => self.warm_up(workload, broker)?,
+                _ => {}
             }
         }
         for broker in brokers {
             if is_countable(workload, broker) && self.manner.counts_syscalls {
                 self.count(workload, broker)?;
             }
+        }
+        Ok(())
+    }
+
+    fn warm_up_fixed(&mut self, workload: &Workload, broker: &Broker) -> Result<(), Failure> {
+        let windows = workload.kafka_warmup.div_ceil(FIXED_WINDOW_SECONDS_MAX);
+        let half = f64::from(workload.kafka_warmup) / f64::from(windows) / 2.0;
+        for _ in 0..windows {
+            let pace = Pace { warmup: half, seconds: half };
+            let (figures, _) = self.sample(&workload.alone(), broker, pace, false)?;
+            eprintln!("  {} warms up: {}", broker.title, line(&figures));
         }
         Ok(())
     }

@@ -220,6 +220,10 @@ pub struct Workload {
     /// Seconds; 0: the experiment's.
     #[serde(default)]
     pub seconds: f64,
+    /// Seconds of this load that warm Apache Kafka up before the first round, for an experiment
+    /// that must end in a known time; 0: until its rate stops rising.
+    #[serde(default)]
+    pub kafka_warmup: u32,
     /// Words to put in for `{name}`, one workload for each entry; empty: this one alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub each: Vec<BTreeMap<String, toml::Value>>,
@@ -242,6 +246,7 @@ impl Workload {
             rounds: 0,
             warmup: 0.0,
             seconds: 0.0,
+            kafka_warmup: 0,
             ..workload.clone()
         };
         deed(self) == deed(other)

@@ -134,3 +134,12 @@ fn every_file_in_the_repository_is_right() {
     let nowhere = Experiment::read(root, "nowhere").err().unwrap().to_string();
     assert!(nowhere.contains("there are ab, first"), "{nowhere}");
 }
+
+#[test]
+fn the_readme_is_measured_with_the_defaults() {
+    let readme =
+        Experiment::parse("readme", include_str!("../../experiments/readme.toml")).unwrap();
+    for broker in &readme.brokers {
+        assert!(broker.flags.is_empty() && broker.settings.is_empty(), "{broker:?}");
+    }
+}
