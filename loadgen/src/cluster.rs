@@ -238,6 +238,6 @@ impl Cluster {
                 Err(error) => last = Some(error),
             }
         }
-        Err(last.unwrap_or_else(|| Error::Usage("--bootstrap: expected HOST:PORT".into())))
+        Err(last.unwrap_or_else(|| Error::Usage("--bootstrap-server: expected HOST:PORT".into())))
     }
 }

@@ -3,7 +3,7 @@
 // This program measures from outside: time, sockets and files are its business.
 #![allow(clippy::disallowed_methods)]
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ enum Workload {
     /// Take in what `produce --bare` sends, to measure the client alone
     Sink {
         /// Where to listen
-        #[arg(long, default_value = "127.0.0.1:9192")]
+        #[arg(long, default_value = "127.0.0.1:9192", value_parser = look_up)]
         listen: SocketAddr,
         /// Run on this processor only
         #[arg(long, value_name = "N")]
@@ -52,9 +52,15 @@ enum Workload {
     /// Answer Kafka clients at once, from one partition in memory: what a client itself takes
     BareBroker {
         /// Where to listen
-        #[arg(long, default_value = "127.0.0.1:9192")]
+        #[arg(long, default_value = "127.0.0.1:9192", value_parser = look_up)]
         listen: SocketAddr,
     },
+}
+
+/// The address of a `HOST:PORT`, IPv4 if the host has both kinds.
+fn look_up(text: &str) -> Result<SocketAddr, String> {
+    let addresses = text.to_socket_addrs().map_err(|error| error.to_string())?;
+    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| "the host has no address".into())
 }
 
 fn main() -> ExitCode {

@@ -141,7 +141,12 @@ impl Codec {
 #[derive(Args, Clone, Debug, Serialize)]
 pub struct Common {
     /// Address of a broker to ask for the topic's leaders (several, separated by commas)
-    #[arg(long, default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
+    #[arg(
+        long = "bootstrap-server",
+        visible_alias = "bootstrap",
+        default_value = "127.0.0.1:9092",
+        value_name = "HOST:PORT"
+    )]
     pub bootstrap: String,
     /// Topic to use; it is created when it does not exist
     #[arg(long, default_value = "loadgen")]

@@ -77,7 +77,7 @@ fn contradictions_are_told_and_exit_with_2() {
 
 #[test]
 fn a_broker_that_is_not_there_is_a_failure_with_1() {
-    let words = ["produce", "--duration", "1", "--bootstrap", "127.0.0.1:1"];
+    let words = ["produce", "--duration", "1", "--bootstrap-server", "127.0.0.1:1"];
     let output = loadgen(&words).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8(output.stderr).unwrap().contains("connect to 127.0.0.1:1"));
