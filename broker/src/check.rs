@@ -1,6 +1,7 @@
 //! `ringlog check`: what the kernel, the limits, the file system and the disk will do to
 //! performance, and how to mend it. The findings are `shard`'s; this file prints them.
 
+use std::path::Path;
 use std::process::ExitCode;
 
 use ringlog_shard::probe::{self, Level};
@@ -9,6 +10,8 @@ use crate::config::Config;
 
 /// Prints every finding; fails if one of them would keep the broker from starting.
 pub fn run(config: &Config) -> ExitCode {
+    // The broker raises its soft limit too, so only the hard one matters.
+    probe::raise_open_files();
     let mut findings = probe::kernel();
     findings.extend(probe::directory(&config.data_dir));
     let mut worst = Level::Ok;
@@ -29,5 +32,20 @@ pub fn run(config: &Config) -> ExitCode {
     match worst {
         Level::Fatal => ExitCode::FAILURE,
         Level::Ok | Level::Slow => ExitCode::SUCCESS,
+    }
+}
+
+/// Adds this command's advice to the `error` of a start at which the operating system refused
+/// something in the data directory. After any other error the directory is not touched.
+pub fn with_remedy(error: String, data_dir: &Path) -> String {
+    if !error.starts_with("--data-dir") || !error.contains("(os error ") {
+        return error;
+    }
+    match probe::directory(data_dir).iter().find(|finding| finding.level == Level::Fatal) {
+        Some(finding) => format!("{error}; expected {}: {}", finding.expected, finding.remedy),
+        None if error.contains("Permission denied") => {
+            format!("{error}; give all files in it to the user that runs ringlog (chown -R)")
+        }
+        None => error,
     }
 }

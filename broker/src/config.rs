@@ -3,8 +3,11 @@
 //!
 //! Invariant: a [`Config`] is complete and checked; nothing below `main` reads the environment.
 
+pub mod file;
+mod origin;
+
 use std::collections::BTreeMap;
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -16,6 +19,8 @@ use serde::Deserialize;
 use crate::defaults::BrokerDefaults;
 use crate::metadata::topic_config::{DURABILITY, Surroundings};
 use crate::rules;
+
+pub use origin::Origins;
 
 /// The largest node id: `advertise = shard` multiplies it by 1024, and Kafka's ids are int32.
 pub const NODE_ID_MAX: i32 = crate::metadata::placement::NODE_ID_MAX;
@@ -32,6 +37,7 @@ const SPIN_MICROS: u64 = 30;
 /// The least memory that a shard can work in, bytes.
 pub const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
 
+const LISTEN_DEFAULT: &str = "127.0.0.1:9092";
 const HTTP_LISTEN_DEFAULT: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9644);
 
@@ -39,9 +45,9 @@ const HTTP_LISTEN_DEFAULT: SocketAddr =
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Advertise {
-    /// One broker, one port; a request for another shard's partition takes the bus.
+    /// One broker, one port; requests are forwarded to the shard that owns the partition.
     Node,
-    /// Every shard is a broker of its own, on its own port; clients come to the owner.
+    /// Every shard is a broker with its own id and port, which saves the forwarding.
     Shard,
 }
 
@@ -128,13 +134,13 @@ pub enum LogFormat {
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Flags {
     /// Directory of the data, one per process, locked while in use [default: ./ringlog-data]
-    #[arg(long, env = "RINGLOG_DATA_DIR", global = true)]
+    #[arg(long, env = "RINGLOG_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Address of shard 0; with --advertise shard, shard i listens on port + i [default:
+    /// Where clients connect; with --advertise shard, shard i listens on port + i [default:
     /// 127.0.0.1:9092]
-    #[arg(long, env = "RINGLOG_LISTEN")]
-    pub listen: Option<SocketAddr>,
-    /// Host name that Metadata tells clients [default: the listen address]
+    #[arg(long, env = "RINGLOG_LISTEN", value_name = "HOST:PORT")]
+    pub listen: Option<String>,
+    /// Host name that Metadata tells clients [default: the host of --listen]
     #[arg(long, env = "RINGLOG_ADVERTISED_HOST")]
     pub advertised_host: Option<String>,
     /// Port that Metadata tells clients; with --advertise shard, shard i's is port + i [default:
@@ -145,13 +151,13 @@ pub struct Flags {
     #[arg(long, env = "RINGLOG_NODE_ID")]
     pub node_id: Option<i32>,
     /// Shards, one core each [default: the cores the process may use]
-    #[arg(long, env = "RINGLOG_SHARDS", global = true)]
+    #[arg(long, env = "RINGLOG_SHARDS")]
     pub shards: Option<usize>,
     /// Cores to pin shards to, as 0,2,4-7, or `none` for no pinning [default: all allowed, if there
     /// is a shard for each]
     #[arg(long, env = "RINGLOG_CPUS")]
     pub cpus: Option<String>,
-    /// One broker (`node`) or one broker per shard (`shard`) [default: shard]
+    /// One broker (`node`) or one broker per shard (`shard`) [default: node]
     #[arg(long, env = "RINGLOG_ADVERTISE")]
     pub advertise: Option<Advertise>,
     /// When a record is acknowledged [default: written]
@@ -174,20 +180,17 @@ pub struct Flags {
     #[arg(long, env = "RINGLOG_EXECUTOR")]
     pub executor: Option<Executor>,
     /// Log lines for people or as JSON [default: auto]
-    #[arg(long, env = "RINGLOG_LOG_FORMAT", global = true)]
+    #[arg(long, env = "RINGLOG_LOG_FORMAT")]
     pub log_format: Option<LogFormat>,
     /// Which log lines, as `debug` or `info,ringlog_broker=debug` [default: info]
-    #[arg(long, env = "RINGLOG_LOG", value_name = "FILTER", global = true)]
+    #[arg(long, env = "RINGLOG_LOG", value_name = "FILTER")]
     pub log: Option<String>,
     /// Address of /metrics, /health and /ready, or `none` [default: 127.0.0.1:9644]
-    #[arg(long, env = "RINGLOG_HTTP_LISTEN", value_name = "ADDRESS")]
+    #[arg(long, env = "RINGLOG_HTTP_LISTEN", value_name = "HOST:PORT")]
     pub http_listen: Option<String>,
     /// A broker default by Kafka's name, as num.partitions=4; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
-    /// Broker defaults by Kafka's name in the TOML file: a table `[kafka]`
-    #[arg(skip)]
-    pub kafka: BTreeMap<String, toml::Value>,
 }
 
 /// Where the control thread listens.
@@ -311,7 +314,7 @@ impl Config {
     /// Lays `flags` (which clap already merged with the environment) over `file` over the defaults.
     ///
     /// # Errors
-    /// One sentence: what was expected, what was found, what to do.
+    /// The flag (see [`Origins`]), then what was expected, what was found, and what to do.
     pub fn resolve(flags: Flags, file: Flags, machine: &Machine) -> Result<Config, String> {
         let shards = flags.shards.or(file.shards);
         let cpus_text = flags.cpus.or(file.cpus);
@@ -335,10 +338,12 @@ impl Config {
         if !(0..=NODE_ID_MAX).contains(&node_id) {
             return Err(format!("--node-id: expected 0 to {NODE_ID_MAX}, found {node_id}"));
         }
-        let listen =
-            flags.listen.or(file.listen).unwrap_or(SocketAddr::from(([127, 0, 0, 1], 9092)));
-        let advertise = flags.advertise.or(file.advertise).unwrap_or(Advertise::Shard);
-        if advertise == Advertise::Shard && usize::from(listen.port()) + shards > 65_536 {
+        let listen = flags.listen.or(file.listen).unwrap_or(LISTEN_DEFAULT.into());
+        let (host, listen) = look_up(&listen)
+            .map_err(|why| format!("--listen: expected HOST:PORT as {LISTEN_DEFAULT}, {why}"))?;
+        let advertise = flags.advertise.or(file.advertise).unwrap_or(Advertise::Node);
+        let ports = if advertise == Advertise::Shard { shards } else { 1 };
+        if usize::from(listen.port()) + ports > 65_536 {
             return Err(format!(
                 "--listen: {} leaves no room for {shards} ports, one per shard; use a lower port \
                  or --advertise node",
@@ -346,9 +351,9 @@ impl Config {
             ));
         }
         let advertised_host =
-            advertised_host(flags.advertised_host.or(file.advertised_host), listen)?;
+            advertised_host(flags.advertised_host.or(file.advertised_host), host, listen)?;
         let advertised_port = flags.advertised_port.or(file.advertised_port);
-        if advertised_port.is_some_and(|port| usize::from(port) + shards > 65_536) {
+        if advertised_port.is_some_and(|port| usize::from(port) + ports > 65_536) {
             return Err(format!("--advertised-port: no room for {shards} ports, one per shard"));
         }
         let memory = flags.memory.or(file.memory);
@@ -366,7 +371,7 @@ impl Config {
             ));
         }
         let spin_micros = flags.spin_micros.or(file.spin_micros).unwrap_or(SPIN_MICROS);
-        let defaults = BrokerDefaults::parse(&file.kafka, &flags.set, &file.set)?;
+        let defaults = BrokerDefaults::parse(&[file.set, flags.set].concat())?;
         for key in &defaults.unused {
             tracing::warn!(key, "a setting of Kafka's that means nothing here is passed over");
         }
@@ -455,13 +460,27 @@ fn http_listen(text: Option<&str>) -> Result<Option<HttpListen>, String> {
     if text == "none" {
         return Ok(None);
     }
-    let address = text.parse().map_err(|_| {
-        format!("--http-listen: expected an address as 127.0.0.1:9644 or none, found {text:?}")
+    let (_, address) = look_up(text).map_err(|why| {
+        format!("--http-listen: expected HOST:PORT as {HTTP_LISTEN_DEFAULT} or none, {why}")
     })?;
     Ok(Some(HttpListen { address, is_explicit: true }))
 }
 
-fn advertised_host(host: Option<String>, listen: SocketAddr) -> Result<String, String> {
+/// The host of a `HOST:PORT` and the address that it stands for. Of a name's addresses the first
+/// IPv4 one is taken, as by Kafka.
+fn look_up(text: &str) -> Result<(&str, SocketAddr), String> {
+    let addresses = text.to_socket_addrs().map_err(|error| format!("found {text:?}: {error}"))?;
+    let address = addresses.min_by_key(SocketAddr::is_ipv6);
+    let address = address.ok_or_else(|| format!("found {text:?}, which has no address"))?;
+    let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
+    Ok((host.trim_matches(['[', ']']), address))
+}
+
+fn advertised_host(
+    host: Option<String>,
+    listen_host: &str,
+    listen: SocketAddr,
+) -> Result<String, String> {
     match host {
         Some(host) if host.is_empty() || host.len() > 255 => {
             Err(format!("--advertised-host: expected a host name, found {} bytes", host.len()))
@@ -477,7 +496,7 @@ fn advertised_host(host: Option<String>, listen: SocketAddr) -> Result<String, S
             "--listen {listen} is every address of this machine, which no client can dial; \
              say with --advertised-host by what name clients reach it"
         )),
-        None => Ok(listen.ip().to_string()),
+        None => Ok(listen_host.to_string()),
     }
 }
 
@@ -549,8 +568,24 @@ mod tests {
         let config = resolve(Flags::default()).unwrap();
         assert_eq!(config.shards, 2);
         assert_eq!(config.memory_per_shard, 1 << 30);
-        assert_eq!(config.listen_of(1).port(), 9093);
         assert_eq!(config.advertised_host, "127.0.0.1");
+    }
+
+    #[test]
+    fn by_default_all_shards_share_one_port() {
+        let config = resolve(Flags { advertised_port: Some(65_535), ..Flags::default() }).unwrap();
+        assert_eq!(config.listen_of(1).port(), 9092);
+        assert_eq!(config.advertised_port_of(1), 65_535);
+    }
+
+    #[test]
+    fn the_host_that_is_listened_on_is_advertised_as_it_was_written() {
+        let on = |text: &str| resolve(Flags { listen: Some(text.into()), ..Flags::default() });
+        let named = on("localhost:19092").unwrap();
+        assert_eq!(named.listen.to_string(), "127.0.0.1:19092");
+        assert_eq!(named.advertised_host, "localhost");
+        assert_eq!(on("[::1]:9092").unwrap().advertised_host, "::1");
+        assert!(on("localhost").unwrap_err().starts_with("--listen: expected HOST:PORT"));
     }
 
     #[test]
@@ -612,6 +647,7 @@ mod tests {
             resolve(Flags {
                 advertised_host: Some(host.into()),
                 advertised_port: port,
+                advertise: Some(Advertise::Shard),
                 ..Flags::default()
             })
         };
@@ -628,8 +664,9 @@ mod tests {
 
     #[test]
     fn flags_win_over_the_file() {
-        let file: Flags =
-            toml::from_str("shards = 1\nnode-id = 7\n[kafka]\n\"num.partitions\" = 3\n").unwrap();
+        let (file, _) =
+            file::parse("my.toml", "shards = 1\nnode-id = 7\n[kafka]\n\"num.partitions\" = 3\n")
+                .unwrap();
         let flags = Flags { node_id: Some(9), ..Flags::default() };
         let config = Config::resolve(flags, file, &machine()).unwrap();
         assert_eq!((config.shards, config.node_id, config.defaults.num_partitions), (1, 9, 3));

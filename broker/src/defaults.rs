@@ -93,21 +93,13 @@ impl BrokerDefaults {
         text(&self.set, name)
     }
 
-    /// Reads the file's table, then the file's `set` lines, then the flags', later over earlier.
+    /// Reads `KEY=VALUE` lines; a later one overrides an earlier one.
     ///
     /// # Errors
     /// Names the key and what it expects.
-    pub fn parse(
-        table: &BTreeMap<String, toml::Value>,
-        flags: &[String],
-        file: &[String],
-    ) -> Result<BrokerDefaults, String> {
+    pub fn parse(lines: &[String]) -> Result<BrokerDefaults, String> {
         let mut pairs = Vec::new();
-        for (key, value) in table {
-            let text = value.as_str().map_or_else(|| value.to_string(), str::to_string);
-            pairs.push((key.clone(), text));
-        }
-        for line in file.iter().chain(flags) {
+        for line in lines {
             let (key, value) = line
                 .split_once('=')
                 .ok_or_else(|| format!("--set: expected KEY=VALUE, found {line:?}"))?;
@@ -157,6 +149,11 @@ impl BrokerDefaults {
     }
 }
 
+/// The flag that takes the place of one of Kafka's settings, as `--data-dir` for `log.dirs`.
+pub fn flag_for(key: &str) -> Option<&'static str> {
+    FLAGS.iter().find(|(name, _)| *name == key).map(|(_, flag)| *flag)
+}
+
 fn text(set: &BTreeMap<String, String>, name: &str) -> String {
     let setting = broker_config::find(name).expect("the table has all that is read");
     let value = set.get(name).map(String::as_str).or(setting.default);
@@ -165,7 +162,7 @@ fn text(set: &BTreeMap<String, String>, name: &str) -> String {
 
 /// Whether a setting means something here; the error is for the user.
 fn check(key: &str, value: &str) -> Result<bool, String> {
-    if let Some((_, flag)) = FLAGS.iter().find(|(name, _)| *name == key) {
+    if let Some(flag) = flag_for(key) {
         return Err(format!("--set: {key} is said with {flag}"));
     }
     if DANGEROUS.iter().any(|name| key == *name || name.ends_with('.') && key.starts_with(name)) {
@@ -200,7 +197,7 @@ mod tests {
     use super::*;
 
     fn parse(line: &str) -> Result<BrokerDefaults, String> {
-        BrokerDefaults::parse(&BTreeMap::new(), &[line.to_string()], &[])
+        BrokerDefaults::parse(&[line.to_string()])
     }
 
     #[test]

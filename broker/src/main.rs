@@ -3,19 +3,21 @@
 #![forbid(unsafe_code)]
 
 use std::io::{IsTerminal, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use clap::{Parser, Subcommand};
-use ringlog_broker::config::{Config, Flags, LogFormat, Machine, cores_of_quota};
+use clap::error::ContextKind;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use ringlog_broker::config::{Config, Flags, LogFormat, Machine, Origins, cores_of_quota, file};
 use ringlog_broker::message::Message;
 use ringlog_broker::tool::topic::{self, TopicArgs};
 use ringlog_broker::{check, serve};
 use ringlog_shard::{Remote, ShardId};
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use tracing_subscriber::EnvFilter;
 
@@ -26,35 +28,48 @@ const SIGXFSZ: i32 = 25;
 /// The exit code of a process that left something undone because it was told to.
 const ENDED_BY_SIGNAL: i32 = 130;
 
-/// An event-streaming broker that speaks the Kafka protocol.
+/// Ringlog stores streams of events and serves them to Kafka clients.
+///
+/// Without a command it runs the broker, until Ctrl-C or SIGTERM. An option is taken from its flag,
+/// else from its environment variable, else from the file given with --config.
 #[derive(Parser)]
-#[command(name = "ringlog", version, about)]
+#[command(name = "ringlog", version, args_conflicts_with_subcommands = true)]
 struct Cli {
-    /// A TOML file with the same keys as the flags
-    #[arg(long, env = "RINGLOG_CONFIG")]
+    #[command(flatten)]
+    broker: BrokerArgs,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+/// The options of the broker, which `check` takes too.
+#[derive(Args)]
+struct BrokerArgs {
+    /// A TOML file with the same keys as the flags, and Kafka's broker settings under `[kafka]`
+    #[arg(long, env = "RINGLOG_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
     flags: Flags,
-    #[command(subcommand)]
-    command: Option<Command>,
 }
 
 #[derive(Subcommand)]
 enum Command {
     /// Say what the kernel, the limits, the file system and the disk will do to performance, and
     /// how to mend it
-    Check {
-        /// A TOML file with the same keys as the flags
-        #[arg(long = "config", id = "check_config", value_name = "CONFIG")]
-        config: Option<PathBuf>,
-    },
+    Check(Box<BrokerArgs>),
     /// Make, list, describe, alter and delete topics, on this or any other Kafka broker
     Topic(TopicArgs),
 }
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
-    match run(cli) {
+    let matches = Cli::command().try_get_matches().unwrap_or_else(|error| exit_with_usage(&error));
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let matches = matches.subcommand().map_or(&matches, |(_, matches)| matches);
+    let outcome = match cli.command {
+        None => with_config(cli.broker, matches, serve_until_told),
+        Some(Command::Check(args)) => with_config(*args, matches, |config| Ok(check::run(&config))),
+        Some(Command::Topic(args)) => run_topic(&args),
+    };
+    match outcome {
         Ok(code) => code,
         Err(why) => {
             eprintln!("ringlog: {why}");
@@ -63,24 +78,44 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(cli: Cli) -> Result<ExitCode, String> {
-    let config = match &cli.command {
-        Some(Command::Topic(args)) => return run_topic(args),
-        Some(Command::Check { config }) => config.as_ref().or(cli.config.as_ref()),
-        None => cli.config.as_ref(),
-    };
-    let file = match config {
-        Some(path) => read_config(path)?,
-        None => Flags::default(),
-    };
-    let format = cli.flags.log_format.or(file.log_format).unwrap_or(LogFormat::Auto);
-    begin_logging(format, cli.flags.log.as_deref().or(file.log.as_deref()))?;
-    let config = Config::resolve(cli.flags, file, &machine()?)?;
-    match cli.command {
-        None => serve_until_told(config),
-        Some(Command::Check { .. }) => Ok(check::run(&config)),
-        Some(Command::Topic(_)) => unreachable!("it needs no configuration"),
+/// Prints clap's error and exits. clap blames the flag for a bad value in an environment variable,
+/// so the variable is named first.
+fn exit_with_usage(error: &clap::Error) -> ! {
+    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let (usage, value) = (context(ContextKind::InvalidArg), context(ContextKind::InvalidValue));
+    let option = usage.trim_start_matches('-').split(' ').next();
+    let command = Cli::command();
+    let argument = command.get_arguments().find(|argument| argument.get_long() == option);
+    if let Some(variable) = argument.and_then(clap::Arg::get_env)
+        && std::env::var(variable).is_ok_and(|found| found == value)
+    {
+        eprintln!("ringlog: the environment has {}={value}", variable.display());
     }
+    error.exit()
+}
+
+/// Resolves the configuration and runs `action` with it. An error about an option names the flag,
+/// the variable or the line of the file that gave its value.
+fn with_config(
+    BrokerArgs { config, flags }: BrokerArgs,
+    matches: &ArgMatches,
+    action: fn(Config) -> Result<ExitCode, String>,
+) -> Result<ExitCode, String> {
+    let (file, mut origins) = config.as_deref().map(read_config).transpose()?.unwrap_or_default();
+    for argument in Cli::command().get_arguments() {
+        let (Some(option), Some(variable)) = (argument.get_long(), argument.get_env()) else {
+            continue;
+        };
+        match matches.value_source(argument.get_id().as_str()) {
+            Some(ValueSource::CommandLine) => origins.set(option, format!("--{option}")),
+            Some(ValueSource::EnvVariable) => origins.set(option, variable.display().to_string()),
+            _ => {}
+        }
+    }
+    let format = flags.log_format.or(file.log_format).unwrap_or(LogFormat::Auto);
+    begin_logging(format, flags.log.as_deref().or(file.log.as_deref()))
+        .and_then(|()| action(Config::resolve(flags, file, &machine()?)?))
+        .map_err(|error| origins.attribute(&error))
 }
 
 fn run_topic(args: &TopicArgs) -> Result<ExitCode, String> {
@@ -107,18 +142,26 @@ fn serve_until_told(config: Config) -> Result<ExitCode, String> {
     let xfsz = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(SIGXFSZ, xfsz).map_err(|error| format!("SIGXFSZ: {error}"))?;
     let mut signals =
-        Signals::new([SIGTERM, SIGINT]).map_err(|error| format!("signals: {error}"))?;
+        Signals::new([SIGTERM, SIGINT, SIGHUP]).map_err(|error| format!("signals: {error}"))?;
     let shards = config.shards;
     let started = Arc::new(OnceLock::<Remote<Message>>::new());
     let running = Arc::clone(&started);
     std::thread::spawn(move || {
-        for (count, signal) in signals.forever().enumerate() {
+        let mut is_stopping = false;
+        for signal in signals.forever() {
+            if signal == SIGHUP {
+                tracing::warn!(
+                    "SIGHUP is ignored: restart the broker to read its configuration again, or \
+                     stop it with SIGTERM"
+                );
+                continue;
+            }
             let Some(remote) = running.get() else {
                 // Whatever is on the disk now is what a crash could have left.
                 tracing::info!(signal, "told to stop before the logs were open");
                 std::process::exit(ENDED_BY_SIGNAL);
             };
-            if count > 0 {
+            if std::mem::replace(&mut is_stopping, true) {
                 tracing::warn!(signal, "told twice to stop: leaving at once");
                 std::process::exit(ENDED_BY_SIGNAL);
             }
@@ -128,7 +171,9 @@ fn serve_until_told(config: Config) -> Result<ExitCode, String> {
             }
         }
     });
-    let server = serve::start(config, serve::Clocks { wall_ms, now })?;
+    let data_dir = config.data_dir.clone();
+    let server = serve::start(config, serve::Clocks { wall_ms, now })
+        .map_err(|error| check::with_remedy(error, &data_dir))?;
     let _ = started.set(server.remote());
     server.wait()?;
     Ok(ExitCode::SUCCESS)
@@ -145,17 +190,21 @@ fn wall_ms() -> i64 {
     since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-fn read_config(path: &PathBuf) -> Result<Flags, String> {
+fn read_config(path: &Path) -> Result<(Flags, Origins), String> {
+    let name = path.display().to_string();
     let text = std::fs::read_to_string(path)
-        .map_err(|error| format!("--config {}: {error}", path.display()))?;
-    toml::from_str(&text).map_err(|error| format!("--config {}: {error}", path.display()))
+        .map_err(|error| format!("the configuration file {name} cannot be read: {error}"))?;
+    file::parse(&name, &text)
 }
 
 fn begin_logging(format: LogFormat, filter: Option<&str>) -> Result<(), String> {
     let rust_log = std::env::var("RUST_LOG").ok();
+    let origin = if filter.is_some() { "--log" } else { "RUST_LOG" };
     let filter = filter.or(rust_log.as_deref()).unwrap_or("info");
     let filter = EnvFilter::try_new(filter).map_err(|error| {
-        format!("--log: expected a filter as info,ringlog_broker=debug, found {filter:?}: {error}")
+        format!(
+            "{origin}: expected a filter as info,ringlog_broker=debug, found {filter:?}: {error}"
+        )
     })?;
     // Who cannot write a line must not say so on the same stream: that would end the process.
     let builder = tracing_subscriber::fmt()

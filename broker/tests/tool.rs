@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::process::{Child, Command, Output, Stdio};
 
-use crate::common::{Broker, Dir, Options, eventually};
+use crate::common::{Broker, Dir, Options, eventually, free_ports};
 
 const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
 
@@ -103,9 +103,13 @@ struct Program {
 impl Program {
     /// On ports of the system's choice, and with these arguments.
     fn start(args: &[&str]) -> Program {
+        Program::start_on("127.0.0.1:0", "1", args)
+    }
+
+    fn start_on(listen: &str, shards: &str, args: &[&str]) -> Program {
         let dir = Dir::fresh();
         let mut command = Command::new(RINGLOG);
-        command.args(["--listen", "127.0.0.1:0", "--advertise", "node", "--shards", "1"]);
+        command.args(["--listen", listen, "--shards", shards]);
         command.args(["--cpus", "none", "--memory", "64M", "--data-dir"]).arg(dir.path());
         command.args(args).stderr(Stdio::piped());
         let mut child = command.spawn().expect("it runs");
@@ -127,10 +131,13 @@ impl Program {
         }
     }
 
-    fn stop(mut self) -> String {
+    fn signal(&self, name: &str) {
         let id = self.child.id().to_string();
-        let sent = Command::new("kill").arg(&id).status().expect("kill runs");
-        assert!(sent.success());
+        assert!(Command::new("kill").args([name, &id]).status().expect("kill runs").success());
+    }
+
+    fn stop(mut self) -> String {
+        self.signal("-TERM");
         let mut rest = String::new();
         self.errors.read_to_string(&mut rest).expect("UTF-8");
         let status = eventually("the end", || self.child.try_wait().expect("a child"));
@@ -176,4 +183,90 @@ fn text_log_lines_have_no_colours_in_a_file_and_are_filtered() {
     let (code, _, err) = told(Command::new(RINGLOG).args(args));
     assert_eq!(code, 1);
     assert!(err.contains("--log"), "{err}");
+}
+
+const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/ringlog.toml");
+
+/// `ringlog ARGS --config my.toml`, in a directory where that file holds `text`.
+fn with_file(dir: &Dir, text: &str, args: &[&str]) -> Command {
+    std::fs::create_dir_all(dir.path()).expect("a directory");
+    std::fs::write(dir.path().join("my.toml"), text).expect("a file");
+    let mut command = Command::new(RINGLOG);
+    command.current_dir(dir.path()).args(args).args(["--config", "my.toml"]);
+    command
+}
+
+#[track_caller]
+fn assert_fails_with(command: &mut Command, start: &str) {
+    let (code, _, err) = told(command);
+    assert!(code != 0 && err.starts_with(&format!("ringlog: {start}")), "{code}: {err}");
+}
+
+#[test]
+fn the_sample_configuration_serves_two_shards_as_one_broker_on_a_host_name() {
+    let listen = format!("localhost:{}", free_ports(1).port());
+    let args = ["--config", SAMPLE, "--http-listen", "localhost:0"];
+    let mut program = Program::start_on(&listen, "2", &args);
+    program.lines_until("serving");
+    let topic = |args: &[&str]| {
+        told(Command::new(RINGLOG).args(["topic", "--bootstrap-server", &listen]).args(args)).1
+    };
+    topic(&["create", "--topic", "t"]);
+    let described = topic(&["describe", "--topic", "t"]);
+    let rows = described.lines().skip_while(|line| !line.contains("LEADER")).skip(1);
+    let leaders: Vec<_> = rows.filter_map(|row| row.split_whitespace().nth(1)).collect();
+    assert_eq!(leaders, ["1"; 4], "the sample's num.partitions, all on node 1: {described}");
+    program.stop();
+}
+
+#[test]
+fn every_commented_line_of_the_sample_configuration_is_valid() {
+    let sample = std::fs::read_to_string(SAMPLE).expect("the sample");
+    let lines = sample.lines().filter(|line| !line.starts_with("# "));
+    let text = lines.map(|line| line.trim_start_matches('#')).collect::<Vec<_>>().join("\n");
+    let args = ["check", "--data-dir", "data", "--cpus", "none"];
+    let (code, out, err) = told(&mut with_file(&Dir::fresh(), &text, &args));
+    assert_eq!((code, &*err), (0, ""));
+    assert!(out.contains("4 shards with 1024 MiB each"), "{out}");
+}
+
+#[test]
+fn an_error_names_the_line_the_variable_or_the_flag_that_gave_the_value() {
+    let dir = Dir::fresh();
+    for args in [&[][..], &["check"]] {
+        let mut command = with_file(&dir, "\nmemory = 'lots'", args);
+        assert_fails_with(&mut command, "my.toml:2: memory: expected a size");
+        assert_fails_with(command.env("RINGLOG_MEMORY", "more"), "RINGLOG_MEMORY: expected");
+        assert_fails_with(command.args(["--memory", "most"]), "--memory: expected");
+        assert_fails_with(command.env("RINGLOG_IO", "x"), "the environment has RINGLOG_IO=x");
+    }
+}
+
+#[test]
+fn an_unwritable_data_directory_gets_the_advice_of_check() {
+    let dir = Dir::fresh();
+    // Not even root can write there.
+    let mut command = with_file(&dir, "data-dir = '/sys/ringlog'\nhttp-listen = 'none'", &[]);
+    assert_fails_with(&mut command, "my.toml:1: data-dir /sys/ringlog: ");
+    assert!(told(&mut command).2.contains("give it to the user that runs ringlog"));
+}
+
+#[test]
+fn sighup_is_logged_and_does_not_count_as_a_request_to_stop() {
+    let mut program = Program::start(&["--http-listen", "none"]);
+    program.lines_until("serving");
+    program.signal("-HUP");
+    program.lines_until("SIGHUP is ignored");
+    assert!(program.stop().contains("stopped cleanly"));
+}
+
+#[test]
+fn help_says_what_the_program_does_and_lists_only_flags_that_apply() {
+    let help = |args: &[&str]| told(Command::new(RINGLOG).args(args).arg("--help")).1;
+    assert!(help(&[]).starts_with("Ringlog stores streams of events"));
+    assert!(help(&["check"]).starts_with("Say what") && help(&["check"]).contains("--memory"));
+    for text in [help(&["topic"]), help(&["topic", "create"])] {
+        assert!(text.contains("--bootstrap-server"), "{text}");
+        assert!(["--data-dir", "--shards", "--log"].iter().all(|flag| !text.contains(flag)));
+    }
 }

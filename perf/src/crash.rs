@@ -52,7 +52,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 2)]
     shards: u16,
     /// node or shard
-    #[arg(long, default_value = "shard")]
+    #[arg(long, default_value = "node")]
     advertise: String,
     /// Partitions that are written to, a third of them by each request
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(3..))]

@@ -55,7 +55,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 2)]
     shards: u16,
     /// node or shard
-    #[arg(long, default_value = "shard")]
+    #[arg(long, default_value = "node")]
     advertise: String,
     /// How often the broker is killed under transfers [default: 100; quick: 10; Apache Kafka: 3]
     #[arg(long)]

@@ -119,6 +119,10 @@ fn ring_finding(tried: io::Result<()>, disabled: Option<&str>, release: &str) ->
             "a seccomp profile forbids it: allow io_uring_setup, io_uring_enter and \
              io_uring_register (Docker: --security-opt seccomp=unconfined, or your own profile)"
         }
+        (Some(libc::ENOSYS), _) => {
+            "in a container, use a seccomp profile that allows io_uring; else use Linux 6.1 or \
+             newer, with CONFIG_IO_URING"
+        }
         (Some(libc::ENOMEM), _) => "raise the limit of locked memory (ulimit -l)",
         _ => "use Linux 6.1 or newer, with CONFIG_IO_URING",
     };
@@ -350,6 +354,7 @@ mod tests {
         check(libc::EPERM, Some("1"), "kernel.io_uring_group");
         check(libc::EPERM, Some("0"), "seccomp");
         check(libc::EINVAL, None, "Linux 6.1 or newer");
+        check(libc::ENOSYS, None, "seccomp");
         check(libc::ENOSYS, None, "CONFIG_IO_URING");
         assert!(memlock_finding(Some(64 << 10)).to_string().contains("glommio does not start"));
         assert_eq!(memlock_finding(None).level, Level::Ok);

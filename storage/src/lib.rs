@@ -38,7 +38,7 @@ pub use config::Planted;
 pub use config::{Durability, LogConfig, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX};
 pub use log::{
     AbortedPlan, AbortedSearch, AppendError, Appended, Batches, Cut, CutReason, DiskPlan, Failure,
-    IndexPlan, Log, LookBack, OpenBatch, OpenError, ReadError, ReadPlan, RecoveryHint, RecoveryReport,
-    SEALED_INDEXES_MAX, TimeAnswer, TimePlan, TimeStep,
+    IndexPlan, Log, LookBack, OpenBatch, OpenError, ReadError, ReadPlan, RecoveryHint,
+    RecoveryReport, SEALED_INDEXES_MAX, TimeAnswer, TimePlan, TimeStep,
 };
 pub use ops::*;

@@ -217,7 +217,7 @@ impl Drop for Broker {
 fn resolve(path: &Path, options: &Options) -> Config {
     let flags = Flags {
         data_dir: Some(path.to_path_buf()),
-        listen: Some(free_ports(options.shards)),
+        listen: Some(free_ports(options.shards).to_string()),
         shards: Some(options.shards),
         cpus: Some("none".into()),
         advertise: Some(options.advertise),
@@ -243,7 +243,7 @@ pub fn now_ms() -> i64 {
 }
 
 /// The first of `count` ports in a row that nobody listens on, below those the system gives out.
-fn free_ports(count: usize) -> SocketAddr {
+pub fn free_ports(count: usize) -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     for _ in 0..1000 {
         let step = NEXT.fetch_add(count as u32, Ordering::Relaxed);

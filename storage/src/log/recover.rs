@@ -200,7 +200,8 @@ impl<'a> Attempt<'a> {
         for &offset in usable.filter(believed) {
             let path = self.dir.join(file_name(offset, "snapshot"));
             let bytes = at(&path, self.scanner.disk().read_file(&path))?;
-            if let Ok(mut table) = ProducerTable::decode_snapshot(&bytes, self.config.producers_max) {
+            if let Ok(mut table) = ProducerTable::decode_snapshot(&bytes, self.config.producers_max)
+            {
                 let history = self.look_back.history.filter(|it| it.is_of(offset, &bytes));
                 history.inspect(|history| table.remember(history));
                 self.has_history = history.is_some();

@@ -301,4 +301,3 @@ fn decode_entry(reader: &mut Fields<'_>) -> Option<(i64, ProducerEntry)> {
     }
     Some((id, entry))
 }
-
