@@ -1,7 +1,9 @@
-//! The repository checks itself: what the style asks for and no compiler looks after.
+//! The repository checks itself: the conventions that no compiler enforces.
 //!
 //! Each check lists all its offenders; the limits stand here.
 
+#[path = "tidy/links.rs"]
+mod links;
 #[path = "tidy/source.rs"]
 mod source;
 

@@ -17,10 +17,8 @@ pub struct Source {
 impl Source {
     /// All Rust files of the crates, without build outputs.
     pub fn all(root: &Path, crates: &[&str]) -> Vec<Source> {
-        let mut paths = Vec::new();
-        for name in crates {
-            collect(&root.join(name), &mut paths);
-        }
+        let mut paths: Vec<_> =
+            crates.iter().flat_map(|name| files(&root.join(name), "rs")).collect();
         paths.sort();
         let read = |path: &PathBuf| {
             let text = fs::read_to_string(path).expect("sources are readable");
@@ -48,17 +46,19 @@ impl Source {
     }
 }
 
-fn collect(folder: &Path, paths: &mut Vec<PathBuf>) {
-    let Ok(entries) = fs::read_dir(folder) else { return };
-    for entry in entries.flatten() {
+/// The files under `folder` with this extension, without build outputs and downloads.
+pub fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
+    const SKIPPED: [&str; 4] = [".git", "target", "cache", "node_modules"];
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
-        let name = entry.file_name();
-        if path.is_dir() && name != "target" && name != "cache" {
-            collect(&path, paths);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
+        if path.is_dir() && !SKIPPED.iter().any(|name| path.ends_with(name)) {
+            paths.extend(files(&path, extension));
+        } else if path.extension().is_some_and(|found| found == extension) {
             paths.push(path);
         }
     }
+    paths
 }
 
 /// Spaces for every byte of comments and literals; newlines stay.
