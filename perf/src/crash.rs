@@ -34,7 +34,7 @@ const UPTIME_MS_MIN: u64 = 50;
 const UPTIME_MS_MAX: u64 = 900;
 const SERVE_WAIT_MAX: Duration = Duration::from_secs(60);
 const ASK_INTERVAL: Duration = Duration::from_millis(2);
-/// What the issue promises.
+/// How soon after a kill the restarted broker should serve again.
 const SERVING_PROMISE: Duration = Duration::from_secs(1);
 /// `ListOffsets` understands this as the end of the log.
 const LATEST: i64 = -1;

@@ -1,9 +1,7 @@
 //! Every rule of the protocol that brokers usually get wrong, and that this release can meet, has a
 //! test that names it: `fn rule_NN…`, anywhere in the workspace.
 //!
-//! The numbers are those of the list that this project works from: connection and header (1–13),
-//! produce (14–24), idempotence (25–31), transactions (32–43), fetch (44–54), offsets and metadata
-//! (55–67), groups (68–76), quotas (77–78).
+//! The numbers are those of `wire/PROTOCOL.md`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -26,7 +26,7 @@ const LIMIT_BYTES: u64 = 512 << 20;
 const TIMES: f64 = 10.0;
 const PROBE_EVERY: Duration = Duration::from_millis(10);
 const CALM: Duration = Duration::from_secs(2);
-/// What the issue promises.
+/// How soon after the overload ends the broker must answer normally again.
 const RECOVERY_MAX: Duration = Duration::from_secs(1);
 /// What the broker must still do of what it can.
 const THROUGHPUT_MIN: f64 = 0.5;
