@@ -1,5 +1,7 @@
 //! Settings over the wire: described, changed, kept over a restart, and at work at once on open
 //! partitions. Codes, words and flags are those of Kafka 4.3.1.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use crate::common::client::Topic;
 use crate::common::records::{batch, batch_of_size, read};

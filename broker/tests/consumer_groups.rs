@@ -1,4 +1,6 @@
 //! Consumer groups (KIP-848) of a real broker, by raw frames.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use crate::common::{Broker, Client, Options, eventually};
 use ringlog_broker::config::Advertise;

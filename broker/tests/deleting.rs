@@ -206,7 +206,7 @@ fn rule_64_segments_below_the_start_leave_the_disk_and_it_survives_a_restart() {
     assert_eq!(client.append(&topic, 0, batch(&[b"on"])), 51);
 }
 
-/// Rule 45: a wait ends when its offset is gone.
+/// Rule 45 of `wire/PROTOCOL.md`: a wait ends when its offset is gone.
 /// The files of a broker that runs, as a crash would leave them.
 fn crashed(broker: &Broker) -> Dir {
     let copy = Dir::fresh();

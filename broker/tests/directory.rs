@@ -1,4 +1,6 @@
 //! The data directory: whose it is, what a stop leaves in it, and what a start finds there.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 #![allow(clippy::disallowed_methods, reason = "a test looks at files from outside")]
 
 use std::collections::BTreeMap;

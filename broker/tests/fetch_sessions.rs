@@ -1,5 +1,5 @@
-//! Fetch sessions over the wire (rule 49, KIP-227): epochs and ids, what is told and what is not,
-//! who wakes a wait. The codes and what is left out are Apache Kafka 4.3.1's.
+//! Fetch sessions over the wire (rule 49 of `wire/PROTOCOL.md`, KIP-227): epochs and ids, what is
+//! told and what is not, who wakes a wait. The codes and what is left out are Apache Kafka 4.3.1's.
 
 use std::time::Duration;
 

@@ -101,7 +101,8 @@ fn rule_45_a_wait_ends_with_what_there_is() {
             assert!((Duration::from_millis(290)..SOON).contains(&took), "{took:?}");
             assert_eq!(sizes(&response), [0, bytes]);
         }
-        // An error is told at once (rule 45), and so is everything when there is no wait.
+        // An error is told at once (rule 45 of `wire/PROTOCOL.md`), and so is everything when there
+        // is no wait.
         for request in [
             waiting(&topic, &[(0, 0), (0, 99)], 1, LONG_MS),
             waiting(&topic, &[(0, 0), (7, 0)], 1, LONG_MS),
@@ -205,7 +206,7 @@ fn rule_47_bytes_are_bounded_but_the_first_batch_always_comes() {
             }
         }
         let all = [(0, 0), (1, 0), (2, 0)];
-        // (max bytes, partition max bytes, sizes): rule 47.
+        // (max bytes, partition max bytes, sizes): rule 47 of `wire/PROTOCOL.md`.
         let cases = [
             (i32::MAX, i32::MAX, [0, 3 * size, 3 * size]),
             (1, i32::MAX, [0, size, 0]),
@@ -232,7 +233,7 @@ fn rule_48_whole_batches_come_and_offsets_have_bounds() {
     let mut client = broker.client();
     let topic = client.create("t", 1);
     client.append(&topic, 0, batch(&[b"0", b"1", b"2"]));
-    // (from, code, first offset that comes): rule 48.
+    // (from, code, first offset that comes): rule 48 of `wire/PROTOCOL.md`.
     let cases = [(0, 0, Some(0)), (2, 0, Some(0)), (3, 0, None), (4, 1, None), (-1, 1, None)];
     for (from, code, first) in cases {
         let data = client.fetch(&topic, 0, from);
@@ -248,7 +249,7 @@ fn rule_51_leader_epochs_are_checked() {
     let mut client = broker.client();
     let topic = client.create("t", 1);
     client.append(&topic, 0, batch(&[b"v"]));
-    // Rule 51; the epoch of a new partition is 0.
+    // Rule 51 of `wire/PROTOCOL.md`; the epoch of a new partition is 0.
     for (epoch, code) in [(-1, 0), (0, 0), (1, 75), (i32::MAX, 75), (-2, 74)] {
         let mut request = fetch_request(&topic, &[(0, 0)]);
         request.topics[0].partitions[0].current_leader_epoch = epoch;
@@ -603,7 +604,8 @@ fn rule_22_who_leads_instead_is_told() {
     }
 }
 
-/// A shard that does not own the partition says so, and from v10 and v16 on who does (rule 22).
+/// A shard that does not own the partition says so, and from v10 and v16 on who does (rule 22 of
+/// `wire/PROTOCOL.md`).
 fn refused_by(client: &mut Client, topic: &Topic, index: i32, owner: (i32, i32)) {
     for version in produce::API.versions() {
         let request = produce_request(-1, topic, index, batch(&[b"v"]));

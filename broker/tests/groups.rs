@@ -74,7 +74,7 @@ fn join(client: &mut Client, group: &str, member: &str) -> JoinGroupResponse {
     })
 }
 
-/// Joins as a new member: rule 68 has it come twice.
+/// Joins as a new member: rule 68 of `wire/PROTOCOL.md` has it come twice.
 fn join_new(client: &mut Client, group: &str) -> JoinGroupResponse {
     let first = join(client, group, "");
     assert_eq!(first.error_code, ErrorCode::MemberIdRequired);

@@ -2,6 +2,8 @@
 //! serving everyone else, and holds no more memory than before.
 //!
 //! `RINGLOG_HOSTILE_FRAMES=1000000 cargo test --test hostile` for the long run.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 #![allow(clippy::disallowed_methods, reason = "a test looks at its process from outside")]
 
 mod common;

@@ -1,6 +1,8 @@
 //! Large requests with one partition, whose records are received where their log can keep them
 //! (`shell/landing.rs`): whatever pieces they come in and whoever else writes meanwhile, what is
 //! stored is what was sent.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use std::io::Write;
 use std::thread::sleep;

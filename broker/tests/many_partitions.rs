@@ -2,6 +2,8 @@
 //! asked, and what is wrong with one is no matter of the others.
 //!
 //! `RINGLOG_PARTITIONS=10000` is what the long run names; figures are printed with `--nocapture`.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 #![allow(clippy::disallowed_methods, reason = "these tests measure how long an answer takes")]
 
 mod common;

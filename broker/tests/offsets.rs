@@ -1,5 +1,5 @@
-//! ListOffsets over the wire (rules 55 to 57), in plain and compressed batches; each answer was
-//! Apache Kafka 4.3.1's first: see `records.rs`.
+//! ListOffsets over the wire (rules 55 to 57 of `wire/PROTOCOL.md`), in plain and compressed
+//! batches; each answer was Apache Kafka 4.3.1's first: see `records.rs`.
 
 use crate::common::client::{Topic, offsets_request};
 use crate::common::oracle::Target;

@@ -1,6 +1,7 @@
 //! Produce over the wire, beyond what becomes of one batch: offsets, epochs, headers, the
 //! coordinators' topics, and what an idempotent producer can rely on (rules 11, 16, 23, 24, 28 to
-//! 31, 58). Those of one shard were put to Apache Kafka 4.3.1 first: see `records.rs`.
+//! 31, 58 of `wire/PROTOCOL.md`). Those of one shard were put to Apache Kafka 4.3.1 first: see
+//! `records.rs`.
 
 use std::time::Duration;
 
@@ -499,7 +500,8 @@ fn rule_29_a_producer_that_is_silent_for_long_is_forgotten() {
     let gap = client.produce(&topic, 0, idempotent(31, 2, 9, 1));
     assert_eq!(gap.error_code, ErrorCode::OutOfOrderSequenceNumber);
     std::thread::sleep(Duration::from_millis(300));
-    // Rule 26: nothing is known of it, so any sequence and any epoch is its first.
+    // Rule 26 of `wire/PROTOCOL.md`: nothing is known of it, so any sequence and any epoch is its
+    // first.
     eventually("it is forgotten", || {
         client.produce(&topic, 0, idempotent(31, 0, 9, 1)).error_code.is_none().then_some(())
     });

@@ -1,5 +1,5 @@
-//! What clients see: negotiation, versions, and Kafka's rules (`shared/protocol.md`; "rule" below
-//! is a row there).
+//! What clients see: negotiation, versions, and Kafka's rules (`wire/PROTOCOL.md`; "rule" below is
+//! a row there).
 
 use crate::common::client::{Topic, fetch_request, offsets_request, produce_request};
 use crate::common::records::{self, batch, batch_at, idempotent};
@@ -203,7 +203,7 @@ fn rules_44_and_49b_records_are_empty_never_null_and_nothing_asked_for_is_missin
             let data = client.fetch_as(version, &request);
             assert_eq!(data.aborted_transactions.map(|list| list.len()), aborted, "v{version}");
         }
-        // Every partition asked for is in the answer (rule 49b).
+        // Every partition asked for is in the answer (rule 49b of `wire/PROTOCOL.md`).
         let request = fetch_request(&topic, &[(0, 0), (5, 0), (6, 1)]);
         let response: fetch::FetchResponse = client.call(&fetch::API, version, &request);
         assert_eq!(response.responses[0].partitions.len(), 3);
@@ -216,7 +216,7 @@ fn rule_11_acks_0_has_no_answer_and_its_errors_end_the_connection() {
     let mut client = broker.client();
     let topic = client.create("t", 1);
     client.send(&produce::API, 7, &produce_request(0, &topic, 0, batch(&[b"silent"])));
-    // The next answer is the next request's (rule 11).
+    // The next answer is the next request's (rule 11 of `wire/PROTOCOL.md`).
     assert_eq!(client.append(&topic, 0, batch(&[b"loud"])), 1);
     client.send(&produce::API, 7, &produce_request(0, &topic, 9, batch(&[b"nowhere"])));
     assert!(client.is_closed());
@@ -719,7 +719,7 @@ fn rules_25_to_27_the_window_of_five_recognises_duplicates() {
     let mut client = broker.client();
     let topic = client.create("t", 1);
     let (_, id, _) = producer_id(&mut client, 5, None);
-    // (epoch, sequence, records) -> (code, base offset): rules 25 to 27.
+    // (epoch, sequence, records) -> (code, base offset): rules 25 to 27 of `wire/PROTOCOL.md`.
     let cases = [
         ((0, 0, 2), (0, 0)),
         ((0, 2, 1), (0, 2)),
@@ -751,12 +751,12 @@ fn rules_27_and_31_sequences_wrap_and_a_pipeline_keeps_its_order() {
     let mut client = broker.client();
     let topic = client.create("t", 2);
     let (_, id, _) = producer_id(&mut client, 5, None);
-    // Nothing is known of the producer: any first sequence is taken (rule 26); MAX is followed by 0
-    // (rule 27).
+    // Nothing is known of the producer: any first sequence is taken (rule 26 of
+    // `wire/PROTOCOL.md`); MAX is followed by 0 (rule 27).
     assert_eq!(client.append(&topic, 0, idempotent(id, 0, i32::MAX - 1, 2)), 0);
     assert_eq!(client.append(&topic, 0, idempotent(id, 0, 0, 1)), 2);
     assert_eq!(client.append(&topic, 0, idempotent(id, 0, 1, 1)), 3);
-    // Rule 31, here and over the bus.
+    // Rule 31 of `wire/PROTOCOL.md`, here and over the bus.
     let (_, id, _) = producer_id(&mut client, 5, None);
     let mut ids = Vec::new();
     for sequence in 0..50 {

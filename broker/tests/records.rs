@@ -1,4 +1,4 @@
-//! What becomes of a produced batch: Kafka's rules 14 to 28 (`shared/protocol.md`), over the wire,
+//! What becomes of a produced batch: Kafka's rules 14 to 28 (`wire/PROTOCOL.md`), over the wire,
 //! with batches made by hand. Each case was put to Apache Kafka 4.3.1 first:
 //! `RINGLOG_ORACLE=127.0.0.1:9092 cargo test -p ringlog --test broker records` does so again.
 
@@ -293,8 +293,8 @@ fn rule_20_streams_that_are_not_what_they_say() {
     let topic = target.topic(&[]);
     let mut cases = Vec::new();
     // What Kafka says to a stream that: is cut; has garbage behind it; has none of it; is empty;
-    // comes twice. -1 makes an idempotent producer start over (rule 28), and what Java passes over
-    // behind a stream other readers do not: 87 says that the batch is bad.
+    // comes twice. -1 makes an idempotent producer start over (rule 28 of `wire/PROTOCOL.md`), and
+    // what Java passes over behind a stream other readers do not: 87 says that the batch is bad.
     let kafka = [
         (Compression::Gzip, ["-1", "0", "-1", "-1", "87"]),
         (Compression::Snappy, ["-1", "-1", "-1", "-1", "87"]),

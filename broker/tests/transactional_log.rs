@@ -1,5 +1,6 @@
 //! Transactions in the log, over the wire: what ends them, what readers of committed records see,
-//! and what is left of them after a restart (rules 24, 26, 33, 35, 36, 38, 39, 43, 49b, 55).
+//! and what is left of them after a restart (rules 24, 26, 33, 35, 36, 38, 39, 43, 49b, 55 of
+//! `wire/PROTOCOL.md`).
 //!
 //! The brokers do not ask transactions' coordinators (`transaction.partition.verification.enable`),
 //! and markers come in by WriteTxnMarkers, as `kafka-transactions abort` sends them.

@@ -1,4 +1,6 @@
 //! Transactions of a real broker, by raw frames: both versions of them (KIP-890).
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use crate::common::client::{Topic, fetch_request, produce_request};
 use crate::common::records::{build, values};

@@ -1,4 +1,4 @@
-//! What a number needs beside it: machine, commit, date (style §17).
+//! What a number needs beside it: machine, commit, date.
 
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};

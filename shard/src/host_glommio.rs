@@ -1,9 +1,9 @@
 //! The loop as one task inside a glommio executor.
 //!
-//! The task calls its own ring directly, sleeps in it, and lets the executor run now and then
-//! while it is busy. It does not wait in glommio's rings, which cost a quarter of all CPU at low
-//! rates (ARCHITECTURE.md, "Measured decisions"), and need not: this task is the only one. Another
-//! task of the executor would have to be asked for before the shard sleeps.
+//! The task calls its own ring directly, sleeps in it, and lets the executor run now and then while
+//! it is busy. It does not wait in glommio's rings, which cost a quarter of all CPU at low rates
+//! (`perf/DECISIONS.md`), and need not: this task is the only one. Another task of the executor
+//! would have to be asked for before the shard sleeps.
 
 use std::io;
 

@@ -2,7 +2,7 @@
 
 use crate::ops::BLOCK_BYTES;
 
-/// When a batch counts as durable (architecture §5); ascending.
+/// When a batch counts as durable; ascending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Durability {
     /// As soon as it is in the log's buffers.
@@ -119,7 +119,7 @@ impl LogConfig {
     }
 }
 
-/// Bugs that the simulator must find (style §14).
+/// Bugs that the simulator must find.
 #[cfg(test)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {

@@ -1,6 +1,6 @@
 //! The log as decisions: segments, indexes, append, roll, recovery, producer state.
 //!
-//! A partition's directory holds what Kafka's holds (`kraft.md` A3), and nothing else:
+//! A partition's directory holds what Kafka's holds (`broker/KRAFT.md` A3), and nothing else:
 //!
 //! ```text
 //! partition.metadata            topic id

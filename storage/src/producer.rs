@@ -56,7 +56,7 @@ pub enum Origin {
     #[default]
     Client,
     /// A client of transaction version 2: as a client, but a transaction of which the log knows
-    /// nothing begins at sequence 0 (rule 26).
+    /// nothing begins at sequence 0 (rule 26 of `wire/PROTOCOL.md`).
     ClientOfVersion2,
     /// A coordinator: its records are numbered by nobody, their epoch alone counts.
     Coordinator,
@@ -183,7 +183,8 @@ pub enum ProducerError {
         /// The batch's epoch.
         found: i16,
     },
-    /// INVALID_TXN_STATE: a batch outside of the producer's open transaction (rule 36).
+    /// INVALID_TXN_STATE: a batch outside of the producer's open transaction (rule 36 of
+    /// `wire/PROTOCOL.md`).
     InvalidTxnState,
     /// TRANSACTION_COORDINATOR_FENCED.
     CoordinatorFenced {
@@ -319,9 +320,9 @@ impl ProducerTable {
         self.producers.contains_key(&producer_id) || self.has_room()
     }
 
-    /// Whether a coordinator may write this marker (rule 35). In version 2 it has given the
-    /// producer a new epoch; the same epoch again, with nothing open, is a marker that is written
-    /// again because nobody heard of the first. Changes nothing.
+    /// Whether a coordinator may write this marker (rule 35 of `wire/PROTOCOL.md`). In version 2 it
+    /// has given the producer a new epoch; the same epoch again, with nothing open, is a marker
+    /// that is written again because nobody heard of the first. Changes nothing.
     pub fn check_marker(&self, marker: &Marker, version: i8) -> Result<(), ProducerError> {
         if !self.may_take(marker.producer_id) {
             return Err(ProducerError::TableFull);

@@ -22,7 +22,7 @@ const AFTER_LOG: [&str; 2] = ["txnindex", "snapshot"];
 
 impl<M: Memory> Log<M> {
     /// Moves the start of the log up to `offset`, which everything durable may reach; never back.
-    /// Producers are remembered whatever goes (rule 29).
+    /// Producers are remembered whatever goes (rule 29 of `wire/PROTOCOL.md`).
     pub fn advance_log_start(&mut self, offset: i64) {
         assert!(offset <= self.end, "the log starts at or before its end");
         if offset <= self.log_start {

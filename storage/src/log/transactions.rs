@@ -3,7 +3,7 @@
 //!
 //! A transaction is *open* from its first batch to its marker ([`crate::producer`] knows), and
 //! *unstable* until the marker is replicated too: a reader of committed records who met it before
-//! could see it again, otherwise ended, under another leader (rule 38).
+//! could see it again, otherwise ended, under another leader (rule 38 of `wire/PROTOCOL.md`).
 //!
 //! Invariant: what was aborted is named by the index of the segment in which the marker lies. That
 //! of an open segment is in memory; of the closed ones, those looked at last are.
@@ -74,8 +74,8 @@ pub struct AbortedPlan {
 
 impl<M: Memory> Log<M> {
     /// Appends the marker that ends a producer's transaction here, on behalf of a coordinator of
-    /// this transaction version (rule 35). One for which nothing is open is appended as well, as
-    /// Kafka does: it may be sent again. After an error nothing has changed.
+    /// this transaction version (rule 35 of `wire/PROTOCOL.md`). One for which nothing is open is
+    /// appended as well, as Kafka does: it may be sent again. After an error nothing has changed.
     pub fn append_marker(
         &mut self,
         now_ms: i64,

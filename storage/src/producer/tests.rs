@@ -1,3 +1,5 @@
+//! Numbered rules are those of `wire/PROTOCOL.md`.
+
 use super::snapshot::{COUNT_AT, CRC_AT, ENTRIES_AT, ENTRY_BYTES};
 use super::*;
 

@@ -1,4 +1,6 @@
 //! Transactions in the log: what is stable, what was aborted, and the files that say so.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 use crate::producer::ProducerError;
