@@ -11,14 +11,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::AtomicUsize;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use ringlog_shard::buf::Pool;
 use ringlog_shard::fs::{DataDir, Lock};
 use ringlog_shard::probe::{self, Level};
-use ringlog_shard::{Host, ListenOn, ListenerConfig, ShardConfig, ShardId};
+use ringlog_shard::{Host, ListenOn, ListenerConfig, ShardConfig, ShardId, threads};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{Durability, Log, LogConfig, LookBack, RecoveryHint};
@@ -379,20 +379,10 @@ fn open_logs(
     let one = LookBack::default();
     let look_back = LookBack { bytes_max: one.bytes_max.min(bytes_max), ..one };
     let known = (&histories, look_back);
-    let threads = config.shards.max(OPENING_THREADS_MIN).min(placed.live.len());
-    let left = Mutex::new(placed.live.into_iter());
-    let next = || left.lock().ok()?.next();
-    let open_some = || -> Vec<OpenedLog> {
-        let open = |live| open_log(config, data, root, image, known, &live);
-        std::iter::from_fn(next).map(open).collect()
-    };
-    let opened = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..threads).map(|_| scope.spawn(open_some)).collect();
-        let ended = threads.into_iter().map(|thread| thread.join());
-        ended.collect::<Result<Vec<_>, _>>().map_err(|_| "opening the logs failed".to_string())
-    })?;
+    let open = |live| open_log(config, data, root, image, known, &live);
+    let opened = threads::map(config.shards.max(OPENING_THREADS_MIN), placed.live, open);
     let mut homes: Vec<Vec<OpenedLog>> = (0..config.shards).map(|_| Vec::new()).collect();
-    for log in opened.into_iter().flatten() {
+    for log in opened {
         homes[placement::shard_of(log.of.topic, log.of.index, config.shards)].push(log);
     }
     Ok(homes)
@@ -401,12 +391,8 @@ fn open_logs(
 /// Removes directories of deleted topics, however much is in them, while others are served. The end
 /// of the process ends it.
 fn begin_sweeping(data: &DataDir) -> Sender<String> {
-    let (sweeper, dirs) = channel::<String>();
     let data = data.clone();
-    std::thread::spawn(move || {
-        dirs.iter().for_each(|dir| say_what_stays(&dir, data.remove_dir_all(&dir)));
-    });
-    sweeper
+    threads::background(move |dir: String| say_what_stays(&dir, data.remove_dir_all(&dir)))
 }
 
 /// What was recovered is flushed: said at once, so that a crash loop never scans the same bytes
@@ -563,6 +549,13 @@ impl Server {
     /// A sender for other threads.
     pub fn remote(&self) -> ringlog_shard::Remote<Message> {
         self.handle.remote()
+    }
+
+    /// Asks every shard to stop cleanly; [`Server::wait`] completes the stop.
+    pub fn stop(&self) {
+        for shard in 0..self.shared.config.shards {
+            self.handle.post(ShardId(shard as u16), Message::Stop);
+        }
     }
 
     /// Where /metrics, /health and /ready are.

@@ -3,10 +3,11 @@
 //! Invariant: a slot is freed, and its descriptor closed, only when no operation of the
 //! connection is left in the ring; so a completion always finds the connection it was meant for.
 
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::RawFd;
 
 use crate::buf::Landing;
 use crate::output::Output;
+use crate::seam::Socket;
 use crate::service::ConnId;
 use crate::uring::Group;
 
@@ -42,7 +43,7 @@ pub(crate) enum Receiving {
 /// One connection.
 #[derive(Debug)]
 pub(crate) struct Conn {
-    pub(crate) fd: OwnedFd,
+    pub(crate) socket: Socket,
     pub(crate) phase: Phase,
     pub(crate) receiving: Receiving,
     pub(crate) group: Group,
@@ -65,9 +66,9 @@ pub(crate) struct Conn {
 }
 
 impl Conn {
-    pub(crate) fn new(fd: OwnedFd, phase: Phase) -> Conn {
+    pub(crate) fn new(socket: Socket, phase: Phase) -> Conn {
         Conn {
-            fd,
+            socket,
             phase,
             receiving: Receiving::Off,
             group: Group::Small,
@@ -85,7 +86,7 @@ impl Conn {
     }
 
     pub(crate) fn descriptor(&self) -> RawFd {
-        self.fd.as_raw_fd()
+        self.socket.descriptor()
     }
 
     /// Whether the ring holds an operation of this connection.
@@ -176,7 +177,8 @@ mod tests {
     use super::*;
 
     fn conn() -> Conn {
-        Conn::new(std::fs::File::open("/dev/null").unwrap().into(), Phase::Open)
+        let fd: std::os::fd::OwnedFd = std::fs::File::open("/dev/null").unwrap().into();
+        Conn::new(fd.into(), Phase::Open)
     }
 
     #[test]

@@ -5,23 +5,22 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{Shutdown, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::Range;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
-
-use socket2::{Domain, Protocol, SockRef, Socket, Type};
+use std::time::{Duration, Instant};
 
 use crate::buf::{Landing, Pool, ReadBuf, Slice, WriteRange};
 use crate::bus::{Bus, Mailbox};
+use crate::config::ShardConfig;
 use crate::conn::{Conn, Conns, Phase, Receiving};
 use crate::fs::File;
 use crate::helper::Helper;
 use crate::output::Spares;
+use crate::seam::{self, Ring, Socket, simulated};
 use crate::service::{CloseReason, ConnId, ShardId};
 use crate::stats::{self, CoreStats, Counts};
-use crate::uring::{Group, Ring};
+use crate::uring::Group;
 
 /// Below this size a copy is cheaper than a zero-copy send.
 const ZERO_COPY_BYTES_MIN: usize = 32 << 10;
@@ -38,6 +37,7 @@ const SLEPT_MS: i64 = 3_600_000;
 /// How long the machine has been suspended since it was booted, milliseconds.
 fn slept_ms() -> i64 {
     use rustix::time::{ClockId, clock_gettime};
+    simulated!(0);
     let ms = |clock| {
         let now = clock_gettime(clock);
         now.tv_sec * 1000 + now.tv_nsec / 1_000_000
@@ -60,6 +60,18 @@ pub(crate) struct Limits {
     pub(crate) large_buffers: usize,
     pub(crate) zero_copy: bool,
     pub(crate) spin: Duration,
+}
+
+impl Limits {
+    pub(crate) fn of(config: &ShardConfig) -> Limits {
+        Limits {
+            connections_max: config.connections_max,
+            small_buffer_bytes: config.receive_small_buffer_bytes,
+            large_buffers: usize::from(config.receive_buffers),
+            zero_copy: config.send_zero_copy,
+            spin: config.spin,
+        }
+    }
 }
 
 /// A shard, as its service sees it.
@@ -87,7 +99,7 @@ pub struct Core<M> {
     /// Connections that wait for receive buffers, in rotation.
     pub(crate) starved: VecDeque<ConnId>,
     /// Descriptors of ended connections, closed once all that names them is submitted.
-    pub(crate) graveyard: Vec<OwnedFd>,
+    pub(crate) graveyard: Vec<Socket>,
     pool: Pool,
     helper: Helper,
     helpers: Arc<Helper>,
@@ -136,9 +148,9 @@ impl<M: Send + 'static> Core<M> {
             pool: parts.pool,
             helper: parts.helper,
             helpers: parts.helpers,
-            now: Instant::now(),
+            now: seam::now(),
             wall_ms: 0,
-            made: (Instant::now(), 0),
+            made: (seam::now(), 0),
             slept_ms: slept_ms(),
         };
         core.tick();
@@ -148,9 +160,8 @@ impl<M: Send + 'static> Core<M> {
 
     /// Looks at the clocks; done once per turn.
     pub(crate) fn tick(&mut self) {
-        self.now = Instant::now();
-        let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        self.wall_ms = since.map_or(0, |since| since.as_millis() as i64);
+        self.now = seam::now();
+        self.wall_ms = seam::wall_ms();
         if self.wall_ms - self.steady_ms() >= SLEPT_MS {
             let slept_ms = slept_ms();
             self.made.1 += slept_ms - std::mem::replace(&mut self.slept_ms, slept_ms);
@@ -289,9 +300,7 @@ impl<M: Send + 'static> Core<M> {
     /// Connects to a peer. The outcome is told by [`crate::Service::connected`] or
     /// [`crate::Service::closed`]; what is sent before waits for it.
     pub fn connect(&mut self, to: SocketAddr) -> io::Result<ConnId> {
-        let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
-        socket.set_tcp_nodelay(true)?;
-        let conn = self.conns.insert(Conn::new(socket.into(), Phase::Connecting));
+        let conn = self.conns.insert(Conn::new(Socket::outgoing(to)?, Phase::Connecting));
         let fd = self.conns.get(conn).map(Conn::descriptor).expect("just inserted");
         self.ring.connect(Conns::key(conn), fd, to);
         Ok(conn)
@@ -311,9 +320,9 @@ impl<M: Send + 'static> Core<M> {
         at: u64,
         range: &WriteRange,
     ) -> (io::Result<()>, Duration) {
-        let begun = Instant::now();
+        let begun = seam::now();
         let result = range.write_to(file, at);
-        (result, begun.elapsed())
+        (result, seam::now() - begun)
     }
 
     /// Reads up to `bytes` into the start of the buffer.
@@ -428,8 +437,8 @@ impl<M> Core<M> {
         if found.in_ring() {
             self.ring.cancel_all_of(found.descriptor());
             // A send whose peer has hung up and reads nothing may be where no cancel finds it (seen
-            // on Linux 6.18): it ends with the socket. That this fails says that it has ended.
-            let _ = SockRef::from(&found.fd).shutdown(Shutdown::Both);
+            // on Linux 6.18): it ends with the socket.
+            found.socket.shut_down();
         }
         if let Some(why) = why {
             self.closed.push((conn, why));
@@ -441,7 +450,7 @@ impl<M> Core<M> {
     pub(crate) fn free_if_done(&mut self, conn: ConnId) {
         let done = self.conns.get(conn).is_some_and(|c| c.phase == Phase::Dead && !c.in_ring());
         if done {
-            self.graveyard.push(self.conns.remove(conn).fd);
+            self.graveyard.push(self.conns.remove(conn).socket);
         }
     }
 

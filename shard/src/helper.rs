@@ -13,9 +13,16 @@ use crate::bus::Mailbox;
 
 type Job = Box<dyn FnOnce() + Send>;
 
+/// Runs blocking jobs for shards.
+pub(crate) enum Helper {
+    Threads(Threads),
+    #[cfg(feature = "sim")]
+    Simulated(crate::sim::Helper),
+}
+
 /// Some threads that take jobs from one queue. When the last handle is dropped, what is in the
 /// queue is done first; a stopped shard's jobs are forgotten.
-pub(crate) struct Helper {
+pub(crate) struct Threads {
     jobs: Option<Sender<Job>>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -25,7 +32,7 @@ impl Helper {
     pub(crate) fn start(name: &str, threads: usize) -> io::Result<Helper> {
         let (jobs, queue) = channel::<Job>();
         let queue = Arc::new(Mutex::new(queue));
-        let mut helper = Helper { jobs: Some(jobs), threads: Vec::new() };
+        let mut helper = Threads { jobs: Some(jobs), threads: Vec::new() };
         for _ in 0..threads {
             let queue = queue.clone();
             let thread = std::thread::Builder::new().name(name.to_owned());
@@ -35,7 +42,7 @@ impl Helper {
                 }
             })?);
         }
-        Ok(helper)
+        Ok(Helper::Threads(helper))
     }
 
     /// Has `job` run; what it returns is sent to the shard of `mailbox`.
@@ -44,7 +51,20 @@ impl Helper {
         mailbox: &Arc<Mailbox<M>>,
         job: Box<dyn FnOnce() -> M + Send>,
     ) {
-        let mailbox = mailbox.clone();
+        match self {
+            Helper::Threads(threads) => threads.give(mailbox.clone(), job),
+            #[cfg(feature = "sim")]
+            Helper::Simulated(helper) => helper.give(mailbox.clone(), job),
+        }
+    }
+}
+
+impl Threads {
+    fn give<M: Send + 'static>(
+        &self,
+        mailbox: Arc<Mailbox<M>>,
+        job: Box<dyn FnOnce() -> M + Send>,
+    ) {
         let job = move || {
             if !mailbox.is_stopped() {
                 mailbox.post(job());
@@ -61,7 +81,7 @@ fn next(queue: &Mutex<Receiver<Job>>) -> Option<Job> {
     queue.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).recv().ok()
 }
 
-impl Drop for Helper {
+impl Drop for Threads {
     fn drop(&mut self) {
         self.jobs = None;
         for thread in self.threads.drain(..) {

@@ -81,7 +81,7 @@ fn sleep<S: Service>(shard: &mut Shard<S>) -> io::Result<()> {
         return Ok(());
     }
     let wait = shard.patience().map_or(Wait::Forever, Wait::AtMost);
-    let slept = shard.core.ring.submit(wait);
+    let slept = shard.core.ring.kernel().submit(wait);
     shard.wake_up();
     slept
 }

@@ -8,6 +8,7 @@
 //!   submit once*.
 //! - Memory that the kernel may touch is owned by the ring until the kernel has said it is done.
 //! - `unsafe` lives in `uring`, `ring` and `buf` only.
+//! - Time, randomness, sockets, files and threads can be simulated (`seam`, and `sim` in tests).
 
 // This crate is where the clock, files and sockets come from; see clippy.toml.
 #![allow(clippy::disallowed_methods)]
@@ -33,9 +34,13 @@ pub mod probe;
 pub mod process;
 #[allow(unsafe_code)]
 pub mod ring;
+mod seam;
 mod service;
+#[cfg(feature = "sim")]
+pub mod sim;
 mod start;
 mod stats;
+pub mod threads;
 mod turn;
 #[allow(unsafe_code)]
 pub mod uring;
@@ -45,6 +50,7 @@ use host_absent as host_glommio;
 
 pub use config::{Host, ListenOn, ListenerConfig, ShardConfig};
 pub use core::Core;
+pub use seam::is_planted;
 pub use service::{CloseReason, ConnId, Service, ShardId};
 pub use start::{Handle, Remote, StartError, run};
 pub use stats::CoreStats;

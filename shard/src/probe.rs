@@ -73,6 +73,7 @@ fn finding(
 /// Raises the limit of open files to the most that this process may set, and says what it is.
 pub fn raise_open_files() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    crate::seam::simulated!(u64::MAX);
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     let now = if setrlimit(Resource::Nofile, raised).is_ok() { raised } else { limit };
@@ -197,6 +198,7 @@ fn cpus() -> Finding {
 
 /// Looks at a directory and its file system, by writing a small file that is then removed.
 pub fn directory(path: &Path) -> Vec<Finding> {
+    crate::seam::simulated!(Vec::new());
     let expected = "a directory that can be written to";
     let (file, dir) = match try_out(path) {
         Ok(found) => found,

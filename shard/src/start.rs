@@ -19,6 +19,7 @@ use crate::config::{Host, ListenOn, SHARDS_MAX, ShardConfig};
 use crate::core::{Core, Limits, Listening, Parts};
 use crate::helper::Helper;
 use crate::probe::{self, Finding, Level};
+use crate::seam::{self, simulated};
 use crate::service::{Service, ShardId};
 use crate::turn::Shard;
 use crate::uring::{Ring, RingConfig};
@@ -100,6 +101,14 @@ pub struct Handle<M> {
 }
 
 impl<M: Send> Handle<M> {
+    pub(crate) fn new(
+        mailboxes: Arc<[Arc<Mailbox<M>>]>,
+        threads: Vec<JoinHandle<io::Result<()>>>,
+        local_addrs: Vec<SocketAddr>,
+    ) -> Handle<M> {
+        Handle { remote: Remote { mailboxes }, threads, local_addrs }
+    }
+
     /// A sender for other threads.
     pub fn remote(&self) -> Remote<M> {
         self.remote.clone()
@@ -150,6 +159,7 @@ where
     F: Fn(ShardId) -> S + Send + Sync + 'static,
 {
     check(&config)?;
+    simulated!(sim::start_shards(&config, make).map_err(first_shard));
     let unsuitable: Vec<_> =
         probe::kernel().into_iter().filter(|finding| finding.level == Level::Fatal).collect();
     if !unsuitable.is_empty() {
@@ -185,7 +195,7 @@ where
         // A thread that has gone since is noticed by `join`.
         let _ = gate.send(());
     }
-    Ok(Handle { remote: Remote { mailboxes }, threads, local_addrs })
+    Ok(Handle::new(mailboxes, threads, local_addrs))
 }
 
 type Report = (ShardId, io::Result<()>);
@@ -253,7 +263,7 @@ fn listen(config: &ShardConfig) -> Result<(Vec<Vec<Listening>>, Vec<SocketAddr>)
             socket.listen(LISTEN_BACKLOG).map_err(|error| StartError::Listen(addr, error))?;
             let bound = socket.local_addr().ok().and_then(|bound| bound.as_socket());
             addr = bound.unwrap_or(addr);
-            own.push(Listening { index, socket });
+            own.push(Listening { index, socket: seam::Socket::Kernel(socket) });
         }
         addrs.push(addr);
     }
@@ -343,12 +353,6 @@ fn furnish<M: Send + 'static>(seat: Seat<M>) -> io::Result<Core<M>> {
     pool.touch_ahead()?;
     ring.register_pool(&pool, config.registered_bytes_max);
     bus.publish_ring(ring.duplicate_descriptor()?);
-    let limits = Limits {
-        connections_max: config.connections_max,
-        small_buffer_bytes: config.receive_small_buffer_bytes,
-        large_buffers: usize::from(config.receive_buffers),
-        zero_copy: config.send_zero_copy,
-        spin: config.spin,
-    };
+    let (ring, limits) = (seam::Ring::Kernel(ring), Limits::of(&config));
     Ok(Core::new(Parts { ring, bus, mailbox, helper, helpers, pool, listening, limits }))
 }

@@ -6,14 +6,15 @@
 //! taken after that call, before the queue is looked at.
 
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
 use crate::buf::Landing;
 use crate::conn::{Conn, Conns, Phase, Receiving};
 use crate::core::Core;
+use crate::seam::{self, Buffer, Socket};
 use crate::service::{CloseReason, ConnId, Service, ShardId};
-use crate::uring::{Completion, Group, RawCompletion, Received, SendBatch, Wait};
+use crate::uring::{Completion, Group, RawCompletion, SendBatch};
 
 /// Connections of one listener that are taken in a turn at most, before those that are there have
 /// theirs.
@@ -71,14 +72,14 @@ impl<S: Service> Shard<S> {
         self.service.start(&mut self.core);
         for listening in &self.core.listening {
             for _ in 0..ACCEPTS_ARMED {
-                self.core.ring.accept(listening.index, listening.socket.as_raw_fd());
+                self.core.ring.accept(listening.index, listening.socket.descriptor());
             }
         }
     }
 
     /// Has the ring tell of what other threads post.
     pub(crate) fn watch_mailbox(&mut self) {
-        self.core.ring.poll(self.core.mailbox.bell.as_raw_fd());
+        self.core.ring.kernel().poll(self.core.mailbox.bell.as_raw_fd());
     }
 
     /// One turn.
@@ -94,10 +95,8 @@ impl<S: Service> Shard<S> {
         self.core.flush_output();
         self.core.rearm_starved();
         let Core { bus, ring, .. } = &mut self.core;
-        bus.bells(|descriptor| ring.ring_doorbell(descriptor));
-        if ring.needs_submit() {
-            ring.submit(Wait::No)?;
-        }
+        bus.bells(|descriptor| ring.kernel().ring_doorbell(descriptor));
+        ring.submit()?;
         self.core.graveyard.clear();
         if self.core.stopping || self.core.mailbox.is_stopped() {
             return Ok(Turn::Stop);
@@ -123,7 +122,7 @@ impl<S: Service> Shard<S> {
     pub(crate) fn patience(&self) -> Option<Duration> {
         let deadlines = [self.core.wake_at, self.resting_until];
         let next = deadlines.into_iter().flatten().min()?;
-        Some(next.saturating_duration_since(Instant::now()))
+        Some(next.saturating_duration_since(seam::now()))
     }
 
     /// How long the shard looks for work before it sleeps.
@@ -153,11 +152,18 @@ impl<S: Service> Shard<S> {
     }
 
     fn completions(&mut self) -> bool {
+        #[cfg(feature = "sim")]
+        if let seam::Ring::Simulated(ring) = &mut self.core.ring {
+            let completions = ring.reap();
+            let busy = !completions.is_empty();
+            completions.into_iter().for_each(|completion| self.complete(completion));
+            return busy;
+        }
         let mut raw = std::mem::take(&mut self.raw);
-        self.core.ring.reap(&mut raw);
+        self.core.ring.kernel().reap(&mut raw);
         let busy = !raw.is_empty();
         for entry in raw.drain(..) {
-            if let Some(completion) = self.core.ring.interpret(entry) {
+            if let Some(completion) = self.core.ring.kernel().interpret(entry) {
                 self.complete(completion);
             }
         }
@@ -165,7 +171,7 @@ impl<S: Service> Shard<S> {
         busy
     }
 
-    fn complete(&mut self, completion: Completion) {
+    fn complete(&mut self, completion: Completion<impl Into<Socket>, impl Buffer>) {
         match completion {
             Completion::Received { conn, result, more } => {
                 let conn = self.core.conns.by_key(conn);
@@ -183,7 +189,7 @@ impl<S: Service> Shard<S> {
                 self.service.disk_done(&mut self.core, token, result, read);
             }
             Completion::Accepted { listener, result } => {
-                self.accepted(listener, result);
+                self.accepted(listener, result.map(Into::into));
             }
             Completion::Connected { conn, result } => {
                 let conn = self.core.conns.by_key(conn);
@@ -198,7 +204,7 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    fn received(&mut self, conn: ConnId, result: io::Result<Option<Received>>, more: bool) {
+    fn received(&mut self, conn: ConnId, result: io::Result<Option<impl Buffer>>, more: bool) {
         if !more {
             let found = self.core.conns.get_mut(conn).expect("kept until the ring is done");
             found.receiving = Receiving::Off;
@@ -207,7 +213,7 @@ impl<S: Service> Shard<S> {
             Ok(Some(buffer)) => {
                 self.bytes(conn, &buffer);
                 self.fit_group(conn, &buffer);
-                self.core.ring.recycle(buffer);
+                buffer.recycle(&mut self.core.ring);
             }
             Ok(None) => self.input_ended(conn),
             Err(error) => self.receive_failed(conn, &error),
@@ -293,7 +299,7 @@ impl<S: Service> Shard<S> {
     }
 
     /// Moves a connection between the large and the small receive buffers, by what it sends.
-    fn fit_group(&mut self, conn: ConnId, buffer: &Received) {
+    fn fit_group(&mut self, conn: ConnId, buffer: &impl Buffer) {
         let small = self.core.limits.small_buffer_bytes;
         let Some(found) = self.core.conns.get_mut(conn) else { return };
         if found.phase != Phase::Open || found.group != buffer.group() {
@@ -354,16 +360,16 @@ impl<S: Service> Shard<S> {
         self.service.connected(&mut self.core, conn);
     }
 
-    fn accepted(&mut self, listener: usize, result: io::Result<OwnedFd>) {
+    fn accepted(&mut self, listener: usize, result: io::Result<Socket>) {
         if !matches!(&result, Err(error) if out_of_resources(error)) {
             self.accept_again(listener);
         }
         match result {
-            Ok(fd) if self.core.conns.len() >= self.core.limits.connections_max => {
-                drop(fd);
+            Ok(socket) if self.core.conns.len() >= self.core.limits.connections_max => {
+                drop(socket);
                 self.refuse("connections_max is reached");
             }
-            Ok(fd) => self.admit(listener, fd),
+            Ok(socket) => self.admit(listener, socket),
             Err(error) if out_of_resources(&error) => {
                 self.resting.push(listener);
                 self.resting_until = Some(self.core.now() + ACCEPT_REST);
@@ -377,15 +383,12 @@ impl<S: Service> Shard<S> {
     fn accept_again(&mut self, listener: usize) {
         let found = self.core.listening.iter().find(|listening| listening.index == listener);
         let found = found.expect("a listener of this shard");
-        self.core.ring.accept(listener, found.socket.as_raw_fd());
+        self.core.ring.accept(listener, found.socket.descriptor());
     }
 
-    fn admit(&mut self, listener: usize, fd: OwnedFd) {
-        let socket = socket2::Socket::from(fd);
-        let peer = socket.peer_addr().ok().and_then(|addr| addr.as_socket());
-        // No address: the peer has gone already.
-        let Some(peer) = peer else { return };
-        let conn = self.core.conns.insert(Conn::new(socket.into(), Phase::Open));
+    fn admit(&mut self, listener: usize, socket: Socket) {
+        let Some(peer) = socket.peer() else { return };
+        let conn = self.core.conns.insert(Conn::new(socket, Phase::Open));
         if self.service.accepted(&mut self.core, conn, listener, peer) {
             self.start_receiving(conn);
         } else {

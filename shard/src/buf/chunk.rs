@@ -14,6 +14,7 @@ use std::sync::Arc;
 use super::pool::Shared;
 use super::{BLOCK_BYTES, CHUNK_BYTES_MIN};
 use crate::fs::File;
+use crate::seam::simulated;
 
 /// A piece of a pool's region; it returns to the pool when dropped.
 #[derive(Debug)]
@@ -191,6 +192,7 @@ impl WriteRange {
 
     /// Writes them all to a file at `at`, waiting for it on this thread.
     pub(crate) fn write_to(&self, file: &File, at: u64) -> io::Result<()> {
+        simulated!(file.write_at(at, &self.to_vec()));
         let mut written = 0;
         while written < self.len() {
             let (from, left) = (self.start as usize + written, self.len() - written);
@@ -211,6 +213,13 @@ impl WriteRange {
             }
         }
         Ok(())
+    }
+
+    /// A copy of the bytes as they are now, for the simulated disk. They are initialised
+    /// ([`AppendChunk::write`]), and a simulation has one thread, so nothing appends meanwhile.
+    #[cfg(feature = "sim")]
+    pub(crate) fn to_vec(&self) -> Vec<u8> {
+        Slice { piece: self.piece.clone(), start: self.start, end: self.end }.to_vec()
     }
 
     /// Where the bytes are, for the kernel; valid as long as the range lives.
@@ -261,6 +270,14 @@ impl ReadBuf {
     pub fn freeze(self) -> Slice {
         let end = self.len as u32;
         Slice { piece: Arc::new(self.piece), start: 0, end }
+    }
+
+    /// The buffer after the simulated disk has read `bytes` into it.
+    #[cfg(feature = "sim")]
+    pub(crate) fn filled_with(self, bytes: &[u8]) -> ReadBuf {
+        let mut chunk = AppendChunk::new(self.piece);
+        chunk.append(bytes);
+        ReadBuf { piece: Arc::into_inner(chunk.piece).expect("no slice was made"), len: chunk.len }
     }
 
     /// Where the kernel is to put bytes from this position on.

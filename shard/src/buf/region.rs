@@ -51,6 +51,8 @@ impl Region {
     /// for every 4 KiB.
     #[cfg(not(miri))]
     pub fn with_large_pages(self) -> Region {
+        // Simulated processes are many and use little: zeroing large pages would dominate.
+        crate::seam::simulated!(self);
         // SAFETY: the range is this region's mapping. Advice may fail: it only costs speed.
         unsafe { libc::madvise(self.base.as_ptr().cast(), self.bytes, libc::MADV_HUGEPAGE) };
         self

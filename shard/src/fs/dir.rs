@@ -1,13 +1,14 @@
 //! A data directory: small blocking operations by paths relative to it.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Mutex;
 
 use rustix::fs::{Advice, FlockOperation};
 
 use super::{File, OpenMode};
+use crate::seam::simulated;
 
 /// Added to the name of a file that is about to replace another.
 pub const REPLACEMENT_SUFFIX: &str = ".tmp";
@@ -35,7 +36,8 @@ pub struct Space {
 /// The file system that holds a directory.
 #[derive(Debug)]
 pub struct Volume {
-    dir: fs::File,
+    /// `None` in a simulation.
+    dir: Option<fs::File>,
     /// A flush has failed.
     failed: Mutex<bool>,
 }
@@ -47,11 +49,13 @@ impl Volume {
     /// The system's, for any write that failed since [`DataDir::volume`] was called (Linux 5.8). It
     /// tells each error once; whoever asks later learns that there was one.
     pub fn sync(&self) -> io::Result<()> {
+        simulated!(sim::disk::with(|disk| disk.sync_volume()));
+        let dir = self.dir.as_ref().expect("a real volume has a directory");
         let mut failed = self.failed.lock().expect("nobody panics while holding this");
         if *failed {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }
-        rustix::fs::syncfs(&self.dir).inspect_err(|_| *failed = true)?;
+        rustix::fs::syncfs(dir).inspect_err(|_| *failed = true)?;
         Ok(())
     }
 }
@@ -59,7 +63,7 @@ impl Volume {
 /// A write lock on a whole file, held until dropped. Another process that asks is refused.
 #[derive(Debug)]
 pub struct Lock {
-    _file: fs::File,
+    _file: File,
 }
 
 /// A directory, in which all paths are relative and stay inside.
@@ -67,11 +71,16 @@ pub struct Lock {
 pub struct DataDir(PathBuf);
 
 impl DataDir {
-    /// Names a directory and makes it, with its parents, where it is missing.
+    /// Names a directory and makes it, with its parents, where it is missing. What is made is
+    /// flushed: a power loss would otherwise take the directory with all that is flushed in it.
     pub fn create(path: impl Into<PathBuf>) -> io::Result<DataDir> {
-        let path = path.into();
-        fs::create_dir_all(&path)?;
-        Ok(DataDir(path))
+        let dir = DataDir(path.into());
+        let is_missing = |path: &&Path| matches!(DataDir(path.into()).exists(""), Ok(false));
+        let absolute = std::path::absolute(&dir.0)?;
+        let missing = absolute.ancestors().take_while(is_missing).count();
+        create_dir_all(&dir.0)?;
+        absolute.ancestors().skip(1).take(missing).try_for_each(sync_dir)?;
+        Ok(dir)
     }
 
     /// Where it is.
@@ -84,6 +93,7 @@ impl DataDir {
     /// # Errors
     /// The system's.
     pub fn space(&self) -> io::Result<Space> {
+        simulated!(sim::disk::with(|disk| Ok(disk.space())));
         let volume = rustix::fs::statvfs(&self.0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
         Ok(Space { total: bytes(volume.f_blocks), usable: bytes(volume.f_bavail) })
@@ -94,7 +104,8 @@ impl DataDir {
     /// # Errors
     /// The system's.
     pub fn volume(&self) -> io::Result<Volume> {
-        Ok(Volume { dir: fs::File::open(&self.0)?, failed: Mutex::new(false) })
+        simulated!(Ok(Volume { dir: None, failed: Mutex::new(false) }));
+        Ok(Volume { dir: Some(fs::File::open(&self.0)?), failed: Mutex::new(false) })
     }
 
     /// The full path of something inside; "" is the directory itself.
@@ -109,6 +120,7 @@ impl DataDir {
 
     /// What is in a directory, sorted by name. Names that are not UTF-8 are passed over.
     pub fn list(&self, dir: impl AsRef<Path>) -> io::Result<Vec<Entry>> {
+        simulated!(sim::disk::with(|disk| disk.list(&self.path(dir))));
         let mut entries = Vec::new();
         for entry in fs::read_dir(self.path(dir))? {
             let entry = entry?;
@@ -127,16 +139,19 @@ impl DataDir {
 
     /// Whether there is a file or directory of this name.
     pub fn exists(&self, path: impl AsRef<Path>) -> io::Result<bool> {
+        simulated!(Ok(self.size(path).is_ok()));
         self.path(path).try_exists()
     }
 
     /// Bytes of a file.
     pub fn size(&self, path: impl AsRef<Path>) -> io::Result<u64> {
+        simulated!(sim::disk::with(|disk| disk.size_at(&self.path(path))));
         Ok(fs::metadata(self.path(path))?.len())
     }
 
     /// All of a file.
     pub fn read_file(&self, path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+        simulated!(sim::disk::with(|disk| disk.read_file(&self.path(path))));
         fs::read(self.path(path))
     }
 
@@ -149,6 +164,7 @@ impl DataDir {
     /// comes from the disk. What is yet to be written stays.
     pub fn forget(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let file = File::open_buffered(&self.path(path), OpenMode::Read)?;
+        simulated!(sim::disk::with(|disk| disk.drop_clean_pages(file.simulated())));
         Ok(rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?)
     }
 
@@ -163,15 +179,19 @@ impl DataDir {
         let path = self.path(path);
         let mut replacement = path.clone().into_os_string();
         replacement.push(REPLACEMENT_SUFFIX);
+        let replacement = PathBuf::from(replacement);
         let write = || {
-            let mut file = fs::File::create(&replacement)?;
-            file.write_all(bytes)?;
+            let file = File::open_buffered(&replacement, OpenMode::Create)?;
+            if file.size()? > 0 {
+                file.set_size(0)?;
+            }
+            file.write_at(0, bytes)?;
             file.sync_all()?;
-            fs::rename(&replacement, &path)
+            rename(&replacement, &path)
         };
         if let Err(error) = write() {
             // On a full disk it would keep the space that others wait for.
-            let _ = fs::remove_file(&replacement);
+            let _ = remove_file(&replacement);
             return Err(error);
         }
         sync_dir(path.parent().unwrap_or(&self.0))
@@ -194,24 +214,25 @@ impl DataDir {
 
     /// Removes a file.
     pub fn remove(&self, path: impl AsRef<Path>) -> io::Result<()> {
-        fs::remove_file(self.path(path))
+        remove_file(&self.path(path))
     }
 
     /// Removes a directory and all in it.
     pub fn remove_dir_all(&self, dir: impl AsRef<Path>) -> io::Result<()> {
         let path = self.path(dir);
         assert!(path != self.0, "the data directory itself is never removed");
+        simulated!(sim::disk::with(|disk| disk.remove_dir_all(&path)));
         fs::remove_dir_all(path)
     }
 
     /// Gives a file or directory another name.
     pub fn rename(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
-        fs::rename(self.path(from), self.path(to))
+        rename(&self.path(from), &self.path(to))
     }
 
     /// Makes a directory, with its parents; one that is there is left as it is.
     pub fn create_dir(&self, dir: impl AsRef<Path>) -> io::Result<()> {
-        fs::create_dir_all(self.path(dir))
+        create_dir_all(&self.path(dir))
     }
 
     /// Opens a file for direct I/O; see [`File::open_direct`].
@@ -228,9 +249,9 @@ impl DataDir {
     /// The lock is of the kind that Java's `FileChannel.lock` takes, which belongs to the
     /// process: closing the file anywhere in this process lets go of it.
     pub fn lock(&self, path: impl AsRef<Path>) -> io::Result<Option<Lock>> {
-        let path = self.path(path);
-        let mut options = fs::OpenOptions::new();
-        let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = self.open_buffered(path, OpenMode::Create)?;
+        // A simulated machine has one process.
+        simulated!(Ok(Some(Lock { _file: file })));
         match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Some(Lock { _file: file })),
             Err(rustix::io::Errno::ACCESS | rustix::io::Errno::AGAIN) => Ok(None),
@@ -240,5 +261,21 @@ impl DataDir {
 }
 
 fn sync_dir(path: &Path) -> io::Result<()> {
+    simulated!(sim::disk::with(|disk| disk.sync_dir(path)));
     fs::File::open(path)?.sync_all()
+}
+
+fn create_dir_all(path: &Path) -> io::Result<()> {
+    simulated!(sim::disk::with(|disk| disk.create_dir_all(path)));
+    fs::create_dir_all(path)
+}
+
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    simulated!(sim::disk::with(|disk| disk.rename(from, to)));
+    fs::rename(from, to)
+}
+
+fn remove_file(path: &Path) -> io::Result<()> {
+    simulated!(sim::disk::with(|disk| disk.remove_file(path)));
+    fs::remove_file(path)
 }

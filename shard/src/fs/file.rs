@@ -10,6 +10,9 @@ use std::sync::Arc;
 use rustix::fs::{AtFlags, FallocateFlags, OFlags, StatxFlags};
 
 use crate::buf::BLOCK_BYTES;
+use crate::seam::simulated;
+#[cfg(feature = "sim")]
+use crate::sim::disk::OpenFile;
 
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,17 +40,48 @@ pub struct DirectAlignment {
 /// holds one for each operation in flight.
 #[derive(Clone, Debug)]
 pub struct File {
-    inner: Arc<std::fs::File>,
+    inner: Handle,
     direct: bool,
 }
 
+#[derive(Clone, Debug)]
+enum Handle {
+    Kernel(Arc<std::fs::File>),
+    #[cfg(feature = "sim")]
+    Simulated(OpenFile),
+}
+
+#[cfg(feature = "sim")]
 impl File {
+    fn open_simulated(path: &Path, mode: OpenMode, direct: bool) -> io::Result<File> {
+        let file = crate::sim::disk::with(|disk| disk.open(path, mode, direct))?;
+        Ok(File { inner: Handle::Simulated(file), direct })
+    }
+
+    pub(crate) fn simulated(&self) -> OpenFile {
+        match self.inner {
+            Handle::Simulated(file) => file,
+            Handle::Kernel(_) => unreachable!("a simulated process has only simulated files"),
+        }
+    }
+}
+
+impl File {
+    fn kernel(&self) -> &std::fs::File {
+        match &self.inner {
+            Handle::Kernel(file) => file,
+            #[cfg(feature = "sim")]
+            Handle::Simulated(_) => unreachable!("a simulated file has no descriptor"),
+        }
+    }
+
     /// Opens for direct I/O. Where the file system refuses it, or asks for more than
     /// [`BLOCK_BYTES`] of alignment, the file is opened buffered: see [`File::is_direct`].
     pub fn open_direct(path: &Path, mode: OpenMode) -> io::Result<File> {
+        simulated!(File::open_simulated(path, mode, true));
         match open(path, mode, OFlags::DIRECT.bits() as i32) {
             Ok(inner) => {
-                let file = File { inner: Arc::new(inner), direct: true };
+                let file = File { inner: Handle::Kernel(Arc::new(inner)), direct: true };
                 let suits = file.alignment()?.is_none_or(|found| {
                     let block = BLOCK_BYTES as u32;
                     found.memory <= block && found.offset <= block
@@ -63,7 +97,8 @@ impl File {
 
     /// Opens for I/O through the page cache.
     pub fn open_buffered(path: &Path, mode: OpenMode) -> io::Result<File> {
-        Ok(File { inner: Arc::new(open(path, mode, 0)?), direct: false })
+        simulated!(File::open_simulated(path, mode, false));
+        Ok(File { inner: Handle::Kernel(Arc::new(open(path, mode, 0)?)), direct: false })
     }
 
     /// Whether I/O goes past the page cache.
@@ -73,7 +108,8 @@ impl File {
 
     /// What direct I/O asks for here, where the kernel says so. `None`: it does not say.
     pub fn alignment(&self) -> io::Result<Option<DirectAlignment>> {
-        let found = rustix::fs::statx(&*self.inner, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN);
+        simulated!(Ok(None));
+        let found = rustix::fs::statx(self.kernel(), "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN);
         let found = match found {
             Ok(found) => found,
             Err(rustix::io::Errno::NOSYS | rustix::io::Errno::INVAL) => return Ok(None),
@@ -86,14 +122,16 @@ impl File {
 
     /// Bytes of the file.
     pub fn size(&self) -> io::Result<u64> {
-        Ok(self.inner.metadata()?.len())
+        simulated!(sim::disk::with(|disk| Ok(disk.size(self.simulated()))));
+        Ok(self.kernel().metadata()?.len())
     }
 
     /// Allocates `from..to` on the disk and makes the file that large if it is smaller. Where
     /// the file system cannot allocate, only the size is set.
     pub fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
         assert!(from < to, "an allocation has bytes");
-        match rustix::fs::fallocate(&*self.inner, FallocateFlags::empty(), from, to - from) {
+        simulated!(sim::disk::with(|disk| disk.allocate(self.simulated(), to)));
+        match rustix::fs::fallocate(self.kernel(), FallocateFlags::empty(), from, to - from) {
             Ok(()) => Ok(()),
             Err(rustix::io::Errno::OPNOTSUPP) => {
                 if self.size()? < to {
@@ -108,19 +146,28 @@ impl File {
 
     /// Cuts or extends the file.
     pub fn set_size(&self, bytes: u64) -> io::Result<()> {
-        self.inner.set_len(bytes)
+        simulated!(sim::disk::with(|disk| disk.set_size(self.simulated(), bytes)));
+        self.kernel().set_len(bytes)
     }
 
     /// Flushes the file's bytes, and as much of its metadata as is needed to read them.
     pub fn sync_data(&self) -> io::Result<()> {
-        self.inner.sync_data()
+        simulated!(sim::disk::with(|disk| disk.sync(self.simulated())));
+        self.kernel().sync_data()
+    }
+
+    /// Flushes the file's bytes and all its metadata.
+    pub(super) fn sync_all(&self) -> io::Result<()> {
+        simulated!(self.sync_data());
+        self.kernel().sync_all()
     }
 
     /// Reads up to `bytes.len()` bytes; fewer only at the end of the file.
     pub fn read_at(&self, at: u64, bytes: &mut [u8]) -> io::Result<usize> {
+        simulated!(sim::disk::with(|disk| disk.read(self.simulated(), at, bytes)));
         let mut filled = 0;
         while filled < bytes.len() {
-            match self.inner.read_at(&mut bytes[filled..], at + filled as u64) {
+            match self.kernel().read_at(&mut bytes[filled..], at + filled as u64) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -132,25 +179,27 @@ impl File {
 
     /// Writes all of `bytes`.
     pub fn write_at(&self, at: u64, bytes: &[u8]) -> io::Result<()> {
-        self.inner.write_all_at(bytes, at)
+        simulated!(sim::disk::with(|disk| disk.write(self.simulated(), at, bytes)));
+        self.kernel().write_all_at(bytes, at)
     }
 }
 
 impl AsFd for File {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.inner.as_fd()
+        self.kernel().as_fd()
     }
 }
 
 impl AsRawFd for File {
     fn as_raw_fd(&self) -> RawFd {
-        self.inner.as_raw_fd()
+        self.kernel().as_raw_fd()
     }
 }
 
 /// Whether a page of the page cache is one of our blocks: then direct and buffered writes of
 /// different blocks never meet.
 pub fn pages_are_blocks() -> bool {
+    simulated!(true);
     rustix::param::page_size() == BLOCK_BYTES
 }
 

@@ -15,6 +15,7 @@ use std::io::{self, Read};
 
 /// Fills `bytes` from the system's random source.
 pub fn random(bytes: &mut [u8]) -> io::Result<()> {
+    crate::seam::simulated!(sim::random().fill(bytes));
     std::fs::File::open("/dev/urandom")?.read_exact(bytes)
 }
 

@@ -66,15 +66,15 @@ pub enum Wait {
     AtMost(Duration),
 }
 
-/// What came out of the ring.
+/// What came out of the ring. The simulated ring has sockets and buffers of its own types.
 #[derive(Debug)]
-pub enum Completion {
+pub enum Completion<Socket = OwnedFd, Buffer = Received> {
     /// A connection arrived, or accepting failed.
     Accepted {
         /// The key given to [`Ring::accept`].
         listener: usize,
         /// The connection.
-        result: io::Result<OwnedFd>,
+        result: io::Result<Socket>,
     },
     /// Bytes of a connection; an empty `Ok` is its end. Without `more` the receive must be
     /// armed again.
@@ -82,7 +82,7 @@ pub enum Completion {
         /// The key given to [`Ring::receive`].
         conn: u64,
         /// The bytes, to be given back by [`Ring::recycle`].
-        result: io::Result<Option<Received>>,
+        result: io::Result<Option<Buffer>>,
         /// The receive is still armed.
         more: bool,
     },

@@ -96,6 +96,17 @@ impl SendBatch {
         self.bytes
     }
 
+    /// A copy of the first `bytes` that are not sent yet.
+    #[cfg(feature = "sim")]
+    pub(crate) fn copy_front(&self, bytes: usize) -> Vec<u8> {
+        let mut copy = Vec::with_capacity(bytes);
+        for (piece, vector) in self.pieces.iter().zip(&self.vectors) {
+            let unsent = &piece.bytes()[piece.bytes().len() - vector.iov_len..];
+            copy.extend_from_slice(&unsent[..unsent.len().min(bytes - copy.len())]);
+        }
+        copy
+    }
+
     /// Passes over what was sent.
     pub fn advance(&mut self, mut sent: usize) {
         assert!(sent <= self.bytes, "no more is sent than there is");

@@ -1,0 +1,196 @@
+//! Where a shard meets either the kernel or the simulation: its ring, sockets and clocks.
+//!
+//! Invariant: without the `sim` feature, which only tests turn on, each enum here has one variant
+//! and `simulated!` expands to nothing, so production code pays nothing for the seam.
+
+use std::io;
+use std::net::{Shutdown, SocketAddr};
+use std::ops::{Deref, Range};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::time::{Instant, SystemTime};
+
+use socket2::{Domain, Protocol, Type};
+
+use crate::buf::{Landing, ReadBuf, WriteRange};
+use crate::fs::File;
+#[cfg(feature = "sim")]
+use crate::sim;
+use crate::uring::{self, Group, Received, SendBatch, Wait};
+
+/// Returns the expression from the enclosing function if this thread runs a simulated process.
+macro_rules! simulated {
+    ($result:expr) => {
+        #[cfg(feature = "sim")]
+        if $crate::sim::is_active() {
+            #[allow(unused_imports)]
+            use $crate::sim;
+            return $result;
+        }
+    };
+}
+pub(crate) use simulated;
+
+/// Whether the simulation on this thread has switched on the deliberate bug with this number.
+/// Constantly `false` without the `sim` feature, so the compiler removes the bug.
+#[inline(always)]
+pub fn is_planted(_bug: u32) -> bool {
+    simulated!(sim::planted() == Some(_bug));
+    false
+}
+
+/// The monotonic clock.
+#[inline]
+pub(crate) fn now() -> Instant {
+    simulated!(sim::now());
+    Instant::now()
+}
+
+/// The wall clock, in milliseconds since 1970.
+#[inline]
+pub(crate) fn wall_ms() -> i64 {
+    simulated!(sim::wall_ms());
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    since.map_or(0, |since| since.as_millis() as i64)
+}
+
+/// A TCP socket, closed when dropped.
+#[derive(Debug)]
+pub(crate) enum Socket {
+    Kernel(socket2::Socket),
+    #[cfg(feature = "sim")]
+    Simulated(sim::Socket),
+}
+
+impl Socket {
+    /// A socket that is yet to be connected to `to`.
+    pub(crate) fn outgoing(to: SocketAddr) -> io::Result<Socket> {
+        simulated!(sim::Socket::outgoing().map(Socket::Simulated));
+        let domain = Domain::for_address(to);
+        let socket = socket2::Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
+        socket.set_tcp_nodelay(true)?;
+        Ok(Socket::Kernel(socket))
+    }
+
+    /// The number by which the ring knows the socket.
+    #[inline]
+    pub(crate) fn descriptor(&self) -> RawFd {
+        match self {
+            Socket::Kernel(socket) => socket.as_raw_fd(),
+            #[cfg(feature = "sim")]
+            Socket::Simulated(socket) => socket.descriptor(),
+        }
+    }
+
+    /// The peer's address; `None` if the peer has gone already.
+    pub(crate) fn peer(&self) -> Option<SocketAddr> {
+        match self {
+            Socket::Kernel(socket) => socket.peer_addr().ok()?.as_socket(),
+            #[cfg(feature = "sim")]
+            Socket::Simulated(socket) => socket.peer(),
+        }
+    }
+
+    /// Ends both directions, unless they have ended already.
+    pub(crate) fn shut_down(&self) {
+        match self {
+            Socket::Kernel(socket) => drop(socket.shutdown(Shutdown::Both)),
+            #[cfg(feature = "sim")]
+            Socket::Simulated(socket) => socket.shut_down(),
+        }
+    }
+}
+
+impl From<OwnedFd> for Socket {
+    fn from(fd: OwnedFd) -> Socket {
+        Socket::Kernel(fd.into())
+    }
+}
+
+/// Received bytes in a buffer of the ring.
+pub(crate) trait Buffer: Deref<Target = [u8]> {
+    /// The group that the buffer is from.
+    fn group(&self) -> Group;
+    /// Gives the buffer back.
+    fn recycle(self, ring: &mut Ring);
+}
+
+impl Buffer for Received {
+    #[inline]
+    fn group(&self) -> Group {
+        Received::group(self)
+    }
+
+    #[inline]
+    fn recycle(self, ring: &mut Ring) {
+        ring.kernel().recycle(self);
+    }
+}
+
+/// A shard's ring. [`uring::Ring`] documents the operations.
+#[allow(clippy::large_enum_variant, reason = "there is one per shard")]
+pub(crate) enum Ring {
+    Kernel(uring::Ring),
+    #[cfg(feature = "sim")]
+    Simulated(sim::Ring),
+}
+
+/// Defines methods that call the method of the same name on whichever ring this is.
+macro_rules! forward {
+    ($($name:ident($($argument:ident: $kind:ty),*) $(-> $result:ty)?;)*) => {$(
+        #[inline]
+        pub(crate) fn $name(&mut self, $($argument: $kind),*) $(-> $result)? {
+            match self {
+                Ring::Kernel(ring) => ring.$name($($argument),*),
+                #[cfg(feature = "sim")]
+                Ring::Simulated(ring) => ring.$name($($argument),*),
+            }
+        }
+    )*};
+}
+
+impl Ring {
+    forward! {
+        has_completions() -> bool;
+        accept(listener: usize, fd: RawFd);
+        connect(conn: u64, fd: RawFd, to: SocketAddr);
+        receive(conn: u64, fd: RawFd, group: Group);
+        receive_once(conn: u64, fd: RawFd, group: Group, bytes: usize);
+        land(conn: u64, fd: RawFd, landing: Landing);
+        send(conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool);
+        cancel_receive(conn: u64);
+        cancel_all_of(fd: RawFd);
+        write(file: File, at: u64, range: WriteRange, token: u64);
+        read(file: File, at: u64, buf: ReadBuf, bytes: usize, token: u64);
+        sync(file: File, token: u64);
+        write_back(file: File, range: Range<u64>, token: u64);
+        allocate(file: File, from: u64, to: u64, token: u64);
+    }
+
+    /// Submits what is queued, if anything is. A simulated ring queues nothing.
+    #[inline]
+    pub(crate) fn submit(&mut self) -> io::Result<()> {
+        simulated!(Ok(()));
+        let ring = self.kernel();
+        if ring.needs_submit() { ring.submit(Wait::No) } else { Ok(()) }
+    }
+
+    /// System calls that submitted or waited.
+    pub(crate) fn submissions(&self) -> u64 {
+        match self {
+            Ring::Kernel(ring) => ring.submissions(),
+            #[cfg(feature = "sim")]
+            Ring::Simulated(_) => 0,
+        }
+    }
+
+    /// The kernel's ring, for what only a shard on a thread of its own does: sleep, wake another
+    /// thread, and reap raw completions.
+    #[inline]
+    pub(crate) fn kernel(&mut self) -> &mut uring::Ring {
+        match self {
+            Ring::Kernel(ring) => ring,
+            #[cfg(feature = "sim")]
+            Ring::Simulated(_) => unreachable!("a simulated shard has no thread of its own"),
+        }
+    }
+}

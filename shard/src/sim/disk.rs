@@ -1,0 +1,365 @@
+//! A machine's file system: the system calls under [`crate::fs`], and their failures.
+//!
+//! Invariant: from the operation at which a planned crash strikes, nothing changes the disk. The
+//! process runs on to the end of its event, sees errors only, and is then removed.
+
+use std::io;
+use std::path::{Component, Path};
+
+use super::inode::{DirNode, FileNode, Inode, SECTOR_BYTES};
+use super::{Crash, Micros, NOW, Random, Trace, current, error};
+use crate::buf::BLOCK_BYTES;
+use crate::fs::{Entry, OpenMode, Space};
+
+/// The size that the volume reports.
+const VOLUME_BYTES: u64 = 1 << 40;
+
+/// A way in which operations fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskFault {
+    /// EIO from reading files and listing directories.
+    Read,
+    /// EIO from writes, of which a part may have happened, and from changes of size.
+    Write,
+    /// EIO from flushes. A file loses some of its unflushed writes.
+    Flush,
+    /// EIO from creating, renaming and removing.
+    Directory,
+    /// ENOSPC from writing, allocating and creating.
+    NoSpace,
+    /// EMFILE from opening files and directories, accepting and connecting.
+    NoDescriptors,
+}
+
+/// A file that a simulated process has opened.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OpenFile {
+    index: usize,
+    is_writable: bool,
+    is_direct: bool,
+}
+
+pub(crate) struct Disk {
+    files: Vec<FileNode>,
+    /// The first is the root.
+    dirs: Vec<DirNode>,
+    random: Random,
+    latency: Micros,
+    /// A flush has failed while this process ran: flushing the volume reports that too.
+    has_lost_writes: bool,
+    pub(super) stalled_until: Micros,
+    /// What fails, in how many percent of the cases, and until when.
+    pub(super) fault: Option<(DiskFault, u64, Micros)>,
+    pub(super) errors: u64,
+    /// Counts changing operations down to a crash, which has happened at 0.
+    pub(super) planned_crash: Option<(u64, Crash)>,
+    pub(super) trace: Trace,
+}
+
+/// Calls `act` with the disk of the executing machine.
+pub(crate) fn with<R>(act: impl FnOnce(&mut Disk) -> R) -> R {
+    super::with(|world| act(&mut world.machine(current()).disk))
+}
+
+fn names(path: &Path) -> impl Iterator<Item = &str> {
+    path.components().filter_map(|part| match part {
+        Component::Normal(name) => name.to_str(),
+        _ => None,
+    })
+}
+
+impl OpenFile {
+    fn check_alignment(self, at: u64, bytes: usize) {
+        let is_aligned = (at as usize | bytes).is_multiple_of(BLOCK_BYTES);
+        assert!(is_aligned || !self.is_direct, "direct I/O is in whole blocks");
+    }
+}
+
+impl Disk {
+    pub(super) fn new(mut random: Random) -> Disk {
+        Disk {
+            files: Vec::new(),
+            dirs: vec![DirNode::default()],
+            latency: random.pick(&[50, 1000, 10_000]),
+            random,
+            has_lost_writes: false,
+            stalled_until: 0,
+            fault: None,
+            errors: 0,
+            planned_crash: None,
+            trace: Trace::default(),
+        }
+    }
+
+    /// When an operation ends that begins at `begin`.
+    pub(super) fn completion_time(&mut self, begin: Micros) -> Micros {
+        begin.max(self.stalled_until) + self.random.latency(self.latency)
+    }
+
+    pub(super) fn crashed(&self) -> Option<Crash> {
+        self.planned_crash.filter(|(left, _)| *left == 0).map(|(_, how)| how)
+    }
+
+    pub(super) fn crash(&mut self, how: Crash) {
+        (self.planned_crash, self.has_lost_writes) = (None, false);
+        if how == Crash::PowerLoss {
+            self.files.iter_mut().for_each(|file| file.lose_power(&mut self.random));
+            self.dirs.iter_mut().for_each(|dir| dir.lose_power(&mut self.random));
+        }
+    }
+
+    /// Fails if the present fault is among `faults` and strikes this time.
+    pub(super) fn inject(&mut self, faults: &[DiskFault]) -> io::Result<()> {
+        let Some((fault, percent, until)) = self.fault else { return Ok(()) };
+        if NOW.get() >= until || !faults.contains(&fault) || !self.random.percent(percent) {
+            return Ok(());
+        }
+        tracing::trace!(?fault, "the operation fails");
+        self.errors += 1;
+        error(match fault {
+            DiskFault::NoSpace => libc::ENOSPC,
+            DiskFault::NoDescriptors => libc::EMFILE,
+            _ => libc::EIO,
+        })
+    }
+
+    /// Counts an operation that changes the disk; fails from a planned crash on.
+    fn count_change(&mut self) -> io::Result<()> {
+        let Some((left, _)) = &mut self.planned_crash else { return Ok(()) };
+        *left = left.saturating_sub(1);
+        if *left == 0 { error(libc::EIO) } else { Ok(()) }
+    }
+
+    fn begin_change(&mut self, faults: &[DiskFault]) -> io::Result<()> {
+        self.count_change()?;
+        self.inject(faults)
+    }
+
+    fn find(&self, path: &Path) -> io::Result<Inode> {
+        names(path).try_fold(Inode::Dir(0), |inode, name| match inode {
+            Inode::Dir(dir) => self.entry(dir, name).map_or_else(|| error(libc::ENOENT), Ok),
+            Inode::File(_) => error(libc::ENOTDIR),
+        })
+    }
+
+    fn entry(&self, dir: usize, name: &str) -> Option<Inode> {
+        self.dirs[dir].visible.get(name).copied()
+    }
+
+    fn find_dir(&self, path: &Path) -> io::Result<usize> {
+        match self.find(path)? {
+            Inode::Dir(dir) => Ok(dir),
+            Inode::File(_) => error(libc::ENOTDIR),
+        }
+    }
+
+    /// The directory that holds `path`, and its name there.
+    fn locate<'a>(&self, path: &'a Path) -> io::Result<(usize, &'a str)> {
+        match (path.parent(), path.file_name().and_then(|name| name.to_str())) {
+            (Some(parent), Some(name)) => Ok((self.find_dir(parent)?, name)),
+            _ => error(libc::EINVAL),
+        }
+    }
+
+    fn bytes_of(&self, inode: Inode) -> u64 {
+        match inode {
+            Inode::File(index) => self.files[index].size() as u64,
+            Inode::Dir(_) => BLOCK_BYTES as u64,
+        }
+    }
+
+    pub(crate) fn space(&self) -> Space {
+        let is_full = matches!(self.fault, Some((DiskFault::NoSpace, _, end)) if NOW.get() < end);
+        Space { total: VOLUME_BYTES, usable: if is_full { 0 } else { VOLUME_BYTES / 2 } }
+    }
+
+    pub(crate) fn size_at(&self, path: &Path) -> io::Result<u64> {
+        self.find(path).map(|inode| self.bytes_of(inode))
+    }
+
+    pub(crate) fn list(&mut self, path: &Path) -> io::Result<Vec<Entry>> {
+        self.inject(&[DiskFault::NoDescriptors, DiskFault::Read])?;
+        let entry = |(name, inode): (&String, &Inode)| Entry {
+            name: name.clone(),
+            is_dir: matches!(inode, Inode::Dir(_)),
+            bytes: self.bytes_of(*inode),
+        };
+        Ok(self.dirs[self.find_dir(path)?].visible.iter().map(entry).collect())
+    }
+
+    pub(crate) fn create_dir_all(&mut self, path: &Path) -> io::Result<()> {
+        tracing::trace!(?path, "create directory");
+        let mut dir = 0;
+        for name in names(path) {
+            dir = match self.entry(dir, name) {
+                Some(Inode::Dir(inner)) => inner,
+                Some(Inode::File(_)) => return error(libc::EEXIST),
+                None => {
+                    self.begin_change(&[DiskFault::Directory, DiskFault::NoSpace])?;
+                    let inner = self.dirs.len();
+                    self.dirs.push(DirNode::default());
+                    self.dirs[dir].change(&[(name, Some(Inode::Dir(inner)))]);
+                    inner
+                }
+            };
+        }
+        Ok(())
+    }
+
+    pub(crate) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        tracing::trace!(?from, ?to, "rename");
+        let inode = self.find(from)?;
+        let ((source, old), (target, new)) = (self.locate(from)?, self.locate(to)?);
+        match (inode, self.entry(target, new)) {
+            (Inode::File(_), Some(Inode::Dir(_))) => return error(libc::EISDIR),
+            (Inode::Dir(_), Some(Inode::File(_))) => return error(libc::ENOTDIR),
+            (_, Some(Inode::Dir(dir))) if !self.dirs[dir].visible.is_empty() => {
+                return error(libc::ENOTEMPTY);
+            }
+            _ => self.begin_change(&[DiskFault::Directory])?,
+        }
+        if source == target {
+            self.dirs[source].change(&[(old, None), (new, Some(inode))]);
+        } else {
+            self.dirs[source].change(&[(old, None)]);
+            self.dirs[target].change(&[(new, Some(inode))]);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
+        match self.find(path)? {
+            Inode::File(_) => self.unlink(path),
+            Inode::Dir(_) => error(libc::EISDIR),
+        }
+    }
+
+    pub(crate) fn remove_dir_all(&mut self, path: &Path) -> io::Result<()> {
+        for entry in self.list(path)? {
+            let inner = path.join(entry.name);
+            if entry.is_dir { self.remove_dir_all(&inner) } else { self.unlink(&inner) }?;
+        }
+        self.unlink(path)
+    }
+
+    fn unlink(&mut self, path: &Path) -> io::Result<()> {
+        tracing::trace!(?path, "remove");
+        let (dir, name) = self.locate(path)?;
+        self.begin_change(&[DiskFault::Directory])?;
+        self.dirs[dir].change(&[(name, None)]);
+        Ok(())
+    }
+
+    pub(crate) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
+        tracing::trace!(?path, "flush directory");
+        let dir = self.find_dir(path)?;
+        self.begin_change(&[DiskFault::NoDescriptors, DiskFault::Flush])?;
+        self.dirs[dir].flush();
+        Ok(())
+    }
+
+    pub(crate) fn sync_volume(&mut self) -> io::Result<()> {
+        tracing::trace!("flush the volume");
+        self.count_change()?;
+        if self.inject(&[DiskFault::Flush]).is_err() {
+            self.files.iter_mut().for_each(|file| file.fail_flush(&mut self.random));
+            self.has_lost_writes = true;
+        }
+        self.files.iter_mut().for_each(FileNode::flush);
+        self.dirs.iter_mut().for_each(DirNode::flush);
+        if self.has_lost_writes { error(libc::EIO) } else { Ok(()) }
+    }
+
+    pub(crate) fn open(
+        &mut self,
+        path: &Path,
+        mode: OpenMode,
+        direct: bool,
+    ) -> io::Result<OpenFile> {
+        self.inject(&[DiskFault::NoDescriptors])?;
+        let (dir, name) = self.locate(path)?;
+        let index = match (self.entry(dir, name), mode) {
+            (Some(_), OpenMode::CreateNew) => return error(libc::EEXIST),
+            (Some(Inode::Dir(_)), _) => return error(libc::EISDIR),
+            (Some(Inode::File(index)), _) => index,
+            (None, OpenMode::Read | OpenMode::Write) => return error(libc::ENOENT),
+            (None, OpenMode::Create | OpenMode::CreateNew) => {
+                self.begin_change(&[DiskFault::Directory, DiskFault::NoSpace])?;
+                self.dirs[dir].change(&[(name, Some(Inode::File(self.files.len())))]);
+                self.files.push(FileNode::default());
+                self.files.len() - 1
+            }
+        };
+        tracing::trace!(?path, ?mode, file = index, "open");
+        Ok(OpenFile { index, is_writable: mode != OpenMode::Read, is_direct: direct })
+    }
+
+    pub(crate) fn size(&self, file: OpenFile) -> u64 {
+        self.files[file.index].size() as u64
+    }
+
+    pub(crate) fn read(&mut self, file: OpenFile, at: u64, into: &mut [u8]) -> io::Result<usize> {
+        file.check_alignment(at, into.len());
+        self.inject(&[DiskFault::Read])?;
+        Ok(self.files[file.index].read(at as usize, into))
+    }
+
+    pub(crate) fn read_file(&mut self, path: &Path) -> io::Result<Vec<u8>> {
+        let file = self.open(path, OpenMode::Read, false)?;
+        let mut bytes = vec![0; self.size(file) as usize];
+        self.read(file, 0, &mut bytes).map(|_| bytes)
+    }
+
+    pub(crate) fn write(&mut self, file: OpenFile, at: u64, bytes: &[u8]) -> io::Result<()> {
+        tracing::trace!(file = file.index, at, bytes = bytes.len(), "write");
+        assert!(file.is_writable, "a file is opened for writing before it is written");
+        file.check_alignment(at, bytes.len());
+        let was_alive = self.crashed().is_none();
+        let result = self.begin_change(&[DiskFault::Write, DiskFault::NoSpace]);
+        self.trace.add_bytes(bytes);
+        if result.is_ok() {
+            self.files[file.index].write(at as usize, bytes);
+        } else if was_alive {
+            self.write_part(file, at, bytes);
+        }
+        result
+    }
+
+    /// A write that is cut short: none, some or all of its first sectors.
+    pub(super) fn write_part(&mut self, file: OpenFile, at: u64, bytes: &[u8]) {
+        let sectors = self.random.index(bytes.len().div_ceil(SECTOR_BYTES) + 1);
+        let part = &bytes[..bytes.len().min(sectors * SECTOR_BYTES)];
+        self.files[file.index].write(at as usize, part);
+    }
+
+    pub(crate) fn set_size(&mut self, file: OpenFile, bytes: u64) -> io::Result<()> {
+        tracing::trace!(file = file.index, bytes, "set size");
+        self.begin_change(&[DiskFault::Write])?;
+        self.files[file.index].resize(bytes as usize);
+        Ok(())
+    }
+
+    pub(crate) fn allocate(&mut self, file: OpenFile, to: u64) -> io::Result<()> {
+        self.inject(&[DiskFault::NoSpace])?;
+        self.set_size(file, to.max(self.size(file)))
+    }
+
+    /// Writing back makes nothing durable, but can fail like a flush.
+    pub(super) fn write_back(&mut self, file: OpenFile) -> io::Result<()> {
+        self.count_change()?;
+        self.inject(&[DiskFault::Flush]).inspect_err(|_| {
+            self.files[file.index].fail_flush(&mut self.random);
+            self.has_lost_writes = true;
+        })
+    }
+
+    pub(crate) fn sync(&mut self, file: OpenFile) -> io::Result<()> {
+        tracing::trace!(file = file.index, "flush");
+        self.write_back(file).map(|()| self.files[file.index].flush())
+    }
+
+    pub(crate) fn drop_clean_pages(&mut self, file: OpenFile) -> io::Result<()> {
+        self.files[file.index].drop_clean_pages();
+        Ok(())
+    }
+}

@@ -1,0 +1,163 @@
+//! A machine: an address, a wall clock, a disk, at most one process, and the faults of all four.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::disk::{Disk, DiskFault};
+use super::{CURRENT, Micros, World, after, process, random, with};
+
+/// How a process dies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Crash {
+    /// SIGKILL: completed writes stay, those in flight are torn, and peers see their connections
+    /// close.
+    Kill,
+    /// The power fails: what was flushed stays, of other writes and directory entries any part.
+    /// Peers are told nothing.
+    PowerLoss,
+}
+
+/// Names a machine of the running simulation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Machine(pub(super) usize);
+
+pub(super) struct State {
+    pub(super) disk: Disk,
+    pub(super) clock_skew_ms: i64,
+    /// How long a shard with work typically waits for its turn.
+    pub(super) turn_latency: Micros,
+    /// Counts the processes that have ended, so that their events are recognised and dropped.
+    pub(super) process: u64,
+    /// The running shards, as indexes into [`World::shards`].
+    pub(super) shards: Vec<usize>,
+    /// Helper jobs that have not ended.
+    pub(super) jobs: usize,
+}
+
+impl World {
+    pub(super) fn machine(&mut self, machine: Machine) -> &mut State {
+        &mut self.machines[machine.0]
+    }
+}
+
+impl Machine {
+    /// Adds a machine with an empty disk. Its speed is drawn from the seed.
+    pub fn add() -> Machine {
+        let state = State {
+            disk: Disk::new(random()),
+            clock_skew_ms: 0,
+            turn_latency: random().pick(&[10, 100, 1000]),
+            process: 0,
+            shards: Vec::new(),
+            jobs: 0,
+        };
+        with(|world| {
+            world.machines.push(state);
+            Machine(world.machines.len() - 1)
+        })
+    }
+
+    /// Its address: 10.0.0.1 for the first machine, and so on.
+    pub fn ip(self) -> IpAddr {
+        IpAddr::from([10, 0, 0, u8::try_from(self.0 + 1).expect("at most 255 machines")])
+    }
+
+    /// Runs `code` as a thread of the machine's process; no simulated time passes. `None`: the
+    /// process crashed meanwhile ([`Machine::crash_after`]).
+    pub fn execute<R>(self, code: impl FnOnce() -> R) -> Option<R> {
+        assert!(CURRENT.replace(Some(self)).is_none(), "one process executes at a time");
+        let result = code();
+        CURRENT.set(None);
+        let has_crashed = self.crash_if_due();
+        process::wake_shards_with_work(self);
+        (!has_crashed).then_some(result)
+    }
+
+    /// Whether a shard or a helper job is running. [`crate::Handle::join`] cannot wait in a
+    /// simulation: call it when this is false.
+    pub fn is_running(self) -> bool {
+        self.change(|state| !state.shards.is_empty() || state.jobs > 0)
+    }
+
+    /// Ends the process now. A process that has returned from its `main` is ended with
+    /// [`Crash::Kill`] too.
+    pub fn crash(self, how: Crash) {
+        tracing::debug!(machine = %self.ip(), ?how, "the process ends");
+        let shards = with(|world| {
+            for socket in world.open_sockets_of(self.ip()) {
+                world.close(socket, how == Crash::PowerLoss);
+            }
+            let state = &mut world.machines[self.0];
+            (state.process, state.jobs) = (state.process + 1, 0);
+            let mut shards: Vec<_> =
+                state.shards.drain(..).filter_map(|index| world.shards[index].take()).collect();
+            for (_, op) in shards.iter_mut().flat_map(|it| std::mem::take(&mut it.file_ops)) {
+                op.abandon(&mut state.disk);
+            }
+            state.disk.crash(how);
+            shards
+        });
+        // They own sockets, so they are dropped when the world is no longer borrowed.
+        drop(shards);
+    }
+
+    /// Crashes after so many more operations that change or flush the disk, wherever the process
+    /// is then: also within its start, a helper's job or its stop.
+    pub fn crash_after(self, operations: u64, how: Crash) {
+        self.change(|state| state.disk.planned_crash = Some((operations + 1, how)));
+    }
+
+    pub(super) fn crash_if_due(self) -> bool {
+        let due = with(|world| {
+            let disk = &mut world.machines[self.0].disk;
+            world.trace.add(disk.trace.hash);
+            disk.crashed()
+        });
+        due.inspect(|how| self.crash(*how)).is_some()
+    }
+
+    /// Has `percent` of the operations that `fault` applies to fail, until `span` has passed.
+    /// It replaces the fault that was set before.
+    pub fn fail_disk(self, fault: DiskFault, percent: u64, span: Duration) {
+        self.change(|state| state.disk.fault = Some((fault, percent, after(span))));
+    }
+
+    /// How many operations have been failed on purpose.
+    pub fn disk_errors(self) -> u64 {
+        self.change(|state| state.disk.errors)
+    }
+
+    /// File operations and helper jobs that begin from now on end only after `span`.
+    pub fn stall_disk(self, span: Duration) {
+        self.change(|state| state.disk.stalled_until = after(span));
+    }
+
+    /// One shard, drawn from the seed, gets no processor for `span`.
+    pub fn stall_a_shard(self, span: Duration) {
+        let shards = self.change(|state| state.shards.clone());
+        if !shards.is_empty() {
+            let index = random().pick(&shards);
+            with(|world| world.shard(index).stalled_until = after(span));
+        }
+    }
+
+    /// Resets `percent` of the machine's connections.
+    pub fn reset_connections(self, percent: u64) {
+        with(|world| {
+            for socket in world.open_sockets_of(self.ip()) {
+                if world.random.percent(percent) {
+                    world.reset(socket);
+                }
+            }
+        });
+    }
+
+    /// Sets the wall clock so many milliseconds ahead of the true time, or behind it.
+    pub fn set_clock_skew(self, skew_ms: i64) {
+        self.change(|state| state.clock_skew_ms = skew_ms);
+    }
+
+    fn change<R>(self, act: impl FnOnce(&mut State) -> R) -> R {
+        with(|world| act(world.machine(self)))
+    }
+}

@@ -1,0 +1,194 @@
+//! Machines, their disks and the network between them, simulated in one thread from one seed.
+//!
+//! Code inside [`Machine::execute`] is a process of that machine. What it asks of this crate
+//! ([`crate::run`], [`crate::fs`], [`crate::threads`], and everything a [`crate::Core`] does) is
+//! answered by the simulation instead of the kernel. A shard's loop, connections, buffers and bus
+//! are the production code. Clients, and whoever injects faults, are `async` tasks ([`spawn`],
+//! [`sleep`], [`Stream`]).
+//!
+//! Invariants:
+//! - Everything happens in an event of one queue, ordered by simulated time. Every delay and fault
+//!   is drawn from the seed, so a seed gives the same [`Trace`] each time.
+//! - The code under test is never called while the world is borrowed.
+//!
+//! Absent on purpose: a shard's turn and a helper's job are atomic towards other threads, though a
+//! crash can cut them at any file operation (`loom` checks the lock-free parts); flushed data does
+//! not rot.
+
+pub(crate) mod disk;
+mod inode;
+mod machine;
+mod net;
+mod process;
+mod random;
+mod ring;
+mod task;
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+pub use disk::DiskFault;
+pub use machine::{Crash, Machine};
+pub(crate) use net::Socket;
+pub use net::{CLIENT_IP, partition};
+pub(crate) use process::{Helper, background, start_shards};
+pub use random::{Random, random, shuffled};
+pub(crate) use ring::Ring;
+pub use task::{Stream, sleep, spawn};
+
+/// The true wall clock when a simulation begins: 2026-01-01, in milliseconds since 1970.
+const EPOCH_MS: i64 = 1_767_225_600_000;
+/// Events of one simulation at most. More mean that something spins without making progress.
+const EVENTS_MAX: u64 = 5_000_000;
+
+/// Simulated time since the beginning, or a span of it, in microseconds.
+type Micros = u64;
+
+thread_local! {
+    static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
+    /// The machine whose process is executing.
+    static CURRENT: Cell<Option<Machine>> = const { Cell::new(None) };
+    /// Kept beside the world, so that a log line can tell the time while the world is borrowed.
+    static NOW: Cell<Micros> = const { Cell::new(0) };
+}
+
+/// A summary of all that happened in a simulation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Trace {
+    /// How many events there were.
+    pub events: u64,
+    /// A hash of the time of each event and of all bytes that were sent or written.
+    pub hash: u64,
+}
+
+impl Trace {
+    fn add(&mut self, value: u64) {
+        self.hash = (self.hash.rotate_left(23) ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+
+    fn add_bytes(&mut self, bytes: &[u8]) {
+        self.add(crc32c::crc32c(bytes).into());
+    }
+}
+
+struct World {
+    /// What the monotonic clock shows at time 0. Only differences from it can be observed.
+    origin: Instant,
+    random: Random,
+    /// By time, then by order of scheduling.
+    events: BTreeMap<(Micros, u64), Box<dyn FnOnce()>>,
+    scheduled: u64,
+    trace: Trace,
+    planted: Option<u32>,
+    machines: Vec<machine::State>,
+    /// All shards that were ever started; `None` for those that have ended.
+    shards: Vec<Option<process::ShardState>>,
+    net: net::Network,
+    tasks: task::Tasks,
+}
+
+impl World {
+    /// Schedules an event and returns its key in the queue.
+    fn at(&mut self, time: Micros, event: impl FnOnce() + 'static) -> (Micros, u64) {
+        self.scheduled += 1;
+        let key = (time.max(NOW.get()), self.scheduled);
+        self.events.insert(key, Box::new(event));
+        key
+    }
+
+    /// Advances the time to the next event; `None` when the main task has ended.
+    fn next_event(&mut self) -> Option<Box<dyn FnOnce()>> {
+        if self.tasks.has_main_ended() {
+            return None;
+        }
+        let ((time, _), event) = self.events.pop_first().expect("the main task waits for nothing");
+        NOW.set(time);
+        self.trace.add(time);
+        self.trace.events += 1;
+        assert!(self.trace.events < EVENTS_MAX, "livelock: more than {EVENTS_MAX} events");
+        Some(event)
+    }
+}
+
+fn with<R>(act: impl FnOnce(&mut World) -> R) -> R {
+    WORLD.with_borrow_mut(|world| act(world.as_mut().expect("called within `sim::run`")))
+}
+
+/// The time at which `span` will have passed.
+fn after(span: Duration) -> Micros {
+    NOW.get() + span.as_nanos().div_ceil(1000) as Micros
+}
+
+/// Runs a simulation on this thread until `main` has ended. A panic of a task or of a simulated
+/// process is passed on to the caller.
+pub fn run(seed: u64, main: impl Future<Output = ()> + 'static) -> Trace {
+    struct TearDown;
+    impl Drop for TearDown {
+        fn drop(&mut self) {
+            CURRENT.set(None);
+            drop(WORLD.take());
+        }
+    }
+    let mut random = Random::new(seed);
+    let world = World {
+        origin: Instant::now(),
+        net: net::Network::new(&mut random),
+        random,
+        events: BTreeMap::new(),
+        scheduled: 0,
+        trace: Trace::default(),
+        planted: None,
+        machines: Vec::new(),
+        shards: Vec::new(),
+        tasks: task::Tasks::default(),
+    };
+    assert!(WORLD.replace(Some(world)).is_none(), "a thread runs one simulation at a time");
+    let _tear_down = TearDown;
+    NOW.set(0);
+    spawn(main);
+    while let Some(event) = with(World::next_event) {
+        event();
+    }
+    with(|world| world.trace)
+}
+
+/// Simulated time since this thread's latest simulation began.
+pub fn elapsed() -> Duration {
+    Duration::from_micros(NOW.get())
+}
+
+/// The monotonic clock.
+pub fn now() -> Instant {
+    with(|world| world.origin) + elapsed()
+}
+
+/// The wall clock of the executing machine, or the true one for a task; milliseconds since 1970.
+pub fn wall_ms() -> i64 {
+    let skew_ms = CURRENT.get().map_or(0, |it| with(|world| world.machine(it).clock_skew_ms));
+    EPOCH_MS + (NOW.get() / 1000) as i64 + skew_ms
+}
+
+/// Switches on a deliberate bug for the rest of this simulation; see [`crate::is_planted`].
+pub fn plant(bug: u32) {
+    with(|world| world.planted = Some(bug));
+}
+
+pub(crate) fn planted() -> Option<u32> {
+    with(|world| world.planted)
+}
+
+/// Whether this thread is executing a simulated process.
+pub(crate) fn is_active() -> bool {
+    CURRENT.get().is_some()
+}
+
+fn current() -> Machine {
+    CURRENT.get().expect("called by a simulated process")
+}
+
+fn error<T>(code: i32) -> std::io::Result<T> {
+    Err(std::io::Error::from_raw_os_error(code))
+}

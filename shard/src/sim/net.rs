@@ -1,0 +1,265 @@
+//! TCP between machines and tasks: delays, segmentation, flow control, partitions and resets.
+//!
+//! Invariant: a socket receives a prefix of what its peer sent, in order. Different connections
+//! overtake each other freely.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::RawFd;
+use std::time::Duration;
+
+use super::disk::DiskFault;
+use super::ring::{Owner, Receive};
+use super::{Micros, NOW, Random, WORLD, World, after, current, error, with};
+use crate::uring::SendBatch;
+
+/// The address that tasks connect from.
+pub const CLIENT_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 255, 1));
+/// The first port that is given to a socket that names none.
+const EPHEMERAL_PORTS: u16 = 32_768;
+
+/// An index into [`Network::sockets`], never used again. Shards know it as the descriptor.
+pub(super) type SocketId = usize;
+
+pub(super) struct Network {
+    pub(super) sockets: Vec<SocketState>,
+    pub(super) listeners: BTreeMap<SocketId, Listener>,
+    /// Until when nothing passes between two addresses; the lower address comes first.
+    partitions: BTreeMap<(IpAddr, IpAddr), Micros>,
+    latency: Micros,
+    /// Bytes that a shard may have sent on a connection and its peer not read.
+    pub(super) window_bytes: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Listener {
+    pub(super) backlog: VecDeque<SocketId>,
+    /// Accepts in flight; the key of each is the listener's index in the configuration.
+    pub(super) accepts: Vec<Owner>,
+}
+
+pub(super) struct SocketState {
+    pub(super) address: SocketAddr,
+    peer: Option<SocketId>,
+    inbox: Vec<u8>,
+    /// The peer has closed, and all that it sent before is in the inbox.
+    has_ended: bool,
+    /// The error code of a connection that was reset or refused.
+    pub(super) failure: Option<i32>,
+    is_closed: bool,
+    /// Bytes that were sent and that the peer has not read.
+    pub(super) unread_bytes: usize,
+    /// When the last packet that was sent will arrive.
+    last_arrival: Micros,
+    pub(super) reader: Option<Reader>,
+    pub(super) sender: Option<(Owner, Box<SendBatch>)>,
+    pub(super) connector: Option<Owner>,
+}
+
+/// Who waits for a socket's bytes.
+pub(super) enum Reader {
+    Task(usize),
+    Shard(Owner, Receive),
+}
+
+enum Packet {
+    Connect,
+    Established,
+    Data(Vec<u8>),
+    End,
+    Reset(i32),
+}
+
+impl Network {
+    pub(super) fn new(random: &mut Random) -> Network {
+        Network {
+            sockets: Vec::new(),
+            listeners: BTreeMap::new(),
+            partitions: BTreeMap::new(),
+            latency: random.pick(&[20, 200, 2000]),
+            window_bytes: random.pick(&[8 << 10, 64 << 10, 4 << 20]),
+        }
+    }
+}
+
+/// Holds back what is sent between two addresses from now on, until `span` has passed.
+pub fn partition(one: IpAddr, other: IpAddr, span: Duration) {
+    with(|world| world.net.partitions.insert((one.min(other), one.max(other)), after(span)));
+}
+
+impl World {
+    pub(super) fn open_socket(&mut self, ip: IpAddr) -> SocketId {
+        let id = self.net.sockets.len();
+        self.net.sockets.push(SocketState {
+            address: SocketAddr::new(ip, EPHEMERAL_PORTS | id as u16),
+            peer: None,
+            inbox: Vec::new(),
+            has_ended: false,
+            failure: None,
+            is_closed: false,
+            unread_bytes: 0,
+            last_arrival: 0,
+            reader: None,
+            sender: None,
+            connector: None,
+        });
+        id
+    }
+
+    pub(super) fn connect(&mut self, socket: SocketId, to: SocketAddr) {
+        let peer = self.open_socket(to.ip());
+        // The far end counts as closed until a listener takes it.
+        let far = &mut self.net.sockets[peer];
+        (far.address, far.peer, far.is_closed) = (to, Some(socket), true);
+        self.net.sockets[socket].peer = Some(peer);
+        self.transmit(socket, Packet::Connect);
+    }
+
+    pub(super) fn send(&mut self, socket: SocketId, mut bytes: Vec<u8>) {
+        self.trace.add_bytes(&bytes);
+        self.net.sockets[socket].unread_bytes += bytes.len();
+        while bytes.len() > 1 && self.random.percent(if bytes.len() > 4096 { 60 } else { 5 }) {
+            let rest = bytes.split_off(1 + self.random.index(bytes.len() - 1));
+            self.transmit(socket, Packet::Data(std::mem::replace(&mut bytes, rest)));
+        }
+        self.transmit(socket, Packet::Data(bytes));
+    }
+
+    /// Takes up to `bytes_max` bytes; none at the connection's end. `None`: it would block.
+    pub(super) fn read(&mut self, id: SocketId, bytes_max: usize) -> Option<io::Result<Vec<u8>>> {
+        let socket = &mut self.net.sockets[id];
+        if socket.inbox.is_empty() {
+            return socket.failure.map(error).or(socket.has_ended.then(|| Ok(Vec::new())));
+        }
+        let rest = socket.inbox.split_off(bytes_max.min(socket.inbox.len()));
+        let bytes = std::mem::replace(&mut socket.inbox, rest);
+        let peer = socket.peer.expect("bytes come from a peer");
+        self.net.sockets[peer].unread_bytes -= bytes.len();
+        self.continue_send(peer);
+        Some(Ok(bytes))
+    }
+
+    /// Closes a socket. If it is `silent`, the peer finds out only when it sends something.
+    pub(super) fn close(&mut self, id: SocketId, silent: bool) {
+        let socket = &mut self.net.sockets[id];
+        if std::mem::replace(&mut socket.is_closed, true) {
+            return;
+        }
+        (socket.reader, socket.sender, socket.connector) = (None, None, None);
+        let has_read_all = std::mem::take(&mut socket.inbox).is_empty();
+        if !silent {
+            let last = if has_read_all { Packet::End } else { Packet::Reset(libc::ECONNRESET) };
+            self.transmit(id, last);
+        }
+        for waiting in self.net.listeners.remove(&id).unwrap_or_default().backlog {
+            self.close(waiting, silent);
+        }
+    }
+
+    /// Resets both ends of a connection; what is in flight is lost.
+    pub(super) fn reset(&mut self, socket: SocketId) {
+        let Some(peer) = self.net.sockets[socket].peer else { return };
+        self.arrive(socket, Packet::Reset(libc::ECONNRESET));
+        self.arrive(peer, Packet::Reset(libc::ECONNRESET));
+    }
+
+    pub(super) fn open_sockets_of(&self, ip: IpAddr) -> Vec<SocketId> {
+        let sockets = self.net.sockets.iter().enumerate();
+        sockets.filter(|(_, it)| !it.is_closed && it.address.ip() == ip).map(|it| it.0).collect()
+    }
+
+    fn transmit(&mut self, from: SocketId, packet: Packet) {
+        let net = &mut self.net;
+        let Some(to) = net.sockets[from].peer else { return };
+        let [one, other] = [from, to].map(|id| net.sockets[id].address.ip());
+        let healed = net.partitions.get(&(one.min(other), one.max(other))).copied().unwrap_or(0);
+        let arrival = healed.max(NOW.get()) + self.random.latency(net.latency);
+        let arrival = arrival.max(net.sockets[from].last_arrival);
+        net.sockets[from].last_arrival = arrival;
+        self.at(arrival, move || with(|world| world.arrive(to, packet)));
+    }
+
+    fn arrive(&mut self, id: SocketId, packet: Packet) {
+        let socket = &mut self.net.sockets[id];
+        match packet {
+            _ if socket.failure.is_some() => return,
+            Packet::Connect => return self.offer_to_listener(id),
+            Packet::Data(_) if socket.is_closed => {
+                return self.transmit(id, Packet::Reset(libc::ECONNRESET));
+            }
+            Packet::Established => {}
+            Packet::Data(bytes) => socket.inbox.extend(bytes),
+            Packet::End => socket.has_ended = true,
+            Packet::Reset(code) => socket.failure = Some(code),
+        }
+        self.finish_connect(id);
+        self.continue_send(id);
+        self.continue_receive(id);
+    }
+
+    /// Gives a new connection to one of the sockets that listen on its address, or refuses it.
+    fn offer_to_listener(&mut self, id: SocketId) {
+        let Network { sockets, listeners, .. } = &mut self.net;
+        let serves = |listener: &SocketId| sockets[*listener].address == sockets[id].address;
+        let candidates: Vec<_> = listeners.keys().copied().filter(serves).collect();
+        if candidates.is_empty() {
+            return self.transmit(id, Packet::Reset(libc::ECONNREFUSED));
+        }
+        let chosen = self.random.pick(&candidates);
+        sockets[id].is_closed = false;
+        listeners.entry(chosen).or_default().backlog.push_back(id);
+        self.transmit(id, Packet::Established);
+        self.continue_accept(chosen);
+    }
+}
+
+/// Owns a socket and closes it when dropped, which must not happen while the world is borrowed.
+#[derive(Debug)]
+pub(crate) struct Socket(pub(super) SocketId);
+
+impl Socket {
+    pub(crate) fn outgoing() -> io::Result<Socket> {
+        let id = with(|world| {
+            world.machine(current()).disk.inject(&[DiskFault::NoDescriptors])?;
+            Ok(world.open_socket(current().ip()))
+        });
+        id.map(Socket)
+    }
+
+    /// Listens on a port of the executing machine; 0 takes a free one. Returns the address too.
+    pub(super) fn listen(port: u16) -> (Socket, SocketAddr) {
+        with(|world| {
+            let id = world.open_socket(current().ip());
+            let address = &mut world.net.sockets[id].address;
+            if port != 0 {
+                address.set_port(port);
+            }
+            world.net.listeners.insert(id, Listener::default());
+            (Socket(id), *address)
+        })
+    }
+
+    pub(crate) fn descriptor(&self) -> RawFd {
+        self.0 as RawFd
+    }
+
+    pub(crate) fn peer(&self) -> Option<SocketAddr> {
+        with(|world| {
+            let socket = &world.net.sockets[self.0];
+            let peer = socket.peer.filter(|_| socket.failure.is_none())?;
+            Some(world.net.sockets[peer].address)
+        })
+    }
+
+    pub(crate) fn shut_down(&self) {
+        // There is no world any more while a simulation is torn down.
+        WORLD.with_borrow_mut(|world| world.as_mut().map(|world| world.close(self.0, false)));
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.shut_down();
+    }
+}

@@ -1,0 +1,231 @@
+//! The threads of a simulated process: shards, helpers and background threads, as events.
+//!
+//! Invariant: a shard gets a turn exactly when the real loop would take one (after a busy turn, a
+//! completion, a message or its timer), so a missing wake-up hangs here as it would there.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::ring::{Completion, FileOp};
+use super::{Machine, Micros, NOW, Ring, Socket, World, after, current, with};
+use crate::buf::Pool;
+use crate::bus::{self, Mailbox};
+use crate::core::{Core, Limits, Listening, Parts};
+use crate::turn::{Shard, Turn};
+use crate::{Handle, ListenOn, Service, ShardConfig, ShardId, helper, seam};
+
+/// How often a background thread typically gets to its work.
+const BACKGROUND_INTERVAL: Micros = 1_000_000;
+
+/// A shard of any service.
+pub(super) trait AnyShard {
+    fn turn(&mut self) -> Turn;
+    fn has_work(&mut self) -> bool;
+    fn timeout(&self) -> Option<Duration>;
+}
+
+impl<S: Service> AnyShard for Shard<S> {
+    fn turn(&mut self) -> Turn {
+        Shard::turn(self).expect("a simulated ring does not fail")
+    }
+
+    fn has_work(&mut self) -> bool {
+        Shard::has_work(self)
+    }
+
+    fn timeout(&self) -> Option<Duration> {
+        self.patience()
+    }
+}
+
+pub(super) struct ShardState {
+    pub(super) machine: Machine,
+    /// `None` while the shard is being started.
+    shard: Option<Rc<RefCell<dyn AnyShard>>>,
+    pub(super) completions: Vec<Completion>,
+    pub(super) file_ops: BTreeMap<u64, FileOp>,
+    has_turn_scheduled: bool,
+    /// The key of the event that ends its sleep.
+    timer: Option<(Micros, u64)>,
+    pub(super) stalled_until: Micros,
+}
+
+/// What [`crate::run`] does in a simulated process.
+pub(crate) fn start_shards<S: Service>(
+    config: &ShardConfig,
+    make: impl Fn(ShardId) -> S,
+) -> io::Result<Handle<S::Message>> {
+    let mut addresses: Vec<SocketAddr> = config.listeners.iter().map(|it| it.addr).collect();
+    let mut mailboxes = Vec::new();
+    let helper = |is_ordered| {
+        helper::Helper::Simulated(Helper { is_ordered, busy_until: AtomicU64::new(0) })
+    };
+    // Some processes get short lanes: a light load would never fill the usual ones.
+    let lane_messages = super::random().pick(&[2, 16, config.lane_messages]);
+    for bus in bus::connect(config.shards, lane_messages) {
+        let (id, mut listening) = (bus.me(), Vec::new());
+        for (index, listener) in config.listeners.iter().enumerate() {
+            if [ListenOn::EveryShard, ListenOn::Shard(id)].contains(&listener.on) {
+                let (socket, address) = Socket::listen(addresses[index].port());
+                addresses[index] = address;
+                listening.push(Listening { index, socket: seam::Socket::Simulated(socket) });
+            }
+        }
+        let (mailbox, pool) = (Arc::new(Mailbox::new()?), Pool::new("chunks", config.memory)?);
+        mailboxes.push(mailbox.clone());
+        let index = with(|world| world.add_shard(current()));
+        let buffer_bytes = [config.receive_small_buffer_bytes, config.receive_buffer_bytes];
+        let ring = seam::Ring::Simulated(Ring::new(index, buffer_bytes));
+        let (helper, helpers, limits) = (helper(true), Arc::new(helper(false)), Limits::of(config));
+        let parts = Parts { ring, bus, mailbox, helper, helpers, pool, listening, limits };
+        let mut shard = Shard::new(make(id), Core::new(parts));
+        shard.start();
+        with(|world| {
+            world.shard(index).shard = Some(Rc::new(RefCell::new(shard)));
+            world.wake_shard(index);
+        });
+    }
+    Ok(Handle::new(mailboxes.into(), Vec::new(), addresses))
+}
+
+impl World {
+    fn add_shard(&mut self, machine: Machine) -> usize {
+        let index = self.shards.len();
+        self.machine(machine).shards.push(index);
+        self.shards.push(Some(ShardState {
+            machine,
+            shard: None,
+            completions: Vec::new(),
+            file_ops: BTreeMap::new(),
+            has_turn_scheduled: false,
+            timer: None,
+            stalled_until: 0,
+        }));
+        index
+    }
+
+    pub(super) fn shard(&mut self, index: usize) -> &mut ShardState {
+        self.shards[index].as_mut().expect("the shard runs")
+    }
+
+    /// Schedules a turn of the shard, unless one is scheduled or the shard has ended.
+    pub(super) fn wake_shard(&mut self, index: usize) {
+        let Some(state) = &mut self.shards[index] else { return };
+        if !std::mem::replace(&mut state.has_turn_scheduled, true) {
+            let latency = self.random.latency(self.machines[state.machine.0].turn_latency);
+            let time = state.stalled_until.max(NOW.get()) + latency;
+            self.at(time, move || take_turn(index));
+        }
+    }
+
+    fn set_timer(&mut self, index: usize, time: Option<Micros>) {
+        let before = self.shard(index).timer;
+        if before.map(|(time, _)| time) != time {
+            if let Some(key) = before {
+                self.events.remove(&key);
+            }
+            let wake = move || with(|world| world.wake_shard(index));
+            self.shard(index).timer = time.map(|time| self.at(time, wake));
+        }
+    }
+
+    /// Takes out a shard that has stopped. Its file operations in flight run to their end.
+    fn remove_shard(&mut self, index: usize) -> Option<ShardState> {
+        let mut state = self.shards[index].take()?;
+        let machine = self.machine(state.machine);
+        machine.shards.retain(|other| *other != index);
+        for op in std::mem::take(&mut state.file_ops).into_values() {
+            op.execute(&mut machine.disk);
+        }
+        Some(state)
+    }
+}
+
+fn take_turn(index: usize) {
+    let found = with(|world| {
+        let state = world.shards[index].as_mut()?;
+        state.has_turn_scheduled = false;
+        Some((state.machine, state.shard.clone()?))
+    });
+    let Some((machine, shard)) = found else { return };
+    machine.execute(move || {
+        let turn = shard.borrow_mut().turn();
+        match turn {
+            Turn::Busy => with(|world| world.wake_shard(index)),
+            Turn::Stop => drop(with(|world| world.remove_shard(index))),
+            Turn::Idle => {
+                let time = shard.borrow().timeout().map(after);
+                with(|world| world.set_timer(index, time));
+            }
+        }
+    });
+}
+
+/// Wakes the machine's sleeping shards that have work, as doorbells and mailboxes do.
+pub(super) fn wake_shards_with_work(machine: Machine) {
+    for position in 0..with(|world| world.machine(machine).shards.len()) {
+        let (index, sleeping) = with(|world| {
+            let index = world.machine(machine).shards[position];
+            let state = world.shard(index);
+            (index, state.shard.clone().filter(|_| !state.has_turn_scheduled))
+        });
+        if sleeping.is_some_and(|shard| shard.borrow_mut().has_work()) {
+            with(|world| world.wake_shard(index));
+        }
+    }
+}
+
+/// Has the executing process do `work` at `time`, if it still lives then.
+fn execute_at(time: Micros, work: impl FnOnce() + 'static) {
+    let machine = current();
+    with(|world| {
+        let process = world.machine(machine).process;
+        world.at(time, move || {
+            if with(|world| world.machine(machine).process) == process {
+                machine.execute(work);
+            }
+        });
+    });
+}
+
+/// Helper threads: one that keeps the order of its jobs, or several that do not.
+pub(crate) struct Helper {
+    is_ordered: bool,
+    /// When the latest job ends. Atomic only because real helpers are shared between threads.
+    busy_until: AtomicU64,
+}
+
+impl Helper {
+    /// The job runs after a latency of the disk, and its result arrives after another.
+    pub(crate) fn give<M: 'static>(&self, mailbox: Arc<Mailbox<M>>, job: Box<dyn FnOnce() -> M>) {
+        let free = if self.is_ordered { self.busy_until.load(Ordering::Relaxed) } else { 0 };
+        let (runs, ends) = with(|world| {
+            let machine = world.machine(current());
+            machine.jobs += 1;
+            let runs = machine.disk.completion_time(free.max(NOW.get()));
+            (runs, machine.disk.completion_time(runs))
+        });
+        self.busy_until.store(ends, Ordering::Relaxed);
+        execute_at(runs, move || {
+            let result = (!mailbox.is_stopped()).then(job);
+            execute_at(ends, move || {
+                with(|world| world.machine(current()).jobs -= 1);
+                result.into_iter().for_each(|message| mailbox.post(message));
+            });
+        });
+    }
+}
+
+/// Calls `work` now and then for as long as the executing process lives.
+pub(crate) fn background(mut work: Box<dyn FnMut()>) {
+    execute_at(NOW.get() + super::random().latency(BACKGROUND_INTERVAL), move || {
+        work();
+        background(work);
+    });
+}

@@ -1,0 +1,337 @@
+//! The operations of [`crate::uring::Ring`] on the simulated network and disk.
+//!
+//! Invariant: as with io_uring, each operation has exactly one last completion, also when it is
+//! cancelled, and file operations complete in any order.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::ops::{Deref, Range};
+use std::os::fd::RawFd;
+
+use super::disk::{Disk, DiskFault};
+use super::net::{Reader, Socket, SocketId};
+use super::{NOW, World, current, error, with};
+use crate::buf::{Landing, ReadBuf, WriteRange};
+use crate::fs::File;
+use crate::seam;
+use crate::uring::{self, Group, SendBatch};
+
+pub(super) type Completion = uring::Completion<Accepted, Buffer>;
+
+/// An accepted connection that its shard has not taken yet.
+pub(crate) struct Accepted(SocketId);
+
+impl From<Accepted> for seam::Socket {
+    fn from(accepted: Accepted) -> seam::Socket {
+        seam::Socket::Simulated(Socket(accepted.0))
+    }
+}
+
+/// Received bytes.
+pub(crate) struct Buffer(Vec<u8>, Group);
+
+impl Deref for Buffer {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl seam::Buffer for Buffer {
+    fn group(&self) -> Group {
+        self.1
+    }
+
+    fn recycle(self, _ring: &mut seam::Ring) {}
+}
+
+/// The shard that submitted an operation, and its key for the connection or listener.
+#[derive(Clone, Copy)]
+pub(super) struct Owner {
+    shard: usize,
+    key: u64,
+}
+
+/// A receive in flight.
+pub(super) enum Receive {
+    Buffers { group: Group, bytes_max: usize, multishot: bool },
+    Landing(Landing),
+}
+
+/// A file operation that has not taken effect yet.
+pub(super) struct FileOp {
+    file: File,
+    token: u64,
+    kind: FileOpKind,
+}
+
+enum FileOpKind {
+    Write { at: u64, range: WriteRange },
+    Read { at: u64, buf: ReadBuf, bytes: usize },
+    Sync,
+    WriteBack,
+    Allocate { to: u64 },
+}
+
+impl FileOp {
+    pub(super) fn execute(self, disk: &mut Disk) -> Completion {
+        let (file, mut read) = (self.file.simulated(), None);
+        let result = match self.kind {
+            FileOpKind::Write { at, range } => {
+                disk.write(file, at, &range.to_vec()).map(|()| range.len())
+            }
+            FileOpKind::Read { at, buf, bytes } => {
+                let mut bytes = vec![0; bytes];
+                let result = disk.read(file, at, &mut bytes);
+                read = Some(buf.filled_with(&bytes[..*result.as_ref().unwrap_or(&0)]));
+                result
+            }
+            FileOpKind::Sync => disk.sync(file).map(|()| 0),
+            FileOpKind::WriteBack => disk.write_back(file).map(|()| 0),
+            FileOpKind::Allocate { to } => disk.allocate(file, to).map(|()| 0),
+        };
+        Completion::Disk { token: self.token, result: result.map(|bytes| bytes as u32), read }
+    }
+
+    /// The process has died: of a write any part may have happened.
+    pub(super) fn abandon(self, disk: &mut Disk) {
+        if let FileOpKind::Write { at, range } = self.kind {
+            disk.write_part(self.file.simulated(), at, &range.to_vec());
+        }
+    }
+}
+
+/// The ring of one simulated shard.
+pub(crate) struct Ring {
+    shard: usize,
+    /// The size of a receive buffer, by [`Group`].
+    buffer_bytes: [usize; 2],
+    /// The socket of each connection that has received into buffers.
+    sockets: BTreeMap<u64, SocketId>,
+}
+
+impl Ring {
+    pub(super) fn new(shard: usize, buffer_bytes: [usize; 2]) -> Ring {
+        Ring { shard, buffer_bytes, sockets: BTreeMap::new() }
+    }
+
+    fn owner(&self, key: u64) -> Owner {
+        Owner { shard: self.shard, key }
+    }
+
+    pub(crate) fn has_completions(&mut self) -> bool {
+        with(|world| !world.shard(self.shard).completions.is_empty())
+    }
+
+    pub(crate) fn reap(&mut self) -> Vec<Completion> {
+        with(|world| std::mem::take(&mut world.shard(self.shard).completions))
+    }
+
+    pub(crate) fn accept(&mut self, listener: usize, fd: RawFd) {
+        with(|world| {
+            let found = world.net.listeners.get_mut(&(fd as SocketId)).expect("it listens");
+            found.accepts.push(self.owner(listener as u64));
+            world.continue_accept(fd as SocketId);
+        });
+    }
+
+    pub(crate) fn connect(&mut self, conn: u64, fd: RawFd, to: SocketAddr) {
+        with(|world| {
+            world.net.sockets[fd as SocketId].connector = Some(self.owner(conn));
+            world.connect(fd as SocketId, to);
+        });
+    }
+
+    pub(crate) fn receive(&mut self, conn: u64, fd: RawFd, group: Group) {
+        let bytes_max = self.buffer_bytes[group as usize];
+        self.start_receive(conn, fd, Receive::Buffers { group, bytes_max, multishot: true });
+    }
+
+    pub(crate) fn receive_once(&mut self, conn: u64, fd: RawFd, group: Group, bytes: usize) {
+        let bytes_max = self.buffer_bytes[group as usize].min(bytes);
+        self.start_receive(conn, fd, Receive::Buffers { group, bytes_max, multishot: false });
+    }
+
+    pub(crate) fn land(&mut self, conn: u64, fd: RawFd, landing: Landing) {
+        self.start_receive(conn, fd, Receive::Landing(landing));
+    }
+
+    fn start_receive(&mut self, conn: u64, fd: RawFd, receive: Receive) {
+        let (id, reader) = (fd as SocketId, Reader::Shard(self.owner(conn), receive));
+        self.sockets.insert(conn, id);
+        with(|world| {
+            let before = world.net.sockets[id].reader.replace(reader);
+            assert!(before.is_none(), "a connection has one receive in flight");
+            world.continue_receive(id);
+        });
+    }
+
+    pub(crate) fn send(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>, _zero_copy: bool) {
+        with(|world| {
+            // A process that crashed earlier in this turn says nothing more.
+            if world.machine(current()).disk.crashed().is_none() {
+                world.net.sockets[fd as SocketId].sender = Some((self.owner(conn), batch));
+                world.continue_send(fd as SocketId);
+            }
+        });
+    }
+
+    /// As the kernel's, it does not cancel a receive into a landing.
+    pub(crate) fn cancel_receive(&mut self, conn: u64) {
+        with(|world| {
+            let reader = &mut world.net.sockets[self.sockets[&conn]].reader;
+            let found =
+                reader.take_if(|it| matches!(it, Reader::Shard(_, Receive::Buffers { .. })));
+            if let Some(Reader::Shard(owner, receive)) = found {
+                world.fail_receive(owner, receive, libc::ECANCELED);
+            }
+        });
+    }
+
+    pub(crate) fn cancel_all_of(&mut self, fd: RawFd) {
+        with(|world| {
+            let socket = &mut world.net.sockets[fd as SocketId];
+            socket.failure = Some(libc::ECANCELED);
+            if let Some(Reader::Shard(owner, receive)) = socket.reader.take() {
+                world.fail_receive(owner, receive, libc::ECANCELED);
+            }
+            world.finish_connect(fd as SocketId);
+            world.continue_send(fd as SocketId);
+        });
+    }
+
+    pub(crate) fn write(&mut self, file: File, at: u64, range: WriteRange, token: u64) {
+        self.start(FileOp { file, token, kind: FileOpKind::Write { at, range } });
+    }
+
+    pub(crate) fn read(&mut self, file: File, at: u64, buf: ReadBuf, bytes: usize, token: u64) {
+        assert!(bytes <= buf.capacity(), "a read fits its buffer");
+        self.start(FileOp { file, token, kind: FileOpKind::Read { at, buf, bytes } });
+    }
+
+    pub(crate) fn sync(&mut self, file: File, token: u64) {
+        self.start(FileOp { file, token, kind: FileOpKind::Sync });
+    }
+
+    pub(crate) fn write_back(&mut self, file: File, range: Range<u64>, token: u64) {
+        assert!(range.start < range.end, "a range has bytes");
+        self.start(FileOp { file, token, kind: FileOpKind::WriteBack });
+    }
+
+    pub(crate) fn allocate(&mut self, file: File, from: u64, to: u64, token: u64) {
+        assert!(from < to, "an allocation has bytes");
+        self.start(FileOp { file, token, kind: FileOpKind::Allocate { to } });
+    }
+
+    /// The operation takes effect at some moment between its submission and its completion.
+    fn start(&mut self, op: FileOp) {
+        let (shard, machine) = (self.shard, current());
+        with(|world| {
+            let done = world.machine(machine).disk.completion_time(NOW.get());
+            let (effect, key) = (world.random.range(NOW.get()..done), world.scheduled);
+            world.shard(shard).file_ops.insert(key, op);
+            world.at(effect, move || {
+                with(|world| {
+                    let state = world.shards[shard].as_mut();
+                    let Some(op) = state.and_then(|it| it.file_ops.remove(&key)) else { return };
+                    let completion = op.execute(&mut world.machine(machine).disk);
+                    world.at(done, move || with(|world| world.complete(shard, completion)));
+                });
+                machine.crash_if_due();
+            });
+        });
+    }
+}
+
+impl World {
+    fn complete(&mut self, shard: usize, completion: Completion) {
+        if let Some(state) = &mut self.shards[shard] {
+            state.completions.push(completion);
+            self.wake_shard(shard);
+        }
+    }
+
+    pub(super) fn continue_accept(&mut self, id: SocketId) {
+        while let Some(listener) = self.net.listeners.get_mut(&id)
+            && !listener.backlog.is_empty()
+            && let Some(Owner { shard, key }) = listener.accepts.pop()
+        {
+            let machine = self.shards[shard].as_ref().expect("it listens while it runs").machine;
+            let result = self.machines[machine.0].disk.inject(&[DiskFault::NoDescriptors]);
+            let result = result.map(|()| Accepted(listener.backlog.pop_front().expect("checked")));
+            self.complete(shard, Completion::Accepted { listener: key as usize, result });
+        }
+    }
+
+    pub(super) fn finish_connect(&mut self, id: SocketId) {
+        let socket = &mut self.net.sockets[id];
+        if let Some(Owner { shard, key: conn }) = socket.connector.take() {
+            let result = socket.failure.map_or(Ok(()), error);
+            self.complete(shard, Completion::Connected { conn, result });
+        }
+    }
+
+    /// Sends as much of a waiting batch as the peer's window takes.
+    pub(super) fn continue_send(&mut self, id: SocketId) {
+        let socket = &mut self.net.sockets[id];
+        let room = self.net.window_bytes.saturating_sub(socket.unread_bytes);
+        let goes_on = room > 0 || socket.failure.is_some();
+        let Some((owner, batch)) = socket.sender.take_if(|_| goes_on) else { return };
+        let result = socket.failure.map_or(Ok(room.min(batch.bytes())), error);
+        if let Ok(bytes) = result {
+            self.send(id, batch.copy_front(bytes));
+        }
+        self.complete(
+            owner.shard,
+            Completion::Sent { conn: owner.key, result, batch: Some(batch) },
+        );
+    }
+
+    /// Hands what has arrived at a socket to whoever waits for it.
+    pub(super) fn continue_receive(&mut self, id: SocketId) {
+        while let Some(reader) = self.net.sockets[id].reader.take() {
+            let (owner, receive) = match reader {
+                Reader::Shard(owner, receive) => (owner, receive),
+                Reader::Task(task) => {
+                    self.wake_task(task, NOW.get());
+                    return;
+                }
+            };
+            let bytes_max = match &receive {
+                Receive::Buffers { .. } if self.random.percent(1) => {
+                    return self.fail_receive(owner, receive, libc::ENOBUFS);
+                }
+                Receive::Buffers { bytes_max, .. } => *bytes_max,
+                Receive::Landing(landing) => landing.missing(),
+            };
+            let Some(read) = self.read(id, bytes_max) else {
+                self.net.sockets[id].reader = Some(Reader::Shard(owner, receive));
+                return;
+            };
+            let completion = match receive {
+                Receive::Landing(mut landing) => {
+                    let result = read.map(|bytes| landing.fill(&bytes));
+                    Completion::Landed { conn: owner.key, result, landing }
+                }
+                Receive::Buffers { group, multishot, .. } => {
+                    let result = read.map(|it| (!it.is_empty()).then_some(Buffer(it, group)));
+                    let more = multishot && matches!(result, Ok(Some(_)));
+                    self.net.sockets[id].reader = more.then_some(Reader::Shard(owner, receive));
+                    Completion::Received { conn: owner.key, result, more }
+                }
+            };
+            self.complete(owner.shard, completion);
+        }
+    }
+
+    fn fail_receive(&mut self, Owner { shard, key: conn }: Owner, receive: Receive, code: i32) {
+        let completion = match receive {
+            Receive::Landing(landing) => Completion::Landed { conn, result: error(code), landing },
+            Receive::Buffers { .. } => {
+                Completion::Received { conn, result: error(code), more: false }
+            }
+        };
+        self.complete(shard, completion);
+    }
+}

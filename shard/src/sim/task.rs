@@ -1,0 +1,105 @@
+//! Tasks: what happens outside the simulated machines, written as `async` code. A task may await
+//! only what this module offers, one thing at a time.
+
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use super::net::{CLIENT_IP, Reader, Socket};
+use super::{Micros, NOW, World, after, error, with};
+
+#[derive(Default)]
+pub(super) struct Tasks {
+    /// `None` while a task is being polled and after its end. The first is the main task.
+    futures: Vec<Option<Pin<Box<dyn Future<Output = ()>>>>>,
+    polled: usize,
+}
+
+impl Tasks {
+    pub(super) fn has_main_ended(&self) -> bool {
+        self.futures[0].is_none()
+    }
+}
+
+/// Starts a task. It is dropped when the simulation ends.
+pub fn spawn(task: impl Future<Output = ()> + 'static) {
+    with(|world| {
+        world.tasks.futures.push(Some(Box::pin(task)));
+        world.wake_task(world.tasks.futures.len() - 1, NOW.get());
+    });
+}
+
+impl World {
+    pub(super) fn wake_task(&mut self, task: usize, time: Micros) -> (Micros, u64) {
+        self.at(time, move || {
+            let future = with(|world| {
+                world.tasks.polled = task;
+                world.tasks.futures[task].take()
+            });
+            let Some(mut future) = future else { return };
+            if future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+                with(|world| world.tasks.futures[task] = Some(future));
+            }
+        })
+    }
+}
+
+/// Waits until `ready` returns something, or returns `None` after `timeout`.
+async fn wait<T>(timeout: Duration, mut ready: impl FnMut(&mut World) -> Option<T>) -> Option<T> {
+    let deadline = after(timeout);
+    let timer = with(|world| world.wake_task(world.tasks.polled, deadline));
+    let poll = |_: &mut Context<'_>| match with(&mut ready) {
+        None if NOW.get() < deadline => Poll::Pending,
+        outcome => Poll::Ready(outcome),
+    };
+    let outcome = poll_fn(poll).await;
+    with(|world| world.events.remove(&timer));
+    outcome
+}
+
+/// Lets simulated time pass.
+pub async fn sleep(span: Duration) {
+    wait(span, |_| None::<()>).await;
+}
+
+/// A task's TCP connection from [`CLIENT_IP`], closed when dropped.
+#[derive(Debug)]
+pub struct Stream(Socket);
+
+impl Stream {
+    /// Begins to connect. It can be sent to at once; a refusal is reported by [`Stream::receive`].
+    pub fn connect(to: SocketAddr) -> Stream {
+        Stream(Socket(with(|world| {
+            let socket = world.open_socket(CLIENT_IP);
+            world.connect(socket, to);
+            socket
+        })))
+    }
+
+    /// Sends bytes without waiting.
+    pub fn send(&self, bytes: Vec<u8>) {
+        with(|world| world.send(self.0.0, bytes));
+    }
+
+    /// Waits for bytes and returns all that have arrived.
+    ///
+    /// # Errors
+    /// The connection was refused, reset or closed by the peer, or `timeout` has passed.
+    pub async fn receive(&self, timeout: Duration) -> io::Result<Vec<u8>> {
+        let socket = self.0.0;
+        let ready = |world: &mut World| {
+            let read = world.read(socket, usize::MAX);
+            let reader = read.is_none().then_some(Reader::Task(world.tasks.polled));
+            world.net.sockets[socket].reader = reader;
+            read
+        };
+        match wait(timeout, ready).await {
+            Some(Ok(bytes)) if bytes.is_empty() => Err(io::ErrorKind::UnexpectedEof.into()),
+            Some(read) => read,
+            None => error(libc::ETIMEDOUT),
+        }
+    }
+}
