@@ -5,7 +5,7 @@ use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::records::txn::TransactionRecord;
 
 use super::replay::{Read, Replayed};
-use super::{ImageView, Kind, Ticket, group_config, transaction_config};
+use super::{Clock, ImageView, Kind, Ticket, group_config, transaction_config};
 use crate::defaults::BrokerDefaults;
 use crate::group::{self, Groups};
 use crate::txn::{self, Transactions};
@@ -74,8 +74,8 @@ impl Answer {
 
 /// What the world looks like to a coordinator at one moment.
 pub struct Around<'a> {
-    /// Wall clock, milliseconds.
-    pub now_ms: i64,
+    /// What time it is.
+    pub clock: Clock,
     /// The topics.
     pub topics: ImageView<'a>,
     /// Random ids.
@@ -130,7 +130,14 @@ pub struct Decision {
 
 /// A coordinator of one partition.
 #[derive(Debug)]
-pub enum Machine {
+pub struct Machine {
+    state: State,
+    /// As of the last event, or of the beginning.
+    clock: Clock,
+}
+
+#[derive(Debug)]
+enum State {
     /// Of groups.
     Groups(Box<Groups>),
     /// Of transactions.
@@ -139,79 +146,85 @@ pub enum Machine {
 
 impl Machine {
     /// One that knows nothing yet.
-    pub fn new(kind: Kind, defaults: &BrokerDefaults) -> Machine {
-        match kind {
-            Kind::Groups => Machine::Groups(Box::new(Groups::new(group_config(defaults)))),
+    pub fn new(kind: Kind, defaults: &BrokerDefaults, clock: Clock) -> Machine {
+        let state = match kind {
+            Kind::Groups => State::Groups(Box::new(Groups::new(group_config(defaults)))),
             Kind::Transactions => {
                 let config = transaction_config(defaults);
-                Machine::Transactions(Box::new(Transactions::new(config)))
+                State::Transactions(Box::new(Transactions::new(config)))
             }
-        }
+        };
+        Machine { state, clock }
     }
 
     /// What it coordinates.
     pub fn kind(&self) -> Kind {
-        match self {
-            Machine::Groups(_) => Kind::Groups,
-            Machine::Transactions(_) => Kind::Transactions,
+        match &self.state {
+            State::Groups(_) => Kind::Groups,
+            State::Transactions(_) => Kind::Transactions,
         }
     }
 
     /// About how many bytes it takes.
     pub fn bytes(&self) -> usize {
-        match self {
-            Machine::Groups(groups) => groups.bytes(),
-            Machine::Transactions(transactions) => transactions.bytes(),
+        match &self.state {
+            State::Groups(groups) => groups.bytes(),
+            State::Transactions(transactions) => transactions.bytes(),
         }
     }
 
     /// From now on it may take so many. What it has already it keeps.
     pub fn limit_bytes(&mut self, bytes_max: usize) {
-        match self {
-            Machine::Groups(groups) => groups.limit_bytes(bytes_max),
-            Machine::Transactions(transactions) => transactions.limit_bytes(bytes_max),
+        match &mut self.state {
+            State::Groups(groups) => groups.limit_bytes(bytes_max),
+            State::Transactions(transactions) => transactions.limit_bytes(bytes_max),
         }
     }
 
     /// Its log is read: it serves from now on, in the partition's leader epoch.
     pub fn loaded(&mut self, around: Around<'_>, leader_epoch: i32) -> Decision {
-        match self {
-            Machine::Groups(groups) => groups.loaded(around.now_ms).into(),
-            Machine::Transactions(transactions) => {
-                transactions.loaded(around.now_ms, leader_epoch).into()
+        self.clock = around.clock;
+        let now_ms = self.clock.now_ms;
+        match &mut self.state {
+            State::Groups(groups) => of_groups(groups.loaded(now_ms), self.clock),
+            State::Transactions(transactions) => {
+                of_transactions(transactions.loaded(now_ms, leader_epoch), self.clock)
             }
         }
     }
 
     /// Something happens.
     pub fn step(&mut self, event: Event, around: Around<'_>) -> Decision {
-        let Around { now_ms, topics, new_uuid, next_producer_id } = around;
-        match (self, event) {
-            (Machine::Groups(groups), Event::Group(event)) => {
-                groups.step(now_ms, event, &topics, new_uuid).into()
+        let Around { clock, topics, new_uuid, next_producer_id } = around;
+        self.clock = clock;
+        match (&mut self.state, event) {
+            (State::Groups(groups), Event::Group(event)) => {
+                of_groups(groups.step(clock.now_ms, event, &topics, new_uuid), clock)
             }
-            (Machine::Transactions(transactions), Event::Transaction(event)) => {
-                transactions.step(now_ms, event, next_producer_id).into()
+            (State::Transactions(transactions), Event::Transaction(event)) => {
+                of_transactions(transactions.step(clock.now_ms, event, next_producer_id), clock)
             }
-            (machine, event) => panic!("{:?} is not asked {event:?}", machine.kind()),
+            (_, event) => panic!("{:?} is not asked {event:?}", self.kind()),
         }
     }
 
     /// What is due.
     pub fn timer(&mut self, around: Around<'_>) -> Decision {
-        match self {
-            Machine::Groups(groups) => groups.timer(around.now_ms, &around.topics).into(),
-            Machine::Transactions(transactions) => {
-                transactions.timer(around.now_ms, around.next_producer_id).into()
+        let Around { clock, topics, next_producer_id, .. } = around;
+        self.clock = clock;
+        match &mut self.state {
+            State::Groups(groups) => of_groups(groups.timer(clock.now_ms, &topics), clock),
+            State::Transactions(transactions) => {
+                of_transactions(transactions.timer(clock.now_ms, next_producer_id), clock)
             }
         }
     }
 
-    /// When [`Machine::timer`] has something to do, wall clock, milliseconds.
+    /// When [`Machine::timer`] has something to do, on the steady clock, milliseconds.
     pub fn next_deadline_ms(&self) -> Option<i64> {
-        match self {
-            Machine::Groups(groups) => groups.next_deadline_ms(),
-            Machine::Transactions(transactions) => transactions.next_deadline_ms(),
+        match &self.state {
+            State::Groups(groups) => groups.next_deadline_ms(),
+            State::Transactions(transactions) => transactions.next_deadline_ms(),
         }
     }
 }
@@ -261,14 +274,16 @@ impl Replayed for Machine {
         offset: i64,
         timestamp_ms: i64,
     ) -> Result<Read, String> {
-        match self {
-            Machine::Groups(groups) => {
-                let (record, read) = group_record(key, value)?;
+        match &mut self.state {
+            State::Groups(groups) => {
+                let (mut record, read) = group_record(key, value)?;
+                self.clock.read_group(&mut record);
                 groups.replay(record, producer, offset, timestamp_ms);
                 Ok(read)
             }
-            Machine::Transactions(transactions) => {
-                let (record, read) = transaction_record(key, value)?;
+            State::Transactions(transactions) => {
+                let (mut record, read) = transaction_record(key, value)?;
+                self.clock.read_transaction(&mut record);
                 transactions.replay(record).map_err(|error| error.to_string())?;
                 Ok(read)
             }
@@ -276,53 +291,51 @@ impl Replayed for Machine {
     }
 
     fn marker(&mut self, producer_id: i64, committed: bool, offset: i64) {
-        if let Machine::Groups(groups) = self {
+        if let State::Groups(groups) = &mut self.state {
             groups.replay_marker(producer_id, committed, offset);
         }
     }
 }
 
-impl From<group::Output> for Decision {
-    fn from(output: group::Output) -> Decision {
-        let group::Output { records, transactional, commands } = output;
-        let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
-        let commands = commands.into_iter().map(|command| match command {
-            group::Command::Reply { to, response } => {
-                Command::Reply { to, answer: Answer::Group(response) }
-            }
-        });
-        Decision { records: records.collect(), transactional, commands: commands.collect() }
-    }
+fn of_groups(mut output: group::Output, clock: Clock) -> Decision {
+    clock.stamp_groups(&mut output);
+    let group::Output { records, transactional, commands } = output;
+    let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
+    let commands = commands.into_iter().map(|command| match command {
+        group::Command::Reply { to, response } => {
+            Command::Reply { to, answer: Answer::Group(response) }
+        }
+    });
+    Decision { records: records.collect(), transactional, commands: commands.collect() }
 }
 
-impl From<txn::Output> for Decision {
-    fn from(output: txn::Output) -> Decision {
-        let txn::Output { records, commands } = output;
-        let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
-        let commands = commands.into_iter().map(|command| match command {
-            txn::Command::Reply { to, response } => {
-                Command::Reply { to, answer: Answer::Transaction(response) }
-            }
-            txn::Command::WriteMarkers {
-                transactional_id,
-                producer_id,
-                producer_epoch,
-                coordinator_epoch,
-                committed,
-                transaction_version,
-                partitions,
-            } => Command::WriteMarkers(Markers {
-                transactional_id,
-                producer_id,
-                producer_epoch,
-                coordinator_epoch,
-                committed,
-                transaction_version,
-                partitions,
-            }),
-        });
-        Decision { records: records.collect(), transactional: None, commands: commands.collect() }
-    }
+fn of_transactions(mut output: txn::Output, clock: Clock) -> Decision {
+    clock.stamp_transactions(&mut output);
+    let txn::Output { records, commands } = output;
+    let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
+    let commands = commands.into_iter().map(|command| match command {
+        txn::Command::Reply { to, response } => {
+            Command::Reply { to, answer: Answer::Transaction(response) }
+        }
+        txn::Command::WriteMarkers {
+            transactional_id,
+            producer_id,
+            producer_epoch,
+            coordinator_epoch,
+            committed,
+            transaction_version,
+            partitions,
+        } => Command::WriteMarkers(Markers {
+            transactional_id,
+            producer_id,
+            producer_epoch,
+            coordinator_epoch,
+            committed,
+            transaction_version,
+            partitions,
+        }),
+    });
+    Decision { records: records.collect(), transactional: None, commands: commands.collect() }
 }
 
 /// A record's key and value; `encode` says whether there is a value.

@@ -7,6 +7,7 @@
 //! commands, answers among them, when that batch and all before it are durable. When an append
 //! fails, the machine is thrown away and rebuilt from the log.
 
+mod clock;
 mod live;
 mod machine;
 mod replay;
@@ -16,6 +17,7 @@ use ringlog_wire::Uuid;
 
 use crate::metadata::Image;
 
+pub use clock::Clock;
 pub use live::Live;
 pub use machine::{Answer, Around, Ask, Command, Decision, Event, Machine, Markers};
 pub use replay::{Read, Replay, Replayed, replay};

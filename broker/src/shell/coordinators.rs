@@ -21,7 +21,8 @@ use ringlog_wire::error::ErrorCode;
 use super::{ShardCore, Shell, random_uuid};
 use crate::config::Advertise;
 use crate::coordinator::{
-    self, Answer, Around, Ask, Command, Decision, Event, ImageView, Kind, Live, Machine, Ticket,
+    self, Answer, Around, Ask, Clock, Command, Decision, Event, ImageView, Kind, Live, Machine,
+    Ticket,
 };
 use crate::group;
 use crate::memory::PoolMemory;
@@ -51,6 +52,8 @@ struct Coordinator {
     /// How many there were on this shard before it.
     incarnation: u64,
     machine: Machine,
+    /// The clocks by which the timestamps in its log were read.
+    loaded_at: Clock,
     /// Bytes of the machine when it was last looked at.
     bytes: usize,
     reader: Option<Reader>,
@@ -65,7 +68,7 @@ struct Coordinator {
     /// looked at for what can be left out.
     fresh_bytes: u64,
     rewrite_at_bytes: u64,
-    /// Its place in the order of deadlines, on the wall clock, milliseconds.
+    /// Its place in the order of deadlines, on the steady clock, milliseconds.
     deadline_ms: Option<i64>,
 }
 
@@ -106,7 +109,8 @@ pub(crate) struct Coordinators {
     gatherings: Slab<gather::Gathering>,
     /// Logs whose coordinators are to be rebuilt.
     opened: Vec<Key>,
-    /// Logs that could not be read, and when that is tried again, on the wall clock, milliseconds.
+    /// Logs that could not be read, and when that is tried again, on the steady clock,
+    /// milliseconds.
     unread: Vec<(i64, Key)>,
     incarnations: u64,
 }
@@ -160,6 +164,10 @@ impl Coordinators {
             }
         }
     }
+}
+
+fn clock(core: &ShardCore) -> Clock {
+    Clock { now_ms: core.steady_ms(), wall_ms: core.wall_ms() }
 }
 
 /// Asking.
@@ -298,7 +306,7 @@ impl Shell {
         let Some(coordinator) = serving else { return };
         let producer_ids = &mut self.producer_ids;
         let around = Around {
-            now_ms: core.steady_ms(),
+            clock: clock(core),
             topics: ImageView {
                 image: &self.image,
                 version: self.topics_version,
@@ -348,7 +356,7 @@ impl Shell {
         records: &[(Vec<u8>, Option<Vec<u8>>)],
         transactional: Option<(i64, i16)>,
     ) -> Option<i64> {
-        let now_ms = core.steady_ms();
+        let now_ms = core.wall_ms();
         let mut options = BatchOptions::default();
         if let Some((producer_id, producer_epoch)) = transactional {
             options = BatchOptions { producer_id, producer_epoch, transactional: true, ..options };

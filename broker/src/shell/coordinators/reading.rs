@@ -65,7 +65,8 @@ impl Shell {
             let coordinator = Coordinator {
                 of,
                 incarnation: self.coordinators.incarnations,
-                machine: Machine::new(kind, &self.shared.config.defaults),
+                machine: Machine::new(kind, &self.shared.config.defaults, super::clock(core)),
+                loaded_at: super::clock(core),
                 bytes: 0,
                 reader: Some(Reader { next, reading: false, live: None }),
                 held: VecDeque::new(),
@@ -216,6 +217,11 @@ impl Shell {
             }
         }
         for slot in self.coordinators.by_log.keys().copied().collect::<Vec<_>>() {
+            let is_stale = |it: &Coordinator| super::clock(core).was_set_back_since(it.loaded_at);
+            if self.coordinators.by_log.get(&slot).is_some_and(is_stale) {
+                self.lose_coordinator(core, slot);
+                self.coordinators.log_opened(slot);
+            }
             self.read_on(core, slot);
         }
         let is_busy = |it: &Coordinator| it.reader.is_some();

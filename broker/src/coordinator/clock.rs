@@ -1,0 +1,148 @@
+//! Coordinators measure time with a steady clock, so that no session expires when the wall clock is
+//! set. Their logs and their clients get wall-clock time, which another process or Apache Kafka
+//! compares with its own. Timestamps are converted on their way into the log and out of it.
+
+use ringlog_wire::records::group::GroupRecord;
+use ringlog_wire::records::txn::TransactionRecord;
+
+use crate::group;
+use crate::txn;
+
+/// What the wall clock shows, relative to the steady one.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Clock {
+    /// The steady clock, milliseconds.
+    pub now_ms: i64,
+    /// The wall clock at the same moment, milliseconds since 1970.
+    pub wall_ms: i64,
+}
+
+/// A smaller step of the wall clock is not worth a reload, milliseconds. It is the most by which a
+/// loaded timestamp may seem too old.
+const STEP_MS_MIN: i64 = 10_000;
+
+impl Clock {
+    /// Whether the wall clock was set back since `earlier`. Timestamps that were read then seem
+    /// older than they are, and would expire early.
+    pub fn was_set_back_since(self, earlier: Clock) -> bool {
+        (self.now_ms - earlier.now_ms) - (self.wall_ms - earlier.wall_ms) >= STEP_MS_MIN
+    }
+
+    /// A moment of the steady clock as the wall clock has it. 0 and less mean that there is none.
+    fn to_wall(self, time_ms: &mut i64) {
+        if *time_ms > 0 {
+            *time_ms = time_ms.saturating_add(self.wall_ms - self.now_ms);
+        }
+    }
+
+    /// The reverse, for something that has happened: what seems to come from the future was written
+    /// by a process whose clock was wrong, and has happened just now.
+    fn of_past(self, time_ms: &mut i64) {
+        self.of_wall(time_ms);
+        *time_ms = (*time_ms).min(self.now_ms);
+    }
+
+    fn of_wall(self, time_ms: &mut i64) {
+        if *time_ms > 0 {
+            // A moment before the steady clock began stays one.
+            *time_ms = time_ms.saturating_sub(self.wall_ms - self.now_ms).max(1);
+        }
+    }
+
+    /// Decided records on their way into the log, and answers on their way to clients.
+    pub fn stamp_groups(self, output: &mut group::Output) {
+        for record in &mut output.records {
+            let (past, future) = times_of_group(record);
+            past.into_iter().chain(future).for_each(|time_ms| self.to_wall(time_ms));
+        }
+    }
+
+    /// A record of the log on its way into the machine.
+    pub fn read_group(self, record: &mut GroupRecord) {
+        let (past, future) = times_of_group(record);
+        past.into_iter().for_each(|time_ms| self.of_past(time_ms));
+        future.into_iter().for_each(|time_ms| self.of_wall(time_ms));
+    }
+
+    /// See [`Clock::stamp_groups`].
+    pub fn stamp_transactions(self, output: &mut txn::Output) {
+        for record in &mut output.records {
+            times_of_transaction(record).into_iter().flatten().for_each(|at| self.to_wall(at));
+        }
+        for command in &mut output.commands {
+            if let txn::Command::Reply { response: txn::Response::Describe(described), .. } =
+                command
+            {
+                self.to_wall(&mut described.transaction_start_time_ms);
+            }
+        }
+    }
+
+    /// See [`Clock::read_group`].
+    pub fn read_transaction(self, record: &mut TransactionRecord) {
+        times_of_transaction(record).into_iter().flatten().for_each(|at| self.of_past(at));
+    }
+}
+
+/// When what a record says has happened, and when it ends.
+fn times_of_group(record: &mut GroupRecord) -> (Option<&mut i64>, Option<&mut i64>) {
+    match record {
+        GroupRecord::OffsetCommit { value: Some(value), .. }
+        | GroupRecord::LegacyOffsetCommit { value: Some(value), .. } => {
+            (Some(&mut value.commit_timestamp), Some(&mut value.expire_timestamp))
+        }
+        GroupRecord::GroupMetadata { value: Some(value), .. } => {
+            (Some(&mut value.current_state_timestamp), None)
+        }
+        GroupRecord::ConsumerGroupTargetAssignmentMetadata { value: Some(value), .. } => {
+            (Some(&mut value.assignment_timestamp), None)
+        }
+        GroupRecord::ConsumerGroupRegularExpression { value: Some(value), .. } => {
+            (Some(&mut value.timestamp), None)
+        }
+        _ => (None, None),
+    }
+}
+
+fn times_of_transaction(record: &mut TransactionRecord) -> [Option<&mut i64>; 2] {
+    match record {
+        TransactionRecord::TransactionLog { value: Some(value), .. } => [
+            Some(&mut value.transaction_start_timestamp_ms),
+            Some(&mut value.transaction_last_update_timestamp_ms),
+        ],
+        _ => [None, None],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_MS: i64 = 24 * 3600 * 1000;
+    const NOW_MS: i64 = 20_000 * DAY_MS;
+
+    #[test]
+    fn the_log_has_the_wall_clocks_time_however_wrong_it_was_at_the_start() {
+        for ahead_ms in [-10 * DAY_MS, 0, DAY_MS] {
+            // The process started with a clock that was wrong by so much, and was set right.
+            let clock = Clock { now_ms: NOW_MS + ahead_ms, wall_ms: NOW_MS };
+            let (mut none, mut now, mut later) = (-1, clock.now_ms, clock.now_ms + 5);
+            [&mut none, &mut now, &mut later]
+                .into_iter()
+                .for_each(|time_ms| clock.to_wall(time_ms));
+            assert_eq!((none, now, later), (-1, NOW_MS, NOW_MS + 5));
+            [&mut none, &mut now].into_iter().for_each(|time_ms| clock.of_past(time_ms));
+            assert_eq!((none, now), (-1, clock.now_ms));
+            clock.of_wall(&mut later);
+            assert_eq!(later, clock.now_ms + 5);
+        }
+    }
+
+    #[test]
+    fn nothing_has_happened_in_the_future() {
+        let clock = Clock { now_ms: NOW_MS, wall_ms: NOW_MS };
+        let mut begun_ms = NOW_MS + DAY_MS;
+        clock.of_past(&mut begun_ms);
+        assert_eq!(begun_ms, NOW_MS);
+    }
+}
