@@ -1,6 +1,9 @@
 //! How many connections there may be: of the whole process (`max.connections`) and from one
 //! address (`max.connections.per.ip` and its overrides).
 //!
+//! Connections and logs share the process's file descriptors: each shard reserves some for its logs
+//! ([`Connections::reserve_descriptors`]), and connections may have the rest.
+//!
 //! Invariants: one table for all shards, for the connections of one address land on several; it is
 //! touched when a connection begins and when it ends, never in between; it has an entry only for
 //! addresses that are connected now, so it is as small as the connections are few.
@@ -16,6 +19,8 @@ use crate::metrics::Refused;
 pub struct Limits {
     /// Of the whole process.
     pub all: usize,
+    /// File descriptors for connections and logs together.
+    pub descriptors: usize,
     /// From one address.
     pub per_address: usize,
     /// From these addresses, instead.
@@ -25,6 +30,8 @@ pub struct Limits {
 #[derive(Debug, Default)]
 struct Counts {
     all: usize,
+    /// File descriptors that are reserved for logs.
+    reserved: usize,
     by_address: HashMap<IpAddr, usize>,
 }
 
@@ -57,7 +64,7 @@ impl Connections {
         let most = self.limits.overrides.get(&address).copied();
         let most = most.unwrap_or(self.limits.per_address);
         let mut counts = self.lock();
-        if counts.all >= self.limits.all {
+        if counts.all >= self.limits.all.min(self.limits.descriptors - counts.reserved) {
             return Err(Refused::Connections);
         }
         let now = counts.by_address.get(&address).copied().unwrap_or(0);
@@ -67,6 +74,17 @@ impl Connections {
         counts.all += 1;
         counts.by_address.insert(address, now + 1);
         Ok(())
+    }
+
+    /// Changes the file descriptors that one of `shards` has reserved for its logs from `held` to
+    /// at most `wanted`, and returns the new number. Logs get at most three quarters of all.
+    pub fn reserve_descriptors(&self, held: usize, wanted: usize, shards: usize) -> usize {
+        let mut counts = self.lock();
+        counts.reserved -= held;
+        let free = self.limits.descriptors - counts.reserved - counts.all;
+        let granted = wanted.min(free).min(self.limits.descriptors / 4 * 3 / shards);
+        counts.reserved += granted;
+        granted
     }
 
     /// One that had entered is gone.
@@ -115,7 +133,7 @@ mod tests {
 
     fn connections(all: usize, per_address: usize, overrides: &str) -> Connections {
         let overrides = parse_overrides(overrides).unwrap();
-        Connections::new(Limits { all, per_address, overrides })
+        Connections::new(Limits { all, descriptors: 8, per_address, overrides })
     }
 
     #[test]
@@ -135,6 +153,17 @@ mod tests {
         }
         let counts = table.lock();
         assert_eq!((counts.all, counts.by_address.len()), (0, 0), "nothing is left behind");
+    }
+
+    #[test]
+    fn logs_and_connections_share_the_descriptors() {
+        let (table, client) = (connections(100, 100, ""), address("10.0.0.1"));
+        let connect_all = || (0..100).take_while(|_| table.enter(client).is_ok()).count();
+        assert_eq!(table.reserve_descriptors(0, 100, 1), 6, "three quarters at most");
+        assert_eq!(connect_all(), 2);
+        assert_eq!(table.reserve_descriptors(6, 3, 1), 3, "partitions were deleted");
+        assert_eq!(connect_all(), 3);
+        assert_eq!(table.reserve_descriptors(3, 6, 1), 3, "connections keep theirs");
     }
 
     #[test]

@@ -26,6 +26,7 @@ pub mod memory;
 pub mod message;
 pub mod metadata;
 pub mod metrics;
+pub mod offline;
 pub mod partition;
 pub mod rules;
 pub mod serve;

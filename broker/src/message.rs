@@ -23,12 +23,12 @@ use crate::memory::LogMemory;
 use crate::metadata::Image;
 use crate::metrics::{Detail, Snapshot};
 use crate::partition::{Acks, Isolation};
-use crate::shell::{BlockingRead, ColdRead, ControlAnswer, ControlAsk, SegmentFile};
+use crate::shell::{BlockingRead, ColdRead, ControlAnswer, ControlAsk, FileJob, SegmentFile};
 use crate::slab::Key;
 use crate::validate::Refusal;
 
 /// One partition of the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     /// The topic's id.
     pub topic: Uuid,
@@ -298,7 +298,7 @@ pub enum Message {
     Applied { offset: i64 },
     /// A blocking disk operation of the log in this place has ended; a segment that was created
     /// comes open.
-    DiskDone { token: u64, result: Result<Option<SegmentFile>, DiskError> },
+    DiskDone { token: u64, job: FileJob, result: Result<Option<SegmentFile>, DiskError> },
     /// A step of a cold read that took the helper thread has ended.
     BlockingRead { read: Box<ColdRead>, result: BlockingRead },
     /// A partition's log has been opened, or not.
@@ -308,7 +308,7 @@ pub enum Message {
     /// Recovery points have moved.
     RecoveryPoints(Vec<(TopicPartition, PartitionEnd)>),
     /// The checkpoint files are written.
-    CheckpointsWritten { done: bool },
+    CheckpointsWritten(std::io::Result<()>),
     /// Say how you are; the answer leaves the shards' world.
     Snapshot { detail: Detail, to: Sender<Snapshot> },
     /// Give up the rest of this process's life in order: write what is dirty, close the logs, stop.

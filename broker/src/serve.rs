@@ -40,8 +40,11 @@ use crate::shell::{
 /// Memory for the metadata log's records, beside that of the shards.
 const CONTROL_POOL_BYTES: usize = 32 << 20;
 
-/// File descriptors kept for segments and the like, out of the process's limit.
-const FILES_RESERVED: u64 = 4096;
+/// File descriptors that are neither connections' nor segments': the HTTP port, and the files that
+/// helper threads open for a moment.
+const DESCRIPTORS_FIXED: u64 = 64;
+/// The same for each shard: its rings, listener and wake-up descriptors.
+const DESCRIPTORS_PER_SHARD: u64 = 16;
 
 /// Logs that are opened at a time, where there are no more shards than that. After a crash each of
 /// them flushes a few files, and its thread mostly waits for the disk.
@@ -116,6 +119,7 @@ pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
         connections,
         short_shards,
         disk_use: DiskUse::default(),
+        offline: Default::default(),
         answering,
         sweeper,
         closed,
@@ -481,17 +485,19 @@ fn open_log(
 fn connection_limits(config: &Config) -> connections::Limits {
     let wanted = config.defaults.max_connections as u64;
     let files = probe::raise_open_files();
-    let room = files.saturating_sub(FILES_RESERVED).max(files / 2);
+    let fixed = DESCRIPTORS_FIXED + DESCRIPTORS_PER_SHARD * config.shards as u64;
+    let room = files.saturating_sub(fixed).max(files / 2);
     if room < wanted {
         tracing::warn!(
             connections = room,
             "fewer than max.connections = {wanted}: the limit of open files is {files}; raise it \
-             to {} (ulimit -n)",
-            wanted + FILES_RESERVED
+             to {} plus three for each partition (ulimit -n)",
+            wanted + fixed
         );
     }
     connections::Limits {
-        all: wanted.min(room) as usize,
+        all: wanted as usize,
+        descriptors: room as usize,
         per_address: config.defaults.max_connections_per_ip as usize,
         overrides: config.defaults.max_connections_per_ip_overrides.clone(),
     }
@@ -540,7 +546,7 @@ fn run_shards(
             _ => None,
         };
         let (shared, image) = (Arc::clone(&shared), Arc::clone(&image));
-        Shell::new(shared, shard.index(), image, logs.unwrap_or_default(), office)
+        Shell::new(shared, shard.index(), image, (logs.unwrap_or_default(), office))
     };
     ringlog_shard::run::<Shell, _>(shard_config, make).map_err(|error| error.to_string())
 }

@@ -215,6 +215,7 @@ fn a_clean_stop_leaves_what_kafka_understands() {
         "meta.properties",
         "recovery-point-offset-checkpoint",
         "replication-offset-checkpoint",
+        "ringlog.producers",
         "ringlog.properties",
     ];
     let partition = ["leader-epoch-checkpoint", "partition.metadata"];

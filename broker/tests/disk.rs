@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::client::{Client, Topic, fetch_request};
 use crate::common::exposition::scrape_anew;
+use crate::common::process::Launch;
 use crate::common::records::{self, batch};
 use crate::common::{Broker, Dir, Options, eventually};
 use ringlog_broker::config::Io;
@@ -66,6 +67,12 @@ impl Mount {
         run("mkfs.ext4", &[&["-q", "-F", "-m", "0"], more, &[&image]].concat())?;
         run("mount", &["-o", "loop", &image, &at])?;
         Ok(mount)
+    }
+
+    fn remount(&self) {
+        let (image, at) = (self.image.display().to_string(), self.at.display().to_string());
+        eventually("the last file's end", || run("umount", &[&at]).ok());
+        run("mount", &["-o", "loop", &image, &at]).expect("it was mounted before");
     }
 }
 
@@ -360,6 +367,14 @@ fn a_disk_that_fails_late_stops_the_partition_and_nobody_believes_the_page_cache
     assert_eq!(stopped.error_code, ErrorCode::KafkaStorageError, "it stays stopped: {stopped:?}");
     std::fs::remove_file(&filler).expect("the filler");
     let mut broker = broker.restart();
+    // Some kernels (7.3) fail every read of what they could not write, until the next mount.
+    if std::fs::read(broker.dir().path().join("late-0/00000000000000000000.log")).is_err() {
+        let refused = broker.client().fetch(&topic, 0, 0);
+        assert_eq!(refused.error_code, ErrorCode::KafkaStorageError, "nothing unread is cut off");
+        let dir = broker.stop();
+        inner.remount();
+        broker = Broker::start_on(dir, Options::default());
+    }
     let mut end = check_prefix(&mut broker.client(), &topic);
     println!("{end} on the disk");
     assert!(end <= acknowledged);
@@ -386,7 +401,7 @@ fn commit_request(topic: &Topic, metadata_bytes: usize) -> OffsetCommitRequest {
         ..OffsetCommitRequestPartition::default()
     };
     OffsetCommitRequest {
-        group_id: "frozen".into(),
+        group_id: GROUP.into(),
         generation_id_or_member_epoch: -1,
         topics: vec![OffsetCommitRequestTopic {
             name: topic.name.clone(),
@@ -397,6 +412,7 @@ fn commit_request(topic: &Topic, metadata_bytes: usize) -> OffsetCommitRequest {
     }
 }
 
+pub const GROUP: &str = "readers";
 const COMMIT_VERSION: i16 = 8;
 
 fn committed(client: &mut Client, id: i32) -> ErrorCode {
@@ -404,11 +420,11 @@ fn committed(client: &mut Client, id: i32) -> ErrorCode {
     told.topics[0].partitions[0].error_code
 }
 
-/// The coordinator of the group above answers.
-fn await_coordinator(client: &mut Client, topic: &Topic) {
+/// Commits an offset for [`GROUP`], as soon as its coordinator answers.
+pub fn commit_offset(client: &mut Client, topic: &Topic) {
     let request = FindCoordinatorRequest {
         key_type: KEY_GROUP,
-        coordinator_keys: vec!["frozen".into()],
+        coordinator_keys: vec![GROUP.into()],
         ..FindCoordinatorRequest::default()
     };
     eventually("a coordinator", || {
@@ -429,7 +445,7 @@ fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
     let broker = Broker::start_on(Dir::at(mount.at.join("data")), options);
     let mut clients = [broker.client(), broker.client(), broker.client()];
     let topic = clients[0].create("topic", 1);
-    await_coordinator(&mut clients[0], &topic);
+    commit_offset(&mut clients[0], &topic);
     let held = || {
         let of = [("use", "offsets")];
         let page = scrape_anew(&broker);
@@ -463,4 +479,47 @@ fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
     // The directory goes before the file system does.
     drop(broker);
     drop(mount);
+}
+
+#[test]
+fn the_operator_is_told_of_a_full_disk_once_and_of_a_slow_one() {
+    let mount = match Mount::make("health", &std::env::temp_dir(), 64, &[]) {
+        Ok(mount) => mount,
+        Err(why) => return println!("skipped: no file system of our own: {why}"),
+    };
+    let (flags, data) = ("--shards 1 --memory 64M", Some(mount.at.join("data")));
+    let broker = Launch { flags, data, ..Launch::default() }.start();
+    let mut client = broker.client();
+    let topic = client.create("full", 1);
+    let describe = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog"));
+        command.args(["topic", "describe", "--bootstrap-server", &broker.address.to_string()]);
+        String::from_utf8(command.output().expect("it runs").stdout).expect("text")
+    };
+    fill_up(&mount.at.join("filler"));
+    produce_until_full(&mut client, &topic, 0);
+    let begun = Instant::now();
+    while begun.elapsed() < FULL_FOR {
+        std::thread::sleep(Duration::from_millis(200));
+        let (status, body) = broker.get("/health");
+        assert!(status == 503 && body.contains("disk full") && body.contains("full-0"), "{body}");
+        client.produce(&topic, 0, batch(&[&value(0)]));
+    }
+    let described = describe();
+    assert!(described.contains("1 offline") && described.contains("disk full"), "{described}");
+    let errors = broker.lines_with("ERROR");
+    assert!(matches!(&errors[..], [one] if one.contains("disk full: free space")), "{errors:?}");
+
+    std::fs::remove_file(mount.at.join("filler")).expect("the filler");
+    eventually("health", || (broker.get("/health").0 == 200).then_some(()));
+    assert!(!describe().contains("1 offline"));
+
+    let before = broker.lines_with("slow disk").len();
+    std::thread::scope(|scope| {
+        let _frozen = Frozen::new(&mount);
+        scope.spawn(|| client.append(&topic, 0, batch(&[&value(0)])));
+        std::thread::sleep(Duration::from_millis(1500));
+    });
+    let line = eventually("a line", || broker.lines_with("slow disk").into_iter().nth(before));
+    assert!(line.contains("took_ms"), "{line}");
 }

@@ -4,9 +4,11 @@
 mod common;
 
 mod admin;
+mod clock;
 mod configs;
 mod consumer_groups;
 mod deleting;
+mod descriptors;
 mod directory;
 mod disk;
 mod fetch_sessions;
@@ -15,6 +17,7 @@ mod groups;
 mod landing;
 mod offsets;
 mod operating;
+mod producer_state;
 mod producing;
 mod protocol;
 mod records;

@@ -46,7 +46,7 @@ pub use transactions::{AbortedPlan, AbortedSearch};
 
 use crate::config::{Durability, LogConfig};
 use crate::epochs::{EpochCache, EpochEnd};
-use crate::ops::{DiskError, FileId, Memory};
+use crate::ops::{DiskError, DiskErrorKind, FileId, Memory};
 use crate::producer::{ProducerHistory, ProducerTable};
 use crate::segment::Segment;
 use ringlog_wire::Uuid;
@@ -101,7 +101,7 @@ pub(crate) const A_FLUSH: &str = "a flush";
 impl Failure {
     /// Whether it was a flush: what was written before it may be gone without another error.
     pub fn is_flush(&self) -> bool {
-        self.what == A_FLUSH
+        self.what == A_FLUSH && self.error.kind != DiskErrorKind::NoDescriptors
     }
 }
 

@@ -7,6 +7,7 @@
 //!
 //! Rules that whoever runs the ops may rely on, and that the simulator checks:
 //! - nothing for a file is handed out before its `Create` is done, and nothing after its `Close`;
+//!   after [`Log::release_file`](crate::Log::release_file) another `Create` comes first;
 //! - two `Write`s in flight never touch the same [`BLOCK_BYTES`] block;
 //! - a `Write` never runs past the size that `Create` and `Allocate` have set;
 //! - a `Write` over a block that was written before is one block long and its own op;
@@ -158,6 +159,8 @@ pub enum DiskErrorKind {
     NoSpace,
     /// Not permitted, or a read-only file system.
     Denied,
+    /// The file could not be opened for lack of file descriptors: the disk was not asked.
+    NoDescriptors,
     /// The medium failed (EIO and whatever else has no better name).
     Io,
 }
@@ -187,6 +190,7 @@ impl fmt::Display for DiskError {
                 "no room for it (a full disk, a quota, or a limit of file sizes)"
             }
             DiskErrorKind::Denied => "not permitted",
+            DiskErrorKind::NoDescriptors => "too many open files",
             DiskErrorKind::Io => "input/output error",
         };
         match self.os_code {

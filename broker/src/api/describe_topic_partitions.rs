@@ -131,6 +131,7 @@ fn describe(
 ) -> DescribeTopicPartitionsResponsePartition {
     let home = placement::shard_of(topic.id, index, shell.shared.config.shards);
     let leader_id = shell.outside_leader(home, partition);
+    let (isr_nodes, offline_replicas) = shell.outside_isr(topic.id, index, partition);
     DescribeTopicPartitionsResponsePartition {
         error_code: match leader_id {
             -1 => ErrorCode::LeaderNotAvailable,
@@ -140,10 +141,10 @@ fn describe(
         leader_id,
         leader_epoch: partition.leader_epoch,
         replica_nodes: shell.outside_ids(home, &partition.replicas),
-        isr_nodes: shell.outside_ids(home, &partition.isr),
+        isr_nodes,
         eligible_leader_replicas: Some(shell.outside_ids(home, &partition.elr)),
         last_known_elr: Some(shell.outside_ids(home, &partition.last_known_elr)),
-        offline_replicas: Vec::new(),
+        offline_replicas,
     }
 }
 

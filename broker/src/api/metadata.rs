@@ -211,6 +211,7 @@ fn describe(shell: &Shell, topic: &Arc<TopicImage>) -> MetadataResponseTopic {
     let partitions = topic.partitions.iter().map(|(index, partition)| {
         let home = placement::shard_of(topic.id, *index, shards);
         let leader_id = shell.outside_leader(home, partition);
+        let (isr_nodes, offline_replicas) = shell.outside_isr(topic.id, *index, partition);
         MetadataResponsePartition {
             error_code: match leader_id {
                 -1 => ErrorCode::LeaderNotAvailable,
@@ -220,8 +221,8 @@ fn describe(shell: &Shell, topic: &Arc<TopicImage>) -> MetadataResponseTopic {
             leader_id,
             leader_epoch: partition.leader_epoch,
             replica_nodes: shell.outside_ids(home, &partition.replicas),
-            isr_nodes: shell.outside_ids(home, &partition.isr),
-            offline_replicas: Vec::new(),
+            isr_nodes,
+            offline_replicas,
         }
     });
     let id: Uuid = topic.id;

@@ -323,7 +323,7 @@ fn a_clean_stop_writes_the_marker_last() {
     let recovery = replace("recovery-point-offset-checkpoint", "0\n2\nt 0 9\nt 1 9\n");
     let starts = replace("log-start-offset-checkpoint", "0\n1\nt 1 4\n");
     let marker = replace(".kafka_cleanshutdown", "{\"version\":0,\"brokerEpoch\":17}");
-    assert_eq!(plan.after_close, [recovery, starts, marker]);
+    assert_eq!(plan.after_close, [recovery, starts, histories.clone(), marker]);
     plan.after_close.pop();
     assert_eq!(stop_plan(&ends, histories, None), plan);
 }

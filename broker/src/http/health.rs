@@ -1,8 +1,14 @@
 //! From what the shards say to a verdict: alive, serving, or why not.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use crate::metrics::Snapshot;
+use crate::offline::Cause;
+
+/// Offline partitions that are named for each cause; the others are counted.
+const NAMED_MAX: usize = 20;
 
 /// A status, and a line of JSON that says why.
 #[derive(Clone, Debug, PartialEq)]
@@ -62,23 +68,39 @@ fn nothing_left(snapshots: &[Snapshot]) -> Option<String> {
     (open == 0 && lost > 0).then(why)
 }
 
+/// One reason for each cause, with the partitions that it has taken offline.
+fn offline(snapshots: &[Snapshot]) -> Vec<String> {
+    let mut by_cause = BTreeMap::<Cause, Vec<&str>>::new();
+    for (cause, partition) in snapshots.iter().flat_map(|found| &found.offline) {
+        by_cause.entry(*cause).or_default().push(partition);
+    }
+    let reason = |(cause, mut partitions): (Cause, Vec<&str>)| {
+        partitions.sort_unstable();
+        let count = partitions.len();
+        partitions.truncate(NAMED_MAX);
+        let (named, more) = (partitions.join(", "), if count > NAMED_MAX { ", ..." } else { "" });
+        format!("{} ({count} offline: {named}{more})", cause.advice())
+    };
+    by_cause.into_iter().map(reason).collect()
+}
+
 fn counts(shards: usize, snapshots: &[Snapshot]) -> Value {
     let opening: usize = snapshots.iter().map(|found| found.logs_opening).sum();
     let failed: usize = snapshots.iter().map(|found| found.logs_failed).sum();
     json!({ "shards": shards, "logs_opening": opening, "logs_failed": failed })
 }
 
-/// The process does its work: every shard answers, the metadata log has not failed, and not every
-/// partition has.
+/// The process does its work: every shard answers, the metadata log has not failed, and every
+/// partition takes writes.
 pub fn health(shards: usize, snapshots: &[Snapshot]) -> Verdict {
     let mut reasons = silent(shards, snapshots);
     reasons.extend(metadata_failure(snapshots));
-    reasons.extend(nothing_left(snapshots));
+    reasons.extend(offline(snapshots));
     Verdict::of("healthy", reasons, counts(shards, snapshots))
 }
 
-/// Clients can be sent here: healthy, registered, and not about to stop. Every log was opened, or
-/// is known not to open, before the shards ran.
+/// Clients can be sent here: the broker is registered, not about to stop, and serves at least
+/// reads. Every log was opened, or is known not to open, before the shards ran.
 pub fn ready(shards: usize, snapshots: &[Snapshot]) -> Verdict {
     let mut reasons = silent(shards, snapshots);
     reasons.extend(metadata_failure(snapshots));
@@ -111,6 +133,7 @@ mod tests {
             logs_failed: 0,
             logs_lost: 0,
             logs_open: 3,
+            offline: Vec::new(),
             controller,
             figures: None,
         }
@@ -127,15 +150,18 @@ mod tests {
         let stopping = Snapshot { stopping: true, ..shard(1) };
         let failed = with_controller(|controller| controller.is_failed = true);
         let alone = with_controller(|controller| controller.is_serving = false);
-        let offline = Snapshot { logs_failed: 2, ..shard(1) };
-        let full = |number| Snapshot { logs_failed: 3, ..shard(number) };
+        let offline = |cause, number| Snapshot {
+            offline: vec![(cause, format!("orders-{number}"))],
+            ..shard(number)
+        };
+        let full = |number| offline(Cause::DiskFull, number);
         let dead =
-            |number| Snapshot { logs_failed: 2, logs_lost: 2, logs_open: 0, ..shard(number) };
+            |number| Snapshot { logs_lost: 2, logs_open: 0, ..offline(Cause::FlushFailed, number) };
         // Healthy, ready, and a word of why not.
         let cases = [
             (vec![shard(0), shard(1)], true, true, ""),
-            (vec![shard(0), offline], true, true, ""),
-            (vec![full(0), full(1)], true, true, ""),
+            (vec![shard(0), offline(Cause::Io, 1)], false, true, "disk error"),
+            (vec![full(0), full(1)], false, true, "by itself (2 offline: orders-0, orders-1)"),
             (vec![dead(0), dead(1)], false, false, "no partition can be used"),
             (vec![shard(0)], false, false, "shard 1 does not answer"),
             (vec![], false, false, "shard 0 does not answer"),
@@ -146,7 +172,8 @@ mod tests {
         for (snapshots, healthy, is_ready, why) in cases {
             let (health, ready) = (health(2, &snapshots), ready(2, &snapshots));
             assert_eq!((health.is_good, ready.is_good), (healthy, is_ready), "{snapshots:?}");
-            assert!(ready.line().contains(why), "{}", ready.line());
+            let said = health.line() + &ready.line();
+            assert!(said.contains(why), "{said}");
             assert_eq!(ready.line().lines().count(), 1);
         }
     }

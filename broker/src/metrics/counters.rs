@@ -179,6 +179,8 @@ pub struct Counters {
     pub connections_closed: Closed,
     /// By [`Refused`].
     pub connections_refused: [u64; Refused::ALL.len()],
+    /// The longest disk operation since this was last taken.
+    pub slowest_disk_operation: Option<(Duration, DiskKindOf)>,
     /// Logs that failed, or could not be opened.
     pub log_failures: u64,
     /// Idempotent producers that were forgotten for lack of memory.
@@ -199,6 +201,7 @@ impl Default for Counters {
             connections_opened: 0,
             connections_closed: Closed::default(),
             connections_refused: [0; Refused::ALL.len()],
+            slowest_disk_operation: None,
             log_failures: 0,
             producers_evicted: 0,
             apart: HashMap::new(),
@@ -243,7 +246,11 @@ impl Counters {
     /// It has ended, with so many bytes, or failed.
     pub fn disk_ended(&mut self, begun: DiskBegun, now: Instant, bytes: Option<u64>) {
         let counters = &mut self.disk[begun.kind as usize];
-        counters.latency.record(now.saturating_duration_since(begun.at));
+        let took = now.saturating_duration_since(begun.at);
+        counters.latency.record(took);
+        if self.slowest_disk_operation.is_none_or(|(slowest, _)| took > slowest) {
+            self.slowest_disk_operation = Some((took, begun.kind));
+        }
         match bytes {
             Some(bytes) => counters.bytes += bytes,
             None => counters.failed += 1,

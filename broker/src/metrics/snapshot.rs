@@ -128,6 +128,8 @@ pub struct Snapshot {
     pub logs_lost: usize,
     /// Logs that can be used, or will be in a moment.
     pub logs_open: usize,
+    /// Partitions that take no writes: why, and the names of their directories.
+    pub offline: Vec<(crate::offline::Cause, String)>,
     /// On shard 0.
     pub controller: Option<ControllerFigures>,
     /// If they were asked for.

@@ -133,7 +133,7 @@ impl Shell {
         let plan = hosted.partition.log.read(next, upto, bytes_max, true).map(within_a_read);
         // The first read of another segment opens it.
         let Ok(ReadPlan::Disk(plan)) = plan else { return };
-        let Some(file) = hosted.read_file(plan.file) else { return };
+        let Some(file) = self.read_handle(read.slot, plan.file) else { return };
         let is_idle = self.read_turns.is_idle(core.now(), plan.bytes);
         if !is_idle || self.ahead.find(read.slot, &plan).is_some() {
             return;

@@ -24,6 +24,8 @@ pub(super) struct Checkpoints {
     ends: HashMap<TopicPartition, PartitionEnd>,
     dirty: bool,
     writing: bool,
+    /// The last attempt failed, and that was logged.
+    is_failing: bool,
     /// Changes of an image that wait for files without what it deletes.
     owed: usize,
     /// Those that wait for the files that are being written.
@@ -100,11 +102,7 @@ impl Shell {
         let data = self.shared.data.clone();
         core.blocking(Box::new(move || {
             let mut steps = datadir::checkpoint_steps(&ends).into_iter();
-            let written = steps.try_for_each(|step| carry_out(&data, &step));
-            if let Err(error) = &written {
-                tracing::error!(%error, "the checkpoints could not be written");
-            }
-            Message::CheckpointsWritten { done: written.is_ok() }
+            Message::CheckpointsWritten(steps.try_for_each(|step| carry_out(&data, &step)))
         }));
     }
 
@@ -119,10 +117,18 @@ impl Shell {
     }
 
     /// The files are written, or were not: then they are tried again at the next tick.
-    pub(super) fn checkpoints_written(&mut self, core: &mut ShardCore, done: bool) {
+    pub(super) fn checkpoints_written(
+        &mut self,
+        core: &mut ShardCore,
+        written: std::io::Result<()>,
+    ) {
         self.checkpoints.writing = false;
         let paying = std::mem::take(&mut self.checkpoints.paying);
-        if !done {
+        let was_failing = std::mem::replace(&mut self.checkpoints.is_failing, written.is_err());
+        if let Err(error) = written {
+            if !was_failing {
+                tracing::warn!(%error, "the checkpoint files cannot be written: retrying");
+            }
             self.checkpoints.dirty = true;
             self.checkpoints.owed += paying;
             return;

@@ -30,6 +30,7 @@ pub fn disk_error(error: &io::Error) -> DiskError {
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
             DiskErrorKind::Denied
         }
+        _ if ringlog_shard::fs::is_out_of_descriptors(error) => DiskErrorKind::NoDescriptors,
         _ => DiskErrorKind::Io,
     };
     DiskError { kind, os_code: error.raw_os_error() }

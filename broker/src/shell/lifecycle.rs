@@ -24,6 +24,7 @@ use crate::memory::LogMemory;
 use crate::message::{Message, Opened, TopicPartition};
 use crate::metadata::topic_config::Surroundings;
 use crate::metadata::{Controller, Image, TopicImage, names, placement};
+use crate::offline::Cause;
 use crate::partition::{Advanced, Partition, TopicName};
 use crate::rules::TopicRules;
 use crate::slab::Key;
@@ -144,6 +145,7 @@ impl Shell {
         partition.log.reconfigure(config);
         let coordinates = Kind::of_topic(&partition.topic.name).is_some();
         let slot = self.logs.insert(Hosted::new(of, partition));
+        self.reserve_descriptors();
         if coordinates {
             self.coordinators.log_opened(slot);
         }
@@ -163,7 +165,7 @@ impl Shell {
                 let opening = OpeningLog { hint, of_image: false, failed_ms, told: false };
                 self.opening.insert(of, opening);
             }
-            self.place_opened(of, opened);
+            self.place_opened(core, of, opened);
         }
     }
 
@@ -186,24 +188,18 @@ impl Shell {
         own
     }
 
-    fn place_opened(&mut self, of: TopicPartition, opened: Opened) {
+    fn place_opened(&mut self, core: &ShardCore, of: TopicPartition, opened: Opened) {
         let Some(topic) = self.topics.with_id(of.topic) else { return };
         let name = Arc::clone(&topic.name);
         let dir = partition_dir(&name.name, of.index);
         match opened {
             Ok((log, report)) => {
-                say_what_recovery_did(&dir, &report);
+                say_what_recovery_did(&dir, &report, self.outages.contains(of));
                 let slot = self.host(of, log, name);
                 self.set_place(of, Place::Open(slot));
             }
             Err(error) => {
-                // Said once: a log on a full disk is tried again every second.
-                if self.topics.with_id(of.topic).and_then(|t| t.place(of.index))
-                    != Some(Place::Failed)
-                {
-                    tracing::error!(partition = dir, %error, "the log cannot be opened");
-                    self.counters.log_failures += 1;
-                }
+                self.went_offline(core, of, Cause::of_open_error(&error), &error);
                 self.set_place(of, Place::Failed);
             }
         }
@@ -355,7 +351,7 @@ impl Shell {
         self.open_next(core);
         let failed_ms =
             opened.as_ref().err().map(|error| tried_again_from(error, core.steady_ms()));
-        self.place_opened(of, opened);
+        self.place_opened(core, of, opened);
         let Some(mut opening) = self.opening.remove(&of) else { return };
         if std::mem::take(&mut opening.of_image) {
             self.changed(core);
@@ -443,6 +439,7 @@ impl Shell {
     pub(super) fn remove_log(&mut self, core: &mut ShardCore, slot: Key) {
         let Some(hosted) = self.logs.remove(slot) else { return };
         self.producers.uncount(hosted.producers_counted);
+        self.handles.close_readers(slot);
         self.counters.gone.add(&hosted.counts);
         self.remove_dir(core, &hosted.partition.topic, hosted.of.index);
     }
@@ -567,8 +564,9 @@ fn close_logs(shared: &Shared, logs: Vec<Hosted>) -> Vec<ClosedLog> {
     told.collect()
 }
 
-fn say_what_recovery_did(dir: &str, report: &RecoveryReport) {
-    if let Some(cut) = &report.cut {
+/// `is_offline`: the log is reopened after a failed write, which is expected to be cut off.
+fn say_what_recovery_did(dir: &str, report: &RecoveryReport, is_offline: bool) {
+    if let Some(cut) = report.cut.filter(|_| !is_offline) {
         let (offset, bytes, reason) = (cut.offset, cut.bytes, cut.reason);
         match report.is_loss() {
             true => tracing::warn!(

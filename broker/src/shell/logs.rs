@@ -7,14 +7,16 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use ringlog_shard::fs::{self, DataDir, File};
+use ringlog_shard::fs::{self, DataDir};
 use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, FileId, RecoveryHint};
 use ringlog_wire::error::ErrorCode;
 
 use super::files::{disk_error, none_ahead};
+use super::handles::{FileJob, Lease};
 use super::hold_ups::take_no_space;
-use super::segment_file::{self, Inflow, SegmentFile, Way};
+use super::segment_file::{Inflow, SegmentFile, Way};
 use super::{ControlAnswer, ControlAsk, DiskWork, Part, Seat, ShardCore, Shell};
 use crate::api::PendingControl;
 use crate::api::asks::{Answer, Answered};
@@ -22,6 +24,7 @@ use crate::config::Io;
 use crate::memory::{LogMemory, LogWrite};
 use crate::message::{Message, Produced, TopicPartition};
 use crate::metrics::{DiskKindOf, TopicCounters};
+use crate::offline::Cause;
 use crate::partition::{Advanced, Partition, SessionWatcher, Waiter, WaitsFor, Watcher};
 use crate::slab::Key;
 use crate::topics::Place;
@@ -32,9 +35,7 @@ pub struct Hosted {
     pub partition: Partition<LogMemory>,
     /// Which one it is.
     pub of: TopicPartition,
-    files: Vec<(FileId, SegmentFile)>,
-    /// Handles of sealed segments, for readers, oldest first.
-    read_files: Vec<(FileId, File)>,
+    pub(super) files: Vec<(FileId, SegmentFile)>,
     /// Whether it stands in the list of logs to look at.
     listed: bool,
     /// Whether it stands in line for the disk.
@@ -61,9 +62,6 @@ pub struct Hosted {
 
 /// How long a failed log rests before it is opened anew.
 const REOPEN_AFTER_MS: i64 = 1000;
-/// The controller writes to the same disk, and must not find it full: it would change no topics any
-/// more. It is asked for an epoch when there are so many bytes.
-const SPACE_FOR_EPOCHS: u64 = 16 << 20;
 
 impl Hosted {
     pub(super) fn new(of: TopicPartition, partition: Partition<LogMemory>) -> Hosted {
@@ -71,7 +69,6 @@ impl Hosted {
             partition,
             of,
             files: Vec::new(),
-            read_files: Vec::new(),
             listed: false,
             waits_to_write: false,
             doomed: false,
@@ -86,26 +83,12 @@ impl Hosted {
         }
     }
 
-    fn file(&self, id: FileId) -> Option<&SegmentFile> {
+    pub(super) fn file(&self, id: FileId) -> Option<&SegmentFile> {
         self.files.iter().find(|(other, _)| *other == id).map(|(_, file)| file)
     }
 
     fn file_mut(&mut self, id: FileId) -> Option<&mut SegmentFile> {
         self.files.iter_mut().find(|(other, _)| *other == id).map(|(_, file)| file)
-    }
-
-    /// A handle for reading that segment, if one is open.
-    pub(super) fn read_file(&self, id: FileId) -> Option<File> {
-        let kept = self.read_files.iter().find(|(other, _)| *other == id).map(|(_, file)| file);
-        self.file(id).map(|file| &file.main).or(kept).cloned()
-    }
-
-    /// Keeps a handle for reading, at most `count_max` of them.
-    pub(super) fn keep_read_file(&mut self, id: FileId, file: File, count_max: usize) {
-        if self.read_files.len() >= count_max {
-            self.read_files.remove(0);
-        }
-        self.read_files.push((id, file));
     }
 }
 
@@ -226,6 +209,11 @@ impl Shell {
             Io::Direct | Io::Buffered => Way::Main,
         };
         for op in ops.drain(..) {
+            let may_open = || self.handles.waiting.is_empty() && self.handles.has_room();
+            if matches!(op.kind, DiskKind::Create { .. }) && !may_open() {
+                self.handles.waiting.push_back((slot, op));
+                continue;
+            }
             match self.part(&op.kind, durability) {
                 Part::HoldUp => self.hold_up(slot, op),
                 part @ Part::Write if way == Way::Main && self.disk_is_held_up() => {
@@ -288,10 +276,8 @@ impl Shell {
             (DiskKind::Sync { entry: true }, Some(file)) => {
                 let (file, data) = (file.main.clone(), self.shared.data.clone());
                 let dir = hosted.partition.log.dir().to_path_buf();
-                run_apart(core, token, move || {
-                    file.sync_data()?;
-                    data.sync_dir(&dir).map(|()| None)
-                });
+                let flush = move || file.sync_data().and_then(|()| data.sync_dir(&dir));
+                run_apart(core, token, Box::new(move || flush().map(|()| None)));
             }
             (DiskKind::Allocate { from, to }, Some(file)) if self.shared.allocates => {
                 core.allocate(&file.main, from, to, token);
@@ -299,7 +285,7 @@ impl Shell {
             (DiskKind::Allocate { from, to }, Some(file)) => {
                 // A file system without fallocate gets its sizes set instead.
                 let file = file.main.clone();
-                run_apart(core, token, move || file.allocate(from, to).map(|()| None));
+                run_apart(core, token, Box::new(move || file.allocate(from, to).map(|()| None)));
             }
             (
                 DiskKind::Write { .. }
@@ -312,21 +298,20 @@ impl Shell {
             }
             (DiskKind::Truncate { size }, Some(file)) => {
                 let file = file.main.clone();
-                run_apart(core, token, move || file.set_size(size).map(|()| None));
+                run_apart(core, token, Box::new(move || file.set_size(size).map(|()| None)));
             }
             (kind, _) => {
                 match kind {
                     DiskKind::Close => hosted.files.retain(|(other, _)| *other != op.file),
-                    // Its space is free again when the last reader's handle goes.
-                    DiskKind::Retire { .. } => {
-                        hosted.read_files.retain(|(other, _)| *other != op.file);
-                    }
+                    DiskKind::Retire { .. } => self.handles.close_readers(slot),
                     _ => {}
                 }
                 let dir = hosted.partition.log.dir().to_path_buf();
                 let data = self.shared.data.clone();
-                let io = segment_file::io_with(self.shared.config.io, logs);
-                run_apart(core, token, move || run_blocking(&data, &dir, io, kind));
+                let opens = matches!(kind, DiskKind::Create { .. });
+                let lease = opens.then(|| self.handles.lease(self.shared.config.io, logs));
+                let job = move || run_blocking(&data, &dir, lease.clone(), &kind);
+                run_apart(core, token, Box::new(job));
             }
         }
     }
@@ -380,8 +365,21 @@ impl Shell {
         &mut self,
         core: &mut ShardCore,
         token: u64,
+        job: FileJob,
         result: Result<Option<SegmentFile>, DiskError>,
     ) {
+        let may_retry = matches!(result, Err(error) if error.kind == DiskErrorKind::NoDescriptors);
+        if may_retry
+            && !self.stopping
+            && let Some(DiskWork::Log { part, .. }) = self.disk_works.get_mut(Key::from_u64(token))
+        {
+            let part = std::mem::replace(part, Part::None);
+            self.part_ended(part);
+            if self.outages.is_news(Cause::NoDescriptors, core.now()) {
+                tracing::error!("{}", Cause::NoDescriptors.advice());
+            }
+            return self.handles.retries.push((token, job));
+        }
         let work = self.disk_works.remove(Key::from_u64(token));
         let Some(DiskWork::Log { slot, id, file: segment, begun, part, .. }) = work else {
             return tracing::error!(token, "a blocking operation ended that nobody began");
@@ -425,18 +423,15 @@ impl Shell {
         let now_ms = core.steady_ms();
         let Some(hosted) = self.logs.get_mut(slot) else { return };
         let quiet = hosted.partition.log.ops_in_flight() == 0;
-        if let (Some(failure), None) = (hosted.partition.log.failure(), hosted.failed_ms) {
-            let dir = hosted.partition.log.dir().display();
-            let until = match failure.is_flush() {
-                true => "the log stops until the broker is restarted",
-                false => "the log stops until it is opened anew",
-            };
-            tracing::error!(partition = %dir, %failure, "{until}");
+        if quiet && hosted.partition.log.is_failed() {
+            hosted.files.clear();
+        }
+        if let (Some(&failure), None) = (hosted.partition.log.failure(), hosted.failed_ms) {
             hosted.failed_ms = Some(now_ms);
             let of = hosted.of;
             let known = self.image.partition(of.topic, of.index);
             hosted.failed_epoch = known.map_or(0, |partition| partition.leader_epoch);
-            self.counters.log_failures += 1;
+            self.went_offline(core, of, Cause::of_failure(&failure), &failure);
             self.lose_coordinator(core, slot);
         }
         let Some(hosted) = self.logs.get_mut(slot) else { return };
@@ -455,9 +450,8 @@ impl Shell {
         if !has_lost || self.leader_epoch(of.topic, of.index) > hosted.failed_epoch {
             return false;
         }
-        let has_space =
-            || self.shared.data.space().is_ok_and(|space| space.usable >= SPACE_FOR_EPOCHS);
-        if !hosted.awaits_epoch && has_space() {
+        // The controller writes to the same disk, and stops for good if it finds it full.
+        if !hosted.awaits_epoch && self.has_space() {
             self.set_awaits_epoch(slot, true);
             let key = self.controls.insert(PendingControl::LeadAgain(slot));
             self.ask_controller(core, key, ControlAsk::LeadAgain(of), 0);
@@ -556,41 +550,38 @@ fn kind_of(kind: &DiskKind<LogWrite>, way: Way) -> DiskKindOf {
 
 /// Has a helper thread do what the ring has no operation for. The order is free: a log asks only
 /// for operations at once that may end in any order (its simulator ends them so).
-fn run_apart(
-    core: &mut ShardCore,
-    token: u64,
-    work: impl FnOnce() -> io::Result<Option<SegmentFile>> + Send + 'static,
-) {
-    core.blocking_unordered(Box::new(move || Message::DiskDone {
-        token,
-        result: work().map_err(|error| disk_error(&error)),
+pub(super) fn run_apart(core: &mut ShardCore, token: u64, job: FileJob) {
+    core.blocking_unordered(Box::new(move || {
+        let result = job().map_err(|error| disk_error(&error));
+        Message::DiskDone { token, job, result }
     }));
 }
 
-/// Runs on a helper thread.
+/// Runs on a helper thread. `lease` says how a segment is opened.
 fn run_blocking(
     data: &DataDir,
     dir: &Path,
-    io: Io,
-    kind: DiskKind<LogWrite>,
+    lease: Option<(Io, Arc<Lease>)>,
+    kind: &DiskKind<LogWrite>,
 ) -> io::Result<Option<SegmentFile>> {
     let path = |name: &PathBuf| dir.join(name);
     match kind {
         DiskKind::Create { path: name, size, durable } => {
-            let file = SegmentFile::create(data, &path(&name), io)?;
+            let (io, lease) = lease.expect("a segment is opened with a lease");
+            let file = SegmentFile::create(data, &path(name), io, lease)?;
             let now = file.main.size()?;
-            if now < size {
-                none_ahead(file.main.allocate(now, size))?;
+            if now < *size {
+                none_ahead(file.main.allocate(now, *size))?;
             }
-            if durable {
+            if *durable {
                 data.sync_dir(dir)?;
             }
             Ok(Some(file))
         }
-        DiskKind::Replace { path: name, bytes } => data.replace(path(&name), &bytes).map(|()| None),
-        DiskKind::Remove { path: name } => remove_if_there(data, &path(&name)).map(|()| None),
+        DiskKind::Replace { path: name, bytes } => data.replace(path(name), bytes).map(|()| None),
+        DiskKind::Remove { path: name } => remove_if_there(data, &path(name)).map(|()| None),
         DiskKind::Retire { paths } => {
-            for name in &paths {
+            for name in paths {
                 remove_if_there(data, &path(name))?;
             }
             data.sync_dir(dir).map(|()| None)

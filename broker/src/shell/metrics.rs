@@ -133,6 +133,7 @@ impl Shell {
             logs_failed,
             logs_lost,
             logs_open,
+            offline: self.offline_partitions(),
             controller,
             figures,
         }
@@ -181,7 +182,8 @@ impl Shell {
                 continue;
             }
             by_topic.entry(hosted.of.topic).or_default().add(&hosted.counts);
-            if partition.log.is_failed() {
+            if partition.log.is_failed() || self.outages.contains(hosted.of) {
+                figures.partitions_offline += usize::from(!partition.log.is_failed());
                 continue;
             }
             figures.partitions_online += 1;

@@ -15,12 +15,14 @@ mod control_queue;
 mod coordinators;
 mod files;
 mod frames;
+mod handles;
 mod hold_ups;
 mod input;
 mod landing;
 mod lifecycle;
 mod logs;
 mod metrics;
+mod outages;
 mod producers;
 mod read_turns;
 mod reads;
@@ -47,6 +49,7 @@ pub use checkpoints::carry_out;
 pub use control::{ControlAnswer, ControlAsk, Seat, append_batch, random_uuid};
 pub use files::BlockingDisk;
 use files::none_ahead;
+pub use handles::FileJob;
 pub use hold_ups::DiskUse;
 use hold_ups::{HoldUps, Part};
 pub(crate) use lifecycle::say_what_stays;
@@ -104,6 +107,8 @@ pub struct Shared {
     pub short_shards: AtomicUsize,
     /// What they do on the disk that others have to know.
     pub disk_use: DiskUse,
+    /// The partitions that take no writes.
+    pub offline: crate::offline::Offline,
     /// How many shards may still have records for others: none is through with a stop before that.
     pub answering: AtomicUsize,
     /// Directories that nobody uses any more go to a thread that removes them.
@@ -154,6 +159,8 @@ pub struct Shell {
     read_turns: ReadTurns,
     write_turns: WriteTurns,
     hold_ups: HoldUps,
+    handles: handles::Handles,
+    outages: outages::Outages,
     pub(crate) asks: Slab<PendingAsks>,
     pub(crate) controls: Slab<PendingControl>,
     pub(crate) disk_works: Slab<DiskWork>,
@@ -218,6 +225,9 @@ pub struct Shell {
     office: Option<Office>,
 }
 
+/// The logs that were opened for a shard before its start.
+pub type Startup = (Vec<OpenedLog>, Option<Office>);
+
 /// What only shard 0 has.
 pub struct Office {
     /// The controller.
@@ -232,13 +242,8 @@ pub struct Office {
 
 impl Shell {
     /// A shard whose logs are open already.
-    pub fn new(
-        shared: Arc<Shared>,
-        shard: usize,
-        image: Arc<Image>,
-        opened: Vec<OpenedLog>,
-        office: Option<Office>,
-    ) -> Shell {
+    pub fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>, logs: Startup) -> Shell {
+        let (opened, office) = logs;
         let shards = shared.config.shards;
         Shell {
             topics_version: image.applied.offset,
@@ -263,6 +268,8 @@ impl Shell {
             read_turns: ReadTurns::default(),
             write_turns: WriteTurns::default(),
             hold_ups: HoldUps::new(),
+            handles: handles::Handles::default(),
+            outages: outages::Outages::default(),
             asks: Slab::default(),
             controls: Slab::default(),
             disk_works: Slab::default(),
@@ -366,11 +373,13 @@ impl Shell {
             Message::Controlled { request, answer } => self.controlled(core, request, answer),
             Message::Image(image) => self.apply_image(core, image),
             Message::Applied { offset } => self.image_applied(core, from, offset),
-            Message::DiskDone { token, result } => self.blocking_done(core, token, result),
+            Message::DiskDone { token, job, result } => {
+                self.blocking_done(core, token, job, result)
+            }
             Message::BlockingRead { read, result } => self.blocking_read_done(core, *read, result),
             Message::LogOpened { of, opened } => self.log_opened(core, of, *opened),
             Message::RecoveryPoints(ends) => self.recovery_points_came(ends),
-            Message::CheckpointsWritten { done } => self.checkpoints_written(core, done),
+            Message::CheckpointsWritten(written) => self.checkpoints_written(core, written),
             Message::LogRemoved { marked } => self.log_removed(core, marked),
             Message::Snapshot { detail, to } => self.answer_snapshot(core, detail, &to),
             Message::Stop => self.begin_stop(core),
@@ -395,6 +404,8 @@ impl Shell {
         self.write_checkpoints(core);
         self.tend_coordinators(core);
         self.reopen_failed_logs(core);
+        self.tend_handles(core);
+        self.tend_outages(core);
         self.ahead.expire(core.now());
         self.lines.report();
     }
@@ -406,6 +417,7 @@ impl Shell {
         // A full lane does not say when it has room again; nor is anybody told when memory is free
         // that readers, other shards or a walk over the cache held.
         let held = self.outbox.iter().any(|queue| !queue.is_empty())
+            || !self.handles.waiting.is_empty()
             || (!self.stalled.is_empty() && !self.stopping);
         let again = held.then(|| core.now() + LOOK_AGAIN);
         // Those in rotation go on at once, after what has arrived meanwhile.
@@ -433,6 +445,7 @@ impl Service for Shell {
 
     fn start(&mut self, core: &mut ShardCore) {
         self.last_checkpoint_ms = core.steady_ms();
+        self.reserve_descriptors();
         self.place_all_topics(core);
         if let Some(Office { controller, log, pool, ends }) = self.office.take() {
             self.checkpoints.begin(ends);
@@ -556,6 +569,7 @@ impl Service for Shell {
         self.load_coordinators(core);
         self.tend_producers(core);
         self.commit(core);
+        self.open_waiting_segments(core);
         self.evict_producers();
         self.resume_stalled(core);
         self.resume_inputs(core);

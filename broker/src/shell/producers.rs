@@ -77,7 +77,7 @@ impl Shell {
         }
     }
 
-    /// Has the logs with the most producers forget their longest silent ones until the budget holds.
+    /// Evicts the longest silent producers of the largest tables until the budget holds.
     pub(super) fn evict_producers(&mut self) {
         let budget = self.shared.config.producers_per_shard();
         let mut before_round = usize::MAX;

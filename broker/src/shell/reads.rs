@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::io;
 
 use ringlog_shard::buf::{ReadBuf, Slice};
-use ringlog_shard::fs::{File, OpenMode};
+use ringlog_shard::fs::{self, File, OpenMode};
 use ringlog_storage::{
     AbortedPlan, AbortedSearch, DiskPlan, FileId, IndexPlan, OpenBatch, ReadError, ReadPlan,
     TimeAnswer,
@@ -27,8 +27,6 @@ use crate::slab::Key;
 pub(super) const READING_SHARE: usize = 2;
 /// Most bytes of one read: a read buffer holds no more.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// Handles of sealed segments that one partition keeps open for readers.
-const READ_FILES_MAX: usize = 8;
 
 /// Compressed batches that one shard opens at the same time for searches by time.
 const SEARCHES_MAX: usize = 2;
@@ -90,7 +88,7 @@ pub enum BlockingRead {
     /// A handle to a segment.
     File(FileId, io::Result<File>),
     /// The two index files of a segment.
-    Index(FileId, Vec<u8>, Vec<u8>),
+    Index(FileId, io::Result<(Vec<u8>, Vec<u8>)>),
     /// More bytes than a read buffer holds.
     Large(DiskPlan, io::Result<Vec<u8>>),
     /// What a compressed batch says to a search by time: an answer, or where to go on.
@@ -153,7 +151,7 @@ impl Shell {
         let Some(hosted) = self.logs.get(read.slot) else {
             return self.end_read(core, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
-        let Some(file) = hosted.read_file(plan.file) else {
+        let Some(file) = self.read_handle(read.slot, plan.file) else {
             let path = hosted.partition.log.dir().join(&plan.path);
             let (data, io, id) = (self.shared.data.clone(), self.shared.config.io, plan.file);
             let job =
@@ -195,9 +193,12 @@ impl Shell {
         let data = self.shared.data.clone();
         let job = move || {
             // A file that is missing or unreadable counts as empty: the log then scans instead.
-            let index = data.read_file(dir.join(&plan.index)).unwrap_or_default();
-            let timeindex = data.read_file(dir.join(&plan.timeindex)).unwrap_or_default();
-            BlockingRead::Index(plan.file, index, timeindex)
+            let read = |name| match data.read_file(dir.join(name)) {
+                Err(error) if fs::is_out_of_descriptors(&error) => Err(error),
+                bytes => Ok(bytes.unwrap_or_default()),
+            };
+            let both = read(&plan.index).and_then(|index| Ok((index, read(&plan.timeindex)?)));
+            BlockingRead::Index(plan.file, both)
         };
         Self::read_blocking(core, read, job);
     }
@@ -303,15 +304,17 @@ impl Shell {
                 self.read_again(core, read);
             }
             BlockingRead::File(id, Ok(file)) => {
-                hosted.keep_read_file(id, file, READ_FILES_MAX);
+                self.handles.keep_reader(core.now(), (read.slot, id), file);
                 self.start_read(core, read);
             }
-            BlockingRead::Index(id, index, timeindex) => {
+            BlockingRead::Index(id, Ok((index, timeindex))) => {
                 hosted.partition.log.load_index(id, &index, &timeindex);
                 self.read_again(core, read);
             }
             BlockingRead::Large(plan, Ok(bytes)) => self.read_came(core, read, &plan, &bytes, None),
-            BlockingRead::File(_, Err(error)) | BlockingRead::Large(_, Err(error)) => {
+            BlockingRead::File(_, Err(error))
+            | BlockingRead::Index(_, Err(error))
+            | BlockingRead::Large(_, Err(error)) => {
                 self.read_failed(core, &read, &error);
             }
         }

@@ -20,11 +20,13 @@
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_shard::fs::{self, DataDir, File, OpenMode};
 use ringlog_storage::{DiskKind, DiskOp, Durability};
 
+use super::handles::Lease;
 use crate::config::Io;
 use crate::memory::LogWrite;
 
@@ -58,9 +60,6 @@ const PROMPT_WRITE: Duration = Duration::from_millis(1);
 /// But this many times as long: such waits take 1 % of its time at most.
 const PATIENCE: u32 = 100;
 
-/// A shard that has more logs opens no second handles: each takes a file descriptor.
-const CACHED_LOGS_MAX: usize = 1024;
-
 /// An open segment.
 #[derive(Clone, Debug)]
 pub struct SegmentFile {
@@ -69,17 +68,28 @@ pub struct SegmentFile {
     /// For writes through the page cache, where the other is direct and these are wanted.
     cached: Option<File>,
     write_back: WriteBack,
+    _lease: Arc<Lease>,
 }
 
 impl SegmentFile {
     /// Opens the file, or makes it, for a log to write.
-    pub(super) fn create(data: &DataDir, path: &Path, io: Io) -> io::Result<SegmentFile> {
+    pub(super) fn create(
+        data: &DataDir,
+        path: &Path,
+        io: Io,
+        lease: Arc<Lease>,
+    ) -> io::Result<SegmentFile> {
         let main = open_segment(data, path, io, OpenMode::Create)?;
         // Where a page is more than a block, writes of two blocks could meet in one.
         let wanted = io == Io::Auto && main.is_direct() && fs::pages_are_blocks();
         // Without it (too many open files) all writes are direct.
         let cached = wanted.then(|| data.open_buffered(path, OpenMode::Write).ok()).flatten();
-        Ok(SegmentFile { main, cached, write_back: WriteBack::default() })
+        Ok(SegmentFile { main, cached, write_back: WriteBack::default(), _lease: lease })
+    }
+
+    /// Whether writes may have gone through the page cache.
+    pub(super) fn is_buffered(&self) -> bool {
+        self.cached.is_some() || !self.main.is_direct()
     }
 
     /// The way that a write goes which is meant to go that way.
@@ -132,11 +142,6 @@ impl WriteBack {
         (self.confirmed, self.asked) = (self.asked, to);
         Some(range)
     }
-}
-
-/// How a segment is opened on a shard of so many logs.
-pub(super) fn io_with(io: Io, logs: usize) -> Io {
-    if io == Io::Auto && logs > CACHED_LOGS_MAX { Io::Direct } else { io }
 }
 
 /// Opens a segment as the configuration says.

@@ -130,6 +130,21 @@ impl Shell {
         }
     }
 
+    /// The in-sync and the offline replicas of a partition as clients see them. A leader that takes
+    /// no writes stays the leader: it may still serve reads, and producers learn the reason.
+    pub(crate) fn outside_isr(
+        &self,
+        topic: Uuid,
+        index: i32,
+        partition: &PartitionImage,
+    ) -> (Vec<i32>, Vec<i32>) {
+        let home = placement::shard_of(topic, index, self.shared.config.shards);
+        let offline = self.shared.offline.cause(topic, index).map(|_| self.broker_of_shard(home));
+        let mut isr = self.outside_ids(home, &partition.isr);
+        isr.retain(|id| Some(*id) != offline);
+        (isr, offline.into_iter().collect())
+    }
+
     /// The leader of a partition as clients see it, -1 if it has none.
     pub(crate) fn outside_leader(&self, home: usize, partition: &PartitionImage) -> i32 {
         self.outside_ids(home, &[partition.leader])[0]

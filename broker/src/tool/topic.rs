@@ -13,6 +13,7 @@ use ringlog_wire::api::create_topics::{
 use ringlog_wire::api::delete_topics::{
     DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
+use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_wire::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
 };
@@ -235,7 +236,26 @@ fn describe(client: &mut Client, names: &[String], out: &mut String) -> Result<(
             out.push_str(&format!("  {line}\n"));
         }
     }
+    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let offline = partitions.filter(|partition| !partition.offline_replicas.is_empty()).count();
+    if offline > 0 {
+        explain_offline(client, offline, out);
+    }
     Ok(())
+}
+
+/// Adds what Kafka's protocol can tell of why replicas are offline: the free space of the broker.
+fn explain_offline(client: &mut Client, count: usize, out: &mut String) {
+    out.push_str(&format!("{count} offline: no writes are taken; /health and the log say why\n"));
+    let request = DescribeLogDirsRequest::default();
+    let dirs: DescribeLogDirsResponse =
+        client.call(&describe_log_dirs::API, &request).unwrap_or_default();
+    for dir in dirs.results.iter().filter(|dir| dir.total_bytes > 0) {
+        let (free, total) = (dir.usable_bytes >> 20, dir.total_bytes >> 20);
+        let is_full = dir.usable_bytes < dir.total_bytes / 100;
+        let verdict = if is_full { "disk full: " } else { "" };
+        out.push_str(&format!("{verdict}{} has {free} of {total} MiB free\n", dir.log_dir));
+    }
 }
 
 fn missing(name: &str, code: ErrorCode) -> String {

@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::ops::Range;
 
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest, CreateTopicsResponse};
 use ringlog_wire::api::delete_topics::{
@@ -165,6 +166,18 @@ impl Client {
         let response = self.produce(topic, index, records);
         assert_eq!(response.error_code, ErrorCode::None, "{response:?}");
         response.base_offset
+    }
+
+    /// Produces the same batch to many partitions in one request; all must take it.
+    pub fn append_to_all(&mut self, topic: &Topic, partitions: Range<i32>, records: &[u8]) {
+        let data = |index| PartitionProduceData { index, records: Some(records.to_vec()) };
+        let mut request = produce_request(-1, topic, 0, Vec::new());
+        request.timeout_ms = PATIENCE.as_millis() as i32;
+        request.topic_data[0].partition_data = partitions.map(data).collect();
+        let response: ProduceResponse = self.call(&api::produce::API, 10, &request);
+        for result in &response.responses[0].partition_responses {
+            assert_eq!(result.error_code, ErrorCode::None, "{result:?}");
+        }
     }
 
     /// Fetches one partition in one version.

@@ -7,6 +7,7 @@
 pub mod client;
 pub mod exposition;
 pub mod oracle;
+pub mod process;
 pub mod records;
 
 use std::net::{SocketAddr, TcpListener};

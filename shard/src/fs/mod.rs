@@ -12,11 +12,25 @@ pub use dir::{DataDir, Entry, Lock, REPLACEMENT_SUFFIX, Space, Volume};
 pub use file::{DirectAlignment, File, OpenMode, is_lost_write, pages_are_blocks};
 
 use std::io::{self, Read};
+use std::sync::OnceLock;
 
-/// Fills `bytes` from the system's random source.
+/// Fills `bytes` from the system's random source. Only the first call needs a free file descriptor.
 pub fn random(bytes: &mut [u8]) -> io::Result<()> {
     crate::seam::simulated!(sim::random().fill(bytes));
-    std::fs::File::open("/dev/urandom")?.read_exact(bytes)
+    static SOURCE: OnceLock<std::fs::File> = OnceLock::new();
+    let mut source = match SOURCE.get() {
+        Some(source) => source,
+        None => {
+            let opened = std::fs::File::open("/dev/urandom")?;
+            SOURCE.get_or_init(|| opened)
+        }
+    };
+    source.read_exact(bytes)
+}
+
+/// Whether the process or the system has run out of file descriptors (EMFILE, ENFILE).
+pub fn is_out_of_descriptors(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
 }
 
 #[cfg(test)]

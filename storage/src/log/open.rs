@@ -146,9 +146,12 @@ pub(super) fn at<T>(path: &Path, result: Result<T, DiskError>) -> Result<T, Open
     result.map_err(|error| OpenError::Disk { path: path.to_owned(), error })
 }
 
-/// Says which file could not be flushed.
+/// Says which file could not be flushed. If it could not even be opened, no flush has failed.
 pub(super) fn flushed(path: &Path, result: Result<(), DiskError>) -> Result<(), OpenError> {
-    result.map_err(|error| OpenError::Flush { path: path.to_owned(), error })
+    result.map_err(|error| match error.kind {
+        DiskErrorKind::NoDescriptors => OpenError::Disk { path: path.to_owned(), error },
+        _ => OpenError::Flush { path: path.to_owned(), error },
+    })
 }
 
 /// After a crash, what was never flushed is read from the disk and not from memory: of a write that

@@ -89,7 +89,9 @@ impl<M: Memory> Log<M> {
         if writer.state == FileState::Absent && !follows {
             return;
         }
-        if segment.size == 0 || (writer.state == FileState::Absent && !is_wanted(writer)) {
+        if segment.size == 0
+            || (writer.state == FileState::Absent && !is_wanted(&self.config, writer))
+        {
             return;
         }
         if writer.state == FileState::Absent {
@@ -99,8 +101,8 @@ impl<M: Memory> Log<M> {
             // A flush here would hold up the log for as long as the disk takes to end all that it
             // has begun. Recovery cuts the log where a segment is missing, but cannot tell that
             // from what compaction leaves, nor that the first one is.
-            let durable = index == 0 || self.config.compacted;
-            writer.has_entry = durable;
+            let durable = !writer.has_entry && (index == 0 || self.config.compacted);
+            writer.has_entry |= durable;
             let kind = DiskKind::Create { path: segment.log_name(), size, durable };
             return self.hand_out(index, Purpose::Create, kind, out);
         }
@@ -247,6 +249,20 @@ impl<M: Memory> Log<M> {
         }
     }
 
+    /// Gives up the handle of the active segment if the log is idle, and names the file that may be
+    /// closed. The log asks for it to be opened again when it has something to write or flush.
+    pub fn release_file(&mut self) -> Option<FileId> {
+        let active = self.segments.len() - 1;
+        let is_idle = self.pending.is_empty() && self.first_open() == active;
+        let segment = &mut self.segments[active];
+        let writer = segment.writer.as_mut()?;
+        if !is_idle || writer.state != FileState::Open || is_wanted(&self.config, writer) {
+            return None;
+        }
+        writer.state = FileState::Absent;
+        Some(segment.file)
+    }
+
     /// Wants a recovery point at the end of the log as it is now (the 60 s timer of
     /// `log.flush.offset.checkpoint.interval.ms`). It shows in [`Log::recovery_point`] later.
     pub fn checkpoint(&mut self) {
@@ -318,8 +334,12 @@ fn take_snapshot(
 }
 
 /// Whether there is anything to open the file for.
-fn is_wanted(writer: &Writer) -> bool {
-    !writer.marks.is_empty() || writer.seal.is_some() || writer.checkpoint.is_some()
+fn is_wanted(config: &LogConfig, writer: &Writer) -> bool {
+    let is_unflushed = writer.synced_mark.position < writer.written_mark.position;
+    !writer.marks.is_empty()
+        || writer.seal.is_some()
+        || writer.checkpoint.is_some()
+        || (config.durability == Durability::Synced && is_unflushed)
 }
 
 /// The file's largest size: what a full segment's last block needs.

@@ -33,6 +33,8 @@ pub(super) struct Queue {
     waiting: Vec<Queued>,
     open: BTreeMap<FileId, OpenFile>,
     closed: BTreeSet<FileId>,
+    /// Files whose handles the log has given up for now.
+    released: BTreeMap<FileId, OpenFile>,
     ids: BTreeSet<u64>,
     broken: Option<String>,
 }
@@ -42,6 +44,12 @@ impl SimDisk {
     pub fn attach(&mut self, dir: &Path) {
         assert!(self.queue.waiting.is_empty(), "the log before was closed or has crashed");
         self.queue = Queue { dir: dir.to_owned(), ..Queue::default() };
+    }
+
+    /// The log has given up its handle of `file`.
+    pub fn release(&mut self, file: FileId) {
+        let open = self.queue.open.remove(&file).expect("only an open file is released");
+        self.queue.released.insert(file, open);
     }
 
     /// Ops taken and not done.
@@ -174,6 +182,7 @@ impl SimDisk {
         let path = self.queue.dir.join(path);
         let node = self.create(&path)?;
         let written = (self.nodes[node].data.len() as u64).next_multiple_of(BLOCK_BYTES);
+        let written = self.queue.released.remove(&file).map_or(written, |file| file.written);
         let size = size.max(self.nodes[node].data.len() as u64);
         self.resize(node, size as usize);
         self.queue.open.insert(file, OpenFile { node, size, written });

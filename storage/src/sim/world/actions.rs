@@ -83,7 +83,12 @@ impl World {
             84..86 => self.begin_epoch(),
             86..89 => self.log().checkpoint(),
             89..92 => self.keep_recovery_point(),
-            92 => self.drain()?,
+            92 => {
+                self.drain()?;
+                if let Some(file) = self.log().release_file() {
+                    self.disk.release(file);
+                }
+            }
             94 => self.reconfigure(),
             93 => self.advance_start(),
             _ if self.plan.chaos => self.trouble()?,

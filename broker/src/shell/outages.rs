@@ -1,0 +1,116 @@
+//! Reports partitions that take no writes: once in the log, and to `/health` and Metadata for as
+//! long as it lasts. A log that is reopened and fails again every second is one outage.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use super::{ShardCore, Shell, partition_dir};
+use crate::message::TopicPartition;
+use crate::offline::Cause;
+use crate::topics::Place;
+
+/// An outage is over when nothing has failed for this long: several attempts to reopen and write.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
+/// A volume with fewer free bytes counts as full.
+const SPACE_BYTES_MIN: u64 = 16 << 20;
+/// A disk operation that takes longer is logged.
+const SLOW_OPERATION: Duration = Duration::from_secs(1);
+
+/// The outages of one shard.
+#[derive(Debug, Default)]
+pub(super) struct Outages {
+    /// When each offline partition last failed.
+    partitions: BTreeMap<TopicPartition, Instant>,
+    /// When each cause was last seen.
+    causes: BTreeMap<Cause, Instant>,
+}
+
+impl Outages {
+    /// Notes that `cause` is seen now; true if it was not seen lately.
+    pub fn is_news(&mut self, cause: Cause, now: Instant) -> bool {
+        self.causes.insert(cause, now).is_none_or(|last| now > last + QUIET_PERIOD)
+    }
+
+    /// Whether the partition is offline.
+    pub fn contains(&self, of: TopicPartition) -> bool {
+        self.partitions.contains_key(&of)
+    }
+}
+
+impl Shell {
+    /// Whether the volume has room for more than a few writes.
+    pub(super) fn has_space(&self) -> bool {
+        self.shared.data.space().is_ok_and(|space| space.usable >= SPACE_BYTES_MIN)
+    }
+
+    fn dir_of(&self, of: TopicPartition) -> Option<String> {
+        self.topics.with_id(of.topic).map(|topic| partition_dir(&topic.name.name, of.index))
+    }
+
+    /// A partition's log has failed, or could not be opened.
+    pub(super) fn went_offline(
+        &mut self,
+        core: &ShardCore,
+        of: TopicPartition,
+        cause: Cause,
+        error: &dyn Display,
+    ) {
+        let Some(partition) = self.dir_of(of) else { return };
+        self.outages.partitions.insert(of, core.now());
+        let is_news = self.outages.is_news(cause, core.now());
+        if self.shared.offline.cause(of.topic, of.index) == Some(cause) {
+            return;
+        }
+        self.shared.offline.set(of, Some(cause));
+        self.counters.log_failures += 1;
+        // What hits the whole volume is logged for the first partition only.
+        if is_news || matches!(cause, Cause::FlushFailed | Cause::BadDirectory) {
+            tracing::error!(partition, %error, "{}", cause.advice());
+        }
+    }
+
+    /// The directories of this shard's offline partitions, with the causes.
+    pub(super) fn offline_partitions(&self) -> Vec<(Cause, String)> {
+        let named = |of: &TopicPartition| {
+            self.shared.offline.cause(of.topic, of.index).zip(self.dir_of(*of))
+        };
+        self.outages.partitions.keys().filter_map(named).collect()
+    }
+
+    /// Once a tick: logs the slowest disk operation if it was slow, and ends outages that are over.
+    pub(super) fn tend_outages(&mut self, core: &ShardCore) {
+        if let Some((took, kind)) = self.counters.slowest_disk_operation.take()
+            && took > SLOW_OPERATION
+        {
+            let (operation, took_ms) = (kind.name(), took.as_millis() as u64);
+            tracing::warn!(operation, took_ms, "slow disk: look at its load, or run ringlog check");
+        }
+        if self.outages.partitions.is_empty() {
+            return;
+        }
+        let has_space = self.has_space();
+        for (of, failed_at) in self.outages.partitions.clone() {
+            let is_over = match self.topics.with_id(of.topic).and_then(|it| it.place(of.index)) {
+                Some(Place::Open(slot)) => {
+                    let failure = self.logs.get(slot).and_then(|it| it.partition.log.failure());
+                    if let Some(&failure) = failure {
+                        // A flush may have failed after the first error.
+                        self.went_offline(core, of, Cause::of_failure(&failure), &failure);
+                        continue;
+                    }
+                    has_space && core.now() >= failed_at + QUIET_PERIOD
+                }
+                Some(Place::Opening | Place::Failed) => false,
+                Some(Place::Remote(_)) | None => true,
+            };
+            if is_over {
+                self.outages.partitions.remove(&of);
+                self.shared.offline.set(of, None);
+            }
+        }
+        if self.outages.partitions.is_empty() {
+            tracing::info!(shard = self.shard, "writing has resumed");
+        }
+    }
+}

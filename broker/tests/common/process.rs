@@ -1,0 +1,132 @@
+//! The broker as a process of its own, for tests of limits, clocks, kills and log lines.
+//! `RINGLOG_BINARY` names another build than the one under test, such as a release.
+
+use std::fs;
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use super::exposition::{Page, exchange};
+use super::{Client, Dir, eventually, free_ports};
+
+/// How a [`Process`] is started.
+#[derive(Clone, Debug, Default)]
+pub struct Launch {
+    /// Flags, separated by spaces.
+    pub flags: &'static str,
+    /// The limit of open files.
+    pub descriptors: Option<usize>,
+    pub environment: Vec<(&'static str, String)>,
+    /// The data directory, if not a temporary one.
+    pub data: Option<PathBuf>,
+}
+
+/// A running `ringlog`, killed when dropped.
+pub struct Process {
+    child: Child,
+    launch: Launch,
+    scratch: Dir,
+    pub address: SocketAddr,
+}
+
+fn http_of(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip(), address.port() + 1)
+}
+
+impl Launch {
+    pub fn start(self) -> Process {
+        let (scratch, address) = (Dir::fresh(), free_ports(2));
+        fs::create_dir_all(scratch.path()).expect("a directory");
+        let process =
+            Process { child: self.spawn(&scratch, address), launch: self, scratch, address };
+        process.await_ready();
+        process
+    }
+
+    fn spawn(&self, scratch: &Dir, address: SocketAddr) -> Child {
+        let binary = std::env::var("RINGLOG_BINARY");
+        let log = fs::File::create(scratch.path().join("log")).expect("a file");
+        Command::new("prlimit")
+            .args(self.descriptors.map(|count| format!("--nofile={count}")))
+            .args(["--", binary.as_deref().unwrap_or(env!("CARGO_BIN_EXE_ringlog"))])
+            .args(["--cpus", "none", "--advertise", "node", "--data-dir"])
+            .arg(self.data.clone().unwrap_or(scratch.path().join("data")))
+            .args(["--listen", &address.to_string()])
+            .args(["--http-listen", &http_of(address).to_string()])
+            .args(self.flags.split_whitespace())
+            .envs(self.environment.clone())
+            .stdout(log.try_clone().expect("a handle"))
+            .stderr(log)
+            .spawn()
+            .expect("prlimit (util-linux) is installed")
+    }
+}
+
+impl Process {
+    fn await_ready(&self) {
+        eventually("the start", || TcpStream::connect(self.address).ok());
+        eventually("readiness", || (self.get("/ready").0 == 200).then_some(()));
+    }
+
+    pub fn client(&self) -> Client {
+        Client::connect(self.address)
+    }
+
+    /// Ends it with that signal and starts it again; returns how long the start took.
+    pub fn restart(&mut self, signal: &str) -> Duration {
+        let kill = format!("kill -{signal} {}", self.child.id());
+        assert!(Command::new("sh").args(["-c", &kill]).status().expect("a shell").success());
+        self.child.wait().expect("it ends");
+        // The kernel releases a ring's sockets some time after its process has ended.
+        self.address = free_ports(2);
+        let begun = Instant::now();
+        self.child = self.launch.spawn(&self.scratch, self.address);
+        self.await_ready();
+        begun.elapsed()
+    }
+
+    /// Sets the soft limit of open files.
+    pub fn limit_descriptors(&self, count: usize) {
+        let arguments = [format!("--pid={}", self.child.id()), format!("--nofile={count}:")];
+        assert!(Command::new("prlimit").args(arguments).status().expect("prlimit").success());
+    }
+
+    pub fn open_descriptors(&self) -> usize {
+        fs::read_dir(format!("/proc/{}/fd", self.child.id())).expect("it runs").count()
+    }
+
+    /// The number behind `key` in a file of `/proc/PID`.
+    pub fn proc_number(&self, file: &str, key: &str) -> u64 {
+        let text = fs::read_to_string(format!("/proc/{}/{file}", self.child.id())).unwrap();
+        let line = text.lines().find_map(|line| line.strip_prefix(key)).expect("the key");
+        line.split_whitespace().next().unwrap().parse().expect("a number")
+    }
+
+    /// The lines logged since the last start that contain `text`.
+    pub fn lines_with(&self, text: &str) -> Vec<String> {
+        let log = fs::read_to_string(self.scratch.path().join("log")).unwrap_or_default();
+        log.lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
+    }
+
+    /// The status and the body of a page.
+    pub fn get(&self, path: &str) -> (u16, String) {
+        let request = format!("GET {path} HTTP/1.1\r\n\r\n");
+        let (head, body) = exchange(http_of(self.address), request.as_bytes());
+        (head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status"), body)
+    }
+
+    pub fn metrics(&self) -> Page {
+        Page::read(&self.get("/metrics").1)
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        if std::thread::panicking() {
+            self.lines_with("").iter().take(30).for_each(|line| println!("{line}"));
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! A broker that is short of file descriptors: nothing stops for good, and nobody uses them up.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use ringlog_wire::ErrorCode;
+
+use crate::common::process::Launch;
+use crate::common::records::{self, batch, batch_of_size};
+
+#[test]
+fn a_moment_without_descriptors_stops_nothing() {
+    let flags = "--shards 1 --memory 64M --set log.segment.bytes=1048576 \
+                 --set log.flush.offset.checkpoint.interval.ms=1000";
+    let broker = Launch { flags, descriptors: Some(1024), ..Launch::default() }.start();
+    let (mut client, mut admin) = (broker.client(), broker.client());
+    let topic = admin.create("rolled", 3);
+    for _ in 0..2 {
+        client.append_to_all(&topic, 0..3, &batch_of_size(700_000));
+    }
+    broker.limit_descriptors(3);
+    for _ in 0..30 {
+        client.append_to_all(&topic, 0..3, &batch(&[b"open segments take records"]));
+        sleep(Duration::from_millis(100));
+    }
+    // Drawing a topic id needs no descriptor either.
+    admin.create("meanwhile", 1);
+    std::thread::scope(|scope| {
+        scope.spawn(|| client.append_to_all(&topic, 0..3, &batch_of_size(700_000)));
+        sleep(Duration::from_millis(500));
+        broker.limit_descriptors(1024);
+    });
+    assert_eq!(client.append(&topic, 0, batch(&[b"after a roll that had to wait"])), 33);
+    assert_eq!(broker.lines_with("raise the limit").len(), 1);
+}
+
+#[test]
+fn a_consumer_of_many_segments_leaves_descriptors_to_others() {
+    const PARTITIONS: i32 = 20;
+    const SEGMENTS: i64 = 9;
+    let flags = "--shards 1 --memory 64M --set log.roll.ms=1";
+    let mut broker = Launch { flags, descriptors: Some(160), ..Launch::default() }.start();
+    let mut client = broker.client();
+    let topic = client.create("long", PARTITIONS);
+    for segment in 0..SEGMENTS {
+        client.append_to_all(&topic, 0..PARTITIONS, &records::batch_at(segment * 10, &[b"old"]));
+    }
+    broker.restart("TERM");
+    let mut client = broker.client();
+    for (index, offset) in (0..PARTITIONS).flat_map(|p| (0..SEGMENTS).map(move |o| (p, o))) {
+        let data = client.fetch(&topic, index, offset);
+        assert_eq!(data.error_code, ErrorCode::None);
+        assert_eq!(records::values(&data.records.unwrap()), [b"old"], "one in each segment");
+    }
+    assert!(broker.open_descriptors() < 60, "{} are open", broker.open_descriptors());
+    client.append_to_all(&topic, 0..PARTITIONS, &batch(&[b"new"]));
+}
+
+#[test]
+fn more_partitions_than_descriptors_take_records() {
+    const PARTITIONS: i32 = 150;
+    for flags in ["--shards 1 --memory 64M", "--shards 2 --memory 128M --io buffered"] {
+        let mut broker = Launch { flags, descriptors: Some(140), ..Launch::default() }.start();
+        let mut client = broker.client();
+        let topic = client.create("wide", PARTITIONS);
+        for value in [b"one", b"two"] {
+            client.append_to_all(&topic, 0..PARTITIONS, &batch(&[value]));
+        }
+        assert_eq!(broker.lines_with("ERROR"), [""; 0]);
+        broker.restart("KILL");
+        let mut client = broker.client();
+        for index in 0..PARTITIONS {
+            let data = client.fetch(&topic, index, 0);
+            assert_eq!(records::values(&data.records.unwrap()), [b"one", b"two"], "{flags}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! What the broker remembers of idempotent producers: within a budget, and across restarts.
+#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock")]
+
+use std::time::{Duration, Instant};
+
+use crate::common::eventually;
+use crate::common::process::Launch;
+use crate::common::records::{batch, batch_of_size, idempotent};
+
+#[test]
+fn a_clean_restart_knows_five_batches_without_reading_the_log() {
+    let mut broker = Launch { flags: "--shards 1 --memory 64M", ..Launch::default() }.start();
+    let mut client = broker.client();
+    let topic = client.create("busy", 1);
+    let mut offsets = Vec::new();
+    for sequence in 0..5 {
+        for _ in 0..4 {
+            client.append(&topic, 0, batch_of_size(1_000_000));
+        }
+        offsets.push(client.append(&topic, 0, idempotent(7, 0, sequence, 1)));
+    }
+    broker.restart("TERM");
+    let read = broker.proc_number("io", "rchar:");
+    assert!(read < 4_000_000, "{read} bytes of 20 MB were read");
+    let mut client = broker.client();
+    let retried = (0..5).map(|sequence| client.append(&topic, 0, idempotent(7, 0, sequence, 1)));
+    assert_eq!(retried.collect::<Vec<_>>(), offsets);
+}
+
+#[test]
+fn beyond_the_budget_the_longest_silent_are_forgotten_and_counted() {
+    const PARTITIONS: i32 = 50;
+    const PRODUCERS: i64 = 1000;
+    let flags = "--shards 1 --memory 64M --set log.flush.offset.checkpoint.interval.ms=2000";
+    let broker = Launch { flags, ..Launch::default() }.start();
+    let mut client = broker.client();
+    let topic = client.create("crowded", PARTITIONS);
+    for producer in 0..PRODUCERS {
+        client.append_to_all(&topic, 0..PARTITIONS, &idempotent(producer, 0, 0, 1));
+    }
+    let (page, of) = (broker.metrics(), [("use", "producers")]);
+    let used = page.sum("ringlog_memory_used_bytes", &of);
+    assert!(used > 0.0 && used <= page.sum("ringlog_memory_budget_bytes", &of));
+    assert!(page.sum("ringlog_producers_evicted_total", &[]) > 0.0);
+    for recent in PRODUCERS - 300..PRODUCERS {
+        assert_eq!(client.append(&topic, 0, idempotent(recent, 0, 0, 1)), recent, "a retry");
+    }
+    eventually("a warning", || broker.lines_with("raise --memory").pop());
+}
+
+#[test]
+#[ignore = "measures time: run it alone, with RINGLOG_BINARY set to a release"]
+fn five_thousand_partitions_restart_quickly_and_checkpoint_without_a_pause() {
+    let flags = "--shards 2 --memory 256M";
+    let mut broker = Launch { flags, descriptors: Some(4096), ..Launch::default() }.start();
+    let mut client = broker.client();
+    client.stream.set_read_timeout(None).expect("no timeout");
+    let topic = client.create("wide", 5000);
+    for from in (0..5000).step_by(500) {
+        client.append_to_all(&topic, from..from + 500, &batch(&[b"in each partition"]));
+    }
+    for producer in 0..1000 {
+        client.append_to_all(&topic, 0..100, &idempotent(producer, 0, 0, 1));
+    }
+    // Checkpoints begin a minute after the start and are spread over half a minute.
+    let (begun, mut waits) = (Instant::now(), Vec::new());
+    while begun.elapsed() < Duration::from_secs(90) {
+        let sent = Instant::now();
+        client.append(&topic, 98 + waits.len() as i32 % 4, batch(&[b"beside checkpoints"]));
+        waits.push(sent.elapsed());
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    waits.sort_unstable_by(|a, b| b.cmp(a));
+    let resident_mib = broker.proc_number("status", "VmHWM:") >> 10;
+    assert_eq!(broker.lines_with("ERROR"), [""; 0]);
+    let restart = broker.restart("TERM");
+    println!("longest writes {:?}, {resident_mib} MiB, restart {restart:?}", &waits[..5]);
+    assert_eq!(broker.client().append(&topic, 0, idempotent(0, 0, 0, 1)), 1, "a retry");
+    assert!(waits[0] < Duration::from_millis(50));
+    assert!(resident_mib < 256);
+    assert!(restart < Duration::from_secs(2));
+}
