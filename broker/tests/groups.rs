@@ -464,3 +464,18 @@ fn rule_76_a_log_that_is_written_again_says_the_same() {
     let broker = broker.restart();
     check(&mut coordinator(&broker, "wide"));
 }
+
+#[test]
+fn rule_69_sync_group_v5_needs_protocol_type_and_name() {
+    let target = crate::common::oracle::Target::start();
+    for (kind, name) in [(None, None), (Some("consumer"), None), (None, Some("range"))] {
+        let request = SyncGroupRequest {
+            group_id: "g".into(),
+            protocol_type: kind.map(String::from),
+            protocol_name: name.map(String::from),
+            ..SyncGroupRequest::default()
+        };
+        let response: SyncGroupResponse = target.client().call(&sync_group::API, 5, &request);
+        assert_eq!(response.error_code, ErrorCode::InconsistentGroupProtocol, "{request:?}");
+    }
+}

@@ -77,7 +77,7 @@ fn check_the_rest(page: &Page, shards: usize, bytes: usize) {
     assert_eq!(one("kafka_server_replicamanager_offlinereplicacount"), Some(0.0));
     assert_eq!(one("kafka_controller_kafkacontroller_activecontrollercount"), Some(1.0));
     assert_eq!(one("kafka_controller_kafkacontroller_globalpartitioncount"), Some(4.0));
-    assert_eq!(page.sum("kafka_server_socketservermetrics_connection_count", &[]), 1.0);
+    assert_eq!(page.sum("kafka_server_socketservermetrics_connections", &[]), 1.0);
     let written = |name| ["write", "write_cached"].map(|op| page.sum(name, &[("op", op)]));
     assert!(written("ringlog_disk_bytes_total").iter().sum::<f64>() >= bytes as f64);
     assert!(written("ringlog_disk_operations_total").iter().sum::<f64>() >= 1.0);
@@ -239,7 +239,7 @@ fn connections_of_one_address_are_limited_over_all_shards() {
     let refused =
         page.get("ringlog_connections_refused_total", &[("reason", "max.connections.per.ip")]);
     assert_eq!(refused, Some(4.0));
-    assert_eq!(page.sum("kafka_server_socketservermetrics_connection_count", &[]), 3.0);
+    assert_eq!(page.sum("kafka_server_socketservermetrics_connections", &[]), 3.0);
     held.pop();
     let again = eventually("room", || is_served(broker.address(0)));
     held.push(again);
@@ -263,7 +263,7 @@ fn a_silent_connection_is_closed_after_connections_max_idle_ms() {
     let mut idle = is_served(broker.address(0)).expect("it is served");
     assert!(idle.is_closed());
     let page = scrape_anew(&broker);
-    let killed = "kafka_server_socketservermetrics_expired_connections_killed_count";
+    let killed = "kafka_server_socketservermetrics_expired_connections_killed_total";
     assert_eq!(page.sum(killed, &[]), 1.0);
-    assert_eq!(page.sum("kafka_server_socketservermetrics_connection_count", &[]), 0.0);
+    assert_eq!(page.sum("kafka_server_socketservermetrics_connections", &[]), 0.0);
 }

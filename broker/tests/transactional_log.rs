@@ -539,3 +539,31 @@ fn a_broken_index_is_rebuilt_from_the_log() {
     let mut client = broker.client();
     assert_eq!(drain(&mut client, &topic), (0..150).map(|n| 4 * n).collect::<Vec<i64>>());
 }
+
+#[test]
+fn rule_55_an_open_transaction_hides_the_largest_timestamp_behind_it() {
+    const PRODUCER: (i64, i16) = (7, 0);
+    let broker = Broker::start_with(unverified(1, Advertise::Node));
+    let mut client = broker.client();
+    let topic = client.create("t", 2);
+    let (behind, before) = (0, 1);
+    for (index, first_ms) in [(behind, now_ms() - 60_000), (before, now_ms() + 120_000)] {
+        client.append(&topic, index, batch_at(first_ms, &[b"first"]));
+        let open = transactional(PRODUCER, 0, &[b"open"]);
+        assert_eq!(produce(&mut client, &topic, index, open), Ok(1));
+        client.append(&topic, index, batch_at(now_ms() + 60_000, &[b"last"]));
+    }
+    let largest = |index, isolation_level| {
+        let request = offsets_request(&topic, &[(index, list_offsets::MAX_TIMESTAMP)]);
+        let request = ListOffsetsRequest { isolation_level, ..request };
+        let response: ListOffsetsResponse = broker.client().call(&list_offsets::API, 7, &request);
+        assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::None);
+        response.topics[0].partitions[0].offset
+    };
+    let (uncommitted, committed) = (0, 1);
+    assert_eq!(largest(behind, uncommitted), 2);
+    assert_eq!(largest(behind, committed), -1, "not the largest of the visible records");
+    assert_eq!(largest(before, committed), 0);
+    assert_eq!(End::commit(PRODUCER).write(&mut client, &topic, &[behind]), [ErrorCode::None]);
+    assert_eq!(largest(behind, committed), 2);
+}

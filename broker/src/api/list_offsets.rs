@@ -207,6 +207,7 @@ impl Shell {
         partition.check_epoch(ask.leader_epoch)?;
         let start = partition.log.log_start_offset();
         let high = partition.readable_offset(ask.isolation);
+        let high_watermark = partition.readable_offset(Isolation::Uncommitted);
         // The present epoch begins at the end of the log, with or without a record.
         let epoch_at = |offset| match partition.log.epochs().epoch_for_offset(offset) {
             None if offset == partition.log.end_offset() => partition.leader_epoch,
@@ -216,7 +217,9 @@ impl Shell {
             LATEST => Ok(Some((high, -1, partition.leader_epoch))),
             EARLIEST | EARLIEST_LOCAL => Ok(Some((start, -1, epoch_at(start)))),
             LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
-            MAX_TIMESTAMP => match partition.log.max_timestamp(start, high) {
+            // The largest of all replicated records, whatever the isolation. If an open transaction
+            // hides its record, the search below `high` finds nothing, which is Kafka's answer.
+            MAX_TIMESTAMP => match partition.log.max_timestamp(start, high_watermark) {
                 Some(largest) => Err((largest, start, high)),
                 None => Ok(None),
             },

@@ -17,6 +17,11 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
+    // From v5 on both are mandatory (KIP-559), whatever the group and its coordinator.
+    if request.version >= 5 && (view.protocol_type.is_none() || view.protocol_name.is_none()) {
+        let response = refused(ErrorCode::InconsistentGroupProtocol);
+        return Outcome::Reply(request.reply_to().answer(&response));
+    }
     let id = view.group_id.clone();
     let event = move |to| Event::Sync { to, request: view };
     shell.ask_group(core, request, &id, event, |answer| match answer {

@@ -184,7 +184,7 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
 fn connections(text: &mut Text, shards: &[Shard<'_>]) {
     let each: [Row<Figures>; 5] = [
         (
-            "kafka_server_socketservermetrics_connection_count",
+            "kafka_server_socketservermetrics_connections",
             Kind::Gauge,
             "Connections, by the shard that serves them.",
             |figures| figures.connections_opened - figures.connections_closed.all,
@@ -202,7 +202,7 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
             |figures| figures.connections_closed.all,
         ),
         (
-            "kafka_server_socketservermetrics_expired_connections_killed_count",
+            "kafka_server_socketservermetrics_expired_connections_killed_total",
             Kind::Counter,
             "Connections closed for being silent for connections.max.idle.ms.",
             |figures| figures.connections_closed.idle,

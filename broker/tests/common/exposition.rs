@@ -34,6 +34,10 @@ impl Page {
                 let (name, kind) = rest.split_once(' ').expect("a name and a type");
                 assert!(helped.contains(name), "{name}: HELP comes before TYPE");
                 assert!(["counter", "gauge", "histogram"].contains(&kind), "{line}");
+                // The naming rules of `promtool check metrics`.
+                assert_eq!(name.ends_with("_total"), kind == "counter", "{line}");
+                let reserved = ["_bucket", "_sum", "_count"].iter().any(|end| name.ends_with(end));
+                assert!(!reserved, "{name} ends like a histogram's series");
                 let before = page.kinds.insert(name.to_string(), kind.to_string());
                 assert_eq!(before, None, "{name} has one TYPE");
                 family = name.to_string();
