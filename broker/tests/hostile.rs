@@ -106,6 +106,19 @@ fn empty_frame(api: &Api, version: i16) -> Vec<u8> {
         list_partition_reassignments ListPartitionReassignmentsRequest
         describe_quorum DescribeQuorumRequest
         update_features UpdateFeaturesRequest
+        sasl_handshake SaslHandshakeRequest
+        sasl_authenticate SaslAuthenticateRequest
+        describe_acls DescribeAclsRequest
+        create_acls CreateAclsRequest
+        delete_acls DeleteAclsRequest
+        create_delegation_token CreateDelegationTokenRequest
+        renew_delegation_token RenewDelegationTokenRequest
+        expire_delegation_token ExpireDelegationTokenRequest
+        describe_delegation_token DescribeDelegationTokenRequest
+        describe_client_quotas DescribeClientQuotasRequest
+        alter_client_quotas AlterClientQuotasRequest
+        describe_user_scram_credentials DescribeUserScramCredentialsRequest
+        alter_user_scram_credentials AlterUserScramCredentialsRequest
         describe_cluster DescribeClusterRequest
         describe_producers DescribeProducersRequest
         list_config_resources ListConfigResourcesRequest

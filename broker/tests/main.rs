@@ -21,6 +21,7 @@ mod producer_state;
 mod producing;
 mod protocol;
 mod records;
+mod security;
 mod tool;
 mod transactional_log;
 mod transactions;

@@ -3,6 +3,7 @@
 //! A handler reads its request, decides, and either returns the reply or leaves something in one of
 //! the shell's tables that will answer later; it never waits.
 
+pub mod acls;
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
 pub mod alter_configs;
@@ -10,12 +11,14 @@ pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub mod api_versions;
 pub mod asks;
+pub mod client_quotas;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
 mod control;
 pub mod coordinators;
 pub mod create_partitions;
 pub mod create_topics;
+pub mod delegation_tokens;
 pub mod delete_groups;
 pub mod delete_records;
 pub mod delete_topics;
@@ -47,6 +50,8 @@ pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod operations;
 pub mod produce;
+pub mod sasl;
+pub mod scram_credentials;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod update_features;
@@ -136,6 +141,28 @@ impl Request<'_> {
     /// [`ELEMENTS_MAX`].
     pub fn bytes_with(&self, elements: usize) -> Option<usize> {
         (elements <= ELEMENTS_MAX).then_some(self.body.len() + elements * ELEMENT_BYTES)
+    }
+
+    /// Decodes the body and replies at once with what `respond` makes of it.
+    pub fn answer<Q: Message, R: Message>(&self, respond: impl FnOnce(Q) -> R) -> Outcome {
+        self.answer_bounded(|_| 0, respond)
+    }
+
+    /// Like [`Request::answer`], for a response that has a result for each of the request's
+    /// `elements`. More than [`ELEMENTS_MAX`] of them close the connection.
+    pub fn answer_bounded<Q: Message, R: Message>(
+        &self,
+        elements: impl FnOnce(&Q) -> usize,
+        respond: impl FnOnce(Q) -> R,
+    ) -> Outcome {
+        let body = match Q::read(self.version, self.body) {
+            Ok(body) => body,
+            Err(error) => return Outcome::malformed(self.api, error),
+        };
+        if elements(&body) > ELEMENTS_MAX {
+            return Outcome::too_many_elements(self.api);
+        }
+        Outcome::Reply(self.reply_to().answer(&respond(body)))
     }
 
     /// Where the reply goes.
@@ -259,6 +286,7 @@ pub fn dispatch(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) 
         14 => sync_group::handle(shell, core, request),
         15 => describe_groups::handle(shell, core, request),
         16 => list_groups::handle(shell, core, request),
+        17 => sasl::handshake(request),
         18 => api_versions::handle(shell, request),
         19 => create_topics::handle(shell, core, request),
         20 => delete_topics::handle(shell, core, request),
@@ -270,17 +298,29 @@ pub fn dispatch(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) 
         26 => end_txn::handle(shell, core, request),
         27 => write_txn_markers::handle(shell, core, request),
         28 => txn_offset_commit::handle(shell, core, request),
+        29 => acls::describe(request),
+        30 => acls::create(request),
+        31 => acls::delete(request),
         32 => describe_configs::handle(shell, core, request),
         33 => alter_configs::replace(shell, core, request),
         34 => alter_replica_log_dirs::handle(shell, request),
         35 => describe_log_dirs::handle(shell, core, request),
+        36 => sasl::authenticate(request),
         37 => create_partitions::handle(shell, core, request),
+        38 => delegation_tokens::create(request),
+        39 => delegation_tokens::renew(request),
+        40 => delegation_tokens::expire(request),
+        41 => delegation_tokens::describe(request),
         42 => delete_groups::handle(shell, core, request),
         43 => elect_leaders::handle(shell, request),
         44 => alter_configs::change(shell, core, request),
         45 => alter_partition_reassignments::handle(shell, request),
         46 => list_partition_reassignments::handle(request),
         47 => offset_delete::handle(shell, core, request),
+        48 => client_quotas::describe(request),
+        49 => client_quotas::alter(request),
+        50 => scram_credentials::describe(request),
+        51 => scram_credentials::alter(request),
         55 => describe_quorum::handle(shell, core, request),
         57 => update_features::handle(shell, core, request),
         60 => describe_cluster::handle(shell, request),

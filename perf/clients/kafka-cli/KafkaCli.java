@@ -493,7 +493,10 @@ public final class KafkaCli {
             "DescribeLogDirs", "CreatePartitions", "ElectLeaders", "IncrementalAlterConfigs",
             "AlterPartitionReassignments", "ListPartitionReassignments", "DescribeCluster",
             "DescribeProducers", "ListConfigResources", "DescribeTopicPartitions",
-            "DescribeQuorum", "UpdateFeatures");
+            "DescribeQuorum", "UpdateFeatures", "SaslHandshake", "SaslAuthenticate", "DescribeAcls",
+            "CreateAcls", "DeleteAcls", "CreateDelegationToken", "RenewDelegationToken",
+            "ExpireDelegationToken", "DescribeDelegationToken", "DescribeClientQuotas",
+            "AlterClientQuotas", "DescribeUserScramCredentials", "AlterUserScramCredentials");
 
     private static String versions(String text) {
         TreeSet<String> all = new TreeSet<>();

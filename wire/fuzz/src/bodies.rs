@@ -76,6 +76,20 @@ bodies! {
         ListPartitionReassignmentsRequest ListPartitionReassignmentsResponse;
     describe_quorum DescribeQuorumRequest DescribeQuorumResponse;
     update_features UpdateFeaturesRequest UpdateFeaturesResponse;
+    sasl_handshake SaslHandshakeRequest SaslHandshakeResponse;
+    sasl_authenticate SaslAuthenticateRequest SaslAuthenticateResponse;
+    describe_acls DescribeAclsRequest DescribeAclsResponse;
+    create_acls CreateAclsRequest CreateAclsResponse;
+    delete_acls DeleteAclsRequest DeleteAclsResponse;
+    create_delegation_token CreateDelegationTokenRequest CreateDelegationTokenResponse;
+    renew_delegation_token RenewDelegationTokenRequest RenewDelegationTokenResponse;
+    expire_delegation_token ExpireDelegationTokenRequest ExpireDelegationTokenResponse;
+    describe_delegation_token DescribeDelegationTokenRequest DescribeDelegationTokenResponse;
+    describe_client_quotas DescribeClientQuotasRequest DescribeClientQuotasResponse;
+    alter_client_quotas AlterClientQuotasRequest AlterClientQuotasResponse;
+    describe_user_scram_credentials DescribeUserScramCredentialsRequest
+        DescribeUserScramCredentialsResponse;
+    alter_user_scram_credentials AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse;
     describe_cluster DescribeClusterRequest DescribeClusterResponse;
     describe_configs DescribeConfigsRequest DescribeConfigsResponse;
     alter_configs AlterConfigsRequest AlterConfigsResponse;
@@ -113,7 +127,9 @@ fn again<M: Message + PartialEq + std::fmt::Debug>(
     let mut out = Vec::new();
     message.write(version, &mut out);
     match M::read(version, &out) {
-        Ok(again) => assert_eq!(again, message),
+        Ok(again) if again == message => {}
+        // A quota may be NaN, which is not equal to itself.
+        Ok(again) => assert_eq!(format!("{again:?}"), format!("{message:?}")),
         // What was ignored (bytes after the body, unknown tags) counted for the allowance.
         Err(error) => assert_eq!(error, DecodeError::Allowance),
     }

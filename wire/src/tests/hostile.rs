@@ -90,6 +90,26 @@ apis! {
     find_coordinator: find_coordinator FindCoordinatorRequest FindCoordinatorResponse;
     describe_quorum: describe_quorum DescribeQuorumRequest DescribeQuorumResponse;
     update_features: update_features UpdateFeaturesRequest UpdateFeaturesResponse;
+    sasl_handshake: sasl_handshake SaslHandshakeRequest SaslHandshakeResponse;
+    sasl_authenticate: sasl_authenticate SaslAuthenticateRequest SaslAuthenticateResponse;
+    describe_acls: describe_acls DescribeAclsRequest DescribeAclsResponse;
+    create_acls: create_acls CreateAclsRequest CreateAclsResponse;
+    delete_acls: delete_acls DeleteAclsRequest DeleteAclsResponse;
+    create_delegation_token: create_delegation_token CreateDelegationTokenRequest
+        CreateDelegationTokenResponse;
+    renew_delegation_token: renew_delegation_token RenewDelegationTokenRequest
+        RenewDelegationTokenResponse;
+    expire_delegation_token: expire_delegation_token ExpireDelegationTokenRequest
+        ExpireDelegationTokenResponse;
+    describe_delegation_token: describe_delegation_token DescribeDelegationTokenRequest
+        DescribeDelegationTokenResponse;
+    describe_client_quotas: describe_client_quotas DescribeClientQuotasRequest
+        DescribeClientQuotasResponse;
+    alter_client_quotas: alter_client_quotas AlterClientQuotasRequest AlterClientQuotasResponse;
+    describe_user_scram_credentials: describe_user_scram_credentials
+        DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse;
+    alter_user_scram_credentials: alter_user_scram_credentials AlterUserScramCredentialsRequest
+        AlterUserScramCredentialsResponse;
     elect_leaders: elect_leaders ElectLeadersRequest ElectLeadersResponse;
     alter_partition_reassignments: alter_partition_reassignments
         AlterPartitionReassignmentsRequest AlterPartitionReassignmentsResponse;

@@ -99,6 +99,34 @@ apis! {
         describe_quorum::API.versions();
     update_features_agrees: update_features UpdateFeaturesRequest UpdateFeaturesResponse
         update_features::API.versions();
+    sasl_handshake_agrees: sasl_handshake SaslHandshakeRequest SaslHandshakeResponse
+        sasl_handshake::API.versions();
+    sasl_authenticate_agrees: sasl_authenticate SaslAuthenticateRequest SaslAuthenticateResponse
+        sasl_authenticate::API.versions();
+    describe_acls_agrees: describe_acls DescribeAclsRequest DescribeAclsResponse
+        describe_acls::API.versions();
+    create_acls_agrees: create_acls CreateAclsRequest CreateAclsResponse
+        create_acls::API.versions();
+    delete_acls_agrees: delete_acls DeleteAclsRequest DeleteAclsResponse
+        delete_acls::API.versions();
+    create_delegation_token_agrees: create_delegation_token CreateDelegationTokenRequest
+        CreateDelegationTokenResponse create_delegation_token::API.versions();
+    renew_delegation_token_agrees: renew_delegation_token RenewDelegationTokenRequest
+        RenewDelegationTokenResponse renew_delegation_token::API.versions();
+    expire_delegation_token_agrees: expire_delegation_token ExpireDelegationTokenRequest
+        ExpireDelegationTokenResponse expire_delegation_token::API.versions();
+    describe_delegation_token_agrees: describe_delegation_token DescribeDelegationTokenRequest
+        DescribeDelegationTokenResponse describe_delegation_token::API.versions();
+    describe_client_quotas_agrees: describe_client_quotas DescribeClientQuotasRequest
+        DescribeClientQuotasResponse describe_client_quotas::API.versions();
+    alter_client_quotas_agrees: alter_client_quotas AlterClientQuotasRequest
+        AlterClientQuotasResponse alter_client_quotas::API.versions();
+    describe_user_scram_credentials_agrees: describe_user_scram_credentials
+        DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse
+        describe_user_scram_credentials::API.versions();
+    alter_user_scram_credentials_agrees: alter_user_scram_credentials
+        AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse
+        alter_user_scram_credentials::API.versions();
     elect_leaders_agrees: elect_leaders ElectLeadersRequest ElectLeadersResponse
         elect_leaders::API.versions();
     alter_partition_reassignments_agrees: alter_partition_reassignments

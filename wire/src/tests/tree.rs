@@ -28,8 +28,18 @@ const LEFT_OUT: [&str; 5] = [
 ];
 
 /// Fields that are bytes where they are a list of numbers.
-const BYTES: [&str; 6] =
-    ["records", "metadata", "assignment", "member_metadata", "member_assignment", "user_data"];
+const BYTES: [&str; 10] = [
+    "records",
+    "metadata",
+    "assignment",
+    "member_metadata",
+    "member_assignment",
+    "user_data",
+    "auth_bytes",
+    "hmac",
+    "salt",
+    "salted_password",
+];
 
 /// What ours has in versions that came after the oracle's schemas, where others have it long since:
 /// OffsetCommit v10, OffsetFetch v10, TxnOffsetCommit v6, DeleteGroups v3, WriteTxnMarkers v2.
@@ -136,6 +146,8 @@ impl Parser<'_> {
         let mut fields = BTreeMap::new();
         while !self.eat(b'}') {
             let name = self.word().replace("k_raft", "kraft").replace("_or_member_epoch", "");
+            // The oracle puts an underscore before names that are Rust's keywords.
+            let name = name.trim_start_matches('_').to_string();
             assert!(self.eat(b':'), "{name} has a value");
             let value = self.value(&name);
             self.eat(b',');

@@ -1,0 +1,185 @@
+//! Requests about ACLs, SASL, tokens, quotas and credentials to a broker that has none of them.
+//! The codes are Apache Kafka 4.3.1's; `RINGLOG_ORACLE` runs the same tests against it.
+
+use ringlog_wire::ErrorCode::{
+    self, DelegationTokenRequestNotAllowed, DuplicateResource, IllegalSaslState, InvalidRequest,
+    ResourceNotFound, SecurityDisabled, UnsupportedSaslMechanism, UnsupportedVersion,
+};
+use ringlog_wire::api::{self, Api};
+use ringlog_wire::message::Message;
+
+use crate::common::oracle::Target;
+use crate::common::{Broker, Client};
+
+/// Matches everything, in each field of an ACL filter.
+const ANY: i8 = 1;
+
+/// Sends the request in every version on one connection, and compares the errors of each answer.
+/// Returns the last answer.
+#[track_caller]
+fn check<R: Message>(
+    client: &mut Client,
+    api: &Api,
+    request: &impl Message,
+    errors: &[ErrorCode],
+) -> R {
+    let mut response = R::default();
+    for version in api.versions() {
+        response = client.call(api, version, request);
+        assert_eq!(response.errors(), errors, "{} v{version}", api.name);
+    }
+    response
+}
+
+#[test]
+fn describing_acls_is_security_disabled() {
+    use api::describe_acls::*;
+    let request = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    };
+    check::<DescribeAclsResponse>(
+        &mut Target::start().client(),
+        &API,
+        &request,
+        &[SecurityDisabled],
+    );
+}
+
+#[test]
+fn each_created_acl_is_security_disabled() {
+    use api::create_acls::*;
+    let alice_reads_topic = AclCreation {
+        resource_type: 2,
+        resource_name: "t".into(),
+        resource_pattern_type: 3,
+        principal: "User:alice".into(),
+        host: "*".into(),
+        operation: 3,
+        permission_type: 3,
+    };
+    let request = CreateAclsRequest { creations: vec![alice_reads_topic; 2] };
+    check::<CreateAclsResponse>(
+        &mut Target::start().client(),
+        &API,
+        &request,
+        &[SecurityDisabled; 2],
+    );
+}
+
+#[test]
+fn each_acl_filter_to_delete_is_security_disabled() {
+    use api::delete_acls::*;
+    let filter = DeleteAclsFilter {
+        resource_type_filter: ANY,
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    };
+    let request = DeleteAclsRequest { filters: vec![filter; 3] };
+    check::<DeleteAclsResponse>(
+        &mut Target::start().client(),
+        &API,
+        &request,
+        &[SecurityDisabled; 3],
+    );
+}
+
+#[test]
+fn sasl_and_tokens_are_refused_on_a_plaintext_connection() {
+    let target = Target::start();
+    let mut client = target.client();
+    macro_rules! refused {
+        ($($module:ident $request:ident $response:ident => $code:ident;)*) => {$(
+            let (api, request) = (&api::$module::API, api::$module::$request::default());
+            check::<api::$module::$response>(&mut client, api, &request, &[$code]);
+        )*};
+    }
+    refused! {
+        sasl_handshake SaslHandshakeRequest SaslHandshakeResponse => IllegalSaslState;
+        sasl_authenticate SaslAuthenticateRequest SaslAuthenticateResponse => IllegalSaslState;
+        create_delegation_token CreateDelegationTokenRequest CreateDelegationTokenResponse
+            => DelegationTokenRequestNotAllowed;
+        renew_delegation_token RenewDelegationTokenRequest RenewDelegationTokenResponse
+            => DelegationTokenRequestNotAllowed;
+        expire_delegation_token ExpireDelegationTokenRequest ExpireDelegationTokenResponse
+            => DelegationTokenRequestNotAllowed;
+        describe_delegation_token DescribeDelegationTokenRequest DescribeDelegationTokenResponse
+            => DelegationTokenRequestNotAllowed;
+    }
+}
+
+#[test]
+fn a_quota_filter_is_checked_and_matches_nothing() {
+    use api::describe_client_quotas::*;
+    let target = Target::start();
+    let any = |kind: &str| ComponentData { entity_type: kind.into(), match_type: 2, r#match: None };
+    let user = |match_type, name: Option<&str>| ComponentData {
+        match_type,
+        r#match: name.map(String::from),
+        ..any("user")
+    };
+    for (case, components, error) in [
+        ("everything", vec![], None),
+        ("one user's clients", vec![user(0, Some("alice")), any("client-id")], None),
+        ("an empty type", vec![any("")], Some(InvalidRequest)),
+        ("an unknown type", vec![any("rack")], Some(UnsupportedVersion)),
+        ("a type twice", vec![any("user"), any("user")], Some(InvalidRequest)),
+        ("user and address", vec![any("user"), any("ip")], Some(InvalidRequest)),
+        ("exact without a name", vec![user(0, None)], Some(InvalidRequest)),
+        ("default with a name", vec![user(1, Some("alice"))], Some(InvalidRequest)),
+        ("an unknown match type", vec![user(7, None)], Some(InvalidRequest)),
+    ] {
+        let request = DescribeClientQuotasRequest { components, strict: false };
+        let response: DescribeClientQuotasResponse = target.client().call(&API, 1, &request);
+        assert_eq!(response.errors(), error.as_slice(), "{case}");
+        assert_eq!(response.entries, error.is_none().then(Vec::new), "{case}");
+    }
+}
+
+#[test]
+fn a_quota_can_be_removed_but_not_set() {
+    use api::alter_client_quotas::*;
+    let request = |kind: &str, remove| {
+        let entity = vec![EntityData { entity_type: kind.into(), entity_name: None }];
+        let ops = vec![OpData { key: "producer_byte_rate".into(), value: 1e6, remove }];
+        AlterClientQuotasRequest { entries: vec![EntryData { entity, ops }], validate_only: false }
+    };
+    let (target, check) = (Target::start(), check::<AlterClientQuotasResponse>);
+    let removal = request("user", true);
+    let response = check(&mut target.client(), &API, &removal, &[]);
+    assert_eq!(response.entries[0].entity, removal.entries[0].entity);
+    check(&mut target.client(), &API, &request("rack", true), &[InvalidRequest]);
+    // Kafka would store it.
+    check(&mut Broker::start().client(), &API, &request("user", false), &[InvalidRequest]);
+}
+
+#[test]
+fn no_user_has_a_scram_credential() {
+    use api::describe_user_scram_credentials::*;
+    let (target, check) = (Target::start(), check::<DescribeUserScramCredentialsResponse>);
+    let all = DescribeUserScramCredentialsRequest { users: None };
+    assert_eq!(check(&mut target.client(), &API, &all, &[]).results, []);
+    let users = ["a", "b", "b"].map(|name| UserName { name: name.into() });
+    let named = DescribeUserScramCredentialsRequest { users: Some(users.into()) };
+    check(&mut target.client(), &API, &named, &[ResourceNotFound, DuplicateResource]);
+}
+
+#[test]
+fn a_scram_credential_can_be_neither_deleted_nor_stored() {
+    use api::alter_user_scram_credentials::*;
+    let request = AlterUserScramCredentialsRequest {
+        deletions: vec![ScramCredentialDeletion { name: "a".into(), mechanism: 1 }],
+        upsertions: vec![ScramCredentialUpsertion {
+            name: "b".into(),
+            mechanism: 1,
+            iterations: 4096,
+            ..Default::default()
+        }],
+    };
+    // Kafka would store the second.
+    let (broker, errors) = (Broker::start(), [ResourceNotFound, UnsupportedSaslMechanism]);
+    check::<AlterUserScramCredentialsResponse>(&mut broker.client(), &API, &request, &errors);
+}

@@ -1,0 +1,67 @@
+//! DescribeAcls · key 29 · v1–3
+//!
+//! KIP-140.  v2: flexible.  v3: users as resources.
+
+use super::Api;
+use crate::error::ErrorCode;
+use crate::message::messages;
+
+/// The API's key and versions.
+pub const API: Api =
+    Api { key: 29, name: "DescribeAcls", min: 1, max: 3, advertised_min: 1, flexible_from: 2 };
+
+messages! {
+    /// Lists the ACLs that match a filter.
+    DescribeAclsRequest, flexible 2 {
+        /// The type of resource; 1 matches any.
+        resource_type_filter: i8 => 0+;
+        /// The name of the resource; null matches any.
+        resource_name_filter: Option<String> => 0+, null 0+, default Some(String::new());
+        /// 1: any; 2: patterns that cover the name; 3: literal; 4: prefixed.
+        pattern_type_filter: i8 => 1+, default 3;
+        /// The principal; null matches any.
+        principal_filter: Option<String> => 0+, null 0+, default Some(String::new());
+        /// The client's host; null matches any.
+        host_filter: Option<String> => 0+, null 0+, default Some(String::new());
+        /// Kafka's number for the operation; in a filter, 1 matches any.
+        operation: i8 => 0+;
+        /// 2: deny; 3: allow; in a filter, 1 matches both.
+        permission_type: i8 => 0+;
+    }
+
+    /// The answer to a [`DescribeAclsRequest`].
+    DescribeAclsResponse, flexible 2 {
+        /// For how many milliseconds the client is throttled.
+        throttle_time_ms: i32 => 0+;
+        /// The error, if any.
+        error_code: ErrorCode => 0+;
+        /// The error in words.
+        error_message: Option<String> => 0+, null 0+, default Some(String::new());
+        /// The resource patterns with matching ACLs.
+        resources: Vec<DescribeAclsResource> => 0+;
+    }
+
+    /// A resource pattern and its ACLs.
+    DescribeAclsResource, flexible 2 {
+        /// Kafka's number for the type of resource.
+        resource_type: i8 => 0+;
+        /// The name of the resource, or a prefix of names.
+        resource_name: String => 0+;
+        /// 3: the name is literal; 4: it is a prefix.
+        pattern_type: i8 => 1+, default 3;
+        /// The matching ACLs of this pattern.
+        acls: Vec<AclDescription> => 0+;
+    }
+
+    /// An ACL of a resource pattern.
+    AclDescription, flexible 2 {
+        /// Whom the ACL applies to, such as `User:alice`.
+        principal: String => 0+;
+        /// The client's host, or `*`.
+        host: String => 0+;
+        /// Kafka's number for the operation; in a filter, 1 matches any.
+        operation: i8 => 0+;
+        /// 2: deny; 3: allow; in a filter, 1 matches both.
+        permission_type: i8 => 0+;
+    }
+}
