@@ -17,6 +17,7 @@ use ringlog_storage::producer::PRODUCER_BYTES;
 use serde::Deserialize;
 
 use crate::defaults::BrokerDefaults;
+use crate::metadata::no_effect;
 use crate::metadata::topic_config::{DURABILITY, Surroundings};
 use crate::rules;
 
@@ -375,10 +376,10 @@ impl Config {
         for key in &defaults.unused {
             tracing::warn!(key, "a setting of Kafka's that means nothing here is passed over");
         }
-        let is_kept =
-            |key: &&String| key.starts_with("log.retention.") || **key == "log.cleanup.policy";
-        for key in defaults.set.keys().filter(is_kept) {
-            tracing::warn!(key, "not acted on yet: data stays until it or its topic is deleted");
+        for (key, value) in &defaults.set {
+            if let Some(reason) = no_effect::of_broker(key, value) {
+                tracing::warn!(key, "{reason}");
+            }
         }
         let mut statics = defaults.set.clone();
         if let Some(durability) = flags.durability.or(file.durability) {

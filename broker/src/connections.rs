@@ -12,6 +12,8 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::metadata::config_value::{parse_overrides, trim};
+use crate::metadata::topic_config::Surroundings;
 use crate::metrics::Refused;
 
 /// The limits.
@@ -38,7 +40,10 @@ struct Counts {
 /// See the module's head.
 #[derive(Debug)]
 pub struct Connections {
+    /// The limits of the start.
     limits: Limits,
+    /// The limits now, with what was set while the broker ran.
+    current: Mutex<Limits>,
     counts: Mutex<Counts>,
 }
 
@@ -52,7 +57,26 @@ impl Connections {
     pub fn new(limits: Limits) -> Connections {
         let overrides =
             limits.overrides.into_iter().map(|(address, max)| (canonical(address), max)).collect();
-        Connections { limits: Limits { overrides, ..limits }, counts: Mutex::default() }
+        let limits = Limits { overrides, ..limits };
+        Connections { current: Mutex::new(limits.clone()), limits, counts: Mutex::default() }
+    }
+
+    /// Applies the dynamic broker settings to new connections; open ones stay.
+    pub fn reconfigure(&self, around: Surroundings<'_>) {
+        let number = |name| trim(around.dynamic_value(name)?).parse().ok();
+        let overrides = around.dynamic_value("max.connections.per.ip.overrides");
+        let overrides = overrides.and_then(|text| parse_overrides(text).ok());
+        let next = Limits {
+            all: number("max.connections").unwrap_or(self.limits.all),
+            descriptors: self.limits.descriptors,
+            per_address: number("max.connections.per.ip").unwrap_or(self.limits.per_address),
+            overrides: overrides.unwrap_or_else(|| self.limits.overrides.clone()),
+        };
+        *self.current() = next;
+    }
+
+    fn current(&self) -> MutexGuard<'_, Limits> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// One more from this address; it is counted until [`Connections::leave`].
@@ -61,10 +85,10 @@ impl Connections {
     /// The limit that is reached; nothing was counted then.
     pub fn enter(&self, address: IpAddr) -> Result<(), Refused> {
         let address = canonical(address);
-        let most = self.limits.overrides.get(&address).copied();
-        let most = most.unwrap_or(self.limits.per_address);
+        let current = self.current();
+        let most = current.overrides.get(&address).copied().unwrap_or(current.per_address);
         let mut counts = self.lock();
-        if counts.all >= self.limits.all.min(self.limits.descriptors - counts.reserved) {
+        if counts.all >= current.all.min(self.limits.descriptors - counts.reserved) {
             return Err(Refused::Connections);
         }
         let now = counts.by_address.get(&address).copied().unwrap_or(0);
@@ -104,23 +128,6 @@ impl Connections {
         // A holder changes nothing before it may panic, so a poisoned table is whole.
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Reads `max.connections.per.ip.overrides`: `127.0.0.1:200,::1:5`, the last colon parts them.
-///
-/// # Errors
-/// Says what was found instead. Names of hosts are not looked up.
-pub fn parse_overrides(text: &str) -> Result<HashMap<IpAddr, usize>, String> {
-    let expected = "expected addresses with limits, as 127.0.0.1:200,10.0.0.7:5";
-    let mut found = HashMap::new();
-    for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-        let (address, most) = part.rsplit_once(':').ok_or(format!("{expected}, found {part:?}"))?;
-        let address = address.trim_matches(['[', ']']);
-        let parsed = address.parse().ok().zip(most.parse().ok());
-        let (address, most) = parsed.ok_or(format!("{expected}, found {part:?}"))?;
-        found.insert(canonical(address), most);
-    }
-    Ok(found)
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! the file's `[kafka]` table may say.
 //!
 //! Every name of Kafka 4.3 is known: [`broker_config`] has those that mean something here, with
-//! their kinds and defaults, [`unused_config`] those that do not, which are taken with a warning.
+//! their kinds and defaults, `unused_config` those that do not, which are taken with a warning.
 //! What would be dangerous to pass over (TLS, SASL, authorization) and what has a flag of its own
 //! is refused.
 //!
@@ -11,9 +11,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
-use crate::connections;
 use crate::group::assignor::Assignor;
-use crate::metadata::{broker_config, unused_config};
+use crate::metadata::broker_config;
+use crate::metadata::config_value::parse_overrides;
 
 const ASSIGNORS: &str = "group.consumer.assignors";
 const OVERRIDES: &str = "max.connections.per.ip.overrides";
@@ -108,9 +108,9 @@ impl BrokerDefaults {
         let (mut set, mut overrides, mut unused) = (BTreeMap::new(), HashMap::new(), Vec::new());
         for (key, value) in pairs {
             if key == OVERRIDES {
-                overrides =
-                    connections::parse_overrides(&value).map_err(|why| format!("{key}: {why}"))?;
-            } else if check(&key, &value)? {
+                overrides = parse_overrides(&value).map_err(|why| format!("{key}: {why}"))?;
+            }
+            if check(&key, &value)? {
                 set.insert(key, value);
             } else {
                 unused.push(key);
@@ -177,7 +177,7 @@ fn check(key: &str, value: &str) -> Result<bool, String> {
         }
         return Ok(true);
     }
-    match unused_config::is_static(key) || unused_config::dynamic(key).is_some() {
+    match broker_config::is_known(key) {
         true => Ok(false),
         false => Err(format!("--set: {key:?} is not a broker setting of Kafka 4.3")),
     }

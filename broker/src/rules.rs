@@ -180,8 +180,11 @@ impl TopicRules {
 pub fn log_config(around: Surroundings<'_>, defaults: &BrokerDefaults, topic: &str) -> LogConfig {
     let values = Values { around, topic };
     let at_least = |name: &str, low: i64| values.number(name).max(low) as u64;
+    let internal = topic_config::INTERNAL_SEGMENT_BYTES.name;
+    let segment_setting =
+        around.image.topic_config(topic, internal).map_or("segment.bytes", |_| internal);
     LogConfig {
-        segment_bytes: at_least("segment.bytes", 4096),
+        segment_bytes: at_least(segment_setting, 4096),
         segment_index_bytes: at_least("segment.index.bytes", 64),
         segment_ms: values.number("segment.ms"),
         index_interval_bytes: at_least("index.interval.bytes", 0),

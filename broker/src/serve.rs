@@ -109,6 +109,8 @@ pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
         config.io = Io::Buffered;
     }
     let connections = Connections::new(connection_limits(&config));
+    let (statics, node_id) = (&config.statics, config.node_id);
+    connections.reconfigure(Surroundings { image: &image, statics, node_id });
     let closed = Mutex::new(Vec::new());
     let (short_shards, answering) = (AtomicUsize::new(0), AtomicUsize::new(config.shards));
     let shared = Arc::new(Shared {

@@ -24,9 +24,11 @@ use ringlog_wire::api::incremental_alter_configs::{
 use ringlog_wire::api::list_config_resources::{
     self, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
+use ringlog_wire::message::Message as _;
 
 const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+pub const BROKER: i8 = 4;
+pub const GROUP: i8 = 32;
 
 /// Sets each `name=value`, deletes each `-name`; the code and words.
 fn alter(
@@ -59,7 +61,8 @@ fn alter(
     (response.error_code, response.error_message)
 }
 
-fn set(client: &mut Client, kind: i8, name: &str, changes: &[&str]) {
+/// As [`alter`], and it must succeed.
+pub fn set(client: &mut Client, kind: i8, name: &str, changes: &[&str]) {
     assert_eq!(alter(client, kind, name, changes), (ErrorCode::None, None), "{changes:?}");
 }
 
@@ -144,7 +147,7 @@ fn rule_63_what_is_not_there_is_not_described() {
         assert!(result.error_message.is_some_and(|message| message.contains(text)), "{name}");
         assert!(result.configs.is_empty());
     }
-    for (kind, name, count) in [(8, "1", 1), (16, "x", 0), (32, "x", 0), (BROKER, "01", 87)] {
+    for (kind, name, count) in [(8, "1", 1), (16, "x", 0), (GROUP, "x", 17), (BROKER, "01", 92)] {
         let result = describe(&mut client, 4, kind, name, None);
         assert_eq!(
             (result.error_code, result.configs.len()),
@@ -158,7 +161,7 @@ fn rule_63_what_is_not_there_is_not_described() {
         (8, "2", &["root=INFO"], InvalidRequest, "Expected 1, but received 2"),
         (8, "1", &["root=INFO"], InvalidRequest, "RINGLOG_LOG"),
         (16, "x", &["interval.ms=1000"], InvalidRequest, "no subscriptions"),
-        (32, "x", &["consumer.session.timeout.ms=1"], InvalidRequest, "no settings"),
+        (GROUP, "", &["consumer.session.timeout.ms=50000"], InvalidRequest, "Default group"),
         (TOPIC, "no", &["retention.ms=1"], UnknownTopicOrPartition, "does not exist"),
     ];
     for (kind, name, changes, code, text) in refused {
@@ -466,4 +469,118 @@ fn refuse(client: &mut Client, topic: CreatableTopic, code: ErrorCode, text: &st
     assert_eq!(result.error_code, code, "{text}");
     let message = result.error_message.unwrap_or_default();
     assert!(message.contains(text), "{text}: {message}");
+}
+
+#[test]
+fn a_groups_settings_are_described_listed_and_kept_over_a_restart() {
+    const SESSION: &str = "consumer.session.timeout.ms";
+    let (from_cluster, from_default, from_group) = (3, 5, 8);
+    let listed = |client: &mut Client| -> Vec<String> {
+        let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
+        let response: ListConfigResourcesResponse =
+            client.call(&list_config_resources::API, 1, &request);
+        response.config_resources.into_iter().map(|resource| resource.resource_name).collect()
+    };
+    let broker = Broker::start();
+    set(&mut broker.client(), GROUP, "g", &["consumer.session.timeout.ms=50000"]);
+    set(&mut broker.client(), BROKER, "", &["group.consumer.assignment.interval.ms=500"]);
+    let broker = broker.restart();
+    let mut client = broker.client();
+    assert_eq!(value(&mut client, GROUP, "g", SESSION), ("50000".into(), from_group));
+    assert_eq!(value(&mut client, GROUP, "other", SESSION), ("45000".into(), from_default));
+    let interval = value(&mut client, GROUP, "g", "consumer.assignment.interval.ms");
+    assert_eq!(interval, ("500".into(), from_cluster));
+    assert_eq!(listed(&mut client), ["g"]);
+    set(&mut client, GROUP, "g", &["-consumer.session.timeout.ms"]);
+    assert_eq!(value(&mut client, GROUP, "g", SESSION), ("45000".into(), from_default));
+    assert!(listed(&mut client).is_empty());
+}
+
+#[test]
+fn wrong_group_and_broker_settings_are_refused() {
+    let set = vec!["group.consumer.min.session.timeout.ms=1000"];
+    let broker = Broker::start_with(Options { set, ..Options::default() });
+    for (kind, name, change, why) in [
+        (GROUP, "g", "nope=1", "Unknown group config name: nope"),
+        (GROUP, "g", "consumer.session.timeout.ms=x", "Not a number of type INT"),
+        (GROUP, "g", "consumer.session.timeout.ms=999", "group.consumer.min.session"),
+        (GROUP, "g", "consumer.session.timeout.ms=5000", "greater than consumer.heartbeat"),
+        (GROUP, "g", "consumer.heartbeat.interval.ms=15001", "group.consumer.max.heartbeat"),
+        (BROKER, "", "group.consumer.assignment.interval.ms=15001", "max.assignment"),
+        (BROKER, "", "sasl.kerberos.min.time.before.relogin=5", "need a broker id"),
+        (BROKER, "1", "sasl.login.refresh.buffer.seconds=40000", "type SHORT"),
+        (BROKER, "1", "ssl.keystore.type=JKS", "listener's prefix"),
+        (BROKER, "1", "log.initial.task.delay.ms=5", "dynamically"),
+        (BROKER, "1", "max.connections.per.ip=0", "overrides is set"),
+        (BROKER, "1", "max.connections.per.ip.overrides=x", "expected addresses"),
+    ] {
+        let code = if kind == GROUP { ErrorCode::InvalidConfig } else { ErrorCode::InvalidRequest };
+        let (found, message) = alter(&mut broker.client(), kind, name, &[change]);
+        assert_eq!(found, code, "{change}");
+        assert!(message.as_ref().is_some_and(|text| text.contains(why)), "{change}: {message:?}");
+    }
+}
+
+#[test]
+fn groups_with_settings_are_bounded() {
+    const CHANGE: &[&str] = &["consumer.session.timeout.ms=50000"];
+    let broker = Broker::start();
+    let mut client = broker.client();
+    assert_eq!(alter(&mut client, GROUP, &"g".repeat(1001), CHANGE).0, ErrorCode::PolicyViolation);
+    set(&mut client, GROUP, "first", CHANGE);
+    let config = AlterableConfig {
+        name: "consumer.session.timeout.ms".into(),
+        config_operation: 0,
+        value: Some("55000".into()),
+    };
+    let resources = (0..10_000).map(|number| AlterConfigsResource {
+        resource_type: GROUP,
+        resource_name: format!("g{number}"),
+        configs: vec![config.clone()],
+    });
+    let request =
+        IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only: false };
+    let response: IncrementalAlterConfigsResponse =
+        client.call(&incremental_alter_configs::API, 1, &request);
+    assert_eq!(response.errors(), [ErrorCode::PolicyViolation], "one too many");
+    set(&mut client, GROUP, "g0", CHANGE);
+}
+
+#[test]
+fn internal_and_security_settings_are_taken_and_passwords_are_not_shown() {
+    let internal =
+        vec!["producer.id.expiration.check.interval.ms=1", "log.initial.task.delay.ms=0"];
+    let broker = Broker::start_with(Options { set: internal, ..Options::default() });
+    let mut client = broker.client();
+    for (name, shown) in [
+        ("sasl.kerberos.min.time.before.relogin", Some("5")),
+        ("listener.name.plaintext.ssl.keystore.location", Some("5")),
+        ("listener.name.plaintext.ssl.key.password", None),
+        ("listener.name.plaintext.plain.sasl.jaas.config", None),
+    ] {
+        set(&mut client, BROKER, "1", &[&format!("{name}=5")]);
+        let entry = one(&mut client, BROKER, "1", name);
+        assert_eq!(
+            (entry.value.as_deref(), entry.is_sensitive),
+            (shown, shown.is_none()),
+            "{name}"
+        );
+        assert_eq!(entry.synonyms[0].value.as_deref(), shown, "{name}");
+    }
+}
+
+#[test]
+fn internal_segment_bytes_makes_small_segments() {
+    let broker = Broker::start();
+    let mut client = broker.client();
+    let topic = client.create("small", 1);
+    set(&mut client, TOPIC, "small", &["internal.segment.bytes=5000"]);
+    assert_eq!(value(&mut client, TOPIC, "small", "internal.segment.bytes").0, "5000");
+    for _ in 0..3 {
+        client.append(&topic, 0, batch(&[&[7; 3000]]));
+    }
+    let files = broker.stop().files();
+    let segments =
+        files.iter().filter(|(name, _)| name.contains("small-0") && name.ends_with(".log"));
+    assert_eq!(segments.count(), 3, "{files:?}");
 }

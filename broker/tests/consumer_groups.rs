@@ -3,6 +3,7 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use crate::common::{Broker, Client, Options, eventually};
+use crate::configs::{GROUP, set};
 use ringlog_broker::config::Advertise;
 use ringlog_wire::api::consumer_group_describe::{
     self, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
@@ -315,4 +316,49 @@ fn a_classic_group_is_upgraded_while_a_member_waits() {
     // When it goes, a classic group is left.
     one.leave();
     assert_eq!(one.describe().error_code, ErrorCode::GroupIdNotFound);
+}
+
+#[test]
+fn members_learn_their_groups_heartbeat_interval_at_the_next_heartbeat() {
+    let broker = broker(2, Advertise::Node);
+    let mut member = Member::new(&broker, "g", "a", &["t"], None);
+    let mut other = Member::new(&broker, "other", "a", &["t"], None);
+    let interval = |member: &mut Member| member.send(Default::default()).heartbeat_interval_ms;
+    member.beat();
+    other.beat();
+    set(&mut broker.client(), GROUP, "g", &["consumer.heartbeat.interval.ms=7000"]);
+    assert_eq!((interval(&mut member), interval(&mut other)), (7_000, 5_000));
+
+    let set = vec!["group.consumer.max.heartbeat.interval.ms=6000"];
+    let broker = Broker::start_on(broker.stop(), Options { set, ..Options::default() });
+    member.client = coordinator(&broker, "g");
+    assert_eq!(interval(&mut member), 6_000, "the broker's new maximum");
+}
+
+#[test]
+fn a_silent_member_is_removed_after_its_groups_own_session_timeout() {
+    let bounds = vec![
+        "group.consumer.min.session.timeout.ms=1",
+        "group.consumer.min.heartbeat.interval.ms=1",
+    ];
+    for restarts in [false, true] {
+        let mut broker = Broker::start_with(Options { set: bounds.clone(), ..Options::default() });
+        let mut member = Member::new(&broker, "g", "a", &["t"], None);
+        member.beat();
+        let short = ["consumer.session.timeout.ms=200", "consumer.heartbeat.interval.ms=50"];
+        set(&mut broker.client(), GROUP, "g", &short);
+        // Either starts the session anew. The default of 45 s is longer than the wait below.
+        match restarts {
+            true => broker = broker.restart(),
+            false => assert_eq!(member.send(Default::default()).error_code, ErrorCode::None),
+        }
+        let mut client = coordinator(&broker, "g");
+        let request =
+            ConsumerGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
+        eventually("an empty group", || {
+            let told: ConsumerGroupDescribeResponse =
+                client.call(&consumer_group_describe::API, 0, &request);
+            (told.groups[0].group_state == "Empty").then_some(())
+        });
+    }
 }

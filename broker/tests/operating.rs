@@ -246,6 +246,26 @@ fn connections_of_one_address_are_limited_over_all_shards() {
 }
 
 #[test]
+fn connection_limits_change_while_the_broker_runs() {
+    use crate::configs::{BROKER, set};
+    for (name, one) in [
+        ("max.connections", "1"),
+        ("max.connections.per.ip", "1"),
+        ("max.connections.per.ip.overrides", "127.0.0.1:1"),
+    ] {
+        let broker = Broker::start();
+        let mut admin = broker.client();
+        set(&mut admin, BROKER, "", &[&format!("{name}={one}")]);
+        assert!(is_served(broker.address(0)).is_none(), "{name} is reached");
+        let broker = broker.restart();
+        let mut admin = eventually("the one connection", || is_served(broker.address(0)));
+        assert!(is_served(broker.address(0)).is_none(), "{name} holds after a restart");
+        set(&mut admin, BROKER, "", &[&format!("-{name}")]);
+        assert!(is_served(broker.address(0)).is_some(), "{name} is lifted");
+    }
+}
+
+#[test]
 fn connections_are_limited_over_all_shards() {
     let broker = Broker::start_with(Options { set: vec!["max.connections=5"], ..options(2) });
     let held: Vec<Client> = (0..5).filter_map(|_| is_served(broker.address(0))).collect();

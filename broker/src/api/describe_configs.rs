@@ -2,7 +2,7 @@
 //!
 //! Any shard answers, from its image and the configuration. With `advertise = shard` the id of
 //! every shard is this broker's. Broker loggers: `root` is what `RINGLOG_LOG` chose at the start.
-//! Client metrics and groups have no settings here, so none are told.
+//! There are no client metrics subscriptions, so these have no settings.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -15,9 +15,9 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::{Form, Message, Wire};
 
 use super::{ELEMENTS_MAX, Outcome, Request};
-use crate::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP};
+use crate::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
 use crate::metadata::describe::{Entry, Wanted};
-use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::metadata::names;
 use crate::metadata::topic_config::{Source, Surroundings};
 use crate::session::Reply;
@@ -138,7 +138,8 @@ fn entries_of(
             Err(invalid("Client metrics subscription name must not be empty".into()))
         }
         RESOURCE_GROUP if name.is_empty() => Err(invalid("Group name must not be empty".into())),
-        RESOURCE_CLIENT_METRICS | RESOURCE_GROUP => Ok(Vec::new()),
+        RESOURCE_GROUP => Ok(shell.surroundings().describe_group(name, &wanted)),
+        RESOURCE_CLIENT_METRICS => Ok(Vec::new()),
         kind => Err(invalid(format!("Unknown resource type {kind}"))),
     }
 }

@@ -1,7 +1,7 @@
 //! ListConfigResources · key 74 · v0–1.  v1: the kinds asked for; v0 lists client metrics
 //! subscriptions, of which there are none.
 //!
-//! Every topic and every broker has settings, so each of them is told.
+//! Every topic and every broker is listed, and the groups that have settings of their own.
 
 use ringlog_wire::api::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
@@ -9,8 +9,9 @@ use ringlog_wire::api::list_config_resources::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request};
-use crate::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP};
-use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use crate::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
+use crate::metadata::group_config;
+use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::shell::{ShardCore, Shell, topology};
 
 /// The kinds of resources, in the order in which Kafka tells them.
@@ -52,6 +53,7 @@ fn resources(shell: &Shell, kind: i8) -> Vec<ConfigResource> {
             let brokers = topology::brokers(&shell.shared.config);
             brokers.into_iter().map(|broker| broker.node_id.to_string()).collect()
         }
+        RESOURCE_GROUP => group_config::configured_groups(&shell.image).map(String::from).collect(),
         _ => Vec::new(),
     };
     let resource = |resource_name| ConfigResource { resource_name, resource_type: kind };

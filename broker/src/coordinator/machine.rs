@@ -186,7 +186,7 @@ impl Machine {
         self.clock = around.clock;
         let now_ms = self.clock.now_ms;
         match &mut self.state {
-            State::Groups(groups) => of_groups(groups.loaded(now_ms), self.clock),
+            State::Groups(groups) => of_groups(groups.loaded(now_ms, &around.topics), self.clock),
             State::Transactions(transactions) => {
                 of_transactions(transactions.loaded(now_ms, leader_epoch), self.clock)
             }

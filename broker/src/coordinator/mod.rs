@@ -15,7 +15,7 @@ mod settings;
 
 use ringlog_wire::Uuid;
 
-use crate::metadata::Image;
+use crate::metadata::topic_config::Surroundings;
 
 pub use clock::Clock;
 pub use live::Live;
@@ -59,7 +59,7 @@ impl Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// The topics that there are, as coordinators need to know them.
+/// The topics and the groups' settings, as coordinators need to know them.
 pub trait TopicsView {
     /// The id and the number of partitions of the topic of that name.
     fn named(&self, name: &str) -> Option<(Uuid, i32)>;
@@ -74,13 +74,18 @@ pub trait TopicsView {
     fn created_version(&self) -> i64;
     /// The rack of this broker, which has all partitions.
     fn rack(&self) -> Option<&str>;
+    /// What a `consumer.*` setting is for a group now, in milliseconds; `None` leaves the value
+    /// that the coordinator started with.
+    fn group_millis(&self, _group_id: &str, _name: &str) -> Option<i32> {
+        None
+    }
 }
 
 /// The metadata image as coordinators see it.
 #[derive(Clone, Copy, Debug)]
 pub struct ImageView<'a> {
-    /// The image.
-    pub image: &'a Image,
+    /// The image, and this broker's settings.
+    pub metadata: Surroundings<'a>,
     /// See [`TopicsView::version`].
     pub version: i64,
     /// See [`TopicsView::created_version`].
@@ -91,15 +96,15 @@ pub struct ImageView<'a> {
 
 impl TopicsView for ImageView<'_> {
     fn named(&self, name: &str) -> Option<(Uuid, i32)> {
-        self.image.topic_named(name).map(|topic| (topic.id, topic.partitions.len() as i32))
+        self.metadata.image.topic_named(name).map(|topic| (topic.id, topic.partitions.len() as i32))
     }
 
     fn with_id(&self, id: Uuid) -> Option<(&str, i32)> {
-        self.image.topic(id).map(|topic| (&*topic.name, topic.partitions.len() as i32))
+        self.metadata.image.topic(id).map(|topic| (&*topic.name, topic.partitions.len() as i32))
     }
 
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        Box::new(self.image.topics.values().map(|topic| &*topic.name))
+        Box::new(self.metadata.image.topics.values().map(|topic| &*topic.name))
     }
 
     fn version(&self) -> i64 {
@@ -112,6 +117,10 @@ impl TopicsView for ImageView<'_> {
 
     fn rack(&self) -> Option<&str> {
         Some(self.rack)
+    }
+
+    fn group_millis(&self, group_id: &str, name: &str) -> Option<i32> {
+        crate::metadata::group_config::millis(self.metadata, group_id, name)
     }
 }
 

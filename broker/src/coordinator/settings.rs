@@ -23,8 +23,7 @@ pub fn group_config(defaults: &BrokerDefaults) -> GroupConfig {
     }
 }
 
-/// What consumer groups live by. The session's and the heartbeats' bounds are those of groups that
-/// have settings of their own.
+/// What consumer groups live by, unless they have settings of their own.
 fn consumer_config(defaults: &BrokerDefaults) -> ConsumerGroupConfig {
     let int = |name| i32::try_from(defaults.number(name)).unwrap_or(i32::MAX);
     let size = |name| usize::try_from(defaults.number(name)).unwrap_or(0);
@@ -36,6 +35,8 @@ fn consumer_config(defaults: &BrokerDefaults) -> ConsumerGroupConfig {
         heartbeat_interval_ms: int("group.consumer.heartbeat.interval.ms"),
         members_max: size("group.consumer.max.size"),
         classic_members_max: size("group.max.size"),
+        assignment_interval_ms: int("group.consumer.assignment.interval.ms"),
+        regex_refresh_interval_ms: defaults.number("group.consumer.regex.refresh.interval.ms"),
         assignors: assignors.collect(),
         migration_policy: MigrationPolicy::named(&policy).expect("it was checked"),
         ..ConsumerGroupConfig::default()

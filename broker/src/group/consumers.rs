@@ -150,7 +150,8 @@ impl Groups {
     ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
         let Beat { client, version, request } = beat;
         let id = request.group_id.as_str();
-        let at = Context { now_ms: now.now_ms, topics: now.topics, config: &self.config.consumer };
+        let config = &self.config.consumer.for_group(id, now.topics);
+        let at = Context { now_ms: now.now_ms, topics: now.topics, config };
         let (mut group, mut records) = match self.groups.get(id) {
             Some(Group::Classic(classic)) if !AnyGroup::is_empty(&**classic) => {
                 let (group, begins) = ConsumerGroup::from_classic(&at, &classic.snapshot())?;
@@ -203,7 +204,8 @@ impl Groups {
         let (Some(key), Some(Group::Consumer(group))) = (key, groups.get_mut(id)) else {
             unreachable!("it was looked up")
         };
-        let at = Context { now_ms: now.now_ms, topics: now.topics, config: &config.consumer };
+        let config = &config.consumer.for_group(id, now.topics);
+        let at = Context { now_ms: now.now_ms, topics: now.topics, config };
         let bytes = group.memory_bytes();
         let Answer { records, response, downgrade } = what(group, &at);
         self.groups_bytes = self.groups_bytes - bytes + group.memory_bytes();

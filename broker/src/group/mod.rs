@@ -120,7 +120,7 @@ impl Groups {
     }
 
     /// The log is read: the timers start.
-    pub fn loaded(&mut self, now_ms: i64) -> Output {
+    pub fn loaded(&mut self, now_ms: i64, topics: &dyn TopicsView) -> Output {
         let mut out = Output::default();
         let Groups { config, groups, timers, .. } = self;
         for (id, group) in groups {
@@ -129,7 +129,7 @@ impl Groups {
                     group.loaded(&mut Turn { now_ms, config, timers, out: &mut out });
                 }
                 Group::Consumer(group) => {
-                    group.loaded(now_ms, config.consumer.session_timeout_ms);
+                    group.loaded(now_ms, config.consumer.for_group(id, topics).session_timeout_ms);
                     consumers::set_timer(timers, id, group);
                 }
             }

@@ -5,7 +5,7 @@
 //! are written as one batch. Only what differs is written.
 //!
 //! Kinds of resources that nothing here acts on are refused, so that nobody relies on them: client
-//! metrics (telemetry is not served) and groups.
+//! metrics (telemetry is not served).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -13,19 +13,17 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::records::{ClearElrRecord, ConfigRecord, MetadataRecord};
 
 use super::command::{Command, Reply};
-use super::config_value::words_of;
+use super::config_value::{trim, words_of};
 use super::controller::Controller;
 use super::create::too_large;
-use super::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use super::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use super::topic_config::MIN_INSYNC_REPLICAS;
-use super::{broker_config, features, names, topic_config};
+use super::{broker_config, features, group_config, names, topic_config};
 
 /// Kafka's number for the levels of a broker's log.
 pub const RESOURCE_BROKER_LOGGER: i8 = 8;
 /// Kafka's number for subscriptions to clients' metrics.
 pub const RESOURCE_CLIENT_METRICS: i8 = 16;
-/// Kafka's number for groups.
-pub const RESOURCE_GROUP: i8 = 32;
 
 /// Why a resource is not changed.
 pub type Refusal = (ErrorCode, String);
@@ -103,12 +101,13 @@ impl Controller {
             *times.entry((resource.kind, &resource.name)).or_insert(0) += 1;
         }
         let mut records = Vec::new();
+        let mut group_count = group_config::configured_groups(self.staged.staged()).count();
         let mut results = Vec::with_capacity(ask.resources.len());
         for resource in &ask.resources {
             results.push(if times[&(resource.kind, &resource.name)] > 1 {
                 refuse(ErrorCode::InvalidRequest, "Each resource must appear at most once.")
             } else {
-                let planned = self.plan_change(ask.replace, resource);
+                let planned = self.plan_change(ask.replace, resource, &mut group_count);
                 planned.map(|mut changed| records.append(&mut changed))
             });
         }
@@ -124,11 +123,13 @@ impl Controller {
         out
     }
 
-    /// The records that change one resource.
+    /// The records that change one resource. `group_count` is how many groups have settings, with
+    /// those that the request has added so far.
     fn plan_change(
         &self,
         replace: bool,
         resource: &ResourceChange,
+        group_count: &mut usize,
     ) -> Result<Vec<MetadataRecord>, Refusal> {
         check_form(resource)?;
         let name = match &resource.name {
@@ -158,8 +159,13 @@ impl Controller {
                 return refuse(ErrorCode::InvalidRequest, text);
             }
             RESOURCE_GROUP => {
-                let text = "Groups have no settings of their own here.";
-                return refuse(ErrorCode::InvalidRequest, text);
+                let next = next_of(resource, start, &existing)?;
+                self.check_group(name, &next)?;
+                if existing.is_empty() && !next.is_empty() {
+                    check_room_for_group(name, *group_count)?;
+                    *group_count += 1;
+                }
+                next
             }
             kind => {
                 return refuse(ErrorCode::InvalidRequest, format!("Unknown resource type {kind}"));
@@ -183,6 +189,36 @@ impl Controller {
         Ok(())
     }
 
+    fn check_group(&self, id: &str, next: &Configs) -> Result<(), Refusal> {
+        if id.is_empty() {
+            return refuse(ErrorCode::InvalidRequest, "Default group resources are not allowed.");
+        }
+        group_config::check(self.surroundings(), &borrowed(next))
+            .map_err(|text| (ErrorCode::InvalidConfig, text))
+    }
+
+    /// Checks the values of a broker, or with `""` of all, that depend on other settings.
+    fn check_broker_together(&self, broker: &str, next: &Configs) -> Result<(), String> {
+        let around = self.surroundings();
+        for (name, value) in next.iter().filter(|(name, _)| broker_config::find(name).is_some()) {
+            group_config::check_bounds(around, name, value)?;
+        }
+        let value = |name: &str| {
+            let changed = next.get(name).map(String::as_str);
+            let dynamic = match broker {
+                "" => around.image.broker_config(around.node_id, name).or(changed),
+                _ => changed.or(around.image.cluster_config(name)),
+            };
+            trim(dynamic.or(around.statics.get(name).map(String::as_str)).unwrap_or_default())
+        };
+        // Nobody could connect any more to take it back.
+        let (limit, overrides) = ("max.connections.per.ip", "max.connections.per.ip.overrides");
+        if value(limit).parse() == Ok(0) && value(overrides).is_empty() {
+            return Err(format!("{limit} can be 0 only while {overrides} is set."));
+        }
+        Ok(())
+    }
+
     /// The name `""` is every broker.
     fn check_broker(
         &self,
@@ -194,6 +230,8 @@ impl Controller {
         let asked = resource.changes.iter().filter(|(_, op, _)| *op != Op::Delete);
         let asked: Vec<&str> = asked.map(|(name, _, _)| name.as_str()).collect();
         broker_config::check(&borrowed(next), &asked)
+            .and_then(|()| broker_config::check_scope(name, &asked))
+            .and_then(|()| self.check_broker_together(name, next))
             .map_err(|text| (ErrorCode::InvalidRequest, text))?;
         if !self.has_elr() {
             return Ok(());
@@ -239,6 +277,20 @@ impl Controller {
         let record = |topic_name| MetadataRecord::ClearElr(ClearElrRecord { topic_name });
         topics.into_iter().map(record).collect()
     }
+}
+
+/// Whether a group may get its first setting while `group_count` others have some.
+fn check_room_for_group(id: &str, group_count: usize) -> Result<(), Refusal> {
+    use group_config::{GROUPS_MAX, ID_BYTES_MAX};
+    if id.len() > ID_BYTES_MAX {
+        let text = format!("The id of a group with configs has at most {ID_BYTES_MAX} bytes.");
+        return refuse(ErrorCode::PolicyViolation, text);
+    }
+    if group_count >= GROUPS_MAX {
+        let text = format!("{GROUPS_MAX} groups have configs: delete those of unused groups.");
+        return refuse(ErrorCode::PolicyViolation, text);
+    }
+    Ok(())
 }
 
 /// What Kafka refuses whatever the resource is.
@@ -292,6 +344,9 @@ fn list_of(kind: i8, name: &str, op: Op, existing: &Configs) -> Result<Vec<Strin
             let setting = topic_config::find(name);
             (setting.map(|setting| setting.kind), setting.map(|setting| setting.default))
         }
+        RESOURCE_GROUP => {
+            group_config::find(name).map(|setting| (setting.kind, setting.default)).unzip()
+        }
         _ => {
             let default = broker_config::find(name).and_then(|setting| setting.default);
             (broker_config::kind_of(name), default)
@@ -303,7 +358,7 @@ fn list_of(kind: i8, name: &str, op: Op, existing: &Configs) -> Result<Vec<Strin
             _ => ("SUBTRACT", "subtract"),
         };
         let text = match kind {
-            RESOURCE_TOPIC => {
+            RESOURCE_TOPIC | RESOURCE_GROUP => {
                 format!("Can't {loud} to key {name} because its type is not LIST.")
             }
             _ => format!("Config value {quiet} is not allowed for config key: {name}"),

@@ -2,9 +2,8 @@
 //! two of ours (`ringlog.durability`, `ringlog.validation`).
 //!
 //! Source: `KafkaConfig` and `DynamicBrokerConfig` of Kafka 4.3.1, asked while they ran. Ours are
-//! narrower where one node cannot follow (replication factors of 1), and `max.connections`,
-//! listeners and everything of TLS and SASL are fixed while the broker runs. What Kafka has and
-//! this broker has no use for is in [`super::unused_config`].
+//! narrower where one node cannot follow (replication factors of 1), and listeners are fixed while
+//! the broker runs. What Kafka has and this broker does not use is in [`super::unused_config`].
 //!
 //! Invariant: the names that stand behind a topic's setting are all here.
 
@@ -12,7 +11,7 @@ use std::collections::BTreeMap;
 
 use super::config_value::{
     CODECS, DURABILITIES, INT_MAX, Kind, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
-    VALIDATIONS, VALUE_BYTES_MAX, check_value, trim,
+    VALIDATIONS, check_size, check_value, trim,
 };
 use super::unused_config;
 
@@ -81,14 +80,18 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "default.replication.factor", Int(1, 1), "1", Static;
     "delete.topic.enable", Boolean, "true", Static;
     "fetch.max.bytes", Int(1024, INT_MAX), "57671680", Static;
+    "group.consumer.assignment.interval.ms", Int(0, INT_MAX), "1000", Dynamic;
     "group.consumer.assignors", List, "uniform,range", Static;
     "group.consumer.heartbeat.interval.ms", Int(1, INT_MAX), "5000", Static;
+    "group.consumer.max.assignment.interval.ms", Int(0, INT_MAX), "15000", Static;
     "group.consumer.max.heartbeat.interval.ms", Int(1, INT_MAX), "15000", Static;
     "group.consumer.max.session.timeout.ms", Int(1, INT_MAX), "60000", Static;
     "group.consumer.max.size", Int(1, INT_MAX), "2147483647", Static;
     "group.consumer.migration.policy", Word(MIGRATIONS), "bidirectional", Static;
+    "group.consumer.min.assignment.interval.ms", Int(0, INT_MAX), "0", Static;
     "group.consumer.min.heartbeat.interval.ms", Int(1, INT_MAX), "5000", Static;
     "group.consumer.min.session.timeout.ms", Int(1, INT_MAX), "45000", Static;
+    "group.consumer.regex.refresh.interval.ms", Int(10_000, INT_MAX), "600000", Static;
     "group.consumer.session.timeout.ms", Int(1, INT_MAX), "45000", Static;
     "group.initial.rebalance.delay.ms", Int(i32::MIN, INT_MAX), "3000", Static;
     "group.max.session.timeout.ms", Int(i32::MIN, INT_MAX), "1800000", Static;
@@ -127,8 +130,9 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "log.roll.ms", Long(1, LONG_MAX), NONE, Dynamic;
     "log.segment.bytes", Int(1_048_576, INT_MAX), "1073741824", Dynamic;
     "log.segment.delete.delay.ms", Long(0, LONG_MAX), "60000", Dynamic;
-    "max.connections", Int(1, 1_000_000), "16384", Static;
-    "max.connections.per.ip", Int(0, INT_MAX), "2147483647", Static;
+    "max.connections", Int(1, 1_000_000), "16384", Dynamic;
+    "max.connections.per.ip", Int(0, INT_MAX), "2147483647", Dynamic;
+    "max.connections.per.ip.overrides", AddressLimits, "", Dynamic;
     "max.incremental.fetch.session.cache.slots", Int(0, INT_MAX), "1000", Static;
     "message.max.bytes", Int(0, INT_MAX), "1048588", Dynamic;
     "min.insync.replicas", Int(1, INT_MAX), "1", Dynamic;
@@ -182,6 +186,7 @@ pub fn find(name: &str) -> Option<&'static BrokerSetting> {
 
 /// What a value of that name must be, served or unused; `None` for names that are not Kafka's.
 pub fn kind_of(name: &str) -> Option<Kind> {
+    let name = without_listener(name).unwrap_or(name);
     find(name).map(|setting| setting.kind).or_else(|| unused_config::dynamic(name))
 }
 
@@ -199,13 +204,50 @@ pub fn synonyms_of(name: &str) -> Vec<&str> {
 pub fn is_static(name: &str) -> bool {
     match find(name) {
         Some(setting) => setting.mode == Mode::Static,
-        None => unused_config::is_static(name) || is_of_a_listener(name),
+        None => unused_config::is_static(name),
     }
 }
 
-/// Kafka's form for one listener's own settings; listeners are fixed here.
-fn is_of_a_listener(name: &str) -> bool {
-    name.starts_with("listener.name.")
+/// True for the name of any broker setting, whether it is used here or not.
+pub fn is_known(name: &str) -> bool {
+    find(name).is_some() || unused_config::is_static(name) || unused_config::dynamic(name).is_some()
+}
+
+/// `X` of `listener.name.LISTENER.X`, Kafka's form for a setting of one listener.
+pub fn without_listener(name: &str) -> Option<&str> {
+    name.strip_prefix("listener.name.")?.split_once('.').map(|(_, rest)| rest)
+}
+
+/// Checks that dynamic settings may be set for this broker id, or with `""` for the whole cluster.
+///
+/// # Errors
+/// Names those that need a listener or a broker id, for the user.
+pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), String> {
+    let refuse = |text: &str, is_refused: fn(&str) -> bool| {
+        let names: Vec<&str> = asked.iter().copied().filter(|name| is_refused(name)).collect();
+        if names.is_empty() { Ok(()) } else { Err(format!("{text}: [{}]", names.join(", "))) }
+    };
+    refuse("These configs can be updated only with a listener's prefix", is_per_listener)?;
+    if broker.is_empty() {
+        refuse("These configs need a broker id, they have no cluster default", is_per_broker)?;
+    }
+    Ok(())
+}
+
+/// Key and trust stores belong to one listener.
+fn is_per_listener(name: &str) -> bool {
+    let stores = ["ssl.key.", "ssl.keystore.", "ssl.truststore."];
+    is_known(name) && stores.iter().any(|store| name.starts_with(store))
+}
+
+/// Security, directories and most of a listener's settings belong to one broker.
+fn is_per_broker(name: &str) -> bool {
+    let prefixes = ["cordoned.", "principal.", "sasl.", "ssl."];
+    match without_listener(name) {
+        Some("max.connection.creation.rate" | "max.connections" | "num.network.threads") => false,
+        Some(_) => true,
+        None => is_known(name) && prefixes.iter().any(|prefix| name.starts_with(prefix)),
+    }
 }
 
 /// Ok for settings that a broker, or all of them, may have while running; the error is for the
@@ -217,12 +259,7 @@ pub fn check(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), Strin
     }
     check_unknown(configs, asked)?;
     for (name, value) in configs {
-        if value.len() > VALUE_BYTES_MAX {
-            return Err(format!(
-                "The configuration value cannot be added because it exceeds the maximum value \
-                 size of {VALUE_BYTES_MAX} bytes."
-            ));
-        }
+        check_size(value)?;
         check_one(name, value)?;
     }
     Ok(())
@@ -230,7 +267,7 @@ pub fn check(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), Strin
 
 /// What an old log holds may be more; it can be deleted, but does not grow.
 fn check_unknown(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), String> {
-    let is_unknown = |name: &&str| kind_of(name).is_none();
+    let is_unknown = |name: &&str| !is_known(name);
     let Some(longest) = asked.iter().copied().filter(is_unknown).map(str::len).max() else {
         return Ok(());
     };

@@ -84,10 +84,14 @@ const BROKERS: &[(&str, &str)] = &[
     ("default.replication.factor", "Replicas of a topic that does not say how many."),
     ("delete.topic.enable", "Let topics be deleted."),
     ("fetch.max.bytes", "Most bytes of one fetch answer, whatever the client asks."),
+    ("group.consumer.assignment.interval.ms",
+     "Shortest time between two assignments of a consumer group; milliseconds."),
     ("group.consumer.assignors",
      "How consumer groups may have the broker assign partitions; the first is the default."),
     ("group.consumer.heartbeat.interval.ms",
      "How often members of consumer groups report; milliseconds."),
+    ("group.consumer.max.assignment.interval.ms",
+     "Largest assignment interval that a group may have; milliseconds."),
     ("group.consumer.max.heartbeat.interval.ms",
      "Largest heartbeat interval that a group may have; milliseconds."),
     ("group.consumer.max.session.timeout.ms",
@@ -95,10 +99,14 @@ const BROKERS: &[(&str, &str)] = &[
     ("group.consumer.max.size", "Members of one consumer group at most."),
     ("group.consumer.migration.policy",
      "Which way a group may change its protocol while members are in it."),
+    ("group.consumer.min.assignment.interval.ms",
+     "Smallest assignment interval that a group may have; milliseconds."),
     ("group.consumer.min.heartbeat.interval.ms",
      "Smallest heartbeat interval that a group may have; milliseconds."),
     ("group.consumer.min.session.timeout.ms",
      "Smallest session timeout that a group may have; milliseconds."),
+    ("group.consumer.regex.refresh.interval.ms",
+     "How often subscriptions by regular expression are matched again; milliseconds."),
     ("group.consumer.session.timeout.ms",
      "After how long without a heartbeat a member of a consumer group is dead; milliseconds."),
     ("group.initial.rebalance.delay.ms",
@@ -116,6 +124,8 @@ const BROKERS: &[(&str, &str)] = &[
      "How often recovery points are written; milliseconds."),
     ("max.connections", "Most connections of the whole process."),
     ("max.connections.per.ip", "Most connections from one address."),
+    ("max.connections.per.ip.overrides",
+     "Addresses with connection limits of their own, as 127.0.0.1:200,10.0.0.7:5."),
     ("max.incremental.fetch.session.cache.slots", "Fetch sessions that are remembered."),
     ("node.id", "This broker's number in the cluster: --node-id."),
     ("num.partitions", "Partitions of a topic that does not say how many."),
@@ -160,10 +170,7 @@ pub fn of_topic(name: &str) -> Option<&'static str> {
 
 /// Of a broker's setting: that of the topic's for which it stands, or its own.
 pub fn of_broker(name: &str) -> Option<String> {
-    let stands = |setting: &&topic_config::Setting| {
-        setting.brokers.iter().any(|(broker, _)| *broker == name)
-    };
-    let Some(setting) = topic_config::SETTINGS.iter().find(stands) else {
+    let Some(setting) = topic_config::with_broker_name(name) else {
         return look_up(BROKERS, name).map(str::to_string);
     };
     let (unit, text) = match name {

@@ -4,7 +4,8 @@
 //! Source: `ConfigDef` of Kafka 4.3.1, asked while it ran. Invariant: a value that passed
 //! [`check_value`] has a [`normal`] form.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
 
 /// Longest value of a setting, bytes: Kafka's bound, so that it stays a string of every protocol
 /// version.
@@ -51,6 +52,14 @@ pub enum Kind {
     Text,
     /// Anything, separated by commas.
     List,
+    /// 16 bits.
+    Short,
+    /// The name of a Java class; it is not looked up.
+    Class,
+    /// A secret: DescribeConfigs never shows it.
+    Password,
+    /// Pairs of IP address and number of connections; see [`parse_overrides`].
+    AddressLimits,
 }
 
 /// A value without what surrounds it: Java's `trim` takes every character up to the space, and no
@@ -92,7 +101,10 @@ pub fn check_value(name: &str, kind: Kind, value: &str) -> Result<(), String> {
             None => refuse(value, "Not a number of type DOUBLE"),
             Some(_) => Ok(()),
         },
-        Kind::Text | Kind::List => Ok(()),
+        Kind::Short if trimmed.parse::<i16>().is_ok() => Ok(()),
+        Kind::Short => refuse(value, "Not a number of type SHORT"),
+        Kind::AddressLimits => parse_overrides(value).map(drop).or_else(|why| refuse(value, &why)),
+        Kind::Text | Kind::List | Kind::Class | Kind::Password => Ok(()),
         Kind::Boolean if is_true(value) || trimmed.eq_ignore_ascii_case("false") => Ok(()),
         Kind::Boolean => refuse(value, "Expected value to be either true or false"),
         Kind::Word(words) if words.contains(&trimmed) => Ok(()),
@@ -106,6 +118,34 @@ pub fn check_value(name: &str, kind: Kind, value: &str) -> Result<(), String> {
             refuse(&format!("[{}]", parts.join(", ")), &format!("{name} must be {form}"))
         }),
     }
+}
+
+/// Ok for a value of at most [`VALUE_BYTES_MAX`]; the error is for the user.
+pub fn check_size(value: &str) -> Result<(), String> {
+    if value.len() > VALUE_BYTES_MAX {
+        return Err(format!(
+            "The configuration value cannot be added because it exceeds the maximum value \
+             size of {VALUE_BYTES_MAX} bytes."
+        ));
+    }
+    Ok(())
+}
+
+/// Reads `max.connections.per.ip.overrides`: `127.0.0.1:200,::1:5`, the last colon parts them.
+///
+/// # Errors
+/// Says what was found instead. Names of hosts are not looked up.
+pub fn parse_overrides(text: &str) -> Result<HashMap<IpAddr, usize>, String> {
+    let expected = "expected addresses with limits, as 127.0.0.1:200,10.0.0.7:5";
+    let mut found = HashMap::new();
+    for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
+        let (address, most) = part.rsplit_once(':').ok_or(format!("{expected}, found {part:?}"))?;
+        let address = address.trim_matches(['[', ']']);
+        let parsed = address.parse::<IpAddr>().ok().zip(most.parse().ok());
+        let (address, most) = parsed.ok_or(format!("{expected}, found {part:?}"))?;
+        found.insert(address.to_canonical(), most);
+    }
+    Ok(found)
 }
 
 fn check_bounds(number: i64, low: i64, high: i64) -> Result<(), String> {
@@ -193,11 +233,14 @@ impl Kind {
     pub fn config_type(self) -> i8 {
         match self {
             Kind::Boolean => 1,
-            Kind::Word(_) | Kind::Text => 2,
+            Kind::Word(_) | Kind::Text | Kind::AddressLimits => 2,
             Kind::Int(..) | Kind::GzipLevel => 3,
+            Kind::Short => 4,
             Kind::Long(..) => 5,
             Kind::Ratio | Kind::Double => 6,
             Kind::Words(_) | Kind::ThrottledReplicas | Kind::List => 7,
+            Kind::Class => 8,
+            Kind::Password => 9,
         }
     }
 
@@ -211,12 +254,14 @@ impl Kind {
         let trimmed = trim(value);
         let number = |parsed: Option<String>| parsed.unwrap_or_else(|| trimmed.to_string());
         match self {
-            Kind::Int(..) | Kind::Long(..) | Kind::GzipLevel => {
+            Kind::Int(..) | Kind::Long(..) | Kind::Short | Kind::GzipLevel => {
                 number(trimmed.parse::<i64>().ok().map(|number| number.to_string()))
             }
             Kind::Ratio | Kind::Double => number(parse_double(trimmed).map(java_double)),
             Kind::Boolean => trimmed.to_ascii_lowercase(),
-            Kind::Word(_) | Kind::Text => trimmed.to_string(),
+            Kind::Word(_) | Kind::Text | Kind::Class | Kind::Password | Kind::AddressLimits => {
+                trimmed.to_string()
+            }
             Kind::Words(_) | Kind::ThrottledReplicas | Kind::List => {
                 let mut seen = HashSet::new();
                 let words = trimmed.split(',').map(trim).filter(|word| seen.insert(*word));

@@ -1,5 +1,5 @@
-//! DescribeConfigs: what settings hold for a topic or a broker, where each comes from, and what
-//! else stands for it.
+//! DescribeConfigs: what settings hold for a topic, group or broker, where each comes from, and
+//! what else stands for it.
 //!
 //! Invariant: the order of synonyms, and which of them are told, is that of Kafka 4.3.1: sources
 //! from the strongest on, names of one meaning within a source, and nothing before the first that
@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::config_docs;
 use super::config_value::Kind;
-use super::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use super::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use super::topic_config::{self, Source, Surroundings};
-use super::{broker_config, unused_config};
+use super::{broker_config, group_config, unused_config};
 
 /// A place that has a value for a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,9 +55,12 @@ impl Surroundings<'_> {
 
     /// What this broker was told of one of its settings, if it was.
     pub fn broker_value(&self, name: &str) -> Option<&str> {
-        let found = self.image.broker_config(self.node_id, name);
-        let found = found.or_else(|| self.image.cluster_config(name));
-        found.or_else(|| self.statics.get(name).map(String::as_str))
+        self.dynamic_value(name).or_else(|| self.statics.get(name).map(String::as_str))
+    }
+
+    /// The value of a broker setting in the metadata log: this broker's, else the cluster's.
+    pub fn dynamic_value(&self, name: &str) -> Option<&str> {
+        self.image.broker_config(self.node_id, name).or_else(|| self.image.cluster_config(name))
     }
 
     /// Every place that has a value for a broker's setting.
@@ -80,7 +83,7 @@ impl Surroundings<'_> {
                     _ => None,
                 });
                 if let Some(value) = value {
-                    let value = broker_config::kind_of(name).map(|kind| kind.normal(value));
+                    let value = shown_kind(name).map(|kind| kind.normal(value));
                     found.push(Synonym { name: name.to_string(), value, source });
                 }
             }
@@ -92,7 +95,7 @@ impl Surroundings<'_> {
     /// A topic's settings, all or those named.
     pub fn describe_topic(&self, topic: &str, wanted: &Wanted<'_>) -> Vec<Entry> {
         let own = self.image.configs_of(RESOURCE_TOPIC, topic).map(|configs| &**configs);
-        let settings = topic_config::SETTINGS.iter().filter(|setting| wanted.has(setting.name));
+        let settings = topic_config::shown(own).filter(|setting| wanted.has(setting.name));
         let entry = |setting: &topic_config::Setting| {
             let effective = self.effective(own, setting);
             let mut synonyms = Vec::new();
@@ -116,6 +119,41 @@ impl Surroundings<'_> {
             }
         };
         settings.map(entry).collect()
+    }
+
+    /// A group's settings, all or those named. The group need not exist.
+    pub fn describe_group(&self, group_id: &str, wanted: &Wanted<'_>) -> Vec<Entry> {
+        let own = self.image.configs_of(RESOURCE_GROUP, group_id);
+        let entry = |setting: &group_config::GroupSetting| {
+            let (name, broker_name) = (setting.name, setting.broker_name());
+            let synonym = |name: &str, value: &str, source| Synonym {
+                name: name.to_string(),
+                value: Some(setting.kind.normal(value)),
+                source,
+            };
+            let own = own.and_then(|own| own.get(name));
+            let mut synonyms = Vec::from_iter(own.map(|value| synonym(name, value, Source::Group)));
+            synonyms.extend(broker_name.iter().flat_map(|name| self.broker_synonyms(name)));
+            if synonyms.last().is_none_or(|last| last.source != Source::Default) {
+                let name = broker_name.as_deref().unwrap_or(name);
+                synonyms.push(synonym(name, setting.default, Source::Default));
+            }
+            Entry {
+                name: name.to_string(),
+                value: synonyms[0].value.clone(),
+                read_only: false,
+                source: synonyms[0].source,
+                is_sensitive: false,
+                synonyms,
+                config_type: setting.kind.config_type(),
+                documentation: broker_name.and_then(|name| config_docs::of_broker(&name)),
+            }
+        };
+        group_config::SETTINGS
+            .iter()
+            .filter(|setting| wanted.has(setting.name))
+            .map(entry)
+            .collect()
     }
 
     /// This broker's settings, all or those named: what means something here, and whatever else
@@ -153,13 +191,18 @@ impl Surroundings<'_> {
                 None => unused_config::dynamic(name).is_none(),
             },
             source: synonyms.first().map_or(Source::Default, |first| first.source),
-            // What is not known may be anything, so it may be a secret.
-            is_sensitive: kind.is_none(),
+            is_sensitive: shown_kind(name).is_none(),
             synonyms,
             config_type: kind.map_or(0, Kind::config_type),
             documentation: config_docs::of_broker(name),
         }
     }
+}
+
+/// The kind of a broker setting whose value may be shown. Passwords may not, nor may settings of
+/// unknown names, which could be passwords.
+fn shown_kind(name: &str) -> Option<Kind> {
+    broker_config::kind_of(name).filter(|kind| *kind != Kind::Password)
 }
 
 /// Which settings were asked for.

@@ -19,6 +19,8 @@ use super::broker_config;
 pub const RESOURCE_TOPIC: i8 = 2;
 /// `Config` records' number for a broker's settings; the name `""` is every broker.
 pub const RESOURCE_BROKER: i8 = 4;
+/// `Config` records' number for a group's settings.
+pub const RESOURCE_GROUP: i8 = 32;
 /// No leader.
 pub const NO_LEADER: i32 = -1;
 /// A directory that is not known: the partition is on its way from an old metadata version.

@@ -3,12 +3,10 @@
 //! Source: `LogConfig` of Kafka 4.3.1, printed from the running class; the words of every refusal
 //! are its own. Invariant: a value in the metadata image has passed [`check`], so reading one back
 //! cannot fail for its form.
-//!
-//! Left out on purpose: `internal.segment.bytes` (for Kafka's own tests).
 
 use super::config_value::{
     CODECS, DURABILITIES, INT_MAX, Kind, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
-    VALIDATIONS, VALUE_BYTES_MAX, check_value, is_true, trim,
+    VALIDATIONS, check_size, check_value, is_true, trim,
 };
 use super::image::Image;
 use std::collections::BTreeMap;
@@ -97,6 +95,26 @@ pub const SETTINGS: &[Setting] = settings! {
     "unclean.leader.election.enable", Boolean, "false", ["unclean.leader.election.enable" * 1];
 };
 
+/// Takes the place of `segment.bytes` and may be smaller than 1 MiB; test suites use it. It is
+/// internal in Kafka: it has no default, and is shown only for topics that set it.
+pub const INTERNAL_SEGMENT_BYTES: Setting = Setting {
+    name: "internal.segment.bytes",
+    kind: Int(i32::MIN, INT_MAX),
+    default: "",
+    brokers: &[],
+};
+
+/// The settings that are shown of a topic that has `own`.
+pub fn shown(own: Option<&BTreeMap<String, String>>) -> impl Iterator<Item = &'static Setting> {
+    let is_set = own.is_some_and(|own| own.contains_key(INTERNAL_SEGMENT_BYTES.name));
+    SETTINGS.iter().chain(is_set.then_some(&INTERNAL_SEGMENT_BYTES))
+}
+
+/// The topic setting whose default the broker setting `name` gives.
+pub fn with_broker_name(name: &str) -> Option<&'static Setting> {
+    SETTINGS.iter().find(|setting| setting.brokers.iter().any(|(broker, _)| *broker == name))
+}
+
 /// Where a value comes from, under Kafka's numbers (`ConfigSource` of DescribeConfigs and
 /// CreateTopics).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +130,8 @@ pub enum Source {
     Static = 4,
     /// Nobody set it.
     Default = 5,
+    /// A Config record of the group.
+    Group = 8,
 }
 
 /// A setting with the value that holds.
@@ -127,6 +147,9 @@ pub struct Effective {
 
 /// The setting of that name.
 pub fn find(name: &str) -> Option<&'static Setting> {
+    if name == INTERNAL_SEGMENT_BYTES.name {
+        return Some(&INTERNAL_SEGMENT_BYTES);
+    }
     let at = SETTINGS.binary_search_by(|setting| setting.name.cmp(name)).ok()?;
     SETTINGS.get(at)
 }
@@ -138,12 +161,7 @@ pub fn check(around: Surroundings<'_>, configs: &BTreeMap<&str, &str>) -> Result
     }
     for (name, value) in configs {
         let setting = find(name).expect("looked up above");
-        if value.len() > VALUE_BYTES_MAX {
-            return Err(format!(
-                "The configuration value cannot be added because it exceeds the maximum value \
-                 size of {VALUE_BYTES_MAX} bytes."
-            ));
-        }
+        check_size(value)?;
         check_value(name, setting.kind, value)?;
     }
     check_together(around, configs)
@@ -209,9 +227,9 @@ impl Surroundings<'_> {
         Effective { name, value: setting.default.to_string(), source: Source::Default }
     }
 
-    /// Every setting of a topic, ascending by name: what CreateTopics (v5+) answers.
+    /// Every setting of a topic: what CreateTopics (v5+) answers.
     pub fn effective_all(&self, topic: Option<&BTreeMap<String, String>>) -> Vec<Effective> {
-        SETTINGS.iter().map(|setting| self.effective(topic, setting)).collect()
+        shown(topic).map(|setting| self.effective(topic, setting)).collect()
     }
 }
 

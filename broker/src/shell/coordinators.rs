@@ -27,6 +27,7 @@ use crate::coordinator::{
 use crate::group;
 use crate::memory::PoolMemory;
 use crate::message::{Message, TopicPartition};
+use crate::metadata::topic_config::Surroundings;
 use crate::partition::TopicName;
 use crate::slab::{Key, Slab};
 use crate::topics::Place;
@@ -308,7 +309,11 @@ impl Shell {
         let around = Around {
             clock: clock(core),
             topics: ImageView {
-                image: &self.image,
+                metadata: Surroundings {
+                    image: &self.image,
+                    statics: &self.shared.config.statics,
+                    node_id: self.shared.config.node_id,
+                },
                 version: self.topics_version,
                 created_version: self.topics_created_version,
                 rack: &self.rack,

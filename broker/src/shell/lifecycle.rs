@@ -22,6 +22,7 @@ use crate::datadir;
 use crate::datadir::PartitionEnd;
 use crate::memory::LogMemory;
 use crate::message::{Message, Opened, TopicPartition};
+use crate::metadata::no_effect;
 use crate::metadata::topic_config::Surroundings;
 use crate::metadata::{Controller, Image, TopicImage, names, placement};
 use crate::offline::Cause;
@@ -235,6 +236,11 @@ impl Shell {
             }
         }
         self.refresh_partitions(&old);
+        // These concern the whole process, so one shard does them.
+        if self.shard == 0 {
+            self.shared.connections.reconfigure(self.surroundings());
+            no_effect::warnings(&old, &image).iter().for_each(|line| tracing::warn!("{line}"));
+        }
         self.say_applied(core);
     }
 

@@ -1,6 +1,8 @@
 //! The settings that consumer groups obey, Kafka's names and defaults.
 
+use crate::coordinator::TopicsView;
 use crate::group::assignor::Assignor;
+use crate::metadata::group_config::{ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 
 /// `group.consumer.migration.policy`: what kind of group may become the other kind while members
 /// are in it.
@@ -61,6 +63,19 @@ pub struct ConsumerGroupConfig {
     pub batch_bytes_max: usize,
     /// `group.max.size`: a group with more members does not become a classic group.
     pub classic_members_max: usize,
+}
+
+impl ConsumerGroupConfig {
+    /// These settings, overridden by what the metadata says for one group now.
+    pub fn for_group(&self, group_id: &str, metadata: &dyn TopicsView) -> ConsumerGroupConfig {
+        let millis = |name, default| metadata.group_millis(group_id, name).unwrap_or(default);
+        ConsumerGroupConfig {
+            session_timeout_ms: millis(SESSION_TIMEOUT, self.session_timeout_ms),
+            heartbeat_interval_ms: millis(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
+            assignment_interval_ms: millis(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
+            ..self.clone()
+        }
+    }
 }
 
 impl Default for ConsumerGroupConfig {

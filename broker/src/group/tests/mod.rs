@@ -155,7 +155,7 @@ impl Bench {
             tickets: 0,
             ids: 0,
         };
-        let out = bench.groups.loaded(bench.now_ms);
+        let out = bench.groups.loaded(bench.now_ms, &bench.topics);
         bench.take(out);
         bench
     }
@@ -211,7 +211,7 @@ impl Bench {
     pub fn restart(&mut self) {
         let config = self.groups.config.clone();
         self.groups = read(&config, &self.log);
-        let out = self.groups.loaded(self.now_ms);
+        let out = self.groups.loaded(self.now_ms, &self.topics);
         self.take(out);
     }
 

@@ -13,7 +13,7 @@ use crate::metadata::unused_config;
 /// Kind, resource, name and value of Config records.
 type Configs<'a> = &'a [(i8, &'a str, &'a str, &'a str)];
 
-fn image(configs: Configs<'_>) -> Image {
+pub(super) fn image(configs: Configs<'_>) -> Image {
     let mut image = Image::new("cluster");
     for (kind, resource, name, value) in configs {
         let own = image.configs.entry((*kind, resource.to_string())).or_default();
@@ -144,7 +144,7 @@ fn the_tables_of_broker_settings_are_sound() {
 }
 
 /// Of `KafkaConfig`, and the three rates that only `DynamicConfig` has.
-const KAFKA_SETTINGS: usize = 343;
+const KAFKA_SETTINGS: usize = 363;
 
 #[test]
 fn images_tell_which_topics_differ() {

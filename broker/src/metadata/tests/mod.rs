@@ -8,7 +8,9 @@ mod describe;
 mod fold;
 mod golden;
 mod grow;
+mod no_effect;
 mod quorum;
+mod setting_names;
 mod settings;
 mod upgrade;
 

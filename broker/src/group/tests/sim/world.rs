@@ -126,7 +126,7 @@ impl World {
         });
         let members = members.collect();
         let mut groups = Groups::new(config.clone());
-        groups.loaded(1_000_000);
+        groups.loaded(1_000_000, &topics);
         World {
             random,
             config,
@@ -317,7 +317,7 @@ impl World {
             }
         }
         self.groups = read(&self.config, &self.log);
-        let out = self.groups.loaded(self.now_ms);
+        let out = self.groups.loaded(self.now_ms, &self.topics);
         self.decided(out);
         Ok(())
     }

@@ -1,0 +1,99 @@
+//! Finds the settings that are accepted and stored but have no effect, so that the broker can warn
+//! about them: at its start, and whenever one is set.
+//!
+//! Invariant: a warning names settings and never their values, which may be secrets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::config_value::trim;
+use super::image::{Image, RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use super::{broker_config, topic_config};
+use crate::coordinator;
+
+/// Most settings that one warning names: a single request may set thousands.
+const NAMED_MAX: usize = 10;
+
+const NO_CLEANUP: &str = "not acted on yet: data stays until it or its topic is deleted";
+const NO_SECURITY: &str = "has no effect: TLS and SASL are not served";
+const NO_GROUP_TYPE: &str = "has no effect: share and streams groups are not served";
+const UNUSED: &str = "has no effect in this broker";
+const UNKNOWN: &str = "has no effect: Kafka 4.3 has no broker setting of this name";
+
+/// Why a topic setting has no effect; `None` if the broker behaves as it says.
+fn of_topic(name: &str, value: &str) -> Option<&'static str> {
+    match name {
+        "retention.bytes" | "retention.ms" if trim(value) == "-1" => None,
+        "cleanup.policy"
+        | "delete.retention.ms"
+        | "local.retention.bytes"
+        | "local.retention.ms"
+        | "max.compaction.lag.ms"
+        | "min.cleanable.dirty.ratio"
+        | "min.compaction.lag.ms"
+        | "retention.bytes"
+        | "retention.ms" => Some(NO_CLEANUP),
+        "compression.lz4.level"
+        | "file.delete.delay.ms"
+        | "flush.ms"
+        | "follower.replication.throttled.replicas"
+        | "leader.replication.throttled.replicas"
+        | "preallocate"
+        | "remote.log.copy.disable"
+        | "remote.log.delete.on.disable"
+        | "segment.jitter.ms" => Some(UNUSED),
+        _ => None,
+    }
+}
+
+/// Why a broker setting has no effect; `None` if the broker behaves as it says.
+pub fn of_broker(name: &str, value: &str) -> Option<&'static str> {
+    if let Some(setting) = topic_config::with_broker_name(name) {
+        return of_topic(setting.name, value);
+    }
+    let base = broker_config::without_listener(name).unwrap_or(name);
+    match name {
+        "controlled.shutdown.enable" | "max.incremental.fetch.session.cache.slots" => Some(UNUSED),
+        _ if broker_config::find(name).is_some() => None,
+        _ if base.contains("ssl.") || base.contains("sasl.") => Some(NO_SECURITY),
+        _ if broker_config::is_known(base) => Some(UNUSED),
+        _ => Some(UNKNOWN),
+    }
+}
+
+/// Lines for the log about settings without effect that `new` sets or changes: one per reason.
+pub fn warnings(old: &Image, new: &Image) -> Vec<String> {
+    let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
+    for (key @ (kind, resource), configs) in &new.configs {
+        let before = old.configs.get(key);
+        if before.is_some_and(|before| Arc::ptr_eq(before, configs)) {
+            continue;
+        }
+        for (name, value) in configs.iter() {
+            let (noun, reason) = match *kind {
+                _ if before.is_some_and(|before| before.get(name) == Some(value)) => continue,
+                // The broker itself chooses the settings with which these topics are created.
+                RESOURCE_TOPIC
+                    if before.is_none() && coordinator::Kind::of_topic(resource).is_some() =>
+                {
+                    continue;
+                }
+                RESOURCE_TOPIC => ("topic", of_topic(name, value)),
+                RESOURCE_BROKER => ("broker", of_broker(name, value)),
+                RESOURCE_GROUP if !name.starts_with("consumer.") => ("group", Some(NO_GROUP_TYPE)),
+                _ => continue,
+            };
+            let Some(reason) = reason else { continue };
+            let name = name.escape_debug();
+            by_reason.entry(reason).or_default().push(match resource.as_str() {
+                "" => format!("{name} of every {noun}"),
+                _ => format!("{name} of {noun} {resource:?}"),
+            });
+        }
+    }
+    let line = |(reason, named): (&str, Vec<String>)| match named.len().saturating_sub(NAMED_MAX) {
+        0 => format!("{}: {reason}", named.join(", ")),
+        more => format!("{} and {more} more: {reason}", named[..NAMED_MAX].join(", ")),
+    };
+    by_reason.into_iter().map(line).collect()
+}

@@ -1,0 +1,49 @@
+//! Which changes of settings are warned about.
+
+use super::describe::image;
+use crate::metadata::image::{
+    RESOURCE_BROKER as BROKER, RESOURCE_GROUP as GROUP, RESOURCE_TOPIC as TOPIC,
+};
+use crate::metadata::no_effect::warnings;
+
+#[test]
+fn a_setting_without_effect_is_named_when_it_is_set_or_changed() {
+    for (kind, resource, name, start) in [
+        (TOPIC, "t", "retention.ms", "of topic \"t\": not acted on yet"),
+        (TOPIC, "t", "flush.ms", "of topic \"t\": has no effect"),
+        (BROKER, "", "log.retention.bytes", "of every broker: not acted on yet"),
+        (BROKER, "1", "num.io.threads", "of broker \"1\": has no effect in this broker"),
+        (BROKER, "1", "listener.name.a.ssl.key.password", "of broker \"1\": has no effect: TLS"),
+        (BROKER, "1", "num.io.treads", "of broker \"1\": has no effect: Kafka 4.3 has no"),
+        (GROUP, "g", "share.session.timeout.ms", "of group \"g\": has no effect: share"),
+    ] {
+        let with = |value| image(&[(kind, resource, name, value)]);
+        let lines = warnings(&image(&[]), &with("55555"));
+        assert_eq!(lines.len(), 1, "{name}");
+        assert!(lines[0].starts_with(&format!("{name} {start}")), "{lines:?}");
+        assert!(!lines[0].contains("55555"), "a value may be a secret");
+        assert_eq!(warnings(&with("1"), &with("2")), lines);
+        assert!(warnings(&with("1"), &with("1")).is_empty(), "{name} is unchanged");
+    }
+}
+
+#[test]
+fn settings_that_are_obeyed_are_not_named() {
+    let new = image(&[
+        (TOPIC, "t", "segment.ms", "5"),
+        (TOPIC, "t", "retention.ms", "-1"),
+        (TOPIC, "__consumer_offsets", "cleanup.policy", "compact"),
+        (BROKER, "", "min.insync.replicas", "1"),
+        (BROKER, "1", "max.connections", "5"),
+        (GROUP, "g", "consumer.session.timeout.ms", "50000"),
+    ]);
+    assert_eq!(warnings(&image(&[]), &new), [""; 0]);
+}
+
+#[test]
+fn a_thousand_topics_make_one_line() {
+    let names: Vec<String> = (0..1000).map(|number| format!("t{number}")).collect();
+    let configs: Vec<_> = names.iter().map(|name| (TOPIC, &**name, "retention.ms", "1")).collect();
+    let lines = warnings(&image(&[]), &image(&configs));
+    assert!(matches!(&lines[..], [line] if line.contains(" and 990 more: ")), "{lines:?}");
+}
