@@ -11,7 +11,7 @@ mod markers;
 mod offsets;
 mod reading;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -100,7 +100,7 @@ struct Asker {
 /// See the module's head.
 #[derive(Default)]
 pub(crate) struct Coordinators {
-    by_log: HashMap<Key, Coordinator>,
+    by_log: BTreeMap<Key, Coordinator>,
     /// The sum of their machines' bytes.
     bytes: usize,
     deadlines: BTreeSet<(i64, Key)>,

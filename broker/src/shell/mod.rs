@@ -30,7 +30,7 @@ mod segment_file;
 pub mod topology;
 mod write_turns;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -195,7 +195,7 @@ pub struct Shell {
     /// Logs being opened or removed since the last image; when none is left, the image is applied.
     pub(crate) changing: usize,
     /// Logs that are being opened, or that the disk refused to open.
-    pub(crate) opening: HashMap<TopicPartition, lifecycle::OpeningLog>,
+    pub(crate) opening: FxHashMap<TopicPartition, lifecycle::OpeningLog>,
     /// Those of them whose turn has not come, and how many the helper thread has.
     to_open: VecDeque<TopicPartition>,
     opens: usize,
@@ -288,7 +288,7 @@ impl Shell {
             coordinators: coordinators::Coordinators::default(),
             seat: None,
             changing: 0,
-            opening: HashMap::new(),
+            opening: FxHashMap::default(),
             to_open: VecDeque::new(),
             opens: 0,
             is_short: false,

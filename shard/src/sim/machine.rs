@@ -107,6 +107,16 @@ impl Machine {
         self.change(|state| state.disk.planned_crash = Some((operations + 1, how)));
     }
 
+    /// Withdraws [`Machine::crash_after`].
+    pub fn cancel_crash(self) {
+        self.change(|state| state.disk.planned_crash = None);
+    }
+
+    /// How many of its processes have ended.
+    pub fn crashes(self) -> u64 {
+        self.change(|state| state.process)
+    }
+
     pub(super) fn crash_if_due(self) -> bool {
         let due = with(|world| {
             let disk = &mut world.machines[self.0].disk;

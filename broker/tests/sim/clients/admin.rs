@@ -1,0 +1,113 @@
+//! Creates, grows and deletes topics, creates them again at once, and deletes records.
+
+use ringlog_wire::api::create_partitions::{
+    self, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
+};
+use ringlog_wire::api::create_topics::{
+    self, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
+};
+use ringlog_wire::api::delete_records::{
+    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+};
+use ringlog_wire::api::delete_topics::{
+    self, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
+};
+
+use super::{Client, Failure, Outcome, TOPICS};
+use crate::history::{Partition, RecordDeletion};
+use crate::node::PORT;
+
+const TIMEOUT_MS: i32 = 30_000;
+const PARTITIONS_MAX: i32 = 3;
+
+pub async fn act(client: &mut Client) -> Outcome {
+    create_missing(client).await?;
+    let any = client.pick_partition(&TOPICS).await?;
+    match client.random.range(0..10) {
+        0..2 => grow(client, any).await,
+        2..6 => delete_records(client, any).await,
+        _ => recreate(client).await,
+    }
+}
+
+pub async fn create_missing(client: &mut Client) -> Outcome {
+    client.forget_routes();
+    for topic in TOPICS {
+        if client.leaders().await?.keys().all(|partition| partition.topic != topic) {
+            send_create(client, topic);
+            receive_created(client).await?;
+        }
+    }
+    Ok(())
+}
+
+fn send_create(client: &mut Client, name: &str) {
+    let num_partitions = client.random.pick(&[1, 2]);
+    let topic = CreatableTopic {
+        name: name.into(),
+        num_partitions,
+        replication_factor: -1,
+        ..Default::default()
+    };
+    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    client.send(PORT, &create_topics::API, 7, &request);
+}
+
+async fn receive_created(client: &mut Client) -> Outcome {
+    let response: CreateTopicsResponse = client.receive(PORT, &create_topics::API, 7).await?;
+    let topic = &response.topics[0];
+    tracing::debug!(topic.name, %topic.topic_id, %topic.error_code, "create topic");
+    Failure::of(topic.error_code)?;
+    client.history().saw_topic(topic.topic_id, topic.num_partitions);
+    client.forget_routes();
+    Ok(())
+}
+
+/// Deletes a topic and creates one of the same name, without waiting in between.
+pub async fn recreate(client: &mut Client) -> Outcome {
+    let Partition { topic, topic_id, .. } = client.pick_partition(&TOPICS[1..]).await?;
+    tracing::debug!(topic, %topic_id, "delete topic");
+    client.history().topics.entry(topic_id).or_default().delete_requested = true;
+    let topics = vec![DeleteTopicState { topic_id, ..Default::default() }];
+    let request = DeleteTopicsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
+    client.send(PORT, &delete_topics::API, 6, &request);
+    send_create(client, topic);
+    let response: DeleteTopicsResponse = client.receive(PORT, &delete_topics::API, 6).await?;
+    if response.responses[0].error_code.is_none() {
+        client.history().topics.entry(topic_id).or_default().delete_acknowledged = true;
+    }
+    receive_created(client).await
+}
+
+async fn grow(client: &mut Client, of: Partition) -> Outcome {
+    let count = PARTITIONS_MAX.min(client.history().topics[&of.topic_id].partitions + 1);
+    let topics = vec![CreatePartitionsTopic { name: of.topic.into(), count, ..Default::default() }];
+    let request = CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
+    let response: CreatePartitionsResponse =
+        client.call(PORT, &create_partitions::API, 3, &request).await?;
+    Failure::of(response.results[0].error_code)?;
+    client.history().saw_topic(of.topic_id, count);
+    Ok(())
+}
+
+/// Deletes up to half of what consumers have seen of a partition.
+async fn delete_records(client: &mut Client, partition: Partition) -> Outcome {
+    let port = client.leader(partition).await?;
+    let seen = client.history().reads.get(&partition).and_then(|it| Some(it.last()?.last_stable));
+    let before = client.random.range(0..seen.unwrap_or(0).max(0) as u64 / 2 + 1) as i64;
+    let partitions = vec![DeleteRecordsPartition {
+        partition_index: partition.index,
+        offset: before,
+        ..Default::default()
+    }];
+    let topics =
+        vec![DeleteRecordsTopic { name: partition.topic.into(), partitions, ..Default::default() }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
+    let response: Outcome<DeleteRecordsResponse> =
+        client.call(port, &delete_records::API, 2, &request).await;
+    let mut history = client.history();
+    let is_topic_certain =
+        response.is_ok() && !history.topics[&partition.topic_id].delete_requested;
+    history.record_deletions.push(RecordDeletion { partition, before, is_topic_certain });
+    response.map(drop)
+}

@@ -1,0 +1,180 @@
+//! What all clients share: connections, requests and responses, and finding the right broker.
+
+use std::cell::RefMut;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ringlog_shard::sim::{self, Random, Stream};
+use ringlog_wire::api::Api;
+use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
+use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
+use ringlog_wire::client::encode_request;
+use ringlog_wire::message::Message;
+use ringlog_wire::{ErrorCode, Reader, header};
+
+use super::TOPICS;
+use crate::history::{History, Partition};
+use crate::node::{Node, PORT};
+
+/// Why a client did not get what it wanted.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Failure {
+    /// No response came: the request may have taken effect, or may still.
+    Connection(std::io::ErrorKind),
+    Code(ErrorCode),
+}
+
+pub type Outcome<T = ()> = Result<T, Failure>;
+
+impl Failure {
+    pub fn of(code: ErrorCode) -> Outcome {
+        if code.is_none() { Ok(()) } else { Err(Failure::Code(code)) }
+    }
+}
+
+struct Connection {
+    stream: Stream,
+    input: Vec<u8>,
+    /// The correlation ids of the last request and of the last response.
+    sent: i32,
+    received: i32,
+}
+
+pub struct Client {
+    pub node: Rc<Node>,
+    pub random: Random,
+    /// After so long without a byte of a response, the connection is given up.
+    pub timeout: Duration,
+    /// By port.
+    connections: BTreeMap<u16, Connection>,
+    /// The port of each partition's leader; empty when metadata is to be fetched.
+    leaders: BTreeMap<Partition, u16>,
+    /// Ports, by key type and key.
+    coordinators: BTreeMap<(i8, &'static str), u16>,
+}
+
+impl Client {
+    pub fn new(node: &Rc<Node>) -> Client {
+        Client {
+            node: node.clone(),
+            random: sim::random(),
+            timeout: Duration::from_millis(sim::random().pick(&[1500, 3000])),
+            connections: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            coordinators: BTreeMap::new(),
+        }
+    }
+
+    pub fn history(&self) -> RefMut<'_, History> {
+        self.node.history.borrow_mut()
+    }
+
+    pub fn send(&mut self, port: u16, api: &Api, version: i16, request: &impl Message) {
+        let connection = self.connections.entry(port).or_insert_with(|| Connection {
+            stream: Stream::connect(SocketAddr::new(self.node.machine.ip(), port)),
+            input: Vec::new(),
+            sent: 0,
+            received: 0,
+        });
+        connection.sent += 1;
+        let body = |out: &mut Vec<u8>| request.write(version, out);
+        connection.stream.send(encode_request(api, version, connection.sent, Some("sim"), body));
+    }
+
+    /// The response to the oldest request in flight to `port`.
+    pub async fn receive<R: Message>(&mut self, port: u16, api: &Api, version: i16) -> Outcome<R> {
+        let connection = self.connections.get_mut(&port).expect("a request was sent");
+        let end = loop {
+            let size = connection.input.first_chunk().map(|it| u32::from_be_bytes(*it) as usize);
+            if let Some(size) = size.filter(|size| connection.input.len() >= 4 + size) {
+                break 4 + size;
+            }
+            match connection.stream.receive(self.timeout).await {
+                Ok(bytes) => connection.input.extend(bytes),
+                Err(error) => {
+                    self.connections.clear();
+                    return Err(Failure::Connection(error.kind()));
+                }
+            }
+        };
+        let frame = &connection.input[4..end];
+        let (id, body) = header::parse_response(api, version, frame).expect("a response header");
+        connection.received += 1;
+        assert_eq!(id, connection.received, "responses come in the order of their requests");
+        let response = R::read_from(version, &mut Reader::new(body)).expect("a valid response");
+        connection.input.drain(..end);
+        Ok(response)
+    }
+
+    pub async fn call<R: Message + std::fmt::Debug>(
+        &mut self,
+        port: u16,
+        api: &Api,
+        version: i16,
+        request: &(impl Message + std::fmt::Debug),
+    ) -> Outcome<R> {
+        self.send(port, api, version, request);
+        let (sent, response) = (sim::elapsed(), self.receive(port, api, version).await);
+        tracing::debug!(?sent, version, ?request, ?response);
+        response
+    }
+
+    /// Has leaders and coordinators looked up again when they are needed next.
+    pub fn forget_routes(&mut self) {
+        self.leaders.clear();
+        self.coordinators.clear();
+    }
+
+    /// All partitions of [`TOPICS`], each with the port of its leader.
+    pub async fn leaders(&mut self) -> Outcome<&BTreeMap<Partition, u16>> {
+        if !self.leaders.is_empty() {
+            return Ok(&self.leaders);
+        }
+        self.send(
+            PORT,
+            &metadata::API,
+            12,
+            &MetadataRequest { topics: None, ..Default::default() },
+        );
+        let response: MetadataResponse = self.receive(PORT, &metadata::API, 12).await?;
+        for found in &response.topics {
+            let known = TOPICS.into_iter().find(|name| found.name.as_deref() == Some(name));
+            let (Some(topic), topic_id) = (known, found.topic_id) else { continue };
+            self.history().saw_topic(topic_id, found.partitions.len() as i32);
+            for partition in &found.partitions {
+                let leader = response.brokers.iter().find(|it| it.node_id == partition.leader_id);
+                let partition = Partition { topic, topic_id, index: partition.partition_index };
+                self.leaders.insert(partition, leader.map_or(PORT, |it| it.port as u16));
+            }
+        }
+        Ok(&self.leaders)
+    }
+
+    pub async fn leader(&mut self, partition: Partition) -> Outcome<u16> {
+        Ok(self.leaders().await?.get(&partition).copied().unwrap_or(PORT))
+    }
+
+    /// Any partition of one of `topics`.
+    pub async fn pick_partition(&mut self, topics: &[&str]) -> Outcome<Partition> {
+        let all = self.leaders().await?.keys().copied();
+        let wanted: Vec<_> = all.filter(|it| topics.contains(&it.topic)).collect();
+        if wanted.is_empty() {
+            return Err(Failure::Code(ErrorCode::UnknownTopicOrPartition));
+        }
+        Ok(self.random.pick(&wanted))
+    }
+
+    pub async fn coordinator(&mut self, key_type: i8, key: &'static str) -> Outcome<u16> {
+        if let Some(port) = self.coordinators.get(&(key_type, key)) {
+            return Ok(*port);
+        }
+        let request = FindCoordinatorRequest { key: key.into(), key_type, ..Default::default() };
+        let found: FindCoordinatorResponse =
+            self.call(PORT, &find_coordinator::API, 3, &request).await?;
+        Failure::of(found.error_code)?;
+        self.coordinators.insert((key_type, key), found.port as u16);
+        Ok(found.port as u16)
+    }
+}

@@ -1,0 +1,106 @@
+//! What goes wrong, and when. Each node suffers only some kinds of faults: with all of them at
+//! once it would rarely get far enough for any to matter.
+
+use std::time::Duration;
+
+use ringlog_shard::sim::{self, CLIENT_IP, Crash, DiskFault, Random};
+use ringlog_storage::Durability;
+
+use crate::FAULTY_SPAN;
+use crate::clients::pause;
+use crate::node::Node;
+
+/// The longest that a stall, a partition or a disk fault lasts, in milliseconds.
+const SPAN_MS_MAX: u64 = 4000;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    Crash(Crash),
+    CleanRestart,
+    Disk(DiskFault),
+    DiskStall,
+    ShardStall,
+    Reset,
+    Partition,
+    ClockJump,
+}
+
+/// Each fault, and the percentage of nodes that suffer from it.
+const FAULTS: [(Fault, u64); 14] = [
+    (Fault::Crash(Crash::Kill), 60),
+    (Fault::Crash(Crash::PowerLoss), 70),
+    (Fault::CleanRestart, 50),
+    (Fault::Disk(DiskFault::Read), 20),
+    (Fault::Disk(DiskFault::Write), 20),
+    (Fault::Disk(DiskFault::Flush), 20),
+    (Fault::Disk(DiskFault::Directory), 20),
+    (Fault::Disk(DiskFault::NoSpace), 20),
+    (Fault::Disk(DiskFault::NoDescriptors), 20),
+    (Fault::DiskStall, 60),
+    (Fault::ShardStall, 60),
+    (Fault::Reset, 60),
+    (Fault::Partition, 40),
+    (Fault::ClockJump, 30),
+];
+
+/// Starts the node and injects faults for [`FAULTY_SPAN`]. When this returns, all faults are over
+/// and the node is up.
+pub async fn inject(node: &Node) {
+    let mut random = sim::random();
+    let drawn = FAULTS.iter().filter(|(_, percent)| random.percent(*percent));
+    let mut faults: Vec<Fault> = drawn.map(|(fault, _)| *fault).collect();
+    // Most nodes are spared what their durability need not survive: then no loss is excused.
+    if node.history.borrow().durability != Durability::Synced && random.percent(75) {
+        faults.retain(|it| {
+            ![Fault::Crash(Crash::PowerLoss), Fault::Disk(DiskFault::Flush)].contains(it)
+        });
+    }
+    while sim::elapsed() < FAULTY_SPAN {
+        let fault = (!faults.is_empty() && random.percent(25)).then(|| random.pick(&faults));
+        if !node.is_up() {
+            match fault {
+                Some(Fault::Crash(how)) => node.crash_after(random.range(0..150), how),
+                Some(fault @ Fault::Disk(_)) => strike(node, fault, &mut random).await,
+                _ => {}
+            }
+            node.start();
+        } else if let Some(fault) = fault {
+            strike(node, fault, &mut random).await;
+        }
+        pause(&mut random, 2).await;
+    }
+    sim::sleep(Duration::from_millis(SPAN_MS_MAX)).await;
+    node.machine.cancel_crash();
+    if !node.is_up() {
+        node.start();
+    }
+}
+
+async fn strike(node: &Node, fault: Fault, random: &mut Random) {
+    let (machine, span) = (node.machine, Duration::from_millis(random.range(1..SPAN_MS_MAX)));
+    tracing::info!(machine = %machine.ip(), ?fault, ?span, "fault");
+    match fault {
+        Fault::Crash(how) if random.percent(30) => node.crash(how),
+        Fault::Crash(how) => node.crash_after(random.range(0..60), how),
+        Fault::CleanRestart => {
+            if random.percent(20) {
+                let is_synced = node.history.borrow().durability == Durability::Synced;
+                let how = if is_synced { Crash::PowerLoss } else { Crash::Kill };
+                node.crash_after(random.range(0..200), how);
+            }
+            node.stop().await;
+        }
+        Fault::Disk(fault) => {
+            node.had_flush_faults.update(|had| had || fault == DiskFault::Flush);
+            machine.fail_disk(fault, random.pick(&[3, 20, 100]), span);
+        }
+        Fault::DiskStall => machine.stall_disk(span),
+        Fault::ShardStall => machine.stall_a_shard(span),
+        Fault::Reset => machine.reset_connections(random.pick(&[30, 100])),
+        Fault::Partition => sim::partition(machine.ip(), CLIENT_IP, span),
+        // Less than the day after which idempotent producers are rightly forgotten.
+        Fault::ClockJump => {
+            machine.set_clock_skew(random.pick(&[-7_200_000, -9000, 0, 9000, 7_200_000]))
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! A group's fetched offset is one that it committed for this partition, and not one that a later
+//! commit is known to have replaced. A commit without a response may take effect at any time.
+
+use super::atomicity;
+use crate::history::{History, OffsetCommit};
+
+pub fn check(history: &History) {
+    let committed = atomicity::committed(history);
+    let done_at = |commit: &OffsetCommit| {
+        commit.acknowledged.or_else(|| committed.get(&commit.transaction?).copied())
+    };
+    for fetched in &history.fetched_offsets {
+        let (group, partition, at) = (fetched.group, fetched.partition, &fetched.span);
+        let is_own = |commit: &OffsetCommit| (commit.group, commit.partition) == (group, partition);
+        if let Some(offset) = fetched.commit {
+            let was_requested = |id: usize| {
+                history.transactions[id].commit_requested.is_some_and(|it| it <= at.end)
+                    || history.may_have_lost(at.end)
+            };
+            let commit = history.commits.get(offset).filter(|it| is_own(it));
+            assert!(
+                commit.is_some_and(|it| it.transaction.is_none_or(was_requested)),
+                "committed_offsets: {group} has {offset} for {partition:?} at {at:?}, which it did \
+                 not commit"
+            );
+            if commit.and_then(done_at).is_none() {
+                continue;
+            }
+        }
+        // Offsets go with their topic, possibly before every shard knows that it is deleted.
+        if fetched.commit.is_none() && history.topics[&partition.topic_id].delete_requested {
+            continue;
+        }
+        let is_binding = |commit: &OffsetCommit| {
+            is_own(commit)
+                && done_at(commit).is_some_and(|done| done <= at.start)
+                && !history.may_lose(commit.sent..at.end)
+        };
+        let (found, latest) = (fetched.commit, history.commits.iter().rposition(is_binding));
+        assert!(
+            found >= latest,
+            "committed_offsets: {group} has {found:?} for {partition:?} at {at:?}, not {latest:?}"
+        );
+    }
+}

@@ -1,0 +1,31 @@
+//! However often they were sent, a producer's batches are in the log once and in their order.
+
+use std::collections::BTreeMap;
+
+use crate::history::History;
+
+pub fn check(history: &History) {
+    for (partition, reads) in &history.reads {
+        // The log as it was after the last excused loss.
+        let reads =
+            reads.iter().filter(|it| !history.may_lose(it.span.start..history.final_reads_from));
+        let log: BTreeMap<_, _> =
+            reads.flat_map(|read| &read.batches).map(|it| (it.header.base_offset, it)).collect();
+        let deletions = history.record_deletions.iter().filter(|it| {
+            (it.partition.topic, it.partition.index) == (partition.topic, partition.index)
+        });
+        // A producer may be forgotten together with its deleted records.
+        let start = deletions.map(|it| it.before).max().unwrap_or(0);
+        let mut latest = BTreeMap::new();
+        for (offset, batch) in log.range(start..).filter(|(_, it)| it.header.has_producer_id()) {
+            let Some(id) = batch.id else { continue };
+            let before = latest.insert((batch.header.producer_id, batch.header.producer_epoch), id);
+            assert!(
+                before < Some(id),
+                "idempotence: batch {id}, first sent at {:?}, follows batch {before:?} at offset \
+                 {offset} of {partition:?}",
+                history.batches[id].first_sent
+            );
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Once the faults are over, the node does everything again within a bounded time, and stops
+//! cleanly. On the way all that it holds is read, for the other invariants to judge.
+//!
+//! It is restarted only after disk errors: a failed flush or a failed metadata log stays failed by
+//! design. Partitions must recover from all other disk errors without a restart.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ringlog_shard::sim;
+use ringlog_storage::Durability;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
+
+use crate::clients::consumer::{Consumer, list_offset};
+use crate::clients::producer::{Producer, VERSION_BY_ID};
+use crate::clients::transactional::Transactional;
+use crate::clients::{
+    Client, Failure, Outcome, PLAIN_GROUP, STABLE_TOPIC, TRANSACTIONAL_IDS, admin, offsets,
+};
+use crate::history::Partition;
+use crate::node::Node;
+
+/// How long anything may take: several transaction timeouts.
+const SPAN_MAX: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+pub async fn check(node: &Rc<Node>) {
+    while node.clients.get() > 0 {
+        sim::sleep(RETRY_PAUSE).await;
+    }
+    let client = &mut Client::new(node);
+    client.timeout = SPAN_MAX;
+    if node.had_disk_errors() {
+        // A log of durability `memory` needs the controller to be opened again.
+        if !node.had_flush_faults.get() && client.history().durability != Durability::Memory {
+            eventually(client, "producing without a restart", produce_everywhere).await;
+        }
+        node.stop().await;
+        node.start();
+    }
+    eventually(client, "creating topics", admin::create_missing).await;
+    // No producer comes back for the open transactions: they must time out.
+    read_everything(client).await;
+    eventually(client, "creating a topic again", admin::recreate).await;
+    eventually(client, "getting a producer id", Producer::idempotent).await;
+    eventually(client, "producing", produce_everywhere).await;
+    eventually(client, "committing an offset", offsets::commit).await;
+    eventually(client, "a long poll", long_poll).await;
+    if !client.history().may_have_lost(sim::elapsed()) {
+        for id in TRANSACTIONAL_IDS {
+            let commit = async |client: &mut Client| {
+                Transactional::new(id).transact(client, Some(true)).await
+            };
+            eventually(client, "a transaction", commit).await;
+        }
+    }
+    client.history().final_reads_from = sim::elapsed();
+    read_everything(client).await;
+    node.stop().await;
+}
+
+async fn eventually<T>(
+    client: &mut Client,
+    what: &str,
+    mut attempt: impl AsyncFnMut(&mut Client) -> Outcome<T>,
+) -> T {
+    let deadline = sim::elapsed() + SPAN_MAX;
+    loop {
+        match attempt(client).await {
+            Ok(done) => return done,
+            Err(why) => assert!(sim::elapsed() < deadline, "liveness: {what} fails: {why:?}"),
+        }
+        client.forget_routes();
+        sim::sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn partitions(client: &mut Client) -> Outcome<Vec<Partition>> {
+    client.forget_routes();
+    Ok(client.leaders().await?.keys().copied().collect())
+}
+
+async fn produce_everywhere(client: &mut Client) -> Outcome {
+    let mut producer = Producer::default();
+    for partition in partitions(client).await? {
+        producer.add_batch(client, partition, None);
+    }
+    producer.flush(client, VERSION_BY_ID, None).await
+}
+
+/// A fetch that waits at the end of a log is answered when a record comes, not when it times out.
+async fn long_poll(client: &mut Client) -> Outcome {
+    let partition = client.pick_partition(&[STABLE_TOPIC]).await?;
+    let (mut consumer, end) = (Consumer::new(false), list_offset(client, partition, LATEST).await?);
+    consumer.positions.insert(partition, end);
+    consumer.fetch(client, &[partition], 0).await?;
+    let mut other = Client::new(&client.node);
+    sim::spawn(async move {
+        sim::sleep(RETRY_PAUSE).await;
+        eventually(&mut other, "producing", produce_everywhere).await;
+    });
+    let (sent, wait) = (sim::elapsed(), SPAN_MAX / 2);
+    consumer.fetch(client, &[partition], wait.as_millis() as i32).await?;
+    assert!(sim::elapsed() < sent + wait, "liveness: a record does not wake a waiting fetch");
+    sim::sleep(3 * RETRY_PAUSE).await;
+    Ok(())
+}
+
+async fn read_everything(client: &mut Client) {
+    // A coordinator that was allowed to lose a transaction cannot end it.
+    let is_stable = !client.history().may_have_lost(sim::elapsed());
+    let partitions = eventually(client, "metadata", partitions).await;
+    for &partition in &partitions {
+        let mut consumer = Consumer::new(is_stable);
+        let read = async |client: &mut Client| read_to_end(client, &mut consumer, partition).await;
+        eventually(client, &format!("reading {partition:?} to its end"), read).await;
+    }
+    client.history().final_partitions = partitions.into_iter().collect();
+    for group in TRANSACTIONAL_IDS.into_iter().filter(|_| is_stable).chain([PLAIN_GROUP]) {
+        let fetch = async |client: &mut Client| offsets::fetch(client, group).await;
+        eventually(client, "fetching stable offsets", fetch).await;
+    }
+}
+
+async fn read_to_end(client: &mut Client, consumer: &mut Consumer, of: Partition) -> Outcome {
+    let start = list_offset(client, of, EARLIEST).await?;
+    let end = list_offset(client, of, LATEST).await?;
+    loop {
+        let before = *consumer.positions.entry(of).or_insert(start);
+        consumer.fetch(client, &[of], 0).await?;
+        match consumer.positions[&of] {
+            position if position >= end => return Ok(()),
+            position if position == before => {
+                return Err(Failure::Code(ErrorCode::OffsetNotAvailable));
+            }
+            _ => {}
+        }
+    }
+}

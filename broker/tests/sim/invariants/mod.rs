@@ -1,0 +1,31 @@
+//! What must hold, one invariant to a file. A violation panics with the name of its file.
+//!
+//! A loss is excused only where the node's durability allows it ([`History::may_lose`]).
+
+mod acknowledged;
+mod atomicity;
+mod committed_offsets;
+mod idempotence;
+mod integrity;
+mod isolation;
+pub mod liveness;
+mod log_start;
+mod producer_ids;
+mod repeatable_reads;
+mod topics;
+
+use crate::history::History;
+
+/// Checks all but [`liveness`], which needs the running node.
+pub fn check(history: &History) {
+    integrity::check(history);
+    topics::check(history);
+    log_start::check(history);
+    producer_ids::check(history);
+    acknowledged::check(history);
+    repeatable_reads::check(history);
+    idempotence::check(history);
+    isolation::check(history);
+    atomicity::check(history);
+    committed_offsets::check(history);
+}

@@ -1,0 +1,157 @@
+//! One broker on one simulated machine: its settings, and starting and stopping its process.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use ringlog_broker::config::{self, Advertise, Config, DurabilityFlag, Flags, Io};
+use ringlog_broker::serve::{self, Clocks, Server};
+use ringlog_shard::sim::{self, Crash, Machine};
+use ringlog_storage::Durability;
+
+use crate::history::{History, Loss};
+
+/// The port of shard 0.
+pub const PORT: u16 = 9092;
+/// How long a clean stop may take, stalls of the disk included.
+const STOP_SPAN_MAX: Duration = Duration::from_secs(60);
+
+pub struct Node {
+    pub machine: Machine,
+    pub history: RefCell<History>,
+    /// The clients of the faulty minute that are still at work.
+    pub clients: Cell<usize>,
+    /// How the process dies if it dies by a crash that was planned.
+    planned_crash: Cell<Option<Crash>>,
+    /// Whether flushes were ever made to fail.
+    pub had_flush_faults: Cell<bool>,
+    /// The disk's count of errors when the process started.
+    errors_at_start: Cell<u64>,
+    started: Cell<Duration>,
+    server: RefCell<Option<Server>>,
+    flags: Flags,
+}
+
+impl Node {
+    /// A node that has not been started, with settings from the seed.
+    pub fn draw() -> Node {
+        let (machine, mut random) = (Machine::add(), sim::random());
+        let (flag, durability) = match random.range(0..10) {
+            0 => (DurabilityFlag::Memory, Durability::Memory),
+            1..5 => (DurabilityFlag::Written, Durability::Written),
+            _ => (DurabilityFlag::Synced, Durability::Synced),
+        };
+        let settings = [
+            ("offsets.topic.num.partitions", random.range(1..3)),
+            ("transaction.state.log.num.partitions", random.range(1..3)),
+            ("transaction.abort.timed.out.transaction.cleanup.interval.ms", 2000),
+            ("log.flush.offset.checkpoint.interval.ms", random.pick(&[3000, 10_000, 60_000])),
+            ("log.roll.ms", random.pick(&[5000, 20_000, 3_600_000])),
+            ("log.index.interval.bytes", random.pick(&[200, 4096])),
+            ("log.message.timestamp.after.max.ms", i64::MAX as u64),
+        ];
+        let flags = Flags {
+            data_dir: Some("/data".into()),
+            listen: Some(format!("{}:{PORT}", machine.ip())),
+            advertise: Some(random.pick(&[Advertise::Node, Advertise::Shard])),
+            durability: Some(flag),
+            io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Direct, Io::Buffered])),
+            http_listen: Some("none".into()),
+            set: settings.iter().map(|(name, value)| format!("{name}={value}")).collect(),
+            ..Flags::default()
+        };
+        Node {
+            machine,
+            history: RefCell::new(History::new(durability)),
+            clients: Cell::new(0),
+            planned_crash: Cell::new(None),
+            had_flush_faults: Cell::new(false),
+            errors_at_start: Cell::new(0),
+            started: Cell::default(),
+            server: RefCell::new(None),
+            flags,
+        }
+    }
+
+    /// Whether the broker serves. Takes note of a planned crash that has happened.
+    pub fn is_up(&self) -> bool {
+        if self.server.borrow().is_some() && !self.machine.is_running() {
+            self.ended(Some(self.planned_crash.get().expect("liveness: the shards ended unasked")));
+        }
+        self.server.borrow().is_some()
+    }
+
+    /// Whether the disk has failed an operation of the present process.
+    pub fn had_disk_errors(&self) -> bool {
+        self.machine.disk_errors() > self.errors_at_start.get()
+    }
+
+    /// Starts the broker, each time with another number of shards. Only a fault may prevent that.
+    pub fn start(&self) {
+        let cpus = (0..sim::random().range(1..4) as usize).collect();
+        let hardware = config::Machine { cpus, cpu_quota: None, memory_bytes: 512 << 20 };
+        let config = Config::resolve(self.flags.clone(), Flags::default(), &hardware).unwrap();
+        let clocks = Clocks { wall_ms: sim::wall_ms, now: sim::now };
+        self.errors_at_start.set(self.machine.disk_errors());
+        self.started.set(sim::elapsed());
+        match self.machine.execute(|| serve::start(config, clocks)) {
+            Some(Ok(server)) => *self.server.borrow_mut() = Some(server),
+            Some(Err(why)) => self.exit(Err(why)),
+            None => self.ended(self.planned_crash.get()),
+        }
+    }
+
+    /// Stops the broker as SIGTERM does.
+    pub async fn stop(&self) {
+        let server = self.server.take().expect("only a node that is up is stopped");
+        let (deadline, crashes) = (sim::elapsed() + STOP_SPAN_MAX, self.machine.crashes());
+        self.machine.execute(|| server.stop());
+        while self.machine.is_running() {
+            assert!(sim::elapsed() < deadline, "liveness: a clean stop does not end");
+            sim::sleep(Duration::from_millis(50)).await;
+        }
+        let is_alive = self.machine.crashes() == crashes;
+        match is_alive.then(|| self.machine.execute(|| server.wait())).flatten() {
+            Some(result) => self.exit(result),
+            None => self.ended(self.planned_crash.get()),
+        }
+    }
+
+    pub fn crash(&self, how: Crash) {
+        self.machine.crash(how);
+        self.ended(Some(how));
+    }
+
+    /// Has the process crash in the middle of whatever it does after so many changes of the disk.
+    pub fn crash_after(&self, operations: u64, how: Crash) {
+        self.planned_crash.set(Some(how));
+        self.machine.crash_after(operations, how);
+    }
+
+    /// The process returns from its `main`.
+    fn exit(&self, result: Result<(), String>) {
+        if let Err(why) = result {
+            tracing::info!(why, "the broker exits with an error");
+            assert!(self.had_disk_errors(), "liveness: the broker fails on a sound disk: {why}");
+        }
+        // A clean stop has flushed everything, so a power loss right after it must lose nothing.
+        let is_flushed = !self.had_disk_errors() && sim::random().percent(50);
+        self.machine.crash(if is_flushed { Crash::PowerLoss } else { Crash::Kill });
+        self.ended(None);
+    }
+
+    /// Records what the process that has ended was allowed to lose.
+    fn ended(&self, crash: Option<Crash>) {
+        self.server.take();
+        self.planned_crash.set(None);
+        let (now, losses) = (sim::elapsed(), &mut self.history.borrow_mut().losses);
+        let survives =
+            |loses_cache| if loses_cache { Durability::Synced } else { Durability::Written };
+        if let Some(how) = crash {
+            losses.push(Loss { span: now..now, survives: survives(how == Crash::PowerLoss) });
+        }
+        if self.had_disk_errors() {
+            let survives = survives(self.had_flush_faults.get());
+            losses.push(Loss { span: self.started.get()..now, survives });
+        }
+    }
+}
