@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_shard::buf::Pool;
 use ringlog_storage::producer::ProducerHistory;
-use ringlog_storage::{Log, LogConfig, OpenError, RecoveryHint, RecoveryReport};
+use ringlog_storage::{Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport};
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
@@ -336,11 +336,11 @@ impl Shell {
             };
             let Some(&OpeningLog { hint, of_image, .. }) = self.opening.get(&of) else { continue };
             self.opens += 1;
-            let dir = partition_dir(&topic.name.name, of.index);
+            let name = Arc::clone(&topic.name);
             let (_, config) = self.settings_of(&topic.name.name);
             let data = self.shared.data.clone();
             let open = Box::new(move || {
-                let opened = Log::open(&mut BlockingDisk(data), &dir, config, hint, of.topic);
+                let opened = open_or_replace(BlockingDisk(data), &name, of.index, config, hint);
                 Message::LogOpened { of, opened: Box::new(opened) }
             });
             // No topic is deleted before the image that made it is applied. Later one may be, while
@@ -536,6 +536,28 @@ impl Shell {
         closed.controller = seat.map(Seat::into_machine).zip(metadata_log);
         self.shared.closed.lock().expect("no shard panics while it holds this").push(closed);
         core.stop();
+    }
+}
+
+/// Opens a partition's log. A directory that a deleted topic of the same name left behind, because
+/// the disk refused to rename it, is set aside first, as it would be at a start.
+fn open_or_replace(
+    mut disk: BlockingDisk,
+    topic: &TopicName,
+    index: i32,
+    config: LogConfig,
+    hint: RecoveryHint,
+) -> Opened {
+    let dir = partition_dir(&topic.name, index);
+    match Log::open(&mut disk, &dir, config.clone(), hint, topic.id) {
+        Err(OpenError::TopicId { found, .. }) => {
+            let stray = datadir::stray_dir(&topic.name, index, super::random_uuid());
+            tracing::warn!(dir, found, stray, "a directory of another topic is set aside");
+            let renamed = disk.rename(dir.as_ref(), stray.as_ref());
+            renamed.map_err(|error| OpenError::Disk { path: dir.clone().into(), error })?;
+            Log::open(&mut disk, &dir, config, hint, topic.id)
+        }
+        opened => opened,
     }
 }
 
