@@ -206,7 +206,10 @@ impl<'a> Scanner<'a> {
         if self.buffer.is_empty() || position < self.start || position + wanted as u64 > held {
             let start = block_floor(position);
             let bytes = (size - start).min(SCAN_BYTES as u64) as usize;
-            self.buffer.resize(bytes, 0);
+            if self.buffer.len() < bytes {
+                self.buffer = vec![0; bytes];
+            }
+            self.buffer.truncate(bytes);
             let read = self.disk.read_at(path, start, &mut self.buffer)?;
             self.buffer.truncate(read);
             self.start = start;

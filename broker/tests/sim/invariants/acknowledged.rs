@@ -5,6 +5,11 @@ use crate::history::History;
 pub fn check(history: &History) {
     for (id, batch) in history.batches.iter().enumerate() {
         let Some((offset, request)) = &batch.acknowledged else { continue };
+        // A coordinator that was allowed to lose its state gives out an epoch twice, and a new
+        // batch is then taken for the retry of an old one.
+        if batch.transaction.is_some() && history.may_have_lost(request.end) {
+            continue;
+        }
         let reads = history.reads.get(&batch.partition).into_iter().flatten();
         for read in reads.filter(|read| read.span.start >= request.end) {
             let found = read.batch_at(*offset).map(|it| (it.id, it.header.base_offset));
