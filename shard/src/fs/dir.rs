@@ -71,15 +71,22 @@ pub struct Lock {
 pub struct DataDir(PathBuf);
 
 impl DataDir {
-    /// Names a directory and makes it, with its parents, where it is missing. What is made is
+    /// Names a directory and makes it, with its parents, where it is missing. A new one is
     /// flushed: a power loss would otherwise take the directory with all that is flushed in it.
     pub fn create(path: impl Into<PathBuf>) -> io::Result<DataDir> {
         let dir = DataDir(path.into());
-        let is_missing = |path: &&Path| matches!(DataDir(path.into()).exists(""), Ok(false));
-        let absolute = std::path::absolute(&dir.0)?;
-        let missing = absolute.ancestors().take_while(is_missing).count();
         create_dir_all(&dir.0)?;
-        absolute.ancestors().skip(1).take(missing).try_for_each(sync_dir)?;
+        // Whoever made an empty one, maybe a process that was killed, need not have flushed it.
+        if dir.list("")?.is_empty() {
+            for parent in std::path::absolute(&dir.0)?.ancestors().skip(1) {
+                use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
+                sync_dir(parent).or_else(|error| match error.kind() {
+                    // This parent is not ours to flush, or its file system has no flushes.
+                    InvalidInput | PermissionDenied | ReadOnlyFilesystem => Ok(()),
+                    _ => Err(error),
+                })?;
+            }
+        }
         Ok(dir)
     }
 
