@@ -56,7 +56,7 @@ pub async fn inject(node: &Node) {
         });
     }
     while sim::elapsed() < FAULTY_SPAN {
-        let fault = (!faults.is_empty() && random.percent(25)).then(|| random.pick(&faults));
+        let fault = (!faults.is_empty() && random.percent(30)).then(|| random.pick(&faults));
         if !node.is_up() {
             match fault {
                 Some(Fault::Crash(how)) => node.crash_after(random.range(0..150), how),
@@ -67,7 +67,7 @@ pub async fn inject(node: &Node) {
         } else if let Some(fault) = fault {
             strike(node, fault, &mut random).await;
         }
-        pause(&mut random, 2).await;
+        pause(&mut random, 1).await;
     }
     sim::sleep(Duration::from_millis(SPAN_MS_MAX)).await;
     node.machine.cancel_crash();

@@ -44,7 +44,7 @@ const FAILURES_MAX: usize = 20;
 /// Runs one seed. The error is the message of a violated invariant or of any other panic.
 fn simulate(seed: u64) -> Result<Trace, String> {
     let main = async move {
-        let count = if sim::random().percent(10) { sim::random().range(2..4) } else { 1 };
+        let count = if sim::random().percent(5) { sim::random().range(2..4) } else { 1 };
         let nodes: Vec<_> = (0..count).map(|_| Rc::new(Node::draw())).collect();
         nodes.iter().for_each(|node| sim::spawn(exercise(node.clone())));
         // Every task holds its node until it ends.

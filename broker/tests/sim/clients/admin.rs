@@ -95,14 +95,10 @@ async fn delete_records(client: &mut Client, partition: Partition) -> Outcome {
     let port = client.leader(partition).await?;
     let seen = client.history().reads.get(&partition).and_then(|it| Some(it.last()?.last_stable));
     let before = client.random.range(0..seen.unwrap_or(0).max(0) as u64 / 2 + 1) as i64;
-    let partitions = vec![DeleteRecordsPartition {
-        partition_index: partition.index,
-        offset: before,
-        ..Default::default()
-    }];
-    let topics =
-        vec![DeleteRecordsTopic { name: partition.topic.into(), partitions, ..Default::default() }];
-    let request = DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
+    let partitions =
+        vec![DeleteRecordsPartition { partition_index: partition.index, offset: before }];
+    let topics = vec![DeleteRecordsTopic { name: partition.topic.into(), partitions }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS };
     let response: Outcome<DeleteRecordsResponse> =
         client.call(port, &delete_records::API, 2, &request).await;
     let mut history = client.history();

@@ -54,7 +54,7 @@ impl Consumer {
         let leaders = client.leaders().await?;
         let led = leaders.iter().filter(|(_, port)| **port == leaders[&any]);
         let partitions: Vec<_> = led.map(|(partition, _)| *partition).collect();
-        let wait_ms = client.random.pick(&[0, 1000, 1000]);
+        let wait_ms = client.random.pick(&[0, 1400, 1400]);
         self.fetch(client, &partitions, wait_ms).await
     }
 
@@ -173,7 +173,7 @@ pub async fn list_offset(client: &mut Client, of: Partition, timestamp: i64) -> 
     let port = client.leader(of).await?;
     let partitions =
         vec![ListOffsetsPartition { partition_index: of.index, timestamp, ..Default::default() }];
-    let topics = vec![ListOffsetsTopic { name: of.topic.into(), partitions, ..Default::default() }];
+    let topics = vec![ListOffsetsTopic { name: of.topic.into(), partitions }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
     let response: ListOffsetsResponse = client.call(port, &list_offsets::API, 7, &request).await?;
     let found = &response.topics[0].partitions[0];

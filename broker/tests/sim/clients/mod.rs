@@ -25,7 +25,7 @@ pub const TRANSACTIONAL_IDS: [&str; 2] = ["txn-a", "txn-b"];
 /// The group whose offsets are committed outside transactions.
 pub const PLAIN_GROUP: &str = "plain";
 /// The distance of the moments at which clients and faults act, in microseconds.
-const BEAT_MICROS: u64 = 500_000;
+const BEAT_MICROS: u64 = 1_300_000;
 
 /// Sleeps until shortly after one of the next `beats_max` beats. Because all act around the same
 /// moments, few requests are enough for many races.
@@ -38,7 +38,7 @@ pub async fn pause(random: &mut Random, beats_max: u64) {
 
 /// Starts the clients of the faulty minute.
 pub fn spawn_all(node: &Rc<Node>) {
-    spawn(node, 7, admin::act);
+    spawn(node, 5, admin::act);
     spawn(node, 6, offsets::act);
     for is_idempotent in [true, sim::random().percent(50)] {
         let mut producer = producer::Producer::default();

@@ -132,7 +132,6 @@ impl Producer {
                 acks: -1,
                 timeout_ms: 1000,
                 topic_data: batches.iter().map(Pending::topic_data).collect(),
-                ..Default::default()
             };
             client.send(*port, &produce::API, version, &request);
         }
@@ -161,13 +160,7 @@ impl Producer {
 impl Pending {
     fn topic_data(&self) -> TopicProduceData {
         let Partition { topic, topic_id, index } = self.partition;
-        let data =
-            PartitionProduceData { index, records: Some(self.bytes.clone()), ..Default::default() };
-        TopicProduceData {
-            name: topic.into(),
-            topic_id,
-            partition_data: vec![data],
-            ..Default::default()
-        }
+        let data = PartitionProduceData { index, records: Some(self.bytes.clone()) };
+        TopicProduceData { name: topic.into(), topic_id, partition_data: vec![data] }
     }
 }

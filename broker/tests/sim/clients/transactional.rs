@@ -120,7 +120,7 @@ impl Transactional {
             Step::AddPartition(_) | Step::AddOffsets if self.is_version_2 => Ok(()),
             Step::AddPartition(partition) => {
                 let (name, partitions) = (partition.topic.into(), vec![partition.index]);
-                let topic = AddPartitionsToTxnTopic { name, partitions, ..Default::default() };
+                let topic = AddPartitionsToTxnTopic { name, partitions };
                 let request = AddPartitionsToTxnRequest {
                     v3_and_below_transactional_id: self.id.into(),
                     v3_and_below_producer_id: producer_id,
@@ -143,7 +143,6 @@ impl Transactional {
                     producer_id,
                     producer_epoch,
                     group_id: self.id.into(),
-                    ..Default::default()
                 };
                 let response: AddOffsetsToTxnResponse =
                     client.call(port, &add_offsets_to_txn::API, 3, &request).await?;
@@ -200,7 +199,6 @@ impl Transactional {
             producer_id,
             producer_epoch,
             committed,
-            ..Default::default()
         };
         let version = if self.is_version_2 { end_txn::VERSION_OF_EPOCHS_MIN } else { 3 };
         let response: EndTxnResponse = client.call(port, &end_txn::API, version, &request).await?;
