@@ -42,7 +42,7 @@ const LISTEN_DEFAULT: &str = "127.0.0.1:9092";
 const HTTP_LISTEN_DEFAULT: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9644);
 
-/// How clients find the shard that owns a partition (architecture §3).
+/// How clients find the shard that owns a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Advertise {
@@ -62,7 +62,7 @@ impl Advertise {
     }
 }
 
-/// When a record counts as acknowledged (architecture §5).
+/// When a record counts as acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DurabilityFlag {
@@ -106,7 +106,7 @@ pub enum Io {
     Buffered,
 }
 
-/// How fetched bytes reach the socket (architecture §7).
+/// How fetched bytes reach the socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FetchPath {
@@ -204,7 +204,7 @@ pub struct HttpListen {
     pub is_explicit: bool,
 }
 
-/// What hosts a shard's loop (architecture §8).
+/// What hosts a shard's loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Executor {

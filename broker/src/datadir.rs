@@ -1,8 +1,8 @@
 //! What the data directory is at start, what is to be done to it, and how it is left at a clean
 //! stop.
 //!
-//! The directory is laid out as Kafka's (`kraft.md` A), with two private files at its root, which
-//! Kafka ignores:
+//! The directory is laid out as Kafka's (`broker/KRAFT.md` A), with two private files at its root,
+//! which Kafka ignores:
 //!
 //! ```text
 //! ringlog.properties      format.version=1

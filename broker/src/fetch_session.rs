@@ -1,5 +1,5 @@
 //! Fetch sessions (KIP-227): what a reader has asked for is kept, so that it names only what
-//! changes, and is told only what has changed (rule 49).
+//! changes, and is told only what has changed (rule 49 of `wire/PROTOCOL.md`).
 //!
 //! A session's partitions are *active* or idle. Active ones are looked at by the next fetch; one
 //! that was looked at and has nothing to tell becomes idle, and somebody who sees it move makes it

@@ -41,7 +41,8 @@ pub struct TopicPartition {
 pub enum ProduceFor {
     /// The request under this key, with acks = 1 or all.
     Request(Key, Acks),
-    /// Nobody, but this connection ends if any part is refused: acks = 0 (rule 11).
+    /// Nobody, but this connection ends if any part is refused: acks = 0 (rule 11 of
+    /// `wire/PROTOCOL.md`).
     Nobody(ConnId),
 }
 

@@ -200,8 +200,9 @@ impl<M: Memory> Partition<M> {
     }
 
     /// Whether a batch may be appended without asking its transaction's coordinator: it is in none,
-    /// or that is open here already, or the topic does not ask (rule 33). With version 2 of
-    /// transactions it always does: nobody else tells the coordinator of the partition (rule 34).
+    /// or that is open here already, or the topic does not ask (rule 33 of `wire/PROTOCOL.md`).
+    /// With version 2 of transactions it always does: nobody else tells the coordinator of the
+    /// partition (rule 34).
     pub fn transaction_is_verified(&self, header: &BatchHeader, origin: Origin) -> bool {
         let is_asked = self.rules.verifies_transactions || origin == Origin::ClientOfVersion2;
         !header.is_transactional()
@@ -374,7 +375,8 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    /// Ends a producer's transaction here, for a coordinator of that transaction version (rule 35).
+    /// Ends a producer's transaction here, for a coordinator of that transaction version (rule 35
+    /// of `wire/PROTOCOL.md`).
     ///
     /// # Errors
     /// Kafka's code; nothing was appended.
@@ -472,7 +474,7 @@ impl<M: Memory> Partition<M> {
     /// What a fetch of `from` may be given now: whole batches below what it may see.
     ///
     /// # Errors
-    /// Kafka's code (rule 48).
+    /// Kafka's code (rule 48 of `wire/PROTOCOL.md`).
     pub fn read(
         &self,
         from: i64,
@@ -494,7 +496,8 @@ impl<M: Memory> Partition<M> {
     }
 
     /// Deletes every record before `before`, -1 = the high watermark; gives back the first offset
-    /// that is left. Whoever waits for more is woken: its offset may be gone (rule 64).
+    /// that is left. Whoever waits for more is woken: its offset may be gone (rule 64 of
+    /// `wire/PROTOCOL.md`).
     ///
     /// # Errors
     /// POLICY_VIOLATION for a log that is compacted only, OFFSET_OUT_OF_RANGE above the high
@@ -540,7 +543,8 @@ impl<M: Memory> Partition<M> {
     }
 
     /// Where the largest epoch at or below `epoch` ends; `None` when there is none, or none that
-    /// new (rule 52). The present epoch is known from its first moment, before its first batch.
+    /// new (rule 52 of `wire/PROTOCOL.md`). The present epoch is known from its first moment,
+    /// before its first batch.
     pub fn end_of_epoch(&self, epoch: i32) -> Option<EpochEnd> {
         let end_offset = self.log.end_offset();
         let written = self.log.epochs().latest().map_or(-1, |latest| latest.epoch);
@@ -554,7 +558,8 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    /// Checks the leader epoch that a client believes in (KIP-320); -1 is not checked (rule 51).
+    /// Checks the leader epoch that a client believes in (KIP-320); -1 is not checked (rule 51 of
+    /// `wire/PROTOCOL.md`).
     pub fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
         match epoch {
             -1 => Ok(()),

@@ -3,7 +3,7 @@
 //!
 //! The start: lock → classify and format the directory → fold the metadata log → lead in a new
 //! epoch (its records are on disk before anything is served) → open every partition's log, several
-//! at a time → run. The stop is Kafka's (`kraft.md` A5): logs closed, the controller's last
+//! at a time → run. The stop is Kafka's (`broker/KRAFT.md` A5): logs closed, the controller's last
 //! records, checkpoints, the marker last.
 
 use std::collections::{BTreeMap, HashMap};

@@ -1,8 +1,8 @@
 //! One connection as a state machine: bytes in, whole frames out; replies in any order in, request
 //! order out.
 //!
-//! Invariants: replies leave in the order of their requests (rule 11); memory grows only with bytes
-//! that really arrived, never with a length that a client claims; at most
+//! Invariants: replies leave in the order of their requests (rule 11 of `wire/PROTOCOL.md`); memory
+//! grows only with bytes that really arrived, never with a length that a client claims; at most
 //! [`INFLIGHT_PER_CONNECTION_MAX`] requests wait for their replies, more stay unread; replies that
 //! wait for an earlier one are counted.
 

@@ -1,6 +1,6 @@
 //! What a producer may send: Kafka's checks of one partition's records, before the log sees them.
 //!
-//! Rules 14, 15, 17-20 of `shared/protocol.md`; K: `ProduceRequest.validateRecords`,
+//! Rules 14, 15, 17-20 of `wire/PROTOCOL.md`; in Kafka: `ProduceRequest.validateRecords`,
 //! `UnifiedLog.analyzeAndValidateRecords`, `LogValidator`, in this order: is it one batch that the
 //! version may carry → its header, size and CRC → its records, opened if they are compressed (with
 //! `ringlog.validation=header`, compressed records are not opened) → stamped or compressed anew, if
@@ -99,8 +99,8 @@ pub fn check<'a>(
     }
 }
 
-/// Rule 14: exactly one batch, of a format and a compression that the version may carry. What
-/// follows it and is no whole batch is passed over, as Kafka does.
+/// Rule 14 of `wire/PROTOCOL.md`: exactly one batch, of a format and a compression that the version
+/// may carry. What follows it and is no whole batch is passed over, as Kafka does.
 fn only_batch(records: &[u8], produce_version: i16) -> Result<Batch<'_>, Refusal> {
     let Some((first, rest)) = next_batch(records)? else {
         return Err((ErrorCode::InvalidRecord, "Expected one record batch, found none.").into());
@@ -121,7 +121,7 @@ fn only_batch(records: &[u8], produce_version: i16) -> Result<Batch<'_>, Refusal
 
 type BatchAndRest<'a> = (&'a [u8], &'a [u8]);
 
-/// The bytes of the batch at the start, whatever its format, and what follows. K:
+/// The bytes of the batch at the start, whatever its format, and what follows. In Kafka:
 /// `ByteBufferLogInputStream`.
 fn next_batch(bytes: &[u8]) -> Result<Option<BatchAndRest<'_>>, Refusal> {
     let Some(&[a, b, c, d]) = bytes.get(LENGTH_AT..OVERHEAD_BYTES) else { return Ok(None) };
@@ -182,7 +182,8 @@ fn compressed(batch: &Batch<'_>, around: Around<'_>, codecs: &mut Codecs) -> Res
     Ok(summary.max_timestamp)
 }
 
-/// Rule 20: the records under the topic's own compression, checked on the way.
+/// Rule 20 of `wire/PROTOCOL.md`: the records under the topic's own compression, checked on the
+/// way.
 #[cold]
 fn recompressed<'a>(
     batch: &Batch<'_>,
@@ -197,8 +198,8 @@ fn recompressed<'a>(
     Ok(stamped(Batch::from_parts(header, codecs.body()), around, summary.max_timestamp))
 }
 
-/// Rule 17, and Kafka's care for the header: the largest timestamp is what the records say, or the
-/// broker's time.
+/// Rule 17 of `wire/PROTOCOL.md`, and Kafka's care for the header: the largest timestamp is what
+/// the records say, or the broker's time.
 #[inline]
 fn stamped<'a>(batch: Batch<'a>, around: Around<'_>, max_timestamp: i64) -> Batch<'a> {
     let kind = around.rules.timestamp_type;
@@ -214,8 +215,8 @@ fn stamped<'a>(batch: Batch<'a>, around: Around<'_>, max_timestamp: i64) -> Batc
     Batch::from_parts(header, batch.body())
 }
 
-/// Rules 15 and 18, by what the walk found; only a batch that breaks one is looked at again, record
-/// by record.
+/// Rules 15 and 18 of `wire/PROTOCOL.md`, by what the walk found; only a batch that breaks one is
+/// looked at again, record by record.
 #[inline]
 fn check_records(
     batch: &Batch<'_>,
@@ -273,8 +274,8 @@ fn find_problems(
     Err(Refusal { code: code.expect("it was just matched"), why, records })
 }
 
-/// Rule 15: where the broker sets the time, a client must not say that it has. Where it does not,
-/// the mark is taken away ([`stamped`]).
+/// Rule 15 of `wire/PROTOCOL.md`: where the broker sets the time, a client must not say that it
+/// has. Where it does not, the mark is taken away ([`stamped`]).
 fn is_marked(header: &BatchHeader, rules: &TopicRules) -> bool {
     let ours = TimestampType::LogAppendTime;
     rules.timestamp_type == ours && header.timestamp_type() == ours

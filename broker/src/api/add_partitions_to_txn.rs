@@ -1,7 +1,7 @@
 //! AddPartitionsToTxn · key 24 · v0–5.  v2: PRODUCER_FENCED.  v3: flexible; the last for clients.
 //! v4: several transactions, for brokers that verify them.
 //!
-//! All of a transaction's partitions or none (rule 37).
+//! All of a transaction's partitions or none (rule 37 of `wire/PROTOCOL.md`).
 
 use std::collections::BTreeMap;
 

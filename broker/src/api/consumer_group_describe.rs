@@ -1,6 +1,6 @@
 //! ConsumerGroupDescribe · key 69 · v0–1
 //!
-//! v1: which protocol each member speaks (KIP-848, KIP-1099; rule 75).
+//! v1: which protocol each member speaks (KIP-848, KIP-1099; rule 75 of `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,

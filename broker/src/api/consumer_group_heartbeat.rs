@@ -1,6 +1,7 @@
 //! ConsumerGroupHeartbeat · key 68 · v0–1
 //!
-//! v1: regular expressions; member ids made by clients (KIP-848, KIP-1082; rule 75).
+//! v1: regular expressions; member ids made by clients (KIP-848, KIP-1082; rule 75 of
+//! `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,

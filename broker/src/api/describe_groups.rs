@@ -1,7 +1,7 @@
 //! DescribeGroups · key 15 · v0–6
 //!
 //! v3: what the client may do.  v4: static members.  v5: flexible.  v6: GROUP_ID_NOT_FOUND instead
-//! of the state Dead (rule 74).
+//! of the state Dead (rule 74 of `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,

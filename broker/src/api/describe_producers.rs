@@ -1,8 +1,8 @@
 //! DescribeProducers · key 61 · v0.
 //!
-//! Who has produced idempotently, as the partition's table of producers remembers it (rule 43). An
-//! owner tells [`super::asks::PRODUCERS_TOLD_MAX`] of them at most: the partitions beyond that get
-//! UNKNOWN_SERVER_ERROR, and are to be asked about apart.
+//! Who has produced idempotently, as the partition's table of producers remembers it (rule 43 of
+//! `wire/PROTOCOL.md`). An owner tells [`super::asks::PRODUCERS_TOLD_MAX`] of them at most: the
+//! partitions beyond that get UNKNOWN_SERVER_ERROR, and are to be asked about apart.
 
 use ringlog_wire::api::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,

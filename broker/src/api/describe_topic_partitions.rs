@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions · key 75 · v0 (KIP-966, rule 66).
+//! DescribeTopicPartitions · key 75 · v0 (KIP-966, rule 66 of `wire/PROTOCOL.md`).
 //!
 //! Topics ascend by name, each once; a page ends after so many partitions and says where the next
 //! begins. A topic that does not exist costs the page nothing. Operations are always told.

@@ -1,7 +1,8 @@
 //! ElectLeaders · key 43 · v0–2.  v1: unclean elections; an error for the whole answer.
 //!
-//! One node leads all that it keeps, so no election is ever needed (rule 65). As in Kafka, who asks
-//! for all partitions is told of none that needs none, and who names some is told of each.
+//! One node leads all that it keeps, so no election is ever needed (rule 65 of `wire/PROTOCOL.md`).
+//! As in Kafka, who asks for all partitions is told of none that needs none, and who names some is
+//! told of each.
 
 use ringlog_wire::api::elect_leaders::{
     ELECTION_PREFERRED, ELECTION_UNCLEAN, ElectLeadersRequest, ElectLeadersResponse,

@@ -1,7 +1,8 @@
 //! EndTxn · key 26 · v0–5.  v2: PRODUCER_FENCED.  v3: flexible.  v5: every transaction has an epoch
 //! of its own, which the answer tells (KIP-890).
 //!
-//! Answered when the decision is durable, before the markers are written (rule 34).
+//! Answered when the decision is durable, before the markers are written (rule 34 of
+//! `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::end_txn::{EndTxnRequest, EndTxnResponse};
 

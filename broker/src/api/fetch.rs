@@ -3,10 +3,10 @@
 //!
 //! The path: one *pass* reads what there is, from each partition's memory, from its files, or from
 //! the owner's shard; if that is not enough yet, the fetch watches its partitions and another pass
-//! runs when a high watermark moves (rule 45). Nothing polls. A connection has one fetch in
-//! progress ([`crate::session::Stall::Replies`]), and one of many partitions rests between passes.
-//! A fetch that another shard asks for is the same thing with another [`Origin`]; one that goes on
-//! with a session (KIP-227) looks at less ([`sessions`]).
+//! runs when a high watermark moves (rule 45 of `wire/PROTOCOL.md`). Nothing polls. A connection
+//! has one fetch in progress ([`crate::session::Stall::Replies`]), and one of many partitions rests
+//! between passes. A fetch that another shard asks for is the same thing with another [`Origin`];
+//! one that goes on with a session (KIP-227) looks at less ([`sessions`]).
 
 mod aborted;
 mod enough;
@@ -63,7 +63,7 @@ enum Origin {
     },
 }
 
-/// How much of what it asks for the reader wants to be told (rule 49).
+/// How much of what it asks for the reader wants to be told (rule 49 of `wire/PROTOCOL.md`).
 #[derive(Clone, Copy, Debug)]
 enum Reader {
     /// All of it.
@@ -123,7 +123,8 @@ pub struct PendingFetch {
 }
 
 impl PendingFetch {
-    /// Whether it need not wait for more (rules 45 and 46). What costs more is asked later.
+    /// Whether it need not wait for more (rules 45 and 46 of `wire/PROTOCOL.md`). What costs more
+    /// is asked later.
     fn is_enough(&self, now: Instant) -> bool {
         let told = |r: &Fetched| !r.error.is_none() || r.diverging.is_some();
         let bytes: usize = self.results.iter().map(Fetched::bytes).sum();
@@ -729,8 +730,8 @@ impl Shell {
 }
 
 /// Keeps the answer within `bytes_max`, in request order; the first partition that has anything
-/// gives at least what it has (rule 47). Only partitions read side by side on several shards can go
-/// beyond.
+/// gives at least what it has (rule 47 of `wire/PROTOCOL.md`). Only partitions read side by side on
+/// several shards can go beyond.
 fn within(
     mut results: Vec<Fetched>,
     asks: &[(FetchAsk, Result<Place, ErrorCode>)],
@@ -785,7 +786,8 @@ fn reply(
                 last_stable_offset: fetched.last_stable,
                 log_start_offset: fetched.log_start,
                 high_watermark: fetched.high_watermark,
-                // An empty list and none are not the same to readers (rule 49b).
+                // An empty list and none are not the same to readers (rule 49b of
+                // `wire/PROTOCOL.md`).
                 aborted_transactions: is_committed.then_some(&aborted[..]),
                 diverging_epoch: fetched.diverging,
                 current_leader: leader,

@@ -1,6 +1,6 @@
 //! Heartbeat · key 12 · v0–4
 //!
-//! v3: static members.  v4: flexible (rule 70).
+//! v3: static members.  v4: flexible (rule 70 of `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::error::ErrorCode;

@@ -4,7 +4,7 @@
 //! v6: flexible.  v7: protocol type and name.  v8: reason.  v9: the leader may skip assigning
 //! (KIP-814).
 //!
-//! Answered when the group has its next generation (rules 68, 69, 71).
+//! Answered when the group has its next generation (rules 68, 69, 71 of `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupResponse};
 

@@ -1,6 +1,7 @@
 //! LeaveGroup · key 13 · v0–5
 //!
-//! v3: several members, static ones by their names (rule 71).  v4: flexible.  v5: reason.
+//! v3: several members, static ones by their names (rule 71 of `wire/PROTOCOL.md`).  v4: flexible.
+//! v5: reason.
 
 use ringlog_wire::api::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
 

@@ -1,11 +1,12 @@
 //! ListOffsets · key 2 · v1–11.  v4: leader epochs.  v7: -3, the record with the largest timestamp.
 //! v8: -4.  v9: -5. v11: -6.
 //!
-//! Nothing is tiered, so -4 is the earliest offset and -5, -6 are "none" (rule 55). A time is
-//! answered by the first record at or after it, or by -1 without an error (rule 56). Readers of
-//! committed records are told of nothing at or after the last stable offset. What is not in
-//! memory is read from the index and the segment, step by step, without waiting; a compressed batch
-//! is opened on the helper thread. A search ends with its client's connection.
+//! Nothing is tiered, so -4 is the earliest offset and -5, -6 are "none" (rule 55 of
+//! `wire/PROTOCOL.md`). A time is answered by the first record at or after it, or by -1 without an
+//! error (rule 56). Readers of committed records are told of nothing at or after the last stable
+//! offset. What is not in memory is read from the index and the segment, step by step, without
+//! waiting; a compressed batch is opened on the helper thread. A search ends with its client's
+//! connection.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -113,7 +114,8 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     Outcome::Parked
 }
 
-/// Partitions that a request names more than once: none of these is answered (rule 57).
+/// Partitions that a request names more than once: none of these is answered (rule 57 of
+/// `wire/PROTOCOL.md`).
 fn named_twice(view: &ListOffsetsRequest) -> HashSet<(&str, i32)> {
     let mut seen = HashSet::new();
     let mut twice = HashSet::new();
@@ -128,7 +130,7 @@ fn named_twice(view: &ListOffsetsRequest) -> HashSet<(&str, i32)> {
     twice
 }
 
-/// Whether a version knows a special timestamp (rule 55).
+/// Whether a version knows a special timestamp (rule 55 of `wire/PROTOCOL.md`).
 fn speaks(version: i16, timestamp: i64) -> bool {
     match timestamp {
         0.. | LATEST | EARLIEST => true,

@@ -1,4 +1,5 @@
-//! ListPartitionReassignments · key 46 · v0: nothing moves on one node (rule 65).
+//! ListPartitionReassignments · key 46 · v0: nothing moves on one node (rule 65 of
+//! `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,

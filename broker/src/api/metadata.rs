@@ -56,8 +56,8 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     Outcome::Parked
 }
 
-/// True when fields say what the version does not allow (rule 59): v10 and v11 carry ids and null
-/// names that mean nothing yet, and later ones need either an id or a name.
+/// True when fields say what the version does not allow (rule 59 of `wire/PROTOCOL.md`): v10 and
+/// v11 carry ids and null names that mean nothing yet, and later ones need either an id or a name.
 fn is_contradictory(version: i16, view: &MetadataRequest) -> bool {
     let named_by = |topic: &MetadataRequestTopic| match version {
         ..12 => topic.name.is_some() && topic.topic_id.is_zero(),

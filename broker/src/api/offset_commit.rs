@@ -3,7 +3,7 @@
 //! v3: throttle time.  v5: no retention time any more.  v6: leader epochs.  v7: static members.
 //! v8: flexible.  v9: member epochs of consumer groups (KIP-848).  v10: topic ids.
 //!
-//! Answered when the offsets are durable (rules 70, 73).
+//! Answered when the offsets are durable (rules 70, 73 of `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,

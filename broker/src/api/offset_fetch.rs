@@ -2,7 +2,7 @@
 //! v6: flexible.  v7: only stable offsets (KIP-447).  v8: many groups at once.  v9: member epochs
 //! (KIP-848).  v10: topic ids.
 //!
-//! Offsets that are not known are -1 without an error (rule 73).
+//! Offsets that are not known are -1 without an error (rule 73 of `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,

@@ -1,5 +1,6 @@
-//! What a client may do, as Kafka writes it: a bit for each operation (rule 60). Nobody is refused
-//! anything while there are no access rules, so everybody may do all that can be done.
+//! What a client may do, as Kafka writes it: a bit for each operation (rule 60 of
+//! `wire/PROTOCOL.md`). Nobody is refused anything while there are no access rules, so everybody
+//! may do all that can be done.
 
 /// Not asked for.
 pub const UNKNOWN: i32 = ringlog_wire::api::metadata::OPERATIONS_UNKNOWN;

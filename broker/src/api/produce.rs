@@ -1,12 +1,12 @@
-//! Produce · key 0 · v3–13, advertised from 0 (rule 5).  v8: error messages.  v10: who leads
-//! instead (KIP-951).  v12: transactions of version 2.  v13: topics by id.
+//! Produce · key 0 · v3–13, advertised from 0 (rule 5 of `wire/PROTOCOL.md`).  v8: error messages.
+//! v10: who leads instead (KIP-951).  v12: transactions of version 2.  v13: topics by id.
 //!
 //! The path: walk the request in place → for each partition, check the batch, append it to its log
 //! (here, or on the owner's shard over the bus) → wait until each is durable → answer in one piece.
-//! acks = 0 is answered by silence, and by closing the connection when anything went wrong (rule
-//! 11). What all batches of a request open to is bounded on each shard by [`INFLATED_BYTES_MAX`],
-//! and counts as the connection's share of the turn. A batch that begins a transaction in its
-//! partition waits for the transaction's coordinator first ([`verify`]).
+//! acks = 0 is answered by silence, and by closing the connection when anything went wrong (rule 11
+//! of `wire/PROTOCOL.md`). What all batches of a request open to is bounded on each shard by
+//! [`INFLATED_BYTES_MAX`], and counts as the connection's share of the turn. A batch that begins a
+//! transaction in its partition waits for the transaction's coordinator first ([`verify`]).
 
 pub mod verify;
 
@@ -130,7 +130,7 @@ struct Plan {
     refusal: Option<Refusal>,
     /// The reason, if it goes before whether a partition is there.
     refused_first: bool,
-    /// Kafka's own tools may write to the coordinators' topics (rule 24).
+    /// Kafka's own tools may write to the coordinators' topics (rule 24 of `wire/PROTOCOL.md`).
     is_admin: bool,
     /// Parts for other shards, by shard.
     remote: Vec<(usize, Vec<ProducePart>)>,
@@ -208,8 +208,8 @@ fn refuse_all(view: &RequestView<'_>) -> Option<Refusal> {
     None
 }
 
-/// What a request with transactional records must have: a transactional id, and one producer. K:
-/// `KafkaApis.handleProduceRequest`, `ReplicaManager.handleProduceAppend`.
+/// What a request with transactional records must have: a transactional id, and one producer. In
+/// Kafka: `KafkaApis.handleProduceRequest`, `ReplicaManager.handleProduceAppend`.
 fn refuse_transaction(view: &RequestView<'_>, landed: Option<&[u8]>) -> Option<Refusal> {
     let records = view.topics().flat_map(|topic| topic.partitions()).map(|it| it.records);
     let (is_transactional, _, several) = producers_of(records.chain([landed]));

@@ -1,6 +1,7 @@
 //! SyncGroup · key 14 · v0–5
 //!
-//! v3: static members.  v4: flexible.  v5: protocol type and name are checked (rule 69).
+//! v3: static members.  v4: flexible.  v5: protocol type and name are checked (rule 69 of
+//! `wire/PROTOCOL.md`).
 //!
 //! Answered when the group's leader has said who does what.
 

@@ -4,7 +4,7 @@
 //!
 //! The group's shard asks the transaction's coordinator first whether the transaction has the
 //! group's partition (`shell/coordinators/offsets.rs`), then the group's coordinator takes the
-//! offsets. They count when the transaction's marker says so (rules 40, 41).
+//! offsets. They count when the transaction's marker says so (rules 40, 41 of `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,

@@ -1,9 +1,9 @@
 //! WriteTxnMarkers · key 27 · v1–2.  v2: the transaction's version (KIP-1228).
 //!
 //! Ends transactions in partitions: asked by their coordinators, and by administrators who abort
-//! what no coordinator knows of (`kafka-transactions abort`, rule 43). Answered when every marker
-//! is on all replicas, marker by marker as they were asked (Kafka puts together what names the same
-//! producer twice).
+//! what no coordinator knows of (`kafka-transactions abort`, rule 43 of `wire/PROTOCOL.md`).
+//! Answered when every marker is on all replicas, marker by marker as they were asked (Kafka puts
+//! together what names the same producer twice).
 
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::write_txn_markers::{

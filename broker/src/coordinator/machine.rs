@@ -111,7 +111,7 @@ pub struct Markers {
     pub coordinator_epoch: i32,
     /// Committed or aborted.
     pub committed: bool,
-    /// How the epoch is judged (rule 35).
+    /// How the epoch is judged (rule 35 of `wire/PROTOCOL.md`).
     pub transaction_version: i8,
     /// Where to: topics and partitions.
     pub partitions: Vec<(String, i32)>,

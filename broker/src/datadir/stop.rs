@@ -1,6 +1,6 @@
-//! A clean stop, in Kafka's order (`kraft.md` A5): high watermarks, then every log closed, then
-//! recovery points and log starts, the marker last. And the names of directories whose partition is
-//! gone.
+//! A clean stop, in Kafka's order (`broker/KRAFT.md` A5): high watermarks, then every log closed,
+//! then recovery points and log starts, the marker last. And the names of directories whose
+//! partition is gone.
 //!
 //! Invariant: the marker is written only when every log was closed without an error; without it
 //! Kafka and Ringlog recover by themselves, with it they believe.

@@ -1,4 +1,4 @@
-//! ListGroups, DescribeGroups, DeleteGroups, OffsetDelete (rule 74).
+//! ListGroups, DescribeGroups, DeleteGroups, OffsetDelete (rule 74 of `wire/PROTOCOL.md`).
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! OffsetCommit and TxnOffsetCommit (rules 40, 41, 70).
+//! OffsetCommit and TxnOffsetCommit (rules 40, 41, 70 of `wire/PROTOCOL.md`).
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! One group of an OffsetFetch (rules 40, 73).
+//! One group of an OffsetFetch (rules 40, 73 of `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::offset_fetch::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponseGroup,

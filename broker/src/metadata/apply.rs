@@ -1,4 +1,4 @@
-//! What each record does to an image: the table of `kraft.md` B4, one function a record.
+//! What each record does to an image: the table of `broker/KRAFT.md` B4, one function a record.
 //!
 //! Invariant: a record is checked whole before it changes anything.
 

@@ -1,4 +1,4 @@
-//! Records as the batches that the metadata log holds (`kraft.md` B1, B2).
+//! Records as the batches that the metadata log holds (`broker/KRAFT.md` B1, B2).
 //!
 //! Invariants: uncompressed, no producer, CreateTime; `partition_leader_epoch` is the raft epoch;
 //! control records never share a batch with others. Every record is written in the version that

@@ -1,5 +1,5 @@
-//! The records with which a node begins and ends its work (`kraft.md` B3, and Kafka 4.3.1's own
-//! log).
+//! The records with which a node begins and ends its work (`broker/KRAFT.md` B3, and Kafka 4.3.1's
+//! own log).
 //!
 //! A fresh log: LeaderChange, KRaftVersion, Voters · the bootstrap transaction · RegisterController
 //! · RegisterBroker (fenced) · unfence. A later start: LeaderChange · RegisterController ·

@@ -1,4 +1,4 @@
-//! How records become an [`Image`] (`kraft.md` B4, B5): batch by batch, in the log's order.
+//! How records become an [`Image`] (`broker/KRAFT.md` B4, B5): batch by batch, in the log's order.
 //!
 //! Invariants:
 //! - Offsets only grow. What the image does not hold (ACLs, quotas, SCRAM, tokens) is passed over
@@ -182,7 +182,7 @@ impl Fold {
     }
 
     /// Folds a snapshot: what the records up to `end` have left, in batches with offsets of their
-    /// own (`kraft.md` B7).
+    /// own (`broker/KRAFT.md` B7).
     pub fn of_snapshot(cluster_id: &str, bytes: &[u8], end: Position) -> Result<Fold, FoldError> {
         let mut fold = Fold::new(Image::new(cluster_id));
         let mut rest = bytes;

@@ -1,5 +1,5 @@
-//! The two snapshot-shaped files that `kafka-storage format --standalone` leaves (`kraft.md` A1,
-//! A7).
+//! The two snapshot-shaped files that `kafka-storage format --standalone` leaves (`broker/KRAFT.md`
+//! A1, A7).
 //!
 //! ```text
 //! bootstrap.checkpoint     header | FeatureLevel* | footer

@@ -1,4 +1,6 @@
 //! A partition alone: one log on a simulated disk.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use ringlog_storage::sim::{Fault, FaultPoint, SimDisk, SimMemory};
 use ringlog_storage::{DiskErrorKind, Durability, LogConfig, RecoveryHint};

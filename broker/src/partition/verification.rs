@@ -1,5 +1,6 @@
 //! Transactions of which a log knows nothing yet. Their coordinator is asked before their first
-//! batch is appended (rules 33 and 34): what it does not know of, it would never end.
+//! batch is appended (rules 33 and 34 of `wire/PROTOCOL.md`): what it does not know of, it would
+//! never end.
 //!
 //! Invariant: an answer counts only under the guard with which it was asked for. When the
 //! transaction has got its first batch, or has ended, the guard is gone: an answer that is late

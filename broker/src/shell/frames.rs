@@ -170,7 +170,8 @@ impl Shell {
         Frame::Handled
     }
 
-    /// Rules 1 and 8: ApiVersions of any version is answered, anything else closes the connection.
+    /// Rules 1 and 8 of `wire/PROTOCOL.md`: ApiVersions of any version is answered, anything else
+    /// closes the connection.
     fn unserved_version(
         &mut self,
         core: &mut ShardCore,

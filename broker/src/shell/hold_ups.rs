@@ -4,7 +4,7 @@
 //! it kept, and does nothing else until then. So with `--io auto` a log's flushes and cuts begin
 //! when no write past the page cache is in flight; from when one is wanted until it has ended all
 //! shards write through the page cache, into files that get no space ahead, and the kernel is not
-//! asked to write back: each of these would wait for the disk. ARCHITECTURE.md has the figures.
+//! asked to write back: each of these would wait for the disk. `perf/DECISIONS.md` has the figures.
 //!
 //! Logs with `durability=synced` take no part: whoever writes to them waits for flushes.
 //!

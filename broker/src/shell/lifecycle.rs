@@ -84,7 +84,7 @@ pub(super) struct Ending {
     is_done: bool,
 }
 
-/// The metadata topic's own id (`kraft.md` A6).
+/// The metadata topic's own id (`broker/KRAFT.md` A6).
 pub const METADATA_TOPIC_ID: Uuid = Uuid(1u128.to_be_bytes());
 
 /// Logs that a shard has opened at once: what others want of the same helper threads, a new segment

@@ -5,7 +5,8 @@
 //! (30 ms). So while a shard writes past the page cache, what it reads at a time is bounded, and
 //! after a read the disk is left to the writers for some times as long as they had to wait.
 //! Who writes without waiting costs readers nothing, and readers rest only while they get more than
-//! twice what is written, or nobody would catch up on a slow disk. ARCHITECTURE.md has the figures.
+//! twice what is written, or nobody would catch up on a slow disk. `perf/DECISIONS.md` has the
+//! figures.
 //!
 //! A coordinator that reads its log goes before all others and rests for nobody: whole groups wait
 //! for it. Nor does a read that has waited for long, or its client would give up and ask again.

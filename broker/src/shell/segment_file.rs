@@ -8,7 +8,7 @@
 //! `--io auto` writes go through the page cache while they are small and little comes to their log
 //! and to all such logs of the shard, by wider [`Limits`] while the disk keeps direct writes
 //! waiting; every other write goes past it.
-//! ARCHITECTURE.md has the figures ("Measured decisions").
+//! `perf/DECISIONS.md` has the figures.
 //!
 //! A small write is a copy in memory, and the shard makes it itself as long as that is quick: a
 //! file system that will not promise not to wait (ext4) has the ring wake a worker for each.

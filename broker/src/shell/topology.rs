@@ -1,6 +1,5 @@
 //! What clients are told of who leads what: the translation between the metadata log, which knows
-//! nodes, and the outside, which with `advertise = shard` sees every shard as a broker
-//! (architecture §3).
+//! nodes, and the outside, which with `advertise = shard` sees every shard as a broker.
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@
 //! A direct write costs the same whether it holds one request or ten, and a disk serves only so
 //! many at a time. So of the logs that are at rest few begin to write at once; to the others come
 //! more requests meanwhile, and one write takes them all. A log that writes already goes on: what
-//! may join, the log itself decides. ARCHITECTURE.md has the figures ("Measured decisions").
+//! may join, the log itself decides. `perf/DECISIONS.md` has the figures.
 //!
 //! With `durability=memory` nobody waits for a write. Such a log writes once in a while what it has
 //! taken, or a small request's answer would wait behind a write of its own.

@@ -1,7 +1,8 @@
 //! AddPartitionsToTxn, AddOffsetsToTxn, and the question that a partition's leader asks at Produce.
 //!
 //! Under the first transaction version a client adds its partitions by request and the leader only
-//! looks whether it did (rule 33); under the second, the leader adds them (rule 34).
+//! looks whether it did (rule 33 of `wire/PROTOCOL.md`); under the second, the leader adds them
+//! (rule 34).
 
 use std::sync::Arc;
 

@@ -50,7 +50,8 @@ pub enum Command {
         coordinator_epoch: i32,
         /// Committed or aborted.
         committed: bool,
-        /// How the epoch is judged at the partition: 0, or 2 when it must be a new one (rule 35).
+        /// How the epoch is judged at the partition: 0, or 2 when it must be a new one (rule 35 of
+        /// `wire/PROTOCOL.md`).
         transaction_version: i8,
         /// Where to.
         partitions: Vec<(String, i32)>,

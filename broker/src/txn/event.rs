@@ -36,7 +36,7 @@ pub enum Event {
         /// One transaction of the request; versions 0 to 3 have one only.
         transaction: AddPartitionsToTxnTransaction,
         /// Partitions that cannot be added, and why: unknown, or forbidden. One is enough to add
-        /// none (rule 37).
+        /// none (rule 37 of `wire/PROTOCOL.md`).
         refused: Refused,
     },
     /// A group's offsets become part of a transaction.

@@ -57,7 +57,8 @@ pub type ProducerIds<'a> = &'a mut dyn FnMut() -> Option<i64>;
 /// No producer id is at hand: Kafka's code for it, which clients retry.
 const NO_PRODUCER_ID_AT_HAND: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
 
-/// Clients whose request is older than PRODUCER_FENCED know only INVALID_PRODUCER_EPOCH (rule 42).
+/// Clients whose request is older than PRODUCER_FENCED know only INVALID_PRODUCER_EPOCH (rule 42 of
+/// `wire/PROTOCOL.md`).
 fn fenced_since(first: i16, version: i16, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced if version < first => ErrorCode::InvalidProducerEpoch,

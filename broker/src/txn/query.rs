@@ -1,4 +1,5 @@
-//! DescribeTransactions and ListTransactions, for one partition's transactional ids (rule 43).
+//! DescribeTransactions and ListTransactions, for one partition's transactional ids (rule 43 of
+//! `wire/PROTOCOL.md`).
 
 use ringlog_wire::api::describe_transactions::{TopicData, TransactionState};
 use ringlog_wire::api::list_transactions;

@@ -1,6 +1,6 @@
 //! What readers of committed records are told beside them: the aborted transactions that these
-//! records meet (rule 39). They lie in memory, or in the index of the segment that holds their
-//! markers, which is read on the helper thread.
+//! records meet (rule 39 of `wire/PROTOCOL.md`). They lie in memory, or in the index of the segment
+//! that holds their markers, which is read on the helper thread.
 //!
 //! Invariant: records leave only with all that was aborted among them, or not at all.
 

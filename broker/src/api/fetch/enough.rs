@@ -1,4 +1,4 @@
-//! When a fetch need not wait for more (rules 45 and 46).
+//! When a fetch need not wait for more (rules 45 and 46 of `wire/PROTOCOL.md`).
 
 use ringlog_wire::batch::OVERHEAD_BYTES;
 

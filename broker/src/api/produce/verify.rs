@@ -1,5 +1,5 @@
-//! Transactional batches that begin something in their partition: they wait until the
-//! transaction's coordinator has said that the partition is part of it (rules 33 and 34).
+//! Transactional batches that begin something in their partition: they wait until the transaction's
+//! coordinator has said that the partition is part of it (rules 33 and 34 of `wire/PROTOCOL.md`).
 //!
 //! Invariants: batches of one producer for one partition are appended in the order in which they
 //! came, for those that come later wait for the same answer; what waits is bounded by

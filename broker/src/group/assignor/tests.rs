@@ -1,4 +1,6 @@
 //! Properties of every answer, over random groups; and some answers in full.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

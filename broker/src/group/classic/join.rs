@@ -1,4 +1,4 @@
-//! JoinGroup (rule 68).
+//! JoinGroup (rule 68 of `wire/PROTOCOL.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! LeaveGroup and Heartbeat (rules 70, 71).
+//! LeaveGroup and Heartbeat (rules 70, 71 of `wire/PROTOCOL.md`).
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::heartbeat::HeartbeatRequest;

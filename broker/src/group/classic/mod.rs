@@ -234,7 +234,7 @@ impl ClassicGroup {
         if self.members.contains_key(id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
-    /// Whether offsets may be committed (rule 70).
+    /// Whether offsets may be committed (rule 70 of `wire/PROTOCOL.md`).
     pub fn check_commit(
         &self,
         id: &str,

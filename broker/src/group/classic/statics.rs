@@ -1,4 +1,4 @@
-//! A static member comes back under a new id (rule 71).
+//! A static member comes back under a new id (rule 71 of `wire/PROTOCOL.md`).
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! SyncGroup: the leader assigns, everybody hears its part (rule 69).
+//! SyncGroup: the leader assigns, everybody hears its part (rule 69 of `wire/PROTOCOL.md`).
 
 use std::collections::HashMap;
 

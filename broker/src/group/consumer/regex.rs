@@ -4,6 +4,8 @@
 //! The two differ in details, which [`translated`] evens out: RE2's `\Q...\E`, ASCII-only `\d`,
 //! `\w`, `\s` and `\b`, a `{` that begins no count, `[` and doubled punctuation inside classes
 //! (which the crate would read as set operations), and no `x` flag.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use ::regex::{Regex, RegexBuilder};
 

@@ -89,7 +89,7 @@ impl Bench {
         self.groups.groups.get("g").map(|group| group.any().kind())
     }
 
-    /// What is here is what the log has (rule 76).
+    /// What is here is what the log has (rule 76 of `wire/PROTOCOL.md`).
     pub fn check_log(&self) {
         let again = read(&self.groups.config, &self.log);
         assert_eq!(written_consumers(&again), written_consumers(&self.groups));

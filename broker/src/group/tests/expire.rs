@@ -1,4 +1,6 @@
 //! What goes by itself.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Heartbeat and LeaveGroup: rules 70 and 71.
+//! Heartbeat and LeaveGroup: rules 70 and 71 of `wire/PROTOCOL.md`.
 
 use ringlog_wire::api::leave_group::LeaveGroupResponse;
 

@@ -1,4 +1,4 @@
-//! JoinGroup: rules 68 and 69.
+//! JoinGroup: rules 68 and 69 of `wire/PROTOCOL.md`.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! OffsetCommit, OffsetFetch, OffsetDelete, DeleteGroups, lists: rules 70, 73, 74.
+//! OffsetCommit, OffsetFetch, OffsetDelete, DeleteGroups, lists: rules 70, 73, 74 of
+//! `wire/PROTOCOL.md`.
 
 use ringlog_wire::api::describe_groups::DescribedGroup;
 use ringlog_wire::api::list_groups::ListGroupsRequest;

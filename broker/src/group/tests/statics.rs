@@ -1,4 +1,4 @@
-//! Static members: rule 71.
+//! Static members: rule 71 of `wire/PROTOCOL.md`.
 
 use super::*;
 

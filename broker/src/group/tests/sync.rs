@@ -1,4 +1,6 @@
 //! SyncGroup.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Offsets in transactions: rules 40 and 41.
+//! Offsets in transactions: rules 40 and 41 of `wire/PROTOCOL.md`.
 
 use ringlog_wire::api::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,

@@ -1,5 +1,7 @@
 //! AlterConfigs and IncrementalAlterConfigs: each check with the code and words that Kafka 4.3.1
 //! answered (one broker with id 1, topics `t1` and `t2` there).
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 use crate::metadata::alter::{AlterAsk, Change, Op, ResourceChange};

@@ -1,4 +1,6 @@
 //! DescribeConfigs: values, sources and synonyms as Kafka 4.3.1 told them.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Offsets in a transaction: they are the producer's records in the log of the group's coordinator,
 //! and wait as any other record of a transaction does until the transaction's coordinator has said
-//! that it will end it here (rules 33, 34).
+//! that it will end it here (rules 33, 34 of `wire/PROTOCOL.md`).
 //!
 //! Invariant: they are appended in the very turn in which the answer is found to be still true.
 

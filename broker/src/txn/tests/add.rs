@@ -1,4 +1,6 @@
 //! AddPartitionsToTxn, AddOffsetsToTxn, Verify.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use std::time::{Duration, Instant};
 

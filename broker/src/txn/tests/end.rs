@@ -1,4 +1,6 @@
 //! EndTxn.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 

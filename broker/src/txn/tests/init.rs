@@ -1,4 +1,6 @@
 //! InitProducerId.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 

@@ -1,4 +1,6 @@
 //! Markers.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 

@@ -1,4 +1,6 @@
 //! DescribeTransactions and ListTransactions.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! Timeouts and expiry.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 

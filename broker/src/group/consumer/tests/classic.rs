@@ -1,4 +1,6 @@
 //! Members of the classic protocol in a consumer group.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
 use ringlog_wire::api::join_group::{

@@ -1,4 +1,6 @@
 //! Group epoch, target epoch, member epochs, and what time does to them.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 use crate::group::consumer::{GroupState, MemberState};

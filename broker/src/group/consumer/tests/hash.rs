@@ -1,4 +1,6 @@
 //! The hash of a group's topics, against Kafka's own library.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use ringlog_wire::Uuid;
 

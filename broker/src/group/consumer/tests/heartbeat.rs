@@ -1,4 +1,6 @@
 //! What a heartbeat may say, and what members that do not keep to it are told.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 use crate::group::assignor::Assignor;

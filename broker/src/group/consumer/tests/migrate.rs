@@ -1,4 +1,6 @@
 //! Classic groups become consumer groups and back.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use ringlog_wire::consumer_protocol::ConsumerProtocolAssignment;
 use ringlog_wire::records::group::ClassicProtocol;

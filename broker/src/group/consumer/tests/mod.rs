@@ -1,5 +1,5 @@
 //! A group, its log and its topics, driven by hand; after every step the log read back must be the
-//! group as it is (rule 76).
+//! group as it is (rule 76 of `wire/PROTOCOL.md`).
 
 mod actor;
 mod classic;

@@ -1,4 +1,6 @@
 //! Who may commit and fetch.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 

@@ -1,4 +1,6 @@
 //! Subscriptions by expression.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 use crate::group::consumer::MemberState;

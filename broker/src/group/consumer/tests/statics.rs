@@ -1,4 +1,6 @@
 //! Static members: an instance id stays, member ids come and go.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 
