@@ -2,6 +2,8 @@
 //!
 //! Each check lists all its offenders; the limits stand here.
 
+#[path = "tidy/citations.rs"]
+mod citations;
 #[path = "tidy/links.rs"]
 mod links;
 #[path = "tidy/source.rs"]
