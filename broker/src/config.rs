@@ -12,19 +12,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+pub use origin::Origins;
+use ringlog_machines::defaults::BrokerDefaults;
+use ringlog_machines::metadata::no_effect;
+use ringlog_machines::metadata::topic_config::{DURABILITY, Surroundings};
+use ringlog_machines::rules;
 use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
 use serde::Deserialize;
 
-use crate::defaults::BrokerDefaults;
-use crate::metadata::no_effect;
-use crate::metadata::topic_config::{DURABILITY, Surroundings};
-use crate::rules;
-
-pub use origin::Origins;
-
 /// The largest node id: `advertise = shard` multiplies it by 1024, and Kafka's ids are int32.
-pub const NODE_ID_MAX: i32 = crate::metadata::placement::NODE_ID_MAX;
+pub const NODE_ID_MAX: i32 = ringlog_machines::metadata::placement::NODE_ID_MAX;
 /// The most shards of one process.
 pub const SHARDS_MAX: usize = 256;
 /// Coordinators have a share of a shard's memory beside it, one part in so many, but at least so

@@ -12,8 +12,9 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::metadata::config_value::{parse_overrides, trim};
-use crate::metadata::topic_config::Surroundings;
+use ringlog_machines::metadata::config_value::{parse_overrides, trim};
+use ringlog_machines::metadata::topic_config::Surroundings;
+
 use crate::metrics::Refused;
 
 /// The limits.

@@ -9,32 +9,23 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Weak};
 
+use ringlog_machines::coordinator;
+use ringlog_machines::datadir::PartitionEnd;
+use ringlog_machines::metadata::Image;
+pub use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::partition::{Acks, Isolation};
+use ringlog_machines::slab::Key;
+use ringlog_machines::validate::Refusal;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::transaction::AbortedTxn;
 use ringlog_storage::{DiskError, Log, OpenError, RecoveryReport};
-use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
 use crate::api::asks::{Answered, Ask};
-use crate::coordinator;
-use crate::datadir::PartitionEnd;
 use crate::memory::LogMemory;
-use crate::metadata::Image;
 use crate::metrics::{Detail, Snapshot};
-use crate::partition::{Acks, Isolation};
 use crate::shell::{BlockingRead, ColdRead, ControlAnswer, ControlAsk, FileJob, SegmentFile};
-use crate::slab::Key;
-use crate::validate::Refusal;
-
-/// One partition of the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TopicPartition {
-    /// The topic's id.
-    pub topic: Uuid,
-    /// The partition's index.
-    pub index: i32,
-}
 
 /// Who waits for the parts of a produce request.
 #[derive(Clone, Copy, Debug)]

@@ -15,6 +15,13 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use ringlog_machines::datadir::{
+    self, Kind, OwnedFiles, PRODUCER_HISTORIES, PartitionEnd, Root, Step,
+};
+use ringlog_machines::metadata::topic_config::Surroundings;
+use ringlog_machines::metadata::{
+    Command, Controller, Endpoint, Fold, Image, Node, Settings, placement,
+};
 use ringlog_shard::buf::Pool;
 use ringlog_shard::fs::{DataDir, Lock};
 use ringlog_shard::probe::{self, Level};
@@ -26,12 +33,9 @@ use ringlog_wire::Uuid;
 
 use crate::config::{Advertise, Config, Executor, FetchPath, Io};
 use crate::connections::{self, Connections};
-use crate::datadir::{self, Kind, OwnedFiles, PRODUCER_HISTORIES, PartitionEnd, Root, Step};
 use crate::http::{self, Http};
 use crate::memory::{LogMemory, PoolMemory};
 use crate::message::{Message, TopicPartition};
-use crate::metadata::topic_config::Surroundings;
-use crate::metadata::{Command, Controller, Endpoint, Fold, Image, Node, Settings, placement};
 use crate::shell::{
     self, BlockingDisk, ClosedShard, DiskUse, METADATA_TOPIC_ID, Office, OpenedLog, Shared, Shell,
     append_batch, carry_out, random_uuid, say_what_stays,

@@ -10,12 +10,12 @@ use std::collections::VecDeque;
 use std::ops::Deref;
 use std::time::Instant;
 
-use crate::fair::Share;
-use crate::slab::Key;
-
+use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Landing;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::frame::{FrameError, SIZE_BYTES, frame_size};
+
+use crate::fair::Share;
 
 /// Requests of one connection that may wait for their replies at once.
 pub const INFLIGHT_PER_CONNECTION_MAX: usize = 64;

@@ -20,11 +20,12 @@ const FUNCTION_LINES_MAX: usize = 70;
 const FILE_LINES_MAX: usize = 900;
 const CRATES: [&str; 6] = ["wire", "storage", "shard", "broker", "loadgen", "perf"];
 /// The only edges between our crates (ARCHITECTURE.md).
-const EDGES: [(&str, &[&str]); 6] = [
+const EDGES: [(&str, &[&str]); 7] = [
     ("wire", &[]),
     ("storage", &["wire"]),
     ("shard", &[]),
-    ("broker", &["wire", "storage", "shard"]),
+    ("broker", &["wire", "storage", "shard", "broker/machines"]),
+    ("broker/machines", &["wire", "storage"]),
     ("loadgen", &["wire", "shard"]),
     ("perf", &["loadgen"]),
 ];
@@ -69,9 +70,11 @@ fn crates_depend_only_as_the_architecture_says() {
             if !section.contains("dependencies") {
                 continue;
             }
-            for other in CRATES {
-                let crate_name =
-                    if other == "broker" { "ringlog".into() } else { format!("ringlog-{other}") };
+            for (other, _) in EDGES {
+                let crate_name = match other.trim_start_matches("broker/") {
+                    "broker" => "ringlog".into(),
+                    folder => format!("ringlog-{folder}"),
+                };
                 let is_named = line.split([' ', '.', '=']).next() == Some(&crate_name);
                 if is_named && !allowed.contains(&other) {
                     offenders.push(format!("{name} → {other} ({section})"));
@@ -86,7 +89,7 @@ fn crates_depend_only_as_the_architecture_says() {
 fn every_crate_is_known_here() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let members = manifest.lines().find(|line| line.starts_with("members")).unwrap();
-    let quoted: Vec<String> = CRATES.iter().map(|name| format!("\"{name}\"")).collect();
+    let quoted: Vec<String> = EDGES.iter().map(|(name, _)| format!("\"{name}\"")).collect();
     assert_eq!(members, format!("members = [{}]", quoted.join(", ")));
 }
 
@@ -102,7 +105,9 @@ fn unsafe_has_one_drawer() {
         let parts: Vec<&str> = source.path.split('/').collect();
         // shard's programs are crates of their own, without the drawer.
         let is_crate_root = match parts[..] {
-            [name, "src", "lib.rs" | "main.rs"] => name != "shard",
+            [name, "src", "lib.rs" | "main.rs"] | [_, name @ "machines", "src", "lib.rs"] => {
+                name != "shard"
+            }
             ["perf", "clients", _, "src", "main.rs"] => true,
             [_, "src", "bin", _] | [_, "src", "bin", _, "main.rs"] => true,
             _ => false,

@@ -2,12 +2,12 @@
 //!
 //! The partition in which a group's offsets are kept becomes part of a transaction.
 
+use ringlog_machines::coordinator::{Kind, partition_of};
+use ringlog_machines::txn::{Event, Response};
 use ringlog_wire::api::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::{Outcome, Request};
-use crate::coordinator::{Kind, partition_of};
 use crate::shell::{ShardCore, Shell};
-use crate::txn::{Event, Response};
 
 /// Answers an AddOffsetsToTxn request.
 pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::txn::{Event, Refused, Response};
 use ringlog_wire::api::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
     AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult, AddPartitionsToTxnTransaction,
@@ -14,9 +16,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::IDS_MAX;
 use super::{Outcome, PARTITIONS_MAX, Request};
-use crate::coordinator::{Answer, Ask, Kind};
 use crate::shell::{ShardCore, Shell};
-use crate::txn::{Event, Refused, Response};
 
 /// Answers an AddPartitionsToTxn request.
 pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {

@@ -2,10 +2,14 @@
 //! v1 on; nothing else was added.
 //!
 //! AlterConfigs replaces all the settings of a resource, IncrementalAlterConfigs changes some. The
-//! controller decides ([`crate::metadata`]); the answer leaves when every shard works by the new
+//! controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard works by the new
 //! settings. The broker ids of requests are the outside's, those of the metadata log are nodes:
 //! translated here.
 
+use ringlog_machines::metadata::alter::{
+    AlterAsk, Op, RESOURCE_BROKER_LOGGER, Refusal, ResourceChange,
+};
+use ringlog_machines::metadata::image::RESOURCE_BROKER;
 use ringlog_wire::api::alter_configs::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
@@ -14,8 +18,6 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message as _;
 
 use super::{Outcome, PendingControl, ReplyTo, Request};
-use crate::metadata::alter::{AlterAsk, Op, RESOURCE_BROKER_LOGGER, Refusal, ResourceChange};
-use crate::metadata::image::RESOURCE_BROKER;
 use crate::session::Reply;
 use crate::shell::{ControlAsk, ShardCore, Shell, topology};
 

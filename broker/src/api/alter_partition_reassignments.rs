@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use ringlog_machines::metadata::{TopicImage, names, placement, reassign};
 use ringlog_wire::api::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
@@ -14,7 +15,6 @@ use ringlog_wire::api::alter_partition_reassignments::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, PARTITIONS_MAX, Request};
-use crate::metadata::{TopicImage, names, placement, reassign};
 use crate::shell::Shell;
 
 /// Why a partition does not move, with the words that Kafka has for it, if any.

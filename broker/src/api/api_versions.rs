@@ -5,6 +5,7 @@
 //! (rule 2). Features are the metadata log's (rule 6). Not done: v5's cluster and node check
 //! (KIP-1242).
 
+use ringlog_machines::metadata::features;
 use ringlog_wire::api::API_LIST;
 use ringlog_wire::api::api_versions::{
     API, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeature, SupportedFeature,
@@ -12,7 +13,6 @@ use ringlog_wire::api::api_versions::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, frame_reply};
-use crate::metadata::features;
 use crate::shell::Shell;
 
 /// Answers an ApiVersions request.

@@ -7,6 +7,9 @@
 
 use std::fmt;
 
+use ringlog_machines::partition::{Acks, Advanced, Waiter, WaitsFor};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::producer::ProducerEntry;
 use ringlog_storage::transaction::Marker;
@@ -18,10 +21,7 @@ use super::{Outcome, PARTITIONS_MAX, Request};
 use crate::config::Advertise;
 use crate::memory::PoolMemory;
 use crate::message::{Message, TopicPartition};
-use crate::partition::{Acks, Advanced, Waiter, WaitsFor};
 use crate::shell::{ShardCore, Shell};
-use crate::slab::Key;
-use crate::topics::Place;
 
 /// Most producers that one owner tells in one answer: about 10 MiB.
 pub const PRODUCERS_TOLD_MAX: usize = 1 << 18;

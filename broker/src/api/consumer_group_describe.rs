@@ -2,6 +2,8 @@
 //!
 //! v1: which protocol each member speaks (KIP-848, KIP-1099; rule 75 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
 };
@@ -9,8 +11,6 @@ use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::{IDS_MAX, each_once};
 use super::{Outcome, Request, operations};
-use crate::coordinator::{Answer, Ask, Kind};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a ConsumerGroupDescribe request.

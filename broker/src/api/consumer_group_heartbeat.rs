@@ -3,12 +3,12 @@
 //! v1: regular expressions; member ids made by clients (KIP-848, KIP-1082; rule 75 of
 //! `wire/PROTOCOL.md`).
 
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 
 use super::{Outcome, Request};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a ConsumerGroupHeartbeat request.

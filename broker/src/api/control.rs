@@ -1,5 +1,8 @@
 //! The controller's answers on their way back to the requests that wait for them.
 
+use ringlog_machines::metadata::alter::Refusal;
+use ringlog_machines::metadata::{ProducerIds, Reply};
+use ringlog_machines::slab::Key;
 use ringlog_wire::api::create_partitions::{CreatePartitionsResponse, CreatePartitionsTopicResult};
 use ringlog_wire::api::create_topics::CreateTopicsResponse;
 use ringlog_wire::api::delete_topics::{DeletableTopicResult, DeleteTopicsResponse};
@@ -8,10 +11,7 @@ use ringlog_wire::api::update_features::UpdateFeaturesResponse;
 use ringlog_wire::error::ErrorCode;
 
 use super::{PendingControl, alter_configs, find_coordinator, init_producer_id, metadata};
-use crate::metadata::alter::Refusal;
-use crate::metadata::{ProducerIds, Reply};
 use crate::shell::{ControlAnswer, ShardCore, Shell};
-use crate::slab::Key;
 
 impl Shell {
     /// The controller has answered request `key` of this shard.

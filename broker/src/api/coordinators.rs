@@ -2,15 +2,15 @@
 
 use std::collections::HashSet;
 
+use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::group::{self, Client};
+use ringlog_machines::txn;
 use ringlog_shard::ConnId;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
 use super::{Outcome, Request};
-use crate::coordinator::{Answer, Ask, Kind};
-use crate::group::{self, Client};
 use crate::shell::{ShardCore, Shell};
-use crate::txn;
 
 /// Most groups or transactional ids of one request.
 pub const IDS_MAX: usize = 10_000;
@@ -34,7 +34,7 @@ impl Shell {
         core: &mut ShardCore,
         request: &Request<'_>,
         id: &str,
-        event: impl FnOnce(crate::coordinator::Ticket) -> group::Event + Send + 'static,
+        event: impl FnOnce(ringlog_machines::coordinator::Ticket) -> group::Event + Send + 'static,
         respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + Send + 'static,
     ) -> Outcome {
         let to = request.reply_to();
@@ -58,7 +58,7 @@ impl Shell {
         core: &mut ShardCore,
         request: &Request<'_>,
         id: &str,
-        event: impl FnOnce(crate::coordinator::Ticket) -> group::Event + Send + 'static,
+        event: impl FnOnce(ringlog_machines::coordinator::Ticket) -> group::Event + Send + 'static,
         respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + Send + 'static,
     ) -> Outcome {
         let held = OFFSETS_HELD * request.body.len();
@@ -93,7 +93,7 @@ impl Shell {
         core: &mut ShardCore,
         request: &Request<'_>,
         id: &str,
-        event: impl FnOnce(crate::coordinator::Ticket) -> txn::Event + Send + 'static,
+        event: impl FnOnce(ringlog_machines::coordinator::Ticket) -> txn::Event + Send + 'static,
         respond: impl FnOnce(Result<txn::Response, ErrorCode>) -> R + Send + 'static,
     ) -> Outcome {
         let to = request.reply_to();

@@ -1,6 +1,6 @@
 //! CreatePartitions · key 37 · v0–3.  v3: quota errors (never given).
 //!
-//! The controller decides ([`crate::metadata`]); the answer leaves when every shard has its new
+//! The controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard has its new
 //! partitions open. Broker ids in manual assignments are translated as in CreateTopics.
 
 use ringlog_wire::api::create_partitions::CreatePartitionsRequest;

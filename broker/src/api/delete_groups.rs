@@ -4,6 +4,8 @@
 //!
 //! Only groups without members go (NON_EMPTY_GROUP).
 
+use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
@@ -11,8 +13,6 @@ use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::{IDS_MAX, each_once};
 use super::{Outcome, Request};
-use crate::coordinator::{Answer, Ask, Kind};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a DeleteGroups request.

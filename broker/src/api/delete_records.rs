@@ -4,6 +4,7 @@
 //! (Kafka: at its next look for retention); the answer is the first offset that is left (rule 64 of
 //! `wire/PROTOCOL.md`). With one replica there is nobody to wait for, so the timeout is of no use.
 
+use ringlog_machines::metadata::names::is_internal;
 use ringlog_wire::api::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopicResult,
@@ -12,7 +13,6 @@ use ringlog_wire::error::ErrorCode;
 
 use super::asks::{Answer, Answers, Question};
 use super::{Outcome, Request};
-use crate::metadata::names::is_internal;
 use crate::shell::{ShardCore, Shell};
 
 /// Deletes the oldest records of partitions.

@@ -6,6 +6,11 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use ringlog_machines::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
+use ringlog_machines::metadata::describe::{Entry, Wanted};
+use ringlog_machines::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use ringlog_machines::metadata::names;
+use ringlog_machines::metadata::topic_config::{Source, Surroundings};
 use ringlog_wire::api::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResult, DescribeConfigsSynonym,
@@ -15,11 +20,6 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::{Form, Message, Wire};
 
 use super::{ELEMENTS_MAX, Outcome, Request};
-use crate::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
-use crate::metadata::describe::{Entry, Wanted};
-use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use crate::metadata::names;
-use crate::metadata::topic_config::{Source, Surroundings};
 use crate::session::Reply;
 use crate::shell::{ShardCore, Shell, topology};
 

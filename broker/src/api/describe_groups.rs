@@ -3,6 +3,8 @@
 //! v3: what the client may do.  v4: static members.  v5: flexible.  v6: GROUP_ID_NOT_FOUND instead
 //! of the state Dead (rule 74 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
 };
@@ -10,8 +12,6 @@ use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::{IDS_MAX, each_once};
 use super::{Outcome, Request, operations};
-use crate::coordinator::{Answer, Ask, Kind};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a DescribeGroups request.

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringlog_machines::partition::TopicName;
 use ringlog_wire::api::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -17,7 +18,6 @@ use ringlog_wire::error::ErrorCode;
 use super::asks::{Answer, Answered, Answers, Question};
 use super::{Outcome, PARTITIONS_MAX, Request};
 use crate::message::Message;
-use crate::partition::TopicName;
 use crate::shell::{ShardCore, Shell};
 
 /// A partition that is asked for.

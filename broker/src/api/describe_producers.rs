@@ -4,6 +4,7 @@
 //! `wire/PROTOCOL.md`). An owner tells [`super::asks::PRODUCERS_TOLD_MAX`] of them at most: the
 //! partitions beyond that get UNKNOWN_SERVER_ERROR, and are to be asked about apart.
 
+use ringlog_machines::metadata::names::check_topic_name;
 use ringlog_wire::api::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
 };
@@ -11,7 +12,6 @@ use ringlog_wire::error::ErrorCode;
 
 use super::asks::{Answer, Answers, Question};
 use super::{Outcome, Request};
-use crate::metadata::names::check_topic_name;
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a DescribeProducers request.

@@ -1,6 +1,6 @@
 //! DescribeQuorum · key 55 · v0–2.  v1: times.  v2: errors in words, directories, endpoints.
 //!
-//! The controller answers ([`crate::metadata`]): it alone knows the end of the metadata log.
+//! The controller answers ([`ringlog_machines::metadata`]): it alone knows the end of the metadata log.
 
 use ringlog_wire::api::describe_quorum::DescribeQuorumRequest;
 

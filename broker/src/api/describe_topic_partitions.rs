@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
+use ringlog_machines::metadata::{PartitionImage, TopicImage, names, placement};
 use ringlog_wire::api::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -16,7 +17,6 @@ use ringlog_wire::api::describe_topic_partitions::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, operations};
-use crate::metadata::{PartitionImage, TopicImage, names, placement};
 use crate::shell::Shell;
 
 /// Most partitions of one page (Kafka's `max.request.partition.size.limit`).

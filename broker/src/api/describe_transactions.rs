@@ -2,6 +2,8 @@
 //!
 //! KIP-664.
 
+use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::txn::{Event, Response};
 use ringlog_wire::api::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState,
 };
@@ -9,9 +11,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::{IDS_MAX, each_once};
 use super::{Outcome, Request};
-use crate::coordinator::{Answer, Ask, Kind};
 use crate::shell::{ShardCore, Shell};
-use crate::txn::{Event, Response};
 
 /// Answers a DescribeTransactions request.
 pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {

@@ -4,6 +4,8 @@
 //! As in Kafka, who asks for all partitions is told of none that needs none, and who names some is
 //! told of each.
 
+use ringlog_machines::metadata::image::NO_LEADER;
+use ringlog_machines::metadata::{Image, PartitionImage, names};
 use ringlog_wire::api::elect_leaders::{
     ELECTION_PREFERRED, ELECTION_UNCLEAN, ElectLeadersRequest, ElectLeadersResponse,
     PartitionResult, ReplicaElectionResult, TopicPartitions,
@@ -11,7 +13,6 @@ use ringlog_wire::api::elect_leaders::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, PARTITIONS_MAX, Request};
-use crate::metadata::{Image, PartitionImage, image::NO_LEADER, names};
 use crate::shell::Shell;
 
 /// Answers an ElectLeaders request.
@@ -75,7 +76,7 @@ fn named(image: &Image, kind: i8, asked: &TopicPartitions) -> ReplicaElectionRes
     ReplicaElectionResult { topic: asked.topic.clone(), partition_result }
 }
 
-fn all_of(topic: &crate::metadata::TopicImage, kind: i8) -> ReplicaElectionResult {
+fn all_of(topic: &ringlog_machines::metadata::TopicImage, kind: i8) -> ReplicaElectionResult {
     let each = topic.partitions.iter();
     let results = each.map(|(index, partition)| elect(*index, kind, partition));
     let needed = results.filter(|result| result.error_code != ErrorCode::ElectionNotNeeded);

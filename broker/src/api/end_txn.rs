@@ -4,11 +4,11 @@
 //! Answered when the decision is durable, before the markers are written (rule 34 of
 //! `wire/PROTOCOL.md`).
 
+use ringlog_machines::txn::{Event, Response};
 use ringlog_wire::api::end_txn::{EndTxnRequest, EndTxnResponse};
 
 use super::{Outcome, Request};
 use crate::shell::{ShardCore, Shell};
-use crate::txn::{Event, Response};
 
 /// Answers an EndTxn request.
 pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {

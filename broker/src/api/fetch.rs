@@ -12,11 +12,15 @@ mod aborted;
 mod enough;
 mod sessions;
 
-use std::collections::HashMap;
-use std::collections::hash_map;
+use std::collections::{HashMap, hash_map};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::fetch_session::{EPOCH_FIRST, EPOCH_LAST};
+use ringlog_machines::metadata::names::TOPIC_NAME_BYTES_MAX;
+use ringlog_machines::partition::{Isolation, SessionWatcher, TopicName, Watcher};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::ReadPlan;
 use ringlog_wire::api::fetch::{
@@ -27,14 +31,9 @@ use ringlog_wire::{Uuid, frame, header};
 
 use super::{Outcome, PARTITIONS_MAX, ReplyTo, Request};
 use crate::config::Advertise;
-use crate::fetch_session::{EPOCH_FIRST, EPOCH_LAST};
 use crate::message::{FetchAsk, FetchPart, Fetched, Message, TopicPartition};
-use crate::metadata::names::TOPIC_NAME_BYTES_MAX;
-use crate::partition::{Isolation, SessionWatcher, TopicName, Watcher};
 use crate::session::{OUTPUT_PER_CONNECTION_MAX, Reply};
 use crate::shell::{ColdRead, ReadFor, ShardCore, Shell, within_a_read};
-use crate::slab::Key;
-use crate::topics::Place;
 
 /// Longest wait that a client may ask for; more is cut to it.
 const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);

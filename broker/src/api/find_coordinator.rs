@@ -5,6 +5,8 @@
 //! no coordinator of share groups yet: COORDINATOR_NOT_AVAILABLE, which clients take as "ask again
 //! later". Kinds of keys that Kafka does not know are refused as there.
 
+use ringlog_machines::coordinator::{Kind, partition_of};
+use ringlog_machines::metadata::placement;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use ringlog_wire::api::find_coordinator::{
@@ -15,8 +17,6 @@ use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, PendingControl, ReplyTo, Request};
-use crate::coordinator::{Kind, partition_of};
-use crate::metadata::placement;
 use crate::shell::{ControlAsk, ShardCore, Shell, topology};
 
 /// Most keys of one request: each costs more memory than the bytes that name it.

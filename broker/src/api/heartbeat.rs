@@ -2,11 +2,11 @@
 //!
 //! v3: static members.  v4: flexible (rule 70 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a Heartbeat request.

@@ -4,15 +4,15 @@
 //! come in blocks from the controller, so a block that was begun before a crash is never given out
 //! again. With a transactional id: its coordinator decides (rule 32).
 
+use ringlog_machines::metadata::ProducerIds;
+use ringlog_machines::txn::{Event, Response};
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, PendingControl, ReplyTo, Request};
-use crate::metadata::ProducerIds;
 use crate::session::Reply;
 use crate::shell::{ControlAsk, ShardCore, Shell};
-use crate::txn::{Event, Response};
 
 /// Answers an InitProducerId request.
 pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {

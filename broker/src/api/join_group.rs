@@ -6,10 +6,10 @@
 //!
 //! Answered when the group has its next generation (rules 68, 69, 71 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupResponse};
 
 use super::{Outcome, Request};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a JoinGroup request.

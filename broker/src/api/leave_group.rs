@@ -3,10 +3,10 @@
 //! v3: several members, static ones by their names (rule 71 of `wire/PROTOCOL.md`).  v4: flexible.
 //! v5: reason.
 
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
 
 use super::{Outcome, Request};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a LeaveGroup request.

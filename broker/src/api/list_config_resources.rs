@@ -3,15 +3,15 @@
 //!
 //! Every topic and every broker is listed, and the groups that have settings of their own.
 
+use ringlog_machines::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
+use ringlog_machines::metadata::group_config;
+use ringlog_machines::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_wire::api::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request};
-use crate::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
-use crate::metadata::group_config;
-use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::shell::{ShardCore, Shell, topology};
 
 /// The kinds of resources, in the order in which Kafka tells them.

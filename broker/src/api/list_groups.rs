@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
+use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::group::{Event, Filters, Response};
 use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request};
-use crate::coordinator::{Answer, Ask, Kind};
-use crate::group::{Event, Filters, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a ListGroups request.

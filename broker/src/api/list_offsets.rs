@@ -11,6 +11,9 @@
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 
+use ringlog_machines::partition::{Isolation, read_error};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
 use ringlog_storage::{DiskPlan, ReadError, ReadPlan, TimeAnswer, TimePlan, TimeStep};
 use ringlog_wire::api::list_offsets::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED,
@@ -23,10 +26,7 @@ use ringlog_wire::error::ErrorCode;
 use super::{Outcome, PARTITIONS_MAX, ReplyTo, Request};
 use crate::config::Advertise;
 use crate::message::{Message, OffsetAsk, OffsetFound, TopicPartition};
-use crate::partition::{Isolation, read_error};
 use crate::shell::{ColdRead, ReadFor, ShardCore, Shell};
-use crate::slab::Key;
-use crate::topics::Place;
 
 /// An answer for an ask: (offset, timestamp, leader epoch); `None` when there is no such record.
 pub type Found = Option<(i64, i64, i32)>;

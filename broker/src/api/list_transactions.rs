@@ -7,13 +7,13 @@
 use std::sync::Arc;
 
 use regex::RegexBuilder;
+use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::txn::{self, Event, Filters, IdFilter, Response};
 use ringlog_wire::api::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request};
-use crate::coordinator::{Answer, Ask, Kind};
 use crate::shell::{ShardCore, Shell};
-use crate::txn::{self, Event, Filters, IdFilter, Response};
 
 /// A pattern may take as much memory, bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;

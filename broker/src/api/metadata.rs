@@ -8,6 +8,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use ringlog_machines::coordinator::Kind;
+use ringlog_machines::metadata::{Reply as ControlReply, TopicImage, names, placement};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 use ringlog_wire::api::metadata::{
@@ -17,8 +19,6 @@ use ringlog_wire::api::metadata::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, PendingControl, Request, find_coordinator, operations};
-use crate::coordinator::Kind;
-use crate::metadata::{Reply as ControlReply, TopicImage, names, placement};
 use crate::shell::{ControlAnswer, ControlAsk, ShardCore, Shell, topology};
 
 /// Most topics that one request may create by asking for them; the rest are unknown until it asks

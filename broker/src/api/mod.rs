@@ -57,20 +57,18 @@ pub mod txn_offset_commit;
 pub mod update_features;
 pub mod write_txn_markers;
 
+pub use asks::PendingAsks;
+pub use list_offsets::PendingOffsets;
+use ringlog_machines::slab::Key;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
-use ringlog_wire::Uuid;
 use ringlog_wire::api::{self as wire_api, Api};
 use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
-use ringlog_wire::{frame, header};
+use ringlog_wire::{Uuid, frame, header};
 
 use crate::session::Reply;
 use crate::shell::{ShardCore, Shell};
-use crate::slab::Key;
-
-pub use asks::PendingAsks;
-pub use list_offsets::PendingOffsets;
 
 /// Most partitions of one request: each costs more memory than the bytes that name it.
 pub const PARTITIONS_MAX: usize = 100_000;

@@ -5,6 +5,7 @@
 //!
 //! Answered when the offsets are durable (rules 70, 73 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
@@ -12,7 +13,6 @@ use ringlog_wire::api::offset_commit::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a request of this kind.

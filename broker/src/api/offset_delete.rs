@@ -2,10 +2,10 @@
 //!
 //! Deletes committed offsets of partitions that no member of the group reads (KIP-496).
 
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use super::{Outcome, Request};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers an OffsetDelete request.

@@ -4,6 +4,8 @@
 //!
 //! Offsets that are not known are -1 without an error (rule 73 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -13,8 +15,6 @@ use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::IDS_MAX;
 use super::{Outcome, PARTITIONS_MAX, Request};
-use crate::coordinator::{Answer, Ask, Kind};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers an OffsetFetch request.

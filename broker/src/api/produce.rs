@@ -13,6 +13,11 @@ pub mod verify;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::metadata::names;
+use ringlog_machines::partition::{Acks, Guard, Partition, TopicName, Waiter, WaitsFor};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
+use ringlog_machines::validate::{self, Around, Refusal};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Landing;
 use ringlog_storage::producer::Origin;
@@ -22,18 +27,13 @@ use ringlog_wire::api::produce::{
 use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES, INFLATED_BYTES_MAX};
 use ringlog_wire::error::ErrorCode;
 use smallvec::SmallVec;
+use verify::{Unverified, VERSION_2_FROM, producers_of};
 
 use super::{Outcome, PARTITIONS_MAX, ReplyTo, Request};
 use crate::config::Advertise;
 use crate::memory::{LogChunk, LogMemory, PoolMemory};
 use crate::message::{Message, OnBus, ProduceFor, ProducePart, Produced, TopicPartition};
-use crate::metadata::names;
-use crate::partition::{Acks, Guard, Partition, TopicName, Waiter, WaitsFor};
 use crate::shell::{ShardCore, Shell};
-use crate::slab::Key;
-use crate::topics::Place;
-use crate::validate::{self, Around, Refusal};
-use verify::{Unverified, VERSION_2_FROM, producers_of};
 
 /// Most records that one answer names as the reason for a refusal, whatever their batches: naming
 /// one takes more bytes than sending it.

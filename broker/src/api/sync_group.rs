@@ -5,11 +5,11 @@
 //!
 //! Answered when the group's leader has said who does what.
 
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a SyncGroup request.

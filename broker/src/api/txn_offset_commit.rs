@@ -6,6 +6,7 @@
 //! group's partition (`shell/coordinators/offsets.rs`), then the group's coordinator takes the
 //! offsets. They count when the transaction's marker says so (rules 40, 41 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
@@ -13,7 +14,6 @@ use ringlog_wire::api::txn_offset_commit::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request};
-use crate::group::{Event, Response};
 use crate::shell::{ShardCore, Shell};
 
 /// Answers a TxnOffsetCommit request.

@@ -1,6 +1,6 @@
 //! UpdateFeatures · key 57 · v0–2.  v1: only checking; the kind of change.  v2: one error for all.
 //!
-//! The controller decides ([`crate::metadata`]); the answer leaves when every shard works by the
+//! The controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard works by the
 //! new levels, so the next ApiVersions tells them.
 
 use ringlog_wire::api::update_features::UpdateFeaturesRequest;

@@ -2,12 +2,12 @@
 //! table `[kafka]`. Every error names the file and the line.
 
 use clap::{Args, Command};
+use ringlog_machines::defaults::{self, BrokerDefaults};
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Deserializer};
 
 use super::{Flags, Origins};
-use crate::defaults::{self, BrokerDefaults};
 
 /// Reads the `text` of the file at `path`. The settings of `[kafka]` become [`Flags::set`].
 ///

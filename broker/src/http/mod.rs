@@ -17,15 +17,15 @@ use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use connection::{Connection, Next};
 use mio::{Events, Interest, Poll, Token, Waker};
+use request::{Page, Response};
 use ringlog_shard::{Remote, net};
+use shards::Shards;
 
 use crate::config::Config;
 use crate::message::Message;
 use crate::serve::Clocks;
-use connection::{Connection, Next};
-use request::{Page, Response};
-use shards::Shards;
 
 /// Connections at once.
 const CONNECTIONS_MAX: usize = 16;

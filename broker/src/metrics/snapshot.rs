@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ringlog_machines::partition::TopicName;
 use ringlog_shard::CoreStats;
 use ringlog_wire::error::ErrorCode;
 
 use super::TopicCounters;
 use super::counters::{ApiCounters, Closed, DiskCounters};
-use crate::partition::TopicName;
 
 /// How much is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

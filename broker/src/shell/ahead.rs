@@ -11,12 +11,12 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::slab::{Key, Slab};
 use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_storage::{DiskPlan, ReadPlan};
 
 use super::reads::{ColdRead, ReadFor, Reader, within_a_read};
 use super::{ShardCore, Shell};
-use crate::slab::{Key, Slab};
 
 /// The part of the pool that may hold what nobody asked for yet: one in this many.
 const AHEAD_SHARE: usize = 8;

@@ -5,10 +5,10 @@
 
 use std::time::{Duration, Instant};
 
+use ringlog_machines::slab::Key;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Pool};
 
 use super::{ShardCore, Shell};
-use crate::slab::Key;
 
 /// The part of a shard's memory that chunks may fill which are written already: one in this many.
 const TAIL_CACHE_SHARE: usize = 4;

@@ -11,12 +11,12 @@
 
 use std::collections::HashMap;
 
+use ringlog_machines::datadir::{self, PartitionEnd, Step};
+use ringlog_machines::slab::Key;
 use ringlog_shard::fs::DataDir;
 
 use super::{ShardCore, Shell};
-use crate::datadir::{self, PartitionEnd, Step};
 use crate::message::{Message, TopicPartition};
-use crate::slab::Key;
 
 /// What shard 0 knows of every partition's recovery point.
 #[derive(Debug, Default)]

@@ -8,6 +8,9 @@
 
 use std::sync::Arc;
 
+use ringlog_machines::metadata::alter::AlterAsk;
+use ringlog_machines::metadata::{Append, Command, Controller, Image, Reply};
+use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Pool;
 use ringlog_storage::Log;
 use ringlog_wire::api::create_partitions::CreatePartitionsRequest;
@@ -22,10 +25,7 @@ use super::control_queue::{Asked, Queue};
 use super::{ShardCore, Shell};
 use crate::memory::{LogMemory, PoolMemory};
 use crate::message::{Message, TopicPartition};
-use crate::metadata::alter::AlterAsk;
-use crate::metadata::{Append, Command, Controller, Image, Reply};
 use crate::metrics::snapshot::ControllerFigures;
-use crate::slab::Key;
 
 /// What a shard asks of the controller.
 #[derive(Debug)]

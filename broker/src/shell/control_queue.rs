@@ -5,8 +5,9 @@
 
 use std::collections::VecDeque;
 
+use ringlog_machines::slab::Key;
+
 use super::ControlAsk;
-use crate::slab::Key;
 
 /// Most requests that wait; more are turned away.
 pub const REQUESTS_MAX: usize = 4096;

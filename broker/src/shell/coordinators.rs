@@ -15,23 +15,22 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::coordinator::{
+    self, Answer, Around, Ask, Clock, Command, Decision, Event, ImageView, Kind, Live, Machine,
+    Ticket,
+};
+use ringlog_machines::metadata::topic_config::Surroundings;
+use ringlog_machines::partition::TopicName;
+use ringlog_machines::slab::{Key, Slab};
+use ringlog_machines::topics::Place;
+use ringlog_machines::{group, txn};
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 use ringlog_wire::error::ErrorCode;
 
 use super::{ShardCore, Shell, random_uuid};
 use crate::config::Advertise;
-use crate::coordinator::{
-    self, Answer, Around, Ask, Clock, Command, Decision, Event, ImageView, Kind, Live, Machine,
-    Ticket,
-};
-use crate::group;
 use crate::memory::PoolMemory;
 use crate::message::{Message, TopicPartition};
-use crate::metadata::topic_config::Surroundings;
-use crate::partition::TopicName;
-use crate::slab::{Key, Slab};
-use crate::topics::Place;
-use crate::txn;
 
 /// Memory for records that must be free before a coordinator is asked anything: a decision of a
 /// full batch (`max.message.bytes`), and some more.

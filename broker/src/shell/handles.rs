@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use ringlog_machines::slab::Key;
 use ringlog_shard::fs::File;
 use ringlog_storage::{DiskOp, FileId};
 
@@ -20,7 +21,6 @@ use super::segment_file::{SegmentFile, Way};
 use super::{Part, ShardCore, Shell};
 use crate::config::Io;
 use crate::memory::LogWrite;
-use crate::slab::Key;
 
 /// Descriptors that a log may need: two to write (direct and buffered) and one to read.
 const PER_LOG: usize = 3;

@@ -12,13 +12,13 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ringlog_machines::slab::Key;
 use ringlog_storage::{DiskKind, DiskOp, Durability};
 
 use super::segment_file::Way;
 use super::{ShardCore, Shell};
 use crate::config::Io;
 use crate::memory::LogWrite;
-use crate::slab::Key;
 
 /// What the shards tell each other of it.
 #[derive(Debug, Default)]

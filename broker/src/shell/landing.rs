@@ -7,6 +7,7 @@
 //! Invariants: what is received apart takes a sixteenth of the chunk memory at most, however slowly
 //! it comes; a request without a place there goes the usual way.
 
+use ringlog_machines::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, CHUNK_SIZES, Landing};
 use ringlog_wire::api::produce::{self, Opening};
@@ -15,7 +16,6 @@ use ringlog_wire::header::{self, RequestHeader};
 
 use super::{ShardCore, Shell};
 use crate::session::Apart;
-use crate::topics::Place;
 
 /// A request that lacks less than this is received as others are, bytes.
 const MISSING_BYTES_MIN: usize = 64 << 10;

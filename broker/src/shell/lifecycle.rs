@@ -8,6 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::coordinator::Kind;
+use ringlog_machines::datadir;
+use ringlog_machines::datadir::PartitionEnd;
+use ringlog_machines::metadata::topic_config::Surroundings;
+use ringlog_machines::metadata::{Controller, Image, TopicImage, names, no_effect, placement};
+use ringlog_machines::partition::{Advanced, Partition, TopicName};
+use ringlog_machines::rules::TopicRules;
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
 use ringlog_shard::buf::Pool;
 use ringlog_storage::producer::ProducerHistory;
 use ringlog_storage::{Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport};
@@ -17,19 +26,9 @@ use ringlog_wire::error::ErrorCode;
 use super::closing::ClosingDisk;
 use super::logs::Hosted;
 use super::{BlockingDisk, Seat, ShardCore, Shared, Shell};
-use crate::coordinator::Kind;
-use crate::datadir;
-use crate::datadir::PartitionEnd;
 use crate::memory::LogMemory;
 use crate::message::{Message, Opened, TopicPartition};
-use crate::metadata::no_effect;
-use crate::metadata::topic_config::Surroundings;
-use crate::metadata::{Controller, Image, TopicImage, names, placement};
 use crate::offline::Cause;
-use crate::partition::{Advanced, Partition, TopicName};
-use crate::rules::TopicRules;
-use crate::slab::Key;
-use crate::topics::Place;
 
 /// A log that was opened before its shard started.
 pub struct OpenedLog {

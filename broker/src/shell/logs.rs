@@ -9,6 +9,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringlog_machines::partition::{Advanced, Partition, SessionWatcher, Waiter, WaitsFor, Watcher};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
 use ringlog_shard::fs::{self, DataDir};
 use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, FileId, RecoveryHint};
 use ringlog_wire::error::ErrorCode;
@@ -25,9 +28,6 @@ use crate::memory::{LogMemory, LogWrite};
 use crate::message::{Message, Produced, TopicPartition};
 use crate::metrics::{DiskKindOf, TopicCounters};
 use crate::offline::Cause;
-use crate::partition::{Advanced, Partition, SessionWatcher, Waiter, WaitsFor, Watcher};
-use crate::slab::Key;
-use crate::topics::Place;
 
 /// A partition and the handles of its open segments.
 pub struct Hosted {

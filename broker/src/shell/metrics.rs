@@ -8,6 +8,8 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
@@ -19,8 +21,6 @@ use crate::metrics::{
     Detail, DiskBegun, PartitionFigures, Refused, Snapshot, TopicCounters, TopicFigures,
 };
 use crate::session::{Session, Stall};
-use crate::slab::Key;
-use crate::topics::Place;
 
 impl Shell {
     /// The counts of a topic, where it is best to add to them.

@@ -1,6 +1,6 @@
 //! The thin shell of one shard: it takes the shard's events, hands them to the state machines, and
 //! carries out what they decide. Everything that decides is in [`crate::session`],
-//! [`crate::partition`], [`crate::api`], [`crate::metadata`] and `storage`.
+//! [`ringlog_machines::partition`], [`crate::api`], [`ringlog_machines::metadata`] and `storage`.
 //!
 //! Where a produce request goes: [`Service::received`] → `frames.rs` (whole frames) →
 //! `api/produce.rs` (check, append, wait) → `logs.rs` at the turn's end (group commit) →
@@ -38,13 +38,6 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use ringlog_shard::buf::{Landing, Pool, ReadBuf, Slice};
-use ringlog_shard::fs::{DataDir, Volume};
-use ringlog_shard::{CloseReason, ConnId, Core, Service, ShardId};
-use ringlog_storage::{DiskOp, FileId, Log};
-use ringlog_wire::batch::Codecs;
-use rustc_hash::FxHashMap;
-
 pub use checkpoints::carry_out;
 pub use control::{ControlAnswer, ControlAsk, Seat, append_batch, random_uuid};
 pub use files::BlockingDisk;
@@ -59,6 +52,18 @@ use read_turns::ReadTurns;
 use reads::Reader;
 pub use reads::{BlockingRead, ColdRead, ReadFor};
 pub(crate) use reads::{Searches, within_a_read};
+use ringlog_machines::datadir::PartitionEnd;
+use ringlog_machines::metadata::{Controller, Image};
+use ringlog_machines::partition::Advanced;
+use ringlog_machines::partition::early::EarlyProducers;
+use ringlog_machines::slab::{Key, Slab};
+use ringlog_machines::topics::Topics;
+use ringlog_shard::buf::{Landing, Pool, ReadBuf, Slice};
+use ringlog_shard::fs::{DataDir, Volume};
+use ringlog_shard::{CloseReason, ConnId, Core, Service, ShardId};
+use ringlog_storage::{DiskOp, FileId, Log};
+use ringlog_wire::batch::Codecs;
+use rustc_hash::FxHashMap;
 pub use segment_file::SegmentFile;
 use write_turns::WriteTurns;
 
@@ -68,18 +73,12 @@ use crate::api::produce::verify::PendingVerification;
 use crate::api::{PendingAsks, PendingControl, PendingOffsets, ReplyTo};
 use crate::config::Config;
 use crate::connections::Connections;
-use crate::datadir::PartitionEnd;
 use crate::fair::Rotation;
 use crate::limiter::LineLimiter;
 use crate::memory::{LogMemory, LogWrite};
 use crate::message::{Message, TopicPartition};
-use crate::metadata::{Controller, Image};
 use crate::metrics::{Counters, DiskBegun, DiskKindOf, Refused};
-use crate::partition::Advanced;
-use crate::partition::early::EarlyProducers;
 use crate::session::Session;
-use crate::slab::{Key, Slab};
-use crate::topics::Topics;
 
 /// A shard's core with our messages.
 pub type ShardCore = Core<Message>;
@@ -152,7 +151,7 @@ pub struct Shell {
     /// What compressed batches are opened with, one at a time.
     pub(crate) codecs: Codecs,
     pub(crate) fetches: Slab<PendingFetch>,
-    pub(crate) fetch_sessions: crate::fetch_session::Sessions,
+    pub(crate) fetch_sessions: ringlog_machines::fetch_session::Sessions,
     pub(crate) offsets: Slab<PendingOffsets>,
     pub(crate) searches: Searches,
     ahead: ahead::Ahead,
@@ -261,7 +260,7 @@ impl Shell {
             offsets_bytes: 0,
             codecs: Codecs::new(),
             fetches: Slab::default(),
-            fetch_sessions: crate::fetch_session::Sessions::default(),
+            fetch_sessions: ringlog_machines::fetch_session::Sessions::default(),
             offsets: Slab::default(),
             searches: Searches::default(),
             ahead: ahead::Ahead::default(),

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::topics::Place;
+
 use super::{ShardCore, Shell, partition_dir};
 use crate::message::TopicPartition;
 use crate::offline::Cause;
-use crate::topics::Place;
 
 /// An outage is over when nothing has failed for this long: several attempts to reopen and write.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);

@@ -6,12 +6,12 @@
 
 use std::collections::VecDeque;
 
+use ringlog_machines::slab::Key;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
 use super::{ShardCore, Shell, TICK};
 use crate::config::Config;
 use crate::metrics::snapshot::MemoryUse;
-use crate::slab::Key;
 
 /// Producers that are looked at in one turn, so that none takes much longer than another.
 const LOOKS_PER_TURN: usize = 1024;

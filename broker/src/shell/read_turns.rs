@@ -194,9 +194,10 @@ impl Shell {
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "any moment will do")]
 mod tests {
-    use super::*;
-    use crate::slab::Key;
+    use ringlog_machines::slab::Key;
     use ringlog_storage::FileId;
+
+    use super::*;
 
     const KEY: Key = Key::from_u64(0);
     const FETCH: ReadFor =

@@ -6,6 +6,8 @@
 use std::collections::VecDeque;
 use std::io;
 
+use ringlog_machines::partition::read_error;
+use ringlog_machines::slab::Key;
 use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_shard::fs::{self, File, OpenMode};
 use ringlog_storage::{
@@ -19,8 +21,6 @@ use super::segment_file::open_segment;
 use super::{DiskWork, ShardCore, Shell};
 use crate::message::Message;
 use crate::metrics::DiskKindOf;
-use crate::partition::read_error;
-use crate::slab::Key;
 
 /// The part of the pool that read buffers may have: clients that ask for much and read nothing must
 /// not hold up those who write.

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_machines::metadata::{PartitionImage, placement};
+use ringlog_machines::topics::Place;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::leader::NodeEndpoint;
 
 use super::Shell;
 use crate::config::{Advertise, Config};
-use crate::metadata::{PartitionImage, placement};
-use crate::topics::Place;
 
 /// The id under which clients know shard `shard`.
 pub fn broker_of_shard(config: &Config, shard: usize) -> i32 {

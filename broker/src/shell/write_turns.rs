@@ -15,11 +15,11 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::slab::Key;
 use ringlog_storage::Durability;
 
 use super::{ShardCore, Shell};
 use crate::config::Io;
-use crate::slab::Key;
 
 /// So many logs begin to write at a time.
 const TURNS: usize = 16;

@@ -6,15 +6,15 @@
 
 use std::io;
 
+use ringlog_machines::partition::{Isolation, read_error};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
 use ringlog_storage::{AbortedPlan, AbortedSearch, ReadPlan};
 use ringlog_wire::error::ErrorCode;
 
 use super::enough::end_of;
 use crate::message::{FetchAsk, Fetched};
-use crate::partition::{Isolation, read_error};
 use crate::shell::{ColdRead, ReadFor, ShardCore, Shell};
-use crate::slab::Key;
-use crate::topics::Place;
 
 /// The next step of a search.
 pub(super) type Next = (AbortedSearch, AbortedPlan);

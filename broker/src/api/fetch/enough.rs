@@ -1,9 +1,9 @@
 //! When a fetch need not wait for more (rules 45 and 46 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::partition::Isolation;
 use ringlog_wire::batch::OVERHEAD_BYTES;
 
 use crate::message::{FetchAsk, Fetched};
-use crate::partition::Isolation;
 
 /// | 0 base offset i64 | 8 length of what follows i32 | … | 23 last offset delta i32 | of a batch.
 const BASE_OFFSET_AT: usize = 0;

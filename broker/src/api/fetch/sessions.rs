@@ -1,4 +1,4 @@
-//! Fetches of readers that have a session ([`crate::fetch_session`]): what a request changes in it,
+//! Fetches of readers that have a session ([`ringlog_machines::fetch_session`]): what a request changes in it,
 //! what a pass looks at, what of that is told, and who wakes it.
 //!
 //! A pass looks at the session's active partitions only. The others are watched, here or on their
@@ -7,16 +7,16 @@
 
 use std::sync::Arc;
 
+use ringlog_machines::fetch_session::{Asked, Named, Seen, Wanted};
+use ringlog_machines::partition::SessionWatcher;
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
 use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Groups, PendingFetch, Planned, Reader, group};
-use crate::fetch_session::{Asked, Named, Seen, Wanted};
 use crate::message::{FetchAsk, Fetched, TopicPartition};
-use crate::partition::SessionWatcher;
 use crate::shell::{ShardCore, Shell};
-use crate::slab::Key;
-use crate::topics::Place;
 
 /// What a pass has seen of a partition, as the session understands it.
 fn seen(fetched: &Fetched) -> Seen {

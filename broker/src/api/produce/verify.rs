@@ -7,18 +7,18 @@
 
 use std::sync::Arc;
 
+use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::partition::{Acks, Guard, Waiter};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
+use ringlog_machines::txn;
+use ringlog_machines::validate::Refusal;
 use ringlog_wire::batch::{BatchHeader, INFLATED_BYTES_MAX};
 use ringlog_wire::error::ErrorCode;
 
 use super::Terms;
-use crate::coordinator::{Answer, Ask, Kind};
 use crate::message::{Message, ProduceFor, Produced, TopicPartition};
-use crate::partition::{Acks, Guard, Waiter};
 use crate::shell::{ShardCore, Shell};
-use crate::slab::Key;
-use crate::topics::Place;
-use crate::txn;
-use crate::validate::Refusal;
 
 /// Most bytes of records of one shard that wait for coordinators.
 pub const VERIFYING_BYTES_MAX: usize = 32 << 20;

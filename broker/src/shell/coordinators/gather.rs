@@ -8,15 +8,15 @@
 
 use std::collections::VecDeque;
 
+use ringlog_machines::coordinator::{ANSWER_BYTES_MAX, Answer, Ask, Kind};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Finish, FinishAll};
 use crate::config::Advertise;
-use crate::coordinator::{ANSWER_BYTES_MAX, Answer, Ask, Kind};
 use crate::message::TopicPartition;
 use crate::shell::{ShardCore, Shell};
-use crate::slab::Key;
-use crate::topics::Place;
 
 /// Bytes of memory that one request's answers may take, beside those that come last.
 const GATHERED_BYTES_MAX: usize = ANSWER_BYTES_MAX;
@@ -174,12 +174,12 @@ fn gathered(gathering: Key, entry: usize) -> Finish {
 
 #[cfg(test)]
 mod tests {
+    use ringlog_machines::group::{Event, Response};
     use ringlog_wire::api::offset_fetch::{
         OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
     };
 
     use super::*;
-    use crate::group::{Event, Response};
 
     fn gathering(count: usize, room: usize) -> Gathering {
         let question = |to| Event::Describe { to, version: 0, group_id: String::new() };

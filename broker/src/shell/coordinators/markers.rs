@@ -1,15 +1,14 @@
 //! What coordinators of transactions need of the rest: markers in the partitions, producer ids.
 
+use ringlog_machines::coordinator::{Event, Kind, Markers};
+use ringlog_machines::slab::Key;
+use ringlog_machines::{group, txn};
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::error::ErrorCode;
 
 use crate::api::asks::{Answers, Question};
 use crate::api::init_producer_id;
-use crate::coordinator::{Event, Kind, Markers};
-use crate::group;
 use crate::shell::{ShardCore, Shell};
-use crate::slab::Key;
-use crate::txn;
 
 impl Shell {
     /// Coordinators of transactions must not run out of producer ids.

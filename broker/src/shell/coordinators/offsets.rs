@@ -4,14 +4,13 @@
 //!
 //! Invariant: they are appended in the very turn in which the answer is found to be still true.
 
+use ringlog_machines::coordinator::{Answer, Ask, Event, Kind, Ticket};
+use ringlog_machines::partition::Guard;
+use ringlog_machines::slab::Key;
+use ringlog_machines::{group, txn};
 use ringlog_wire::error::ErrorCode;
 
-use crate::coordinator::{Answer, Ask, Event, Kind, Ticket};
-use crate::group;
-use crate::partition::Guard;
 use crate::shell::{ShardCore, Shell};
-use crate::slab::Key;
-use crate::txn;
 
 /// From this version of TxnOffsetCommit on the group's partition joins the transaction by itself.
 const ADDS_SINCE: i16 = 5;

@@ -6,16 +6,16 @@
 
 use std::collections::VecDeque;
 
+use ringlog_machines::coordinator::{self, Kind, Live, Machine, Replay, Replayed, Ticket};
+use ringlog_machines::partition::Advanced;
+use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::ReadPlan;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Coordinator, ROOM_BYTES, Reader};
-use crate::coordinator::{self, Kind, Live, Machine, Replay, Replayed, Ticket};
-use crate::partition::Advanced;
 use crate::shell::reads::{ColdRead, ReadFor, within_a_read};
 use crate::shell::{ShardCore, Shell};
-use crate::slab::Key;
 
 /// Bytes of a log that are read at a time.
 const LOAD_BYTES: usize = 1 << 20;

@@ -37,6 +37,15 @@ pub struct TopicName {
     pub id: Uuid,
 }
 
+/// One partition of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TopicPartition {
+    /// The topic's id.
+    pub topic: Uuid,
+    /// The partition's index.
+    pub index: i32,
+}
+
 /// Which acknowledgement a producer asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
@@ -70,7 +79,7 @@ impl Isolation {
 pub enum WaitsFor {
     /// A part of a Produce request.
     Produce,
-    /// A question of this very shard ([`crate::api::asks`]), about a marker.
+    /// A question of this very shard, about a marker.
     Marker,
 }
 

@@ -152,7 +152,7 @@ fn rule_37_one_bad_partition_and_none_is_added() {
 #[allow(clippy::disallowed_methods, reason = "what takes minutes is told from what takes none")]
 fn rule_37_many_bad_partitions_take_no_time() {
     let name = "a".repeat(i16::MAX as usize);
-    let indexes = 0..crate::api::PARTITIONS_MAX as i32;
+    let indexes = 0..100_000;
     let mut desk = Desk::of(at(State::Empty));
     let mut event = adding(3, (PID, 5), &[], false);
     let Event::AddPartitions { transaction, refused, .. } = &mut event else {

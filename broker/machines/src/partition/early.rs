@@ -11,7 +11,7 @@ use std::collections::HashMap;
 
 use ringlog_wire::batch::BatchHeader;
 
-use crate::message::TopicPartition;
+use crate::partition::TopicPartition;
 
 /// As long as clients try again (`delivery.timeout.ms`), and more.
 const REMEMBERED_MS: i64 = 300_000;

@@ -1,0 +1,25 @@
+//! Kafka's rules as state machines: they take `(now, event)` and return commands.
+//!
+//! This crate does not depend on `shard`, so nothing here can touch a socket, a file, a clock or a
+//! ring. The broker's `node` module runs these machines.
+//!
+//! - [`partition`]: one partition's log, replicas, high watermark and waiters.
+//! - [`metadata`]: the image of Kafka's metadata log, and the controller that writes it.
+//! - [`group`], [`txn`]: the two kinds of [`coordinator`].
+//! - [`validate`], [`rules`], [`defaults`]: what a batch must satisfy, and the settings behind it.
+//! - [`fetch_session`], [`topics`], [`datadir`]: fetch sessions, where partitions are, and the
+//!   steps that open and close a data directory.
+#![forbid(unsafe_code)]
+
+pub mod coordinator;
+pub mod datadir;
+pub mod defaults;
+pub mod fetch_session;
+pub mod group;
+pub mod metadata;
+pub mod partition;
+pub mod rules;
+pub mod slab;
+pub mod topics;
+pub mod txn;
+pub mod validate;
