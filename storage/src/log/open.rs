@@ -451,12 +451,15 @@ fn list_or_create(disk: &mut dyn Disk, dir: &Path, topic_id: Uuid) -> Result<Lis
     let entries = match disk.list(dir) {
         Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => {
             at(dir, disk.create_dir(dir))?;
-            let parent = dir.parent().unwrap_or(Path::new(""));
-            at(parent, disk.sync_dir(parent))?;
             Vec::new()
         }
         listed => at(dir, listed)?,
     };
+    if entries.is_empty() {
+        // Also if an earlier attempt made the directory: it may have ended before this flush.
+        let parent = dir.parent().unwrap_or(Path::new(""));
+        at(parent, disk.sync_dir(parent))?;
+    }
     let names = |suffix: &str| -> Vec<(i64, u64)> {
         let files = entries.iter().filter(|entry| !entry.is_dir);
         let mut named: Vec<_> = files

@@ -3,9 +3,9 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::world::{Figures, Outcome, Plan, World};
-use super::{Crash, Fault, FaultPoint};
-use crate::Planted;
+use super::{Crash, Fault, FaultPoint, SimDisk, SimMemory};
 use crate::ops::DiskErrorKind;
+use crate::{Disk, Log, LogConfig, Planted, RecoveryHint};
 
 /// Seeds of a plain `cargo test`.
 const SEEDS_DEFAULT: u64 = 300;
@@ -169,4 +169,13 @@ planted! {
     finds_forget_aborts ForgetAborts
     finds_stable_before_replicated StableBeforeReplicated
     finds_snapshot_of_later SnapshotOfLater
+}
+
+#[test]
+fn a_directory_that_an_interrupted_opening_left_is_made_durable() {
+    let (mut disk, dir) = (SimDisk::new(0), std::path::Path::new("t-0"));
+    disk.create_dir(dir).unwrap();
+    let (config, id) = (LogConfig::default(), ringlog_wire::Uuid([7; 16]));
+    Log::<SimMemory>::open(&mut disk, "t-0", config, RecoveryHint::default(), id).unwrap();
+    assert!(disk.durable_dirs.contains(dir));
 }
