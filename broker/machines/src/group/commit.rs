@@ -272,7 +272,8 @@ impl Groups {
             let checked = group.any().check_commit_of(frame.who, topic.known_id, asked.partition);
             checked.map_err(|error| told_to(frame.who, error))?;
         }
-        let topic_id = topic.id;
+        // Also of a commit by name: the id tells it from offsets of a later topic of that name.
+        let topic_id = topic.known_id;
         let topic = topic.name.as_str();
         let known = self.offsets.get(frame.group_id, topic, asked.partition).is_some();
         if !known || frame.who.transactional {

@@ -38,10 +38,11 @@ fn partition_bytes(told: &OffsetFetchResponsePartitions) -> usize {
     size_of_val(told) + told.metadata.as_ref().map_or(0, String::len)
 }
 
-/// True when an offset is of another topic than the one that is asked for: one of the same name
-/// that was there before.
-fn is_of_another(committed: &Committed, topic_id: Uuid) -> bool {
-    !committed.topic_id.is_zero() && !topic_id.is_zero() && committed.topic_id != topic_id
+/// Whether an offset's topic was deleted; `current_id` is of the topic that has its name now. Such
+/// an offset stays until it expires if the coordinator missed the deletion: it was loading, or the
+/// process died before the tombstones were written.
+fn is_of_deleted_topic(committed: &Committed, current_id: Option<Uuid>) -> bool {
+    !committed.topic_id.is_zero() && Some(committed.topic_id) != current_id
 }
 
 impl Groups {
@@ -62,10 +63,11 @@ impl Groups {
             return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };
         }
         let by_id = version >= VERSION_TOPIC_IDS;
-        let ids = by_id.then_some(topics);
         let topics = match asked {
-            Some(asked) => self.fetch_topics(&group_id, is_there, require_stable, ids, asked),
-            None if is_there => Some(self.fetch_all(&group_id, require_stable, ids)),
+            Some(asked) => {
+                self.fetch_topics(&group_id, is_there, require_stable, by_id, topics, asked)
+            }
+            None if is_there => Some(self.fetch_all(&group_id, require_stable, by_id, topics)),
             None => Some(Vec::new()),
         };
         let Some(topics) = topics else {
@@ -83,13 +85,14 @@ impl Groups {
         group: &str,
         is_there: bool,
         require_stable: bool,
-        ids: Option<&dyn TopicsView>,
+        by_id: bool,
+        topics: &dyn TopicsView,
         asked: Vec<OffsetFetchRequestTopics>,
     ) -> Option<Vec<OffsetFetchResponseTopics>> {
         let (mut told, mut unknown) = (Vec::with_capacity(asked.len()), Vec::new());
         let mut room = ANSWER_BYTES_MAX;
         for OffsetFetchRequestTopics { mut name, mut topic_id, partition_indexes } in asked {
-            match ids.map(|topics| topics.with_id(topic_id)) {
+            match by_id.then(|| topics.with_id(topic_id)) {
                 Some(Some((known, _))) => known.clone_into(&mut name),
                 Some(None) => {
                     let code = ErrorCode::UnknownTopicId;
@@ -100,12 +103,13 @@ impl Groups {
                 }
                 None => topic_id = Uuid::ZERO,
             }
+            let current_id = topics.named(&name).map(|(id, _)| id);
             let tell = |at: &i32| {
                 if require_stable && is_there && self.offsets.is_open(group, &name, *at) {
                     return nothing(*at, ErrorCode::UnstableOffsetCommit);
                 }
                 let found = self.offsets.get(group, &name, *at).filter(|_| is_there);
-                match found.filter(|committed| !is_of_another(committed, topic_id)) {
+                match found.filter(|committed| !is_of_deleted_topic(committed, current_id)) {
                     Some(committed) => something(*at, committed),
                     None => nothing(*at, ErrorCode::None),
                 }
@@ -121,21 +125,19 @@ impl Groups {
         Some(told)
     }
 
-    /// Everything that the group has committed. By ids, topics that are no more are left out.
+    /// Everything that the group has committed, but for topics that were deleted.
     fn fetch_all(
         &self,
         group: &str,
         require_stable: bool,
-        ids: Option<&dyn TopicsView>,
+        by_id: bool,
+        topics: &dyn TopicsView,
     ) -> Vec<OffsetFetchResponseTopics> {
         let mut told = Vec::new();
         for (name, partitions) in self.offsets.of_group(group).into_iter().flatten() {
-            let topic_id = match ids {
-                None => Uuid::ZERO,
-                Some(topics) => {
-                    let Some((id, _)) = topics.named(name) else { continue };
-                    id
-                }
+            let current_id = topics.named(name).map(|(id, _)| id);
+            let Some(topic_id) = (if by_id { current_id } else { Some(Uuid::ZERO) }) else {
+                continue;
             };
             let tell = |(at, committed): (&i32, &Committed)| {
                 if require_stable && self.offsets.is_open(group, name, *at) {
@@ -143,7 +145,11 @@ impl Groups {
                 }
                 something(*at, committed)
             };
-            let partitions = partitions.iter().map(tell).collect();
+            let live = partitions.iter().filter(|(_, it)| !is_of_deleted_topic(it, current_id));
+            let partitions: Vec<_> = live.map(tell).collect();
+            if partitions.is_empty() {
+                continue;
+            }
             told.push(OffsetFetchResponseTopics { name: name.to_string(), topic_id, partitions });
         }
         told

@@ -15,12 +15,14 @@ use super::{Client, Failure, Outcome, PLAIN_GROUP, TOPICS, TRANSACTIONAL_IDS};
 use crate::history::{FetchedOffset, OffsetCommit, Partition};
 
 /// The first version of both requests that names topics by id (KIP-848).
-const VERSION: i16 = 10;
+const VERSION_BY_ID: i16 = 10;
+/// The last one that names them by name: its answers can be judged only while no topic changes.
+pub const VERSION_BY_NAME: i16 = 9;
 
 pub async fn act(client: &mut Client) -> Outcome {
     let is_plain = client.random.percent(50);
     let group = if is_plain { PLAIN_GROUP } else { client.random.pick(&TRANSACTIONAL_IDS) };
-    fetch(client, group).await.and(commit(client).await)
+    fetch(client, group, VERSION_BY_ID).await.and(commit(client).await)
 }
 
 /// Records a commit that is about to be sent, and returns the offset that it is to commit.
@@ -49,20 +51,20 @@ pub async fn commit(client: &mut Client) -> Outcome {
     let request =
         OffsetCommitRequest { group_id: PLAIN_GROUP.into(), topics, ..Default::default() };
     let response: OffsetCommitResponse =
-        client.call(port, &offset_commit::API, VERSION, &request).await?;
+        client.call(port, &offset_commit::API, VERSION_BY_ID, &request).await?;
     Failure::of(response.topics[0].partitions[0].error_code)?;
     client.history().commits[offset].acknowledged = Some(sim::elapsed());
     Ok(())
 }
 
 /// Fetches the group's stable offsets of all partitions. Returns the first failure.
-pub async fn fetch(client: &mut Client, group: &'static str) -> Outcome {
+pub async fn fetch(client: &mut Client, group: &'static str, version: i16) -> Outcome {
     let all: Vec<Partition> = client.leaders().await?.keys().copied().collect();
     let port = client.coordinator(KEY_GROUP, group).await?;
     let topics = all.chunk_by(|a, b| a.topic_id == b.topic_id).map(|of| OffsetFetchRequestTopics {
+        name: of[0].topic.into(),
         topic_id: of[0].topic_id,
         partition_indexes: of.iter().map(|partition| partition.index).collect(),
-        ..Default::default()
     });
     let topics = Some(topics.collect());
     let groups =
@@ -70,11 +72,14 @@ pub async fn fetch(client: &mut Client, group: &'static str) -> Outcome {
     let request = OffsetFetchRequest { groups, require_stable: true, ..Default::default() };
     let sent = sim::elapsed();
     let response: OffsetFetchResponse =
-        client.call(port, &offset_fetch::API, VERSION, &request).await?;
+        client.call(port, &offset_fetch::API, version, &request).await?;
     Failure::of(response.groups[0].error_code)?;
     let mut outcome = Ok(());
     for partition in all {
-        let topic = response.groups[0].topics.iter().filter(|it| it.topic_id == partition.topic_id);
+        let topic = response.groups[0]
+            .topics
+            .iter()
+            .filter(|it| it.topic_id == partition.topic_id || it.name == partition.topic);
         let found =
             topic.flat_map(|it| &it.partitions).find(|it| it.partition_index == partition.index);
         let found = found.expect("every partition is answered");

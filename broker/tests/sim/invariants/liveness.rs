@@ -118,7 +118,9 @@ async fn read_everything(client: &mut Client) {
     }
     client.history().final_partitions = partitions.into_iter().collect();
     for group in TRANSACTIONAL_IDS.into_iter().filter(|_| is_stable).chain([PLAIN_GROUP]) {
-        let fetch = async |client: &mut Client| offsets::fetch(client, group).await;
+        let fetch = async |client: &mut Client| {
+            offsets::fetch(client, group, offsets::VERSION_BY_NAME).await
+        };
         eventually(client, "fetching stable offsets", fetch).await;
     }
 }

@@ -178,7 +178,7 @@ fn rule_73_version_10_names_topics_by_their_ids() {
     // The topic is deleted and made anew: what was committed is of the old one.
     bench.topics.0.insert("a".to_owned(), (uuid(3), 4));
     assert_eq!(fetch(&mut bench, uuid(3)), (-1, None));
-    assert_eq!(bench.fetch("a", &[0], true), [(7, None)], "who asks by name cannot tell");
+    assert_eq!(bench.fetch("a", &[0], true), [(-1, None)], "nor does it show by name");
     // By ids, topics that are no more cannot be told of.
     bench.topics.0.remove("a");
     assert_eq!(fetch_all(&mut bench, 10).topics, []);
