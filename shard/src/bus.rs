@@ -1,11 +1,10 @@
-//! Between shards: one lane per ordered pair, and a doorbell that is rung only when the receiver
-//! sleeps. From outside the shards: a mailbox.
+//! Message passing. Each ordered pair of shards has a queue (a *lane*), and each shard has a
+//! doorbell that is rung only while it sleeps. Other threads post to a shard's mailbox.
 //!
 //! Invariants:
 //! - A lane has one sending and one receiving thread; a full lane gives the message back.
-//! - A shard that says it sleeps looks into its lanes once more before it does; a sender looks at
-//!   that word after it has sent. Both put a sequentially consistent fence in between, so one of
-//!   them sees the other, and no message waits for a shard that sleeps.
+//! - A shard sets its sleep flag and then checks its lanes again; a sender sends and then checks
+//!   the flag. Both put a sequentially consistent fence in between, so no wake-up is lost.
 
 use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -24,7 +23,7 @@ const LANE_MESSAGES_PER_TURN: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Peer {
     sleeping: AtomicBool,
-    /// The shard's ring: a duplicate, so that the number stays valid while anybody may ring.
+    /// A duplicate of the shard's ring descriptor, valid as long as another shard may wake it.
     ring: OnceLock<OwnedFd>,
 }
 
@@ -139,7 +138,7 @@ impl<M: Send> Bus<M> {
         self.peers.len()
     }
 
-    /// Tells the others how to ring.
+    /// Publishes the descriptor through which other shards wake this one.
     pub(crate) fn publish_ring(&self, ring: OwnedFd) {
         assert!(self.peers[self.me.index()].ring.set(ring).is_ok(), "a shard starts once");
     }
@@ -158,8 +157,8 @@ impl<M: Send> Bus<M> {
         Ok(())
     }
 
-    /// The rings of those that were sent something since the last call, and sleep. Each is
-    /// given out once for each time it went to sleep.
+    /// Calls `ring` for each sleeping shard that was sent a message since the last call, at most
+    /// once per sleep.
     pub(crate) fn bells(&mut self, mut ring: impl FnMut(RawFd)) {
         if self.posted.is_empty() {
             return;
@@ -175,7 +174,7 @@ impl<M: Send> Bus<M> {
         }
     }
 
-    /// Says whether this shard sleeps. Having said so, it must look at [`Bus::is_empty`].
+    /// Sets the sleep flag. After setting it, the shard must check [`Bus::is_empty`] again.
     pub(crate) fn set_sleeping(&self, sleeping: bool) {
         self.peers[self.me.index()].sleeping.store(sleeping, Ordering::Relaxed);
         fence(Ordering::SeqCst);

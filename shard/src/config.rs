@@ -1,4 +1,4 @@
-//! What a set of shards is told at its start.
+//! The configuration of a set of shards.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub enum ListenOn {
 pub struct ListenerConfig {
     /// The address; port 0 takes a free one, told by [`crate::Handle::local_addrs`].
     pub addr: SocketAddr,
-    /// Who accepts.
+    /// The shards that accept connections on this listener.
     pub on: ListenOn,
 }
 
@@ -51,11 +51,11 @@ pub struct ShardConfig {
     pub memory: usize,
     /// Receive buffers of each shard for busy connections.
     pub receive_buffers: u16,
-    /// Bytes of each of them.
+    /// The size of each large receive buffer.
     pub receive_buffer_bytes: usize,
     /// Receive buffers of each shard for connections that send little.
     pub receive_small_buffers: u16,
-    /// Bytes of each of them.
+    /// The size of each small receive buffer.
     pub receive_small_buffer_bytes: usize,
     /// Entries of the ring's submission queue (a power of two); the completion queue has eight
     /// times as many.

@@ -14,7 +14,7 @@ use crate::uring::Group;
 /// Bits of a slot's generation that ring keys carry.
 const KEY_GENERATION_BITS: u32 = 24;
 
-/// How far a connection is from its end.
+/// A connection's lifecycle state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// Being connected.
@@ -27,16 +27,16 @@ pub(crate) enum Phase {
     Dead,
 }
 
-/// What the ring does about input.
+/// The state of a connection's receive operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Receiving {
-    /// Nothing.
+    /// No receive is in flight.
     Off,
-    /// It receives.
+    /// A receive is in flight.
     On,
-    /// It was told to stop, and has not said yet that it did.
+    /// The receive was cancelled, and its last completion is pending.
     Stopping,
-    /// It stopped for want of buffers, and waits for its turn.
+    /// The receive ended for lack of buffers and is queued for a restart.
     Starved,
 }
 
@@ -47,18 +47,18 @@ pub(crate) struct Conn {
     pub(crate) phase: Phase,
     pub(crate) receiving: Receiving,
     pub(crate) group: Group,
-    /// Full small buffers in a row, or large ones with little in them.
+    /// Consecutive receives that suited the other buffer size better.
     pub(crate) misfits: u8,
     /// Where the next bytes go; while the ring has it, `None`.
     pub(crate) landing: Option<Landing>,
-    /// Receives that are still made one by one, in the hope that the service has the rest landed.
+    /// How many more receives are single-shot, because the service is likely to request a landing.
     pub(crate) heads: u8,
     pub(crate) paused: bool,
     pub(crate) ended: bool,
     /// Bytes that arrived while paused.
     pub(crate) stash: Vec<u8>,
     pub(crate) output: Output,
-    /// Bytes of the send in the ring; none is there at 0.
+    /// The size of the send in flight; 0 if there is none.
     pub(crate) sending: usize,
     pub(crate) connecting: bool,
     /// In the list of connections with something new to send.
@@ -107,7 +107,7 @@ struct Slot {
     conn: Option<Box<Conn>>,
 }
 
-/// The table.
+/// A shard's connections, by id.
 #[derive(Debug, Default)]
 pub(crate) struct Conns {
     slots: Vec<Slot>,

@@ -1,7 +1,7 @@
-//! What a service can do: the shard's face towards it.
+//! [`Core`]: the interface through which a service uses its shard.
 //!
-//! Invariant: nothing here calls the service. What a call brings about (a closed connection, a
-//! resumed one with bytes waiting) is noted and told to the service later in the turn.
+//! Invariant: nothing here calls back into the service. Effects of a call, such as a closed
+//! connection, are queued and delivered later in the turn.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,12 +12,13 @@ use std::time::{Duration, Instant};
 
 use crate::buf::{Landing, Pool, ReadBuf, Slice, WriteRange};
 use crate::bus::{Bus, Mailbox};
+use crate::clock::Clock;
 use crate::config::ShardConfig;
 use crate::conn::{Conn, Conns, Phase, Receiving};
 use crate::fs::File;
 use crate::helper::Helper;
 use crate::output::Spares;
-use crate::seam::{self, Ring, Socket, simulated};
+use crate::seam::{self, Ring, Socket};
 use crate::service::{CloseReason, ConnId, ShardId};
 use crate::stats::{self, CoreStats, Counts};
 use crate::uring::Group;
@@ -25,25 +26,10 @@ use crate::uring::Group;
 /// Below this size a copy is cheaper than a zero-copy send.
 const ZERO_COPY_BYTES_MIN: usize = 32 << 10;
 
-/// How much is received of a request whose rest is likely to be landed, bytes: its beginning.
+/// The size of a request's first receive, when the rest is likely to go into a [`Landing`].
 const HEAD_BYTES: usize = 4 << 10;
 /// After so many receives without a landing, none is expected any more.
 const HEADS_MAX: u8 = 4;
-
-/// When the wall clock is this far ahead of the steady one, that may have stood still while the
-/// machine was suspended. What is written with such a time would be too old for the next process.
-const SLEPT_MS: i64 = 3_600_000;
-
-/// How long the machine has been suspended since it was booted, milliseconds.
-fn slept_ms() -> i64 {
-    use rustix::time::{ClockId, clock_gettime};
-    simulated!(0);
-    let ms = |clock| {
-        let now = clock_gettime(clock);
-        now.tv_sec * 1000 + now.tv_nsec / 1_000_000
-    };
-    ms(ClockId::Boottime) - ms(ClockId::Monotonic)
-}
 
 /// A listening socket of this shard.
 pub(crate) struct Listening {
@@ -74,6 +60,19 @@ impl Limits {
     }
 }
 
+/// Work that the service's calls have queued for later in the turn.
+#[derive(Default)]
+pub(crate) struct Deferred {
+    /// Connections with something new to send.
+    pub(crate) dirty: Vec<ConnId>,
+    /// Connections whose end the service has not been told.
+    pub(crate) closed: Vec<(ConnId, CloseReason)>,
+    /// Resumed connections with bytes waiting.
+    pub(crate) replay: Vec<ConnId>,
+    /// Connections paused in this turn, whose receive is to be stopped unless they are resumed.
+    pub(crate) pausing: Vec<ConnId>,
+}
+
 /// A shard, as its service sees it.
 pub struct Core<M> {
     pub(crate) ring: Ring,
@@ -86,29 +85,17 @@ pub struct Core<M> {
     pub(crate) counts: Counts,
     pub(crate) wake_at: Option<Instant>,
     pub(crate) stopping: bool,
-    /// Connections with something new to send.
-    pub(crate) dirty: Vec<ConnId>,
-    /// Connections whose end the service has not been told.
-    pub(crate) closed: Vec<(ConnId, CloseReason)>,
-    /// Resumed connections with bytes waiting.
-    pub(crate) replay: Vec<ConnId>,
-    /// Connections paused in this turn, whose receive is to be stopped unless they are resumed.
-    pub(crate) pausing: Vec<ConnId>,
+    pub(crate) deferred: Deferred,
     /// Bytes that arrived for paused connections.
     pub(crate) stashed: usize,
     /// Connections that wait for receive buffers, in rotation.
     pub(crate) starved: VecDeque<ConnId>,
-    /// Descriptors of ended connections, closed once all that names them is submitted.
-    pub(crate) graveyard: Vec<Socket>,
+    /// Sockets of ended connections, closed once every operation that uses them is submitted.
+    pub(crate) sockets_to_close: Vec<Socket>,
     pool: Pool,
     helper: Helper,
     helpers: Arc<Helper>,
-    now: Instant,
-    wall_ms: i64,
-    /// When it was made, by both clocks.
-    made: (Instant, i64),
-    /// What the machine had slept when the second of these was last looked at, milliseconds.
-    slept_ms: i64,
+    pub(crate) clock: Clock,
 }
 
 /// The parts a [`Core`] is made of.
@@ -116,9 +103,9 @@ pub(crate) struct Parts<M> {
     pub(crate) ring: Ring,
     pub(crate) bus: Bus<M>,
     pub(crate) mailbox: Arc<Mailbox<M>>,
-    /// Of this shard, for jobs in order.
+    /// This shard's own helper thread, which runs jobs in order.
     pub(crate) helper: Helper,
-    /// Of all shards, for jobs in any order.
+    /// The thread pool that all shards share, which runs jobs in any order.
     pub(crate) helpers: Arc<Helper>,
     pub(crate) pool: Pool,
     pub(crate) listening: Vec<Listening>,
@@ -127,7 +114,7 @@ pub(crate) struct Parts<M> {
 
 impl<M: Send + 'static> Core<M> {
     pub(crate) fn new(parts: Parts<M>) -> Core<M> {
-        let mut core = Core {
+        Core {
             ring: parts.ring,
             conns: Conns::default(),
             spares: Spares::default(),
@@ -138,33 +125,14 @@ impl<M: Send + 'static> Core<M> {
             counts: Counts::default(),
             wake_at: None,
             stopping: false,
-            dirty: Vec::new(),
-            closed: Vec::new(),
-            replay: Vec::new(),
-            pausing: Vec::new(),
+            deferred: Deferred::default(),
             stashed: 0,
             starved: VecDeque::new(),
-            graveyard: Vec::new(),
+            sockets_to_close: Vec::new(),
             pool: parts.pool,
             helper: parts.helper,
             helpers: parts.helpers,
-            now: seam::now(),
-            wall_ms: 0,
-            made: (seam::now(), 0),
-            slept_ms: slept_ms(),
-        };
-        core.tick();
-        core.made = (core.now, core.wall_ms);
-        core
-    }
-
-    /// Looks at the clocks; done once per turn.
-    pub(crate) fn tick(&mut self) {
-        self.now = seam::now();
-        self.wall_ms = seam::wall_ms();
-        if self.wall_ms - self.steady_ms() >= SLEPT_MS {
-            let slept_ms = slept_ms();
-            self.made.1 += slept_ms - std::mem::replace(&mut self.slept_ms, slept_ms);
+            clock: Clock::new(),
         }
     }
 
@@ -180,19 +148,18 @@ impl<M: Send + 'static> Core<M> {
 
     /// When this turn began.
     pub fn now(&self) -> Instant {
-        self.now
+        self.clock.now
     }
 
     /// When this turn began, in milliseconds since 1970.
     pub fn wall_ms(&self) -> i64 {
-        self.wall_ms
+        self.clock.wall_ms
     }
 
-    /// The same for timeouts: it agreed with the wall clock when the shard started, and does not
-    /// step when that is set. Hours in which the machine was suspended count.
+    /// When this turn began, on the clock for timeouts. It matched the wall clock when the shard
+    /// started and does not jump when that is set. It includes long suspensions of the machine.
     pub fn steady_ms(&self) -> i64 {
-        let (made, wall_ms) = self.made;
-        wall_ms + self.now.duration_since(made).as_millis() as i64
+        self.clock.steady_ms()
     }
 
     /// Chunk memory of this shard.
@@ -241,9 +208,9 @@ impl<M: Send + 'static> Core<M> {
         self.conns.get(conn).map_or(0, |found| found.output.bytes() + found.sending)
     }
 
-    /// Has the next bytes of a connection put into `landing`, without a copy where that can be, and
-    /// then calls [`crate::Service::landed`], also if the connection is paused meanwhile. To be
-    /// called when bytes have come.
+    /// Receives a connection's next bytes into `landing`, without a copy if possible, and then
+    /// calls [`crate::Service::landed`], even if the connection is paused meanwhile. Call it while
+    /// handling received bytes.
     pub fn land(&mut self, conn: ConnId, landing: Landing) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) else { return };
         found.landing = Some(landing);
@@ -260,7 +227,7 @@ impl<M: Send + 'static> Core<M> {
         let Some(found) = self.conns.get_mut(conn).filter(|found| !found.paused) else { return };
         found.paused = true;
         if found.receiving == Receiving::On {
-            self.pausing.push(conn);
+            self.deferred.pausing.push(conn);
         }
     }
 
@@ -274,7 +241,7 @@ impl<M: Send + 'static> Core<M> {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.paused) else { return };
         found.paused = false;
         if found.ended || !found.stash.is_empty() {
-            self.replay.push(conn);
+            self.deferred.replay.push(conn);
         } else {
             self.arm(conn);
         }
@@ -311,9 +278,9 @@ impl<M: Send + 'static> Core<M> {
         self.ring.write(file.clone(), at, range, token);
     }
 
-    /// Writes whole blocks to a file at once and says how long that took. The whole shard waits: it
-    /// is for few bytes and the page cache, where the ring would give them to a worker thread
-    /// (buffered writes on ext4), whose wake-up costs more than the write.
+    /// Writes whole blocks synchronously and returns the time taken. This blocks the shard. It is
+    /// meant for small buffered writes, which io_uring on ext4 would pass to a worker thread whose
+    /// wake-up costs more than the write.
     pub fn write_now(
         &mut self,
         file: &File,
@@ -335,8 +302,8 @@ impl<M: Send + 'static> Core<M> {
         self.ring.sync(file.clone(), token);
     }
 
-    /// Waits for what of a file's `range` is being written back, tells whether that failed, and
-    /// begins to write back the rest of what the page cache holds of it.
+    /// Waits for write-back in progress in `range`, reports its errors, and starts write-back of
+    /// the remaining dirty pages.
     pub fn write_back(&mut self, file: &File, range: Range<u64>, token: u64) {
         self.ring.write_back(file.clone(), range, token);
     }
@@ -357,7 +324,7 @@ impl<M: Send + 'static> Core<M> {
         self.helper.give(&self.mailbox, job);
     }
 
-    /// The same on one of several threads, beside other such jobs, in any order.
+    /// Like [`Core::blocking`], but on the shared thread pool: jobs run concurrently, in any order.
     pub fn blocking_unordered(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
         self.helpers.give(&self.mailbox, job);
     }
@@ -367,8 +334,8 @@ impl<M: Send + 'static> Core<M> {
         self.wake_at = at;
     }
 
-    /// Ends this shard's loop after this turn. Connections are dropped; file operations in
-    /// flight run to their end, unheard.
+    /// Ends this shard's loop after this turn. Connections are dropped; file operations in flight
+    /// complete, but are not reported.
     pub fn stop(&mut self) {
         self.stopping = true;
     }
@@ -380,7 +347,7 @@ impl<M> Core<M> {
             && !found.dirty
         {
             found.dirty = true;
-            self.dirty.push(conn);
+            self.deferred.dirty.push(conn);
         }
     }
 
@@ -420,7 +387,7 @@ impl<M> Core<M> {
         self.take_down(conn, Some(why));
     }
 
-    /// A connection that the service never knew.
+    /// Drops a connection without notifying the service.
     pub(crate) fn forget(&mut self, conn: ConnId) {
         self.take_down(conn, None);
     }
@@ -441,7 +408,7 @@ impl<M> Core<M> {
             found.socket.shut_down();
         }
         if let Some(why) = why {
-            self.closed.push((conn, why));
+            self.deferred.closed.push((conn, why));
         }
         self.free_if_done(conn);
     }
@@ -450,13 +417,13 @@ impl<M> Core<M> {
     pub(crate) fn free_if_done(&mut self, conn: ConnId) {
         let done = self.conns.get(conn).is_some_and(|c| c.phase == Phase::Dead && !c.in_ring());
         if done {
-            self.graveyard.push(self.conns.remove(conn).socket);
+            self.sockets_to_close.push(self.conns.remove(conn).socket);
         }
     }
 
     /// Hands new output to the ring.
     pub(crate) fn flush_output(&mut self) {
-        let mut dirty = std::mem::take(&mut self.dirty);
+        let mut dirty = std::mem::take(&mut self.deferred.dirty);
         for conn in dirty.drain(..) {
             let Some(found) = self.conns.get_mut(conn) else { continue };
             found.dirty = false;
@@ -470,23 +437,23 @@ impl<M> Core<M> {
                 self.ring.send(Conns::key(conn), found.descriptor(), batch, zero_copy);
             }
         }
-        self.dirty = dirty;
+        self.deferred.dirty = dirty;
     }
 
     /// Stops the receives of connections that were paused in this turn and still are: a pause that
     /// ends within its turn costs nothing.
     pub(crate) fn stop_paused(&mut self) {
-        let mut pausing = std::mem::take(&mut self.pausing);
+        let mut pausing = std::mem::take(&mut self.deferred.pausing);
         for conn in pausing.drain(..) {
             let Some(found) = self.conns.get_mut(conn) else { continue };
             let is_alive = found.phase != Phase::Dead;
-            // This does not find a landing: what is asked for may come.
+            // A receive into a landing is not cancelled, because its memory is already reserved.
             if is_alive && found.paused && found.receiving == Receiving::On {
                 found.receiving = Receiving::Stopping;
                 self.ring.cancel_receive(Conns::key(conn));
             }
         }
-        self.pausing = pausing;
+        self.deferred.pausing = pausing;
     }
 
     /// Gives connections that ran out of buffers another try, a few at a time, in rotation.

@@ -1,4 +1,4 @@
-//! Threads beside the shards for what blocks: opening files, recovery, small files.
+//! Helper threads for blocking work: opening files, recovery, small files.
 //!
 //! Each shard has one for jobs that run one after the other, in order; all shards share several
 //! for jobs that may run in any order, because a disk takes many small flushes at once in the time
@@ -77,7 +77,7 @@ impl Threads {
 
 /// Waits for a job; `None` when there will be none.
 fn next(queue: &Mutex<Receiver<Job>>) -> Option<Job> {
-    // Whoever holds the lock only waits, so a poisoned queue is whole.
+    // The lock is held only to wait for a job, so a poisoned queue is still consistent.
     queue.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).recv().ok()
 }
 

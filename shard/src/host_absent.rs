@@ -1,4 +1,4 @@
-//! In the place of `host_glommio` where glommio was not built in.
+//! Replaces `host_glommio` in builds without glommio.
 
 use std::io;
 

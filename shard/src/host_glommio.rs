@@ -9,7 +9,7 @@ use std::io;
 
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 
-use crate::idle::{Looks, rest};
+use crate::idle::{PollHistory, wait_for_work};
 use crate::probe::MEMLOCK_BYTES_MIN;
 use crate::service::Service;
 use crate::turn::{Shard, Turn};
@@ -36,7 +36,7 @@ pub(crate) fn run<S: Service>(executor: &LocalExecutor, shard: &mut Shard<S>) ->
 }
 
 async fn drive<S: Service>(shard: &mut Shard<S>) -> io::Result<()> {
-    let mut looks = Looks::default();
+    let mut polls = PollHistory::default();
     shard.watch_mailbox();
     let mut turns = 0_u32;
     loop {
@@ -48,7 +48,7 @@ async fn drive<S: Service>(shard: &mut Shard<S>) -> io::Result<()> {
                 }
             }
             Turn::Stop => return Ok(()),
-            Turn::Idle => rest(shard, &mut looks)?,
+            Turn::Idle => wait_for_work(shard, &mut polls)?,
         }
     }
 }

@@ -1,7 +1,7 @@
-//! What a shard does when a turn found nothing: look for work for a while, then sleep in its ring.
+//! The idle policy: after a turn without work, a shard polls briefly and then sleeps in its ring.
 //!
-//! Looking spares the two context switches of a sleep, and costs its whole time where nothing
-//! comes. So a shard looks while most of its looks find work, and else tries it now and then.
+//! Polling saves the two context switches of a sleep, but wastes CPU if nothing arrives. A shard
+//! therefore polls while most polls find work, and otherwise only occasionally.
 //!
 //! Invariant: an idle shard sleeps in the kernel and costs nothing.
 
@@ -12,44 +12,48 @@ use crate::service::Service;
 use crate::turn::Shard;
 use crate::uring::Wait;
 
-/// Looks at the clock once in so many spins.
-const SPINS_PER_LOOK: u32 = 32;
-/// While looking does not pay, one rest in so many begins with a look, to see whether it does now.
-const RESTS_PER_TRIAL: u32 = 32;
-/// A look in vain costs twice what a sleep does, and more: so much more than half must find work.
+/// Spins between two readings of the clock.
+const SPINS_PER_CLOCK_READ: u32 = 32;
+/// While polling is off, one idle period in this many polls anyway, to detect a change in load.
+const SLEEPS_PER_TRIAL: u32 = 32;
+/// The score of a successful poll. A failed one costs over twice as much as a sleep, so well over
+/// half of the polls must succeed.
 const FOUND: i32 = 1;
-const IN_VAIN: i32 = -2;
-/// How much of the past counts.
-const WORTH_MAX: i32 = 8;
+const MISSED: i32 = -2;
+/// The bound on the score, which limits how long old polls count.
+const SCORE_MAX: i32 = 8;
 
-/// How worthwhile looking was lately.
+/// The recent success of polling.
 #[derive(Debug, Default)]
-pub(crate) struct Looks {
-    /// Above 0 it pays.
-    worth: i32,
-    /// Rests since the last look.
-    rests: u32,
+pub(crate) struct PollHistory {
+    /// Polling is on while this is positive.
+    score: i32,
+    /// Idle periods since the last poll.
+    sleeps: u32,
 }
 
-impl Looks {
-    /// Whether this rest begins with a look.
+impl PollHistory {
+    /// Whether this idle period begins with a poll.
     fn is_due(&mut self) -> bool {
-        self.rests += 1;
-        self.worth > 0 || self.rests >= RESTS_PER_TRIAL
+        self.sleeps += 1;
+        self.score > 0 || self.sleeps >= SLEEPS_PER_TRIAL
     }
 
     fn note(&mut self, found: bool) {
-        self.worth = (self.worth + if found { FOUND } else { IN_VAIN }).clamp(0, WORTH_MAX);
-        self.rests = 0;
+        self.score = (self.score + if found { FOUND } else { MISSED }).clamp(0, SCORE_MAX);
+        self.sleeps = 0;
     }
 }
 
 /// Returns when there is work, or may be.
-pub(crate) fn rest<S: Service>(shard: &mut Shard<S>, looks: &mut Looks) -> io::Result<()> {
+pub(crate) fn wait_for_work<S: Service>(
+    shard: &mut Shard<S>,
+    polls: &mut PollHistory,
+) -> io::Result<()> {
     let limit = shard.spin();
-    if !limit.is_zero() && looks.is_due() {
-        let found = look(shard, limit);
-        looks.note(found);
+    if !limit.is_zero() && polls.is_due() {
+        let found = poll(shard, limit);
+        polls.note(found);
         if found {
             return Ok(());
         }
@@ -57,14 +61,14 @@ pub(crate) fn rest<S: Service>(shard: &mut Shard<S>, looks: &mut Looks) -> io::R
     sleep(shard)
 }
 
-/// Looks for work until `limit` has passed. `true`: there is some.
-fn look<S: Service>(shard: &mut Shard<S>, mut limit: Duration) -> bool {
-    if let Some(patience) = shard.patience() {
-        limit = limit.min(patience);
+/// Polls for at most `limit`; returns whether there is work.
+fn poll<S: Service>(shard: &mut Shard<S>, mut limit: Duration) -> bool {
+    if let Some(timeout) = shard.until_next_deadline() {
+        limit = limit.min(timeout);
     }
     let begun = Instant::now();
     loop {
-        for _ in 0..SPINS_PER_LOOK {
+        for _ in 0..SPINS_PER_CLOCK_READ {
             if shard.has_work() {
                 return true;
             }
@@ -80,7 +84,7 @@ fn sleep<S: Service>(shard: &mut Shard<S>) -> io::Result<()> {
     if !shard.fall_asleep() {
         return Ok(());
     }
-    let wait = shard.patience().map_or(Wait::Forever, Wait::AtMost);
+    let wait = shard.until_next_deadline().map_or(Wait::Forever, Wait::AtMost);
     let slept = shard.core.ring.kernel().submit(wait);
     shard.wake_up();
     slept
@@ -90,12 +94,12 @@ fn sleep<S: Service>(shard: &mut Shard<S>) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    /// How many of `rests` begin with a look, when `found` says which looks find something.
-    fn looks_in(looks: &mut Looks, rests: u32, found: impl Fn(u32) -> bool) -> u32 {
+    /// How many of `sleeps` idle periods begin with a poll; `found` says which polls succeed.
+    fn polls_in(polls: &mut PollHistory, sleeps: u32, found: impl Fn(u32) -> bool) -> u32 {
         let mut count = 0;
-        for _ in 0..rests {
-            if looks.is_due() {
-                looks.note(found(count));
+        for _ in 0..sleeps {
+            if polls.is_due() {
+                polls.note(found(count));
                 count += 1;
             }
         }
@@ -104,19 +108,19 @@ mod tests {
 
     #[test]
     fn looks_are_rare_unless_most_find_something() {
-        let mut looks = Looks::default();
-        assert_eq!(looks_in(&mut looks, 3200, |_| false), 100);
-        let count = looks_in(&mut looks, 3200, |look| look % 2 == 0);
+        let mut polls = PollHistory::default();
+        assert_eq!(polls_in(&mut polls, 3200, |_| false), 100);
+        let count = polls_in(&mut polls, 3200, |poll| poll % 2 == 0);
         assert!((100..=250).contains(&count), "half are not enough: {count}");
     }
 
     #[test]
     fn one_find_brings_them_back() {
-        let mut looks = Looks::default();
-        looks_in(&mut looks, 1000, |_| false);
-        let count = looks_in(&mut looks, 1000, |_| true);
-        assert!(count >= 1000 - RESTS_PER_TRIAL, "{count}");
-        let count = looks_in(&mut looks, 1000, |look| look % 8 != 0);
+        let mut polls = PollHistory::default();
+        polls_in(&mut polls, 1000, |_| false);
+        let count = polls_in(&mut polls, 1000, |_| true);
+        assert!(count >= 1000 - SLEEPS_PER_TRIAL, "{count}");
+        let count = polls_in(&mut polls, 1000, |poll| poll % 8 != 0);
         assert!(count > 900, "a few in vain do not matter: {count}");
     }
 }

@@ -17,6 +17,7 @@
 #[allow(unsafe_code)]
 pub mod buf;
 pub mod bus;
+mod clock;
 mod config;
 mod conn;
 mod core;

@@ -1,4 +1,4 @@
-//! Blocking sockets for threads that are no shards: the control thread's listener, and the
+//! Blocking sockets for threads other than shards: the control thread's listener, and the
 //! connections of command line tools. Nothing of the data path is here.
 
 use std::io;
@@ -13,14 +13,14 @@ pub fn listen(to: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::bind(to)
 }
 
-/// A connection to `to`, with every later read and write bounded by `patience`.
+/// A connection to `to`, with every later read and write bounded by `timeout`.
 ///
 /// # Errors
-/// What the system says; [`io::ErrorKind::TimedOut`] after `patience`.
-pub fn connect(to: SocketAddr, patience: Duration) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&to, patience)?;
-    stream.set_read_timeout(Some(patience))?;
-    stream.set_write_timeout(Some(patience))?;
+/// What the system says; [`io::ErrorKind::TimedOut`] after `timeout`.
+pub fn connect(to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&to, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
+    stream.set_write_timeout(Some(timeout))?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }

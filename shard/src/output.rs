@@ -1,4 +1,4 @@
-//! What a connection has still to send: copied bytes and referenced slices, in order.
+//! A connection's output queue: copied bytes and referenced slices, in order.
 //!
 //! Invariant: `bytes` is the sum of the pieces; small pieces of copied bytes are put together.
 

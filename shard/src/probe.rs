@@ -1,5 +1,5 @@
-//! What the kernel, the limits and a file system offer, and what to do where they fall short.
-//! Used at every start, and by `ringlog check`.
+//! Probes the kernel, the resource limits and the file system, and suggests remedies. Used at every
+//! start and by `ringlog check`.
 
 use std::fmt;
 use std::io;

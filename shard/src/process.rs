@@ -1,5 +1,4 @@
-//! What the kernel says of this process, for those who watch it from outside: read from `/proc`
-//! when asked, by a thread that is no shard.
+//! Process statistics for monitoring, read from `/proc` on demand and never on a shard's thread.
 
 use std::fs;
 

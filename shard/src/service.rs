@@ -1,4 +1,4 @@
-//! What a shard runs, and the names by which it speaks of connections and other shards.
+//! The [`Service`] trait that a shard runs, and the ids of connections and shards.
 
 use std::fmt;
 use std::io;
@@ -89,7 +89,8 @@ pub trait Service: Sized + 'static {
     /// Bytes of a connection, in order. Borrowed for the call: what is kept must be copied.
     fn received(&mut self, core: &mut Core<Self::Message>, conn: ConnId, bytes: &[u8]);
 
-    /// More of what [`Core::land`] asked for has come, if not all: then ask again.
+    /// Bytes have arrived in the buffer given to [`Core::land`]. If some are missing, call it
+    /// again.
     fn landed(&mut self, _core: &mut Core<Self::Message>, _conn: ConnId, _landing: Landing) {}
 
     /// All output queued so far has been handed to the kernel.

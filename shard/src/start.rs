@@ -1,4 +1,4 @@
-//! Starting shards, and what the rest of the process holds of them.
+//! Starts the shards and returns handles to them.
 //!
 //! Invariant: either all shards start or none serves: sockets are bound and rings made before
 //! the first service is.
@@ -29,7 +29,7 @@ use crate::{host_bare, host_glommio};
 const LISTEN_BACKLOG: i32 = 1024;
 /// Threads for blocking jobs in any order, for all shards together.
 const HELPERS: usize = 8;
-/// How long a port may still be another's, and how often that is looked at.
+/// How long to retry binding a port that is in use, and how often.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_millis(500);
 const PREDECESSOR_LOOK: Duration = Duration::from_millis(5);
 
@@ -142,7 +142,7 @@ impl<M: Send> Handle<M> {
 }
 
 /// What one shard's thread is given.
-struct Seat<M> {
+struct ShardSetup<M> {
     id: ShardId,
     config: ShardConfig,
     bus: Bus<M>,
@@ -179,12 +179,12 @@ where
         let helper = helper.map_err(|error| StartError::Shard(id, error))?;
         let listening = std::mem::take(&mut listening[id.index()]);
         let (config, helpers) = (config.clone(), helpers.clone());
-        let seat = Seat { id, config, bus, mailbox, helper, helpers, listening };
+        let setup = ShardSetup { id, config, bus, mailbox, helper, helpers, listening };
         let (gate, opened) = channel();
         let (make, told) = (make.clone(), told.clone());
         let thread = std::thread::Builder::new()
             .name(format!("ringlog-shard-{id}"))
-            .spawn(move || shard_thread(seat, &*make, &told, &opened))
+            .spawn(move || shard_thread(setup, &*make, &told, &opened))
             .map_err(|error| StartError::Shard(id, error))?;
         threads.push(thread);
         gates.push(gate);
@@ -282,7 +282,7 @@ fn bound(addr: SocketAddr, shared: bool) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// A predecessor that was killed listens for a moment more: its ring is taken apart after it.
+/// Binds with retries: a killed process keeps its port until the kernel has torn down its ring.
 fn bind_when_free(socket: &Socket, addr: SocketAddr) -> io::Result<()> {
     let until = Instant::now() + PREDECESSOR_WAIT_MAX;
     loop {
@@ -296,14 +296,14 @@ fn bind_when_free(socket: &Socket, addr: SocketAddr) -> io::Result<()> {
 }
 
 fn shard_thread<S: Service>(
-    seat: Seat<S::Message>,
+    setup: ShardSetup<S::Message>,
     make: &(impl Fn(ShardId) -> S + Send + Sync),
     told: &Sender<Report>,
     opened: &Receiver<()>,
 ) -> io::Result<()> {
-    let (id, host) = (seat.id, seat.config.host);
-    pin(&seat.config, id);
-    let core = match furnish(seat) {
+    let (id, host) = (setup.id, setup.config.host);
+    pin(&setup.config, id);
+    let core = match furnish(setup) {
         Ok(core) => core,
         Err(error) => {
             let _ = told.send((id, Err(error)));
@@ -342,8 +342,8 @@ fn pin(config: &ShardConfig, id: ShardId) {
     }
 }
 
-fn furnish<M: Send + 'static>(seat: Seat<M>) -> io::Result<Core<M>> {
-    let Seat { config, bus, mailbox, helper, helpers, listening, .. } = seat;
+fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> io::Result<Core<M>> {
+    let ShardSetup { config, bus, mailbox, helper, helpers, listening, .. } = setup;
     let mut ring = Ring::new(RingConfig {
         entries: config.ring_entries,
         large: (config.receive_buffers, config.receive_buffer_bytes),

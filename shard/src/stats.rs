@@ -1,5 +1,4 @@
-//! What a shard's loop counts about itself: plain numbers, touched by its thread alone, copied out
-//! when somebody asks.
+//! Counters of a shard's event loop. Only its thread updates them; readers get a copy.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! The loop's turn: *take messages → reap completions → call the service → `turn_end` → submit*.
 //!
-//! Invariants: one system call per turn, and none while there is nothing to submit or to reap. What
-//! another shard posted before it answered a client is heard before what that client sends next:
-//! the kernel fills the completion queue only within the call that ends a turn, and messages are
-//! taken after that call, before the queue is looked at.
+//! Invariants: one system call per turn, and none while there is nothing to submit or to reap. A
+//! message that another shard sent before it answered a client is delivered before that client's
+//! next request: the kernel fills the completion queue only within the call that ends a turn, and
+//! messages are taken after that call, before the queue is looked at.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -16,11 +16,10 @@ use crate::seam::{self, Buffer, Socket};
 use crate::service::{CloseReason, ConnId, Service, ShardId};
 use crate::uring::{Completion, Group, RawCompletion, SendBatch};
 
-/// Connections of one listener that are taken in a turn at most, before those that are there have
-/// theirs.
+/// The most connections accepted per listener and turn, so that existing ones are not starved.
 const ACCEPTS_ARMED: usize = 8;
-/// How long accepting rests when the process has no descriptors or memory left.
-const ACCEPT_REST: Duration = Duration::from_millis(100);
+/// How long accepting pauses when the process has no descriptors or memory left.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// At most one line about refused connections in this time.
 const REFUSAL_LOG_EVERY: Duration = Duration::from_secs(10);
@@ -46,8 +45,8 @@ pub(crate) struct Shard<S: Service> {
     raw: Vec<RawCompletion>,
     messages: Vec<(ShardId, S::Message)>,
     /// Listeners to accept on again, and when.
-    resting: Vec<usize>,
-    resting_until: Option<Instant>,
+    paused_listeners: Vec<usize>,
+    resume_accept_at: Option<Instant>,
     refused: u64,
     refusal_logged: Option<Instant>,
 }
@@ -59,8 +58,8 @@ impl<S: Service> Shard<S> {
             core,
             raw: Vec::new(),
             messages: Vec::new(),
-            resting: Vec::new(),
-            resting_until: None,
+            paused_listeners: Vec::new(),
+            resume_accept_at: None,
             refused: 0,
             refusal_logged: None,
         }
@@ -68,7 +67,7 @@ impl<S: Service> Shard<S> {
 
     /// Before the first turn.
     pub(crate) fn start(&mut self) {
-        self.core.tick();
+        self.core.clock.tick();
         self.service.start(&mut self.core);
         for listening in &self.core.listening {
             for _ in 0..ACCEPTS_ARMED {
@@ -77,14 +76,14 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    /// Has the ring tell of what other threads post.
+    /// Arms the ring to wake the shard when another thread posts to its mailbox.
     pub(crate) fn watch_mailbox(&mut self) {
         self.core.ring.kernel().poll(self.core.mailbox.bell.as_raw_fd());
     }
 
     /// One turn.
     pub(crate) fn turn(&mut self) -> io::Result<Turn> {
-        self.core.tick();
+        self.core.clock.tick();
         let mut busy = self.deliver_messages();
         busy |= self.completions();
         busy |= self.timers();
@@ -97,7 +96,7 @@ impl<S: Service> Shard<S> {
         let Core { bus, ring, .. } = &mut self.core;
         bus.bells(|descriptor| ring.kernel().ring_doorbell(descriptor));
         ring.submit()?;
-        self.core.graveyard.clear();
+        self.core.sockets_to_close.clear();
         if self.core.stopping || self.core.mailbox.is_stopped() {
             return Ok(Turn::Stop);
         }
@@ -112,15 +111,15 @@ impl<S: Service> Shard<S> {
         core.ring.has_completions()
             || !core.bus.is_empty()
             || core.mailbox.is_waiting()
-            || !core.closed.is_empty()
-            || !core.replay.is_empty()
+            || !core.deferred.closed.is_empty()
+            || !core.deferred.replay.is_empty()
             || !core.starved.is_empty()
-            || !core.dirty.is_empty()
+            || !core.deferred.dirty.is_empty()
     }
 
     /// How long the shard may sleep; `None`: for ever.
-    pub(crate) fn patience(&self) -> Option<Duration> {
-        let deadlines = [self.core.wake_at, self.resting_until];
+    pub(crate) fn until_next_deadline(&self) -> Option<Duration> {
+        let deadlines = [self.core.wake_at, self.resume_accept_at];
         let next = deadlines.into_iter().flatten().min()?;
         Some(next.saturating_duration_since(seam::now()))
     }
@@ -144,7 +143,7 @@ impl<S: Service> Shard<S> {
         self.core.bus.set_sleeping(false);
     }
 
-    /// After the last turn: the service is told of nothing any more.
+    /// Cleans up after the last turn, without calling the service.
     pub(crate) fn finish(mut self) {
         for conn in self.core.conns.ids() {
             self.core.forget(conn);
@@ -240,8 +239,7 @@ impl<S: Service> Shard<S> {
         self.core.free_if_done(conn);
     }
 
-    /// Gives a landing what came into other memory before its receive could begin. Gives back the
-    /// rest.
+    /// Copies into a landing the bytes that arrived before its own receive began; returns the rest.
     fn fill_landing<'a>(&mut self, conn: ConnId, mut bytes: &'a [u8]) -> &'a [u8] {
         while let Some(found) = self.core.conns.get_mut(conn)
             && found.phase == Phase::Open
@@ -371,8 +369,8 @@ impl<S: Service> Shard<S> {
             }
             Ok(socket) => self.admit(listener, socket),
             Err(error) if out_of_resources(&error) => {
-                self.resting.push(listener);
-                self.resting_until = Some(self.core.now() + ACCEPT_REST);
+                self.paused_listeners.push(listener);
+                self.resume_accept_at = Some(self.core.now() + ACCEPT_BACKOFF);
                 self.refuse("the process has no descriptors or memory left");
             }
             // The peer went away before it was accepted.
@@ -436,9 +434,9 @@ impl<S: Service> Shard<S> {
     fn timers(&mut self) -> bool {
         let now = self.core.now();
         let mut busy = false;
-        if self.resting_until.is_some_and(|at| at <= now) {
-            self.resting_until = None;
-            for listener in std::mem::take(&mut self.resting) {
+        if self.resume_accept_at.is_some_and(|at| at <= now) {
+            self.resume_accept_at = None;
+            for listener in std::mem::take(&mut self.paused_listeners) {
                 self.accept_again(listener);
             }
             busy = true;
@@ -453,7 +451,7 @@ impl<S: Service> Shard<S> {
 
     /// Gives resumed connections what arrived while they were paused.
     fn deliver_replays(&mut self) -> bool {
-        let replay = std::mem::take(&mut self.core.replay);
+        let replay = std::mem::take(&mut self.core.deferred.replay);
         let busy = !replay.is_empty();
         for conn in replay {
             let Some(found) = self.core.conns.get_mut(conn) else { continue };
@@ -480,10 +478,10 @@ impl<S: Service> Shard<S> {
     }
 
     fn deliver_closed(&mut self) -> bool {
-        if self.core.closed.is_empty() {
+        if self.core.deferred.closed.is_empty() {
             return false;
         }
-        for (conn, why) in std::mem::take(&mut self.core.closed) {
+        for (conn, why) in std::mem::take(&mut self.core.deferred.closed) {
             self.service.closed(&mut self.core, conn, why);
         }
         true

@@ -130,16 +130,23 @@ pub struct Log<M: Memory> {
     flushed: i64,
     /// The files are as a clean stop leaves them.
     as_closed: bool,
-    recovery_point: i64,
-    checkpoint_asked: bool,
-    /// Offsets of producer snapshots that are not segment bases, oldest first.
-    mid_snapshots: VecDeque<i64>,
+    checkpoints: Checkpoints,
     /// Files to remove.
     removals: Vec<PathBuf>,
     pending: Vec<Pending>,
     next_id: u64,
     next_file: u32,
     failure: Option<Failure>,
+}
+
+/// The points from which recovery can start after a crash.
+#[derive(Debug)]
+struct Checkpoints {
+    recovery_point: i64,
+    /// Whether a checkpoint of the active segment was requested and has not begun yet.
+    requested: bool,
+    /// Offsets of producer snapshots that are not segment bases, oldest first.
+    mid_snapshots: VecDeque<i64>,
 }
 
 impl<M: Memory> Log<M> {
@@ -175,7 +182,7 @@ impl<M: Memory> Log<M> {
     /// Everything below it need not be scanned after an unclean stop: what belongs into
     /// `recovery-point-offset-checkpoint`.
     pub fn recovery_point(&self) -> i64 {
-        self.recovery_point
+        self.checkpoints.recovery_point
     }
 
     /// Whether an operation failed: the log takes and writes nothing more, but answers reads.

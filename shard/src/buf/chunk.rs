@@ -1,4 +1,4 @@
-//! Pieces of a pool as their users see them.
+//! Handles to pieces of pool memory.
 //!
 //! Invariant: one piece belongs to one [`AppendChunk`] or one [`ReadBuf`] (the writer), and to
 //! any number of [`Slice`]s and [`WriteRange`]s. The writer writes only at or above its `len`;
@@ -55,7 +55,7 @@ impl AppendChunk {
         AppendChunk::filled(piece, 0)
     }
 
-    /// Of a piece whose first `len` bytes are there.
+    /// Wraps a piece whose first `len` bytes are already written.
     pub(super) fn filled(piece: Piece, len: usize) -> AppendChunk {
         assert!(len <= piece.bytes, "what is there is within the piece");
         AppendChunk { piece: Arc::new(piece), len, zeroed: 0 }

@@ -1,9 +1,8 @@
-//! First touches beside the shard. The system gives memory when it is first written to, a large
-//! page (2 MiB) at a time, and on a virtual machine its host has to find that first. There it takes
-//! one to two milliseconds, in which a shard would serve nobody.
+//! Pre-faults pool memory on a background thread. The kernel allocates memory at the first write,
+//! one huge page (2 MiB) at a time. On a virtual machine that takes one to two milliseconds, which
+//! would stall the shard.
 //!
-//! Invariant: a megabyte on loan is written to by the thread that touches it, and by nobody else
-//! until that gives it back.
+//! Invariant: only the background thread writes to a megabyte until it has returned it.
 
 use std::io;
 use std::sync::Arc;
@@ -12,32 +11,32 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use super::pool::Shared;
 use super::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 
-/// Needs little more than its loop.
+/// The thread's stack size; it runs only a small loop.
 const STACK_BYTES: usize = 64 << 10;
 
-/// A megabyte of a pool that nobody has used yet.
+/// An unused megabyte of a pool, handed to the thread to be faulted in.
 struct Loan {
     shared: Arc<Shared>,
     at: u32,
 }
 
-/// The thread that touches them, seen from the pool. It ends with the pool.
+/// The pool's handle to the pre-faulting thread, which ends with the pool.
 #[derive(Debug)]
-pub(super) struct Toucher {
+pub(super) struct Prefaulter {
     loans: Sender<Loan>,
     touched: Receiver<u32>,
     on_loan: usize,
 }
 
-impl Toucher {
+impl Prefaulter {
     /// Starts the thread on the caller's core, so that the memory lies near it. It runs while that
     /// core has nothing else to do.
-    pub(super) fn start() -> io::Result<Toucher> {
+    pub(super) fn start() -> io::Result<Prefaulter> {
         let (loans, queue) = channel::<Loan>();
         let (done, touched) = channel();
         let thread = std::thread::Builder::new().name("ringlog-memory".into());
         thread.stack_size(STACK_BYTES).spawn(move || {
-            yield_to_all();
+            lower_priority();
             for loan in queue {
                 loan.touch();
                 if done.send(loan.at).is_err() {
@@ -45,31 +44,30 @@ impl Toucher {
                 }
             }
         })?;
-        Ok(Toucher { loans, touched, on_loan: 0 })
+        Ok(Prefaulter { loans, touched, on_loan: 0 })
     }
 
-    /// Megabytes that have not come back.
+    /// How many megabytes the thread still holds.
     pub(super) fn on_loan(&self) -> usize {
         self.on_loan
     }
 
-    /// Has a megabyte touched that is nobody's.
+    /// Hands an unused megabyte to the thread.
     pub(super) fn lend(&mut self, shared: &Arc<Shared>, at: u32) {
         let loan = Loan { shared: shared.clone(), at };
         assert!(self.loans.send(loan).is_ok(), "the thread takes loans as long as its pool lives");
         self.on_loan += 1;
     }
 
-    /// One that has been touched.
+    /// Takes a megabyte that has been faulted in, if one is ready.
     pub(super) fn take_back(&mut self) -> Option<u32> {
         let at = (self.on_loan > 0).then(|| self.touched.try_recv().ok())??;
         self.on_loan -= 1;
         Some(at)
     }
 
-    /// One that is on loan, whatever is left to do: the caller waits, so that the thread has its
-    /// core.
-    pub(super) fn call_back(&mut self) -> Option<u32> {
+    /// Blocks until the thread returns a megabyte; blocking frees the core for the thread.
+    pub(super) fn wait_for_one(&mut self) -> Option<u32> {
         let at = (self.on_loan > 0).then(|| self.touched.recv().ok())??;
         self.on_loan -= 1;
         Some(at)
@@ -86,9 +84,9 @@ impl Loan {
     }
 }
 
-/// Whoever else wants this thread's core goes first, at once.
+/// Lowers this thread's priority so that any other thread preempts it.
 #[cfg(not(miri))]
-fn yield_to_all() {
+fn lower_priority() {
     let priority = libc::sched_param { sched_priority: 0 };
     // The system call itself: musl's function of that name refuses to make it.
     // SAFETY: it reads the structure and changes how this thread is scheduled. If it fails, the
@@ -100,4 +98,4 @@ fn yield_to_all() {
 
 /// Miri has no scheduler.
 #[cfg(miri)]
-fn yield_to_all() {}
+fn lower_priority() {}

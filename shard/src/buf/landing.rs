@@ -1,7 +1,8 @@
-//! Memory that a connection's bytes are received into and can stay in.
+//! A *landing* is a pool buffer that a request is received into directly, so that it can become a
+//! log chunk without a copy.
 //!
-//! Invariant: a landing has its piece to itself, so what was received may be changed until it
-//! becomes a chunk.
+//! Invariant: a landing owns its piece exclusively, so its bytes may be changed until it becomes a
+//! chunk.
 
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -9,7 +10,7 @@ use std::ops::{Deref, Range};
 use super::AppendChunk;
 use super::chunk::Piece;
 
-/// A known number of bytes on their way into a chunk that does not exist yet.
+/// A receive buffer of known length that can become a chunk in place.
 pub struct Landing {
     piece: Piece,
     start: usize,
@@ -27,12 +28,12 @@ impl Landing {
         self.start
     }
 
-    /// Bytes that have not come yet.
+    /// How many bytes are still to be received.
     pub fn missing(&self) -> usize {
         self.end - self.start - self.len
     }
 
-    /// Takes what it lacks from the front of `bytes`; says how much that was.
+    /// Copies missing bytes from the front of `bytes`, and returns how many.
     pub fn fill(&mut self, bytes: &[u8]) -> usize {
         let taken = bytes.len().min(self.missing());
         // SAFETY: `start + len..end` is within the piece, which nobody else has.
@@ -41,7 +42,7 @@ impl Landing {
         taken
     }
 
-    /// Forgets what came after the first `len` bytes; nothing more is to come.
+    /// Keeps only the first `len` received bytes, and expects no more.
     pub fn truncate(&mut self, len: usize) {
         assert!(len <= self.len, "only what came can be kept");
         (self.len, self.end) = (len, self.start + len);
@@ -70,7 +71,7 @@ impl Landing {
     /// # Safety
     ///
     /// That many bytes from `address()` on have been written, and nobody writes them any more.
-    pub(crate) unsafe fn came(&mut self, bytes: usize) {
+    pub(crate) unsafe fn advance(&mut self, bytes: usize) {
         assert!(bytes <= self.missing(), "no more comes than is missing");
         self.len += bytes;
     }
@@ -80,7 +81,7 @@ impl Deref for Landing {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: these bytes were filled by `fill` or `came`; to change them takes the landing.
+        // SAFETY: these bytes were filled by `fill` or `advance`; to change them takes the landing.
         unsafe { std::slice::from_raw_parts(self.piece.at(self.start).as_ptr(), self.len) }
     }
 }

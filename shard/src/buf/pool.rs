@@ -1,19 +1,19 @@
 //! The pool: one region cut into megabytes, each megabyte cut into pieces of one size.
 //!
 //! Invariant: a megabyte serves one size from its first taken piece to its last returned one, so
-//! memory of every size comes back together and a budget is never lost to splinters.
+//! memory of every size comes back together and a budget is never lost to fragmentation.
 
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::chunk::Piece;
-use super::first_touch::Toucher;
+use super::first_touch::Prefaulter;
 use super::region::Region;
 use super::returns::Returns;
 use super::{AppendChunk, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SIZES, Landing, ReadBuf};
 
-/// How many megabytes a pool has ready beyond those in use.
+/// How many megabytes a pool keeps pre-faulted beyond those in use.
 const READY: usize = 16;
 
 /// What pieces share with their pool, and keep alive after it.
@@ -44,21 +44,21 @@ pub struct Pool {
     supers: Vec<Super>,
     /// Megabytes that serve no size now, the last used at the end.
     empty: Vec<u32>,
-    /// Those that nobody has written to.
+    /// The megabytes that have not been faulted in yet.
     untouched: Range<u32>,
-    toucher: Option<Toucher>,
+    prefaulter: Option<Prefaulter>,
     partial: [Vec<u32>; CHUNK_SIZES.len()],
     used_bytes: usize,
     reading_bytes: usize,
 }
 
-/// Which of [`CHUNK_SIZES`] that is.
+/// The index of `bytes` in [`CHUNK_SIZES`].
 fn class_of(bytes: usize) -> usize {
     let class = CHUNK_SIZES.iter().position(|size| *size == bytes);
     class.expect("a chunk has one of the chunk sizes")
 }
 
-/// The smallest of them that holds so much.
+/// The index of the smallest chunk size that holds `bytes`.
 fn class_for(bytes: usize) -> usize {
     let class = CHUNK_SIZES.iter().position(|size| *size >= bytes);
     class.expect("it fits the largest chunk")
@@ -69,7 +69,7 @@ fn pieces(class: usize) -> u32 {
     (CHUNK_BYTES_MAX / CHUNK_SIZES[class]) as u32
 }
 
-/// All pieces of a size free.
+/// The bitmap in which every piece of this size class is free.
 fn all_free(class: usize) -> u64 {
     u64::MAX >> (64 - pieces(class))
 }
@@ -92,17 +92,17 @@ impl Pool {
             supers: vec![Super::default(); count],
             empty: Vec::new(),
             untouched: 0..count as u32,
-            toucher: None,
+            prefaulter: None,
             partial: Default::default(),
             used_bytes: 0,
             reading_bytes: 0,
         })
     }
 
-    /// From the first taken piece on, has some memory beyond what is in use touched by a thread
-    /// beside the caller's: a first touch takes milliseconds on some machines.
+    /// Enables pre-faulting: from the first allocation on, a background thread faults in memory
+    /// ahead of its use. A first page fault takes milliseconds on some machines.
     pub fn touch_ahead(&mut self) -> io::Result<()> {
-        self.toucher = Some(Toucher::start()?);
+        self.prefaulter = Some(Prefaulter::start()?);
         Ok(())
     }
 
@@ -122,7 +122,7 @@ impl Pool {
         self.used_bytes
     }
 
-    /// Those of them that were taken for reading, until the last reader of them is done.
+    /// The bytes in use that were allocated for reads; they count until their last reader is done.
     pub fn reading_bytes(&mut self) -> usize {
         self.reclaim();
         self.reading_bytes
@@ -139,7 +139,7 @@ impl Pool {
         self.take_piece(class_of(bytes), false).map(AppendChunk::new)
     }
 
-    /// The same, counted among what was taken for reading.
+    /// Allocates a chunk and counts it in [`Pool::reading_bytes`].
     pub fn take_for_reading(&mut self, bytes: usize) -> Option<AppendChunk> {
         self.take_piece(class_of(bytes), true).map(AppendChunk::new)
     }
@@ -195,20 +195,20 @@ impl Pool {
         Some(at)
     }
 
-    /// One that was used before, then one that was touched ahead, then any: `None` means that the
-    /// budget is used up.
+    /// Takes an empty megabyte, preferring a used one, then a pre-faulted one. `None` means that
+    /// the budget is exhausted.
     fn take_empty(&mut self) -> Option<u32> {
-        let Some(toucher) = &mut self.toucher else {
+        let Some(prefaulter) = &mut self.prefaulter else {
             return self.empty.pop().or_else(|| self.untouched.next());
         };
-        while let Some(touched) = toucher.take_back() {
+        while let Some(touched) = prefaulter.take_back() {
             self.empty.insert(0, touched);
         }
-        let unused = || self.untouched.next().or_else(|| toucher.call_back());
+        let unused = || self.untouched.next().or_else(|| prefaulter.wait_for_one());
         let taken = self.empty.pop().or_else(unused);
-        // The last ones are not lent: a budget that is nearly used up is there at once.
-        while self.empty.len() + toucher.on_loan() < READY && self.untouched.len() > READY {
-            toucher.lend(&self.shared, self.untouched.next()?);
+        // The last megabytes are not pre-faulted, so a nearly full pool never waits for the thread.
+        while self.empty.len() + prefaulter.on_loan() < READY && self.untouched.len() > READY {
+            prefaulter.lend(&self.shared, self.untouched.next()?);
         }
         taken
     }

@@ -1,4 +1,4 @@
-//! The way back: pieces dropped on any thread wait here until their pool takes them.
+//! The free list: pieces dropped on any thread wait here until their pool reclaims them.
 //!
 //! A stack in a side table, one link per smallest unit. Anybody pushes, the pool takes all of it
 //! at once; since nothing pops a single entry, there is no ABA.

@@ -76,7 +76,7 @@ impl DataDir {
     pub fn create(path: impl Into<PathBuf>) -> io::Result<DataDir> {
         let dir = DataDir(path.into());
         create_dir_all(&dir.0)?;
-        // Whoever made an empty one, maybe a process that was killed, need not have flushed it.
+        // An earlier process may have created the empty directory and died before flushing it.
         if dir.list("")?.is_empty() {
             for parent in std::path::absolute(&dir.0)?.ancestors().skip(1) {
                 use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};

@@ -30,9 +30,9 @@ pub enum OpenMode {
 /// What direct I/O on a file asks of addresses and offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectAlignment {
-    /// Of memory, in bytes.
+    /// The alignment of buffer addresses, in bytes.
     pub memory: u32,
-    /// Of file offsets and lengths, in bytes.
+    /// The alignment of file offsets and lengths, in bytes.
     pub offset: u32,
 }
 

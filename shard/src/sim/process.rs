@@ -40,7 +40,7 @@ impl<S: Service> AnyShard for Shard<S> {
     }
 
     fn timeout(&self) -> Option<Duration> {
-        self.patience()
+        self.until_next_deadline()
     }
 }
 

@@ -1,5 +1,5 @@
-//! A safe face on io_uring: operations go in with everything the kernel will touch, completions
-//! come out with it again.
+//! A safe wrapper of io_uring: an operation takes ownership of everything that the kernel will
+//! access, and its completion returns it.
 //!
 //! Invariants:
 //! - Memory and files of an operation are owned by the [`Ring`] from its submission to its last
@@ -34,7 +34,7 @@ pub use sys::EventFd;
 use receive::BufferGroup;
 
 /// How long a dropped ring waits for the kernel to let go of its memory.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The kind of an operation, in the top byte of its user data; the rest names which one.
 const KIND_SHIFT: u32 = 56;
@@ -219,7 +219,7 @@ impl Ring {
         !queue.is_empty() || queue.taskrun() || queue.cq_overflow()
     }
 
-    /// The same ring under another number, which stays valid when this one is closed.
+    /// A duplicate of the ring's file descriptor, which stays valid after the original is closed.
     pub fn duplicate_descriptor(&self) -> io::Result<OwnedFd> {
         // SAFETY: the descriptor is open as long as `self.io`, and borrowed for this call.
         unsafe { BorrowedFd::borrow_raw(self.io.as_raw_fd()) }.try_clone_to_owned()
@@ -484,7 +484,7 @@ impl Ring {
             Op::Land { conn, mut landing } => {
                 let result = result.map(|bytes| bytes as usize);
                 // SAFETY: the kernel has written that many bytes there, and the receive is over.
-                unsafe { landing.came(*result.as_ref().unwrap_or(&0)) };
+                unsafe { landing.advance(*result.as_ref().unwrap_or(&0)) };
                 Some(Completion::Landed { conn, result, landing })
             }
             Op::Connect { conn, .. } => {
@@ -581,10 +581,10 @@ impl Ring {
 
     /// Cancels what can be cancelled and waits until the kernel has let go of all memory.
     /// File writes run to their end.
-    pub fn drain(&mut self, patience: Duration) -> bool {
+    pub fn drain(&mut self, timeout: Duration) -> bool {
         let cancel = opcode::AsyncCancel2::new(CancelBuilder::any()).build();
         self.push(cancel.user_data(user_data(IGNORED, 0)));
-        let until = Instant::now() + patience;
+        let until = Instant::now() + timeout;
         let mut raw = Vec::new();
         while self.outstanding > 0 {
             let left = until.saturating_duration_since(Instant::now());
@@ -607,10 +607,10 @@ impl Ring {
 
 impl Drop for Ring {
     fn drop(&mut self) {
-        if self.outstanding > 0 && !self.drain(DRAIN_PATIENCE) {
+        if self.outstanding > 0 && !self.drain(DRAIN_TIMEOUT) {
             tracing::error!(
                 operations = self.outstanding,
-                "the kernel did not end its operations in {DRAIN_PATIENCE:?}; their memory is kept"
+                "the kernel did not end its operations in {DRAIN_TIMEOUT:?}; their memory is kept"
             );
             std::mem::forget(std::mem::take(&mut self.ops));
             self.groups.iter_mut().for_each(BufferGroup::leak);

@@ -1,4 +1,4 @@
-//! What leaves a connection in one system operation.
+//! The buffers of one send operation.
 
 use std::os::fd::RawFd;
 

@@ -27,8 +27,8 @@ impl<M: Memory> Log<M> {
             disk.replace(&path, &self.producers.encode_snapshot())?;
         }
         disk.replace(&self.dir.join(EPOCHS_NAME), self.epochs.render().as_bytes())?;
-        self.mid_snapshots.retain(|&offset| offset != self.end);
-        while let Some(offset) = self.mid_snapshots.pop_front() {
+        self.checkpoints.mid_snapshots.retain(|&offset| offset != self.end);
+        while let Some(offset) = self.checkpoints.mid_snapshots.pop_front() {
             self.remove_snapshot(offset);
         }
         for path in std::mem::take(&mut self.removals) {

@@ -17,7 +17,7 @@ use ringlog_wire::Uuid;
 use super::look_back::LookBack;
 use super::recover::{Attempt, Outcome};
 pub use super::scan::CutReason;
-use super::{EPOCHS_NAME, Log};
+use super::{Checkpoints, EPOCHS_NAME, Log};
 use crate::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use crate::config::LogConfig;
 use crate::epochs::EpochCache;
@@ -254,9 +254,11 @@ impl<M: Memory> Log<M> {
             written: outcome.end,
             flushed: outcome.end,
             as_closed: !outcome.dirty,
-            recovery_point: outcome.end,
-            checkpoint_asked: false,
-            mid_snapshots: outcome.kept_snapshots,
+            checkpoints: Checkpoints {
+                recovery_point: outcome.end,
+                requested: false,
+                mid_snapshots: outcome.kept_snapshots,
+            },
             removals: Vec::new(),
             pending: Vec::new(),
             next_id: 1,
@@ -303,7 +305,7 @@ impl<M: Memory> Log<M> {
         if self.segments.is_empty() || self.end < self.log_start {
             self.end = self.log_start;
             self.producers.clear();
-            self.mid_snapshots.clear();
+            self.checkpoints.mid_snapshots.clear();
             for &offset in snapshots {
                 let path = self.dir.join(file_name(offset, "snapshot"));
                 at(&path, remove_if_there(disk, &path))?;
@@ -314,7 +316,7 @@ impl<M: Memory> Log<M> {
                 at(&path, disk.replace(&path, self.epochs.render().as_bytes()))?;
             }
             self.producers.clear();
-            self.mid_snapshots.clear();
+            self.checkpoints.mid_snapshots.clear();
             while let Some(old) = self.segments.pop_back() {
                 for suffix in SEGMENT_SUFFIXES {
                     let path = self.dir.join(file_name(old.base_offset, suffix));
@@ -331,7 +333,7 @@ impl<M: Memory> Log<M> {
             self.segments.push_back(Segment::empty(file, self.end, index_bytes));
         }
         let end = self.end;
-        (self.written, self.flushed, self.recovery_point) = (end, end, end);
+        (self.written, self.flushed, self.checkpoints.recovery_point) = (end, end, end);
         let active = self.active_mut();
         active.writer = Some(Writer::new(active.size, end));
         Ok(())
@@ -417,7 +419,7 @@ impl<M: Memory> Log<M> {
     fn sort_snapshots(&mut self, disk: &mut dyn Disk, found: &[i64]) -> Result<(), OpenError> {
         let is_base = |offset: i64| self.segments.iter().any(|s| s.base_offset == offset);
         for &offset in found {
-            let kept = self.mid_snapshots.contains(&offset) || offset == self.end;
+            let kept = self.checkpoints.mid_snapshots.contains(&offset) || offset == self.end;
             if is_base(offset) || kept {
                 continue;
             }
@@ -425,10 +427,12 @@ impl<M: Memory> Log<M> {
             at(&path, remove_if_there(disk, &path))?;
         }
         let end = self.end;
-        if self.mid_snapshots.back() != Some(&end) {
-            self.mid_snapshots.push_back(end);
+        if self.checkpoints.mid_snapshots.back() != Some(&end) {
+            self.checkpoints.mid_snapshots.push_back(end);
         }
-        self.mid_snapshots.retain(|&offset| !self.segments.iter().any(|s| s.base_offset == offset));
+        self.checkpoints
+            .mid_snapshots
+            .retain(|&offset| !self.segments.iter().any(|s| s.base_offset == offset));
         Ok(())
     }
 }

@@ -80,7 +80,7 @@ impl<M: Memory> Log<M> {
         assert!(index == 0, "the oldest segment goes first");
         let gone = self.segments.pop_front().expect("the removal was of a segment");
         self.removals.extend(AFTER_LOG.map(|suffix| file_name(gone.base_offset, suffix)));
-        self.mid_snapshots.retain(|&offset| offset != gone.base_offset);
+        self.checkpoints.mid_snapshots.retain(|&offset| offset != gone.base_offset);
         let first = self.segments.front().expect("the active segment stays").base_offset;
         self.epochs_dirty |= self.epochs.truncate_from_start(first);
     }

@@ -55,6 +55,6 @@ impl<M: Memory> Log<M> {
         }
         writer.seal = Some(Seal { next_base, snapshot, step: SealStep::Draining });
         self.segments.push_back(Segment::empty(file, next_base, index_bytes));
-        self.checkpoint_asked = false;
+        self.checkpoints.requested = false;
     }
 }

@@ -98,7 +98,7 @@ impl<M: Memory> Log<M> {
         } else {
             seal.step = SealStep::Filed;
             let next_base = seal.next_base;
-            self.recovery_point = self.recovery_point.max(next_base);
+            self.checkpoints.recovery_point = self.checkpoints.recovery_point.max(next_base);
             self.segments[index + 1].has_snapshot = true;
         }
     }
@@ -113,7 +113,7 @@ impl<M: Memory> Log<M> {
         } else if *left == 0 && checkpoint.snapshot.is_none() {
             let offset = checkpoint.at.offset;
             writer.checkpoint = None;
-            self.recovery_point = self.recovery_point.max(offset);
+            self.checkpoints.recovery_point = self.checkpoints.recovery_point.max(offset);
             self.keep_snapshot(offset);
         }
     }

@@ -23,13 +23,13 @@ use crate::tail::{BatchAt, block_ceil, block_floor};
 pub(super) type WriteOf<M> = <<M as Memory>::Chunk as Chunk>::Write;
 
 /// Numbers what is asked of the disk, and notes what for.
-struct Desk<'a, W> {
+struct Submitter<'a, W> {
     next_id: &'a mut u64,
     pending: &'a mut Vec<Pending>,
     out: &'a mut Vec<DiskOp<W>>,
 }
 
-impl<W> Desk<'_, W> {
+impl<W> Submitter<'_, W> {
     fn hand_out(&mut self, file: FileId, purpose: Purpose, kind: DiskKind<W>) -> u64 {
         let id = *self.next_id;
         *self.next_id += 1;
@@ -122,9 +122,9 @@ impl<M: Memory> Log<M> {
 
     fn take_writes(&mut self, index: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         let Log { config, segments, next_id, pending, .. } = self;
-        let mut desk = Desk { next_id, pending, out };
-        take_waiting(&mut segments[index], &mut desk);
-        take_fresh(config, &mut segments[index], &mut desk);
+        let mut submitter = Submitter { next_id, pending, out };
+        take_waiting(&mut segments[index], &mut submitter);
+        take_fresh(config, &mut segments[index], &mut submitter);
         #[cfg(test)]
         if self.config.planted(crate::Planted::AckBeforeWrite) {
             let writer = self.writer_mut(index);
@@ -266,19 +266,20 @@ impl<M: Memory> Log<M> {
     /// Wants a recovery point at the end of the log as it is now (the 60 s timer of
     /// `log.flush.offset.checkpoint.interval.ms`). It shows in [`Log::recovery_point`] later.
     pub fn checkpoint(&mut self) {
-        self.checkpoint_asked = self.recovery_point < self.end && self.failure.is_none();
+        self.checkpoints.requested =
+            self.checkpoints.recovery_point < self.end && self.failure.is_none();
     }
 
     /// Notes where a recovery point shall be: the producers' state has to be taken now.
     fn begin_checkpoint(&mut self, index: usize) {
-        if !self.checkpoint_asked || index + 1 != self.segments.len() {
+        if !self.checkpoints.requested || index + 1 != self.segments.len() {
             return;
         }
         let at = BatchAt { offset: self.end, position: self.active().size };
         if self.writer_mut(index).checkpoint.is_some() {
             return;
         }
-        self.checkpoint_asked = false;
+        self.checkpoints.requested = false;
         if self.writer_mut(index).checkpointed == at.position {
             return;
         }
@@ -290,11 +291,11 @@ impl<M: Memory> Log<M> {
 
     /// The newest mid-segment snapshot is durable; the ones that nobody needs any more go.
     pub(super) fn keep_snapshot(&mut self, offset: i64) {
-        if self.mid_snapshots.back() != Some(&offset) {
-            self.mid_snapshots.push_back(offset);
+        if self.checkpoints.mid_snapshots.back() != Some(&offset) {
+            self.checkpoints.mid_snapshots.push_back(offset);
         }
-        while self.mid_snapshots.len() > MID_SNAPSHOTS_MAX
-            && let Some(old) = self.mid_snapshots.pop_front()
+        while self.checkpoints.mid_snapshots.len() > MID_SNAPSHOTS_MAX
+            && let Some(old) = self.checkpoints.mid_snapshots.pop_front()
         {
             self.remove_snapshot(old);
         }
@@ -319,7 +320,7 @@ impl<M: Memory> Log<M> {
         out: &mut Vec<DiskOp<WriteOf<M>>>,
     ) {
         let Log { segments, next_id, pending, .. } = self;
-        Desk { next_id, pending, out }.hand_out(segments[index].file, purpose, kind);
+        Submitter { next_id, pending, out }.hand_out(segments[index].file, purpose, kind);
     }
 }
 
@@ -378,7 +379,7 @@ fn next_allocation(config: &LogConfig, size: u64, writer: &Writer) -> Option<u64
 }
 
 /// Rewrites of the tail block whose earlier write is done by now.
-fn take_waiting<C: Chunk>(segment: &mut Segment<C>, desk: &mut Desk<'_, C::Write>) {
+fn take_waiting<C: Chunk>(segment: &mut Segment<C>, submitter: &mut Submitter<'_, C::Write>) {
     let writer = segment.writer.as_mut().expect("an open segment has a writer");
     for at in 0..writer.flights.len() {
         let Flight { start, state, .. } = writer.flights[at];
@@ -387,7 +388,7 @@ fn take_waiting<C: Chunk>(segment: &mut Segment<C>, desk: &mut Desk<'_, C::Write
         }
         let data = segment.tail.write(start..start + BLOCK_BYTES);
         let kind = DiskKind::Write { at: start, data };
-        let id = desk.hand_out(segment.file, Purpose::Write, kind);
+        let id = submitter.hand_out(segment.file, Purpose::Write, kind);
         writer.flights[at].state = FlightState::InFlight(id);
     }
 }
@@ -396,7 +397,7 @@ fn take_waiting<C: Chunk>(segment: &mut Segment<C>, desk: &mut Desk<'_, C::Write
 fn take_fresh<C: Chunk>(
     config: &LogConfig,
     segment: &mut Segment<C>,
-    desk: &mut Desk<'_, C::Write>,
+    submitter: &mut Submitter<'_, C::Write>,
 ) {
     let writer = segment.writer.as_mut().expect("an open segment has a writer");
     let busy = !writer.flights.is_empty();
@@ -430,7 +431,7 @@ fn take_fresh<C: Chunk>(
         } else {
             let data = segment.tail.write(start..start + BLOCK_BYTES);
             let kind = DiskKind::Write { at: start, data };
-            FlightState::InFlight(desk.hand_out(segment.file, Purpose::Write, kind))
+            FlightState::InFlight(submitter.hand_out(segment.file, Purpose::Write, kind))
         };
         writer.flights.push_back(Flight { start, end: upto.min(fresh_from), state });
         writer.submitted = upto.min(fresh_from);
@@ -441,7 +442,7 @@ fn take_fresh<C: Chunk>(
         let end = upto.min(start + config.write_bytes_max).min(chunk_end);
         let data = segment.tail.write(start..block_ceil(end));
         let kind = DiskKind::Write { at: start, data };
-        let id = desk.hand_out(segment.file, Purpose::Write, kind);
+        let id = submitter.hand_out(segment.file, Purpose::Write, kind);
         writer.flights.push_back(Flight { start, end, state: FlightState::InFlight(id) });
         writer.submitted = end;
     }

@@ -1,4 +1,4 @@
-//! The ceiling: the least a broker can do on this substrate, to compare brokers with.
+//! A minimal server on the shard runtime, whose throughput is an upper bound for any broker.
 //!
 //! It speaks the bare protocol (`ringlog-loadgen produce --bare`): a request is `size i32`,
 //! `correlation id i32` and record batches; each batch is checked, walked, copied once into an

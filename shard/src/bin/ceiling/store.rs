@@ -22,7 +22,7 @@ const WRITES_MAX: usize = 2;
 /// With a write in flight, the next one waits for as much as this.
 const WRITE_BYTES_GOOD: usize = 256 << 10;
 
-/// Who waits for a batch: a connection, and the number of its request.
+/// The request that waits for a batch: its connection and its sequence number.
 pub type Waiter = (u64, u64);
 
 struct Log {
