@@ -1,5 +1,4 @@
-//! What the data directory is at start, what is to be done to it, and how it is left at a clean
-//! stop.
+//! The data directory: inspection at startup, formatting, and clean shutdown.
 //!
 //! The directory is laid out as Kafka's (`broker/KRAFT.md` A), with two private files at its root,
 //! which Kafka ignores:
@@ -12,12 +11,12 @@
 //!
 //! Invariants:
 //! - A directory that is neither empty nor ours is refused before anything in it is touched.
-//! - Formatting is a list of steps, each atomic. Cut anywhere, it is recognised and begun again:
-//!   until `state=ready` is durable nothing else was ever written there.
+//! - Formatting is a list of atomic steps. An interrupted format is recognised and restarted, which
+//!   is safe because no data is written until `state=ready` is durable.
 //! - The clean marker is read, then removed durably, before any log is opened; it is written last.
 //!
-//! Pure: the shell lists, reads, and carries out [`Step`]s in order, each durable (file and
-//! directory) before the next.
+//! This module does no I/O. The caller lists and reads files, and runs the [`Step`]s in order,
+//! making each durable (file and directory) before the next.
 
 mod start;
 mod stop;
@@ -54,8 +53,8 @@ pub const METADATA_DIR: &str = "__cluster_metadata-0";
 pub const QUORUM_CHECKPOINT: &str = "00000000000000000000-0000000000.checkpoint";
 /// What a file is called while it is being replaced.
 pub const TMP_SUFFIX: &str = ".tmp";
-/// Names of strangers told in a refusal.
-const STRANGERS_TOLD_MAX: usize = 3;
+/// How many unexpected directory entries an error message lists.
+const UNEXPECTED_LISTED_MAX: usize = 3;
 
 /// Something at the root of the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,7 +122,7 @@ pub enum Refusal {
         expected: i32,
     },
     /// A directory in it is not a partition's; Kafka would not start on it either.
-    Stranger {
+    UnexpectedDirectory {
         /// Its name.
         name: String,
     },
@@ -166,7 +165,7 @@ impl fmt::Display for Refusal {
                 "the data directory belongs to node.id {found}, this node is {expected}: start \
                  with --node-id {found} or choose another --data-dir. Nothing was touched."
             ),
-            Refusal::Stranger { name } => write!(
+            Refusal::UnexpectedDirectory { name } => write!(
                 f,
                 "the directory {name} in the data directory is no partition (topic-number): move \
                  it away. Nothing was touched."
@@ -187,7 +186,7 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>) -> Result<Kind, Refusal>
             return Err(Refusal::Kafka);
         }
         let first_write = format!("{RINGLOG_PROPERTIES}{TMP_SUFFIX}");
-        let names = strangers(entries, &[LOCK, &first_write]);
+        let names = unexpected_entries(entries, &[LOCK, &first_write]);
         return if names.is_empty() { Ok(Kind::Blank) } else { Err(Refusal::Foreign { names }) };
     };
     let keys = properties(ours);
@@ -204,7 +203,7 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>) -> Result<Kind, Refusal>
             let mut known = vec![LOCK, METADATA_DIR];
             known.extend(files);
             known.extend(being_written.iter().map(String::as_str));
-            let names = strangers(entries, &known);
+            let names = unexpected_entries(entries, &known);
             if names.is_empty() { Ok(Kind::Blank) } else { Err(Refusal::Unfinished { names }) }
         }
         state => {
@@ -219,12 +218,12 @@ fn has(entries: &[Entry], name: &str) -> bool {
     entries.iter().any(|entry| entry.name == name)
 }
 
-fn strangers(entries: &[Entry], known: &[&str]) -> Vec<String> {
-    let stranger = |entry: &&Entry| !known.contains(&entry.name.as_str());
+fn unexpected_entries(entries: &[Entry], known: &[&str]) -> Vec<String> {
+    let is_unexpected = |entry: &&Entry| !known.contains(&entry.name.as_str());
     let mut names: Vec<String> =
-        entries.iter().filter(stranger).map(|entry| entry.name.clone()).collect();
+        entries.iter().filter(is_unexpected).map(|entry| entry.name.clone()).collect();
     names.sort();
-    names.truncate(STRANGERS_TOLD_MAX);
+    names.truncate(UNEXPECTED_LISTED_MAX);
     names
 }
 

@@ -1,10 +1,9 @@
-//! Broker settings under Kafka's names, as they are given at the start: what `--set KEY=VALUE` and
-//! the file's `[kafka]` table may say.
+//! Static broker settings under Kafka's names, from `--set KEY=VALUE` and the configuration file's
+//! `[kafka]` table.
 //!
-//! Every name of Kafka 4.3 is known: [`broker_config`] has those that mean something here, with
-//! their kinds and defaults, `unused_config` those that do not, which are taken with a warning.
-//! What would be dangerous to pass over (TLS, SASL, authorization) and what has a flag of its own
-//! is refused.
+//! Every setting of Kafka 4.3 is recognised. [`broker_config`] lists those that take effect, with
+//! types and defaults; `unused_config` lists those that are ignored with a warning. Settings that
+//! are dangerous to ignore (TLS, SASL, authorization) or that have their own flag are rejected.
 //!
 //! Invariant: the numbers here are those of `set`, or the table's defaults.
 

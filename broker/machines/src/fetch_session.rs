@@ -1,13 +1,13 @@
-//! Fetch sessions (KIP-227): what a reader has asked for is kept, so that it names only what
-//! changes, and is told only what has changed (rule 49 of `wire/PROTOCOL.md`).
+//! Fetch sessions (KIP-227): the broker remembers a consumer's partitions, so that requests and
+//! responses carry only changes (rule 49 of `wire/PROTOCOL.md`).
 //!
-//! A session's partitions are *active* or idle. Active ones are looked at by the next fetch; one
-//! that was looked at and has nothing to tell becomes idle, and somebody who sees it move makes it
-//! active again ([`Sessions::activate`]). So a fetch costs what has moved, not what there is.
+//! A session's partitions are *active* or idle. A fetch examines only the active ones. A partition
+//! with nothing to report becomes idle until it changes ([`Sessions::activate`]), so the cost of a
+//! fetch depends on the changed partitions, not on the size of the session.
 //!
-//! Invariants: pure, of one shard; sessions, partitions of one, and partitions of all are bounded,
-//! and beyond a bound there is no session, which readers take for what it is; an id names one
-//! session of one shard; an epoch is used once, in order, and after the largest comes 1.
+//! Invariants: each shard has its own sessions, and an id names one session of one shard. The
+//! number of sessions and of cached partitions is bounded; beyond a bound, consumers fetch without
+//! a session. Epochs are used once, in order, and wrap around to 1.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub const EPOCH_FIRST: i32 = 0;
 pub const EPOCH_LAST: i32 = -1;
 
 /// What a partition's high watermark is taken for that was never told.
-const UNTOLD: i64 = -1;
+const NEVER_SENT: i64 = -1;
 
 /// How a topic is named.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -106,7 +106,7 @@ struct Member {
     places: HashMap<i32, u32>,
 }
 
-/// See the module's head.
+/// One consumer's cached partitions and session epoch.
 #[derive(Debug)]
 pub struct FetchSession {
     id: i32,
@@ -169,7 +169,7 @@ impl FetchSession {
         }
         let (topic, turn) = (Arc::clone(&member.name), self.turns);
         self.turns += 1;
-        let told = (UNTOLD, UNTOLD);
+        let told = (NEVER_SENT, NEVER_SENT);
         let entry = Some(Entry { topic, index, wanted, told, turn });
         let place = match self.free.pop() {
             Some(place) => place,
@@ -215,7 +215,7 @@ impl FetchSession {
         entry.told = (seen.high_watermark, seen.log_start);
         if seen.is_told_always {
             // Once the error is gone, that is news.
-            entry.told.0 = UNTOLD;
+            entry.told.0 = NEVER_SENT;
         }
         if seen.has_records || seen.is_told_always {
             let was_active = self.active.remove(&(entry.turn, place));
@@ -264,7 +264,7 @@ impl Sessions {
         self.table.get(key)
     }
 
-    /// The same, to be changed.
+    /// Mutable access to the session with this key.
     pub fn get_mut(&mut self, key: Key) -> Option<&mut FetchSession> {
         self.table.get_mut(key)
     }

@@ -1,5 +1,5 @@
-//! What a topic's settings mean to its partitions: the effective values, read once per change of
-//! the metadata, so that the data path compares numbers.
+//! A topic's effective settings, parsed once per metadata change so that the data path only
+//! compares numbers.
 //!
 //! Values in the image were checked when they were set ([`topic_config::check`]); one that an older
 //! or foreign log holds and that cannot be read counts as the default.

@@ -1,5 +1,4 @@
-//! A table of things in progress, named by keys that are never mistaken for later things in the
-//! same place.
+//! A slab with generational keys: a stale key never matches a later value in the same slot.
 
 /// Names a thing in a [`Slab`]: its place in the low half, the place's generation in the high half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,7 +21,7 @@ impl Key {
     }
 }
 
-/// See the module's head.
+/// Values in reusable slots, addressed by [`Key`].
 #[derive(Debug)]
 pub struct Slab<T> {
     entries: Vec<(u32, Option<T>)>,

@@ -1,10 +1,10 @@
-//! What a producer may send: Kafka's checks of one partition's records, before the log sees them.
+//! Validates a partition's produced records as Kafka does, before they are appended.
 //!
 //! Rules 14, 15, 17-20 of `wire/PROTOCOL.md`; in Kafka: `ProduceRequest.validateRecords`,
-//! `UnifiedLog.analyzeAndValidateRecords`, `LogValidator`, in this order: is it one batch that the
-//! version may carry → its header, size and CRC → its records, opened if they are compressed (with
-//! `ringlog.validation=header`, compressed records are not opened) → stamped or compressed anew, if
-//! the topic asks for it.
+//! `UnifiedLog.analyzeAndValidateRecords`, `LogValidator`, in this order: exactly one batch, valid
+//! for the request's version → its header, size and CRC → its records, decompressed if necessary
+//! (with `ringlog.validation=header`, compressed records are skipped) → new timestamps or
+//! recompression, if the topic asks for it.
 //!
 //! Invariants: a batch that needs no change is not copied, and an uncompressed one is looked at
 //! once; memory is bounded by [`Codecs`]; a batch is taken or refused as a whole.
@@ -259,7 +259,7 @@ fn find_problems(
         }
         false
     };
-    // The same bytes again: they are counted already. What `codecs` holds stays: a recompressed
+    // These bytes were already charged to the budget. Keep the buffers of `codecs`: a recompressed
     // body is stored from there.
     let left = codecs.left();
     codecs.allow(u64::MAX);
@@ -285,14 +285,14 @@ fn is_marked(header: &BatchHeader, rules: &TopicRules) -> bool {
 enum Problem {
     NoKey,
     Marked,
-    Untimely { timestamp: i64, low: i64, high: i64 },
+    TimestampOutOfRange { timestamp: i64, low: i64, high: i64 },
 }
 
 impl Problem {
     fn code(&self) -> ErrorCode {
         match self {
             Problem::NoKey => ErrorCode::InvalidRecord,
-            Problem::Marked | Problem::Untimely { .. } => ErrorCode::InvalidTimestamp,
+            Problem::Marked | Problem::TimestampOutOfRange { .. } => ErrorCode::InvalidTimestamp,
         }
     }
 
@@ -300,7 +300,7 @@ impl Problem {
         match self {
             Problem::NoKey => "The record has no key.".into(),
             Problem::Marked => "Clients may not set the log append time.".into(),
-            Problem::Untimely { timestamp, low, high } => {
+            Problem::TimestampOutOfRange { timestamp, low, high } => {
                 format!("The record's timestamp {timestamp} is not within {low} to {high}.")
             }
         }
@@ -321,7 +321,7 @@ fn problem_of(seen: &Seen, is_ours: bool, around: Around<'_>) -> Option<Problem>
     }
     let (timestamp, low) = (seen.timestamp, now_ms.saturating_sub(rules.timestamp_before_max_ms));
     let high = now_ms.saturating_add(rules.timestamp_after_max_ms);
-    Some(Problem::Untimely { timestamp, low, high })
+    Some(Problem::TimestampOutOfRange { timestamp, low, high })
 }
 
 /// Differences wrap, as Kafka's do.

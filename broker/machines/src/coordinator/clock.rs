@@ -64,7 +64,7 @@ impl Clock {
         future.into_iter().for_each(|time_ms| self.of_wall(time_ms));
     }
 
-    /// See [`Clock::stamp_groups`].
+    /// Converts the timestamps of outgoing transaction records to wall-clock time.
     pub fn stamp_transactions(self, output: &mut txn::Output) {
         for record in &mut output.records {
             times_of_transaction(record).into_iter().flatten().for_each(|at| self.to_wall(at));
@@ -78,7 +78,7 @@ impl Clock {
         }
     }
 
-    /// See [`Clock::read_group`].
+    /// Converts the timestamps of a replayed transaction record to the steady clock.
     pub fn read_transaction(self, record: &mut TransactionRecord) {
         times_of_transaction(record).into_iter().flatten().for_each(|at| self.of_past(at));
     }

@@ -1,13 +1,12 @@
-//! What a coordinator's log comes down to: the last value of each key.
+//! The live records of a coordinator's log: the latest value of each key.
 //!
-//! Written again at the log's end, it stands for all that came before, which can then be deleted:
-//! so a coordinator's log stays as small as what is true. (Kafka compacts the topic instead; for
-//! whoever reads the log, both are the same.)
+//! Appending them to the log makes everything before them redundant, so it can be deleted. This
+//! keeps the log about as small as the state. Kafka compacts the topic instead; a reader of the log
+//! ends up with the same state either way.
 //!
-//! Invariants: of two values of a key the one that stands later in the log holds, whenever the
-//! transaction of either ends. What a coordinator passes over because it cannot be read
-//! ([`super::replay`]) is not written again: it would hide the value before it, which holds.
-//! Records of types that this build does not know are kept as they are, for who knows them.
+//! Invariants: of two values for a key, the one later in the log wins, regardless of when their
+//! transactions end. Unreadable records, which [`super::replay`] skips, are not rewritten, because
+//! they would hide the previous valid value. Records of unknown types are kept unchanged.
 
 use std::collections::HashMap;
 
@@ -21,7 +20,7 @@ const ENTRY_BYTES: usize = 64;
 /// A record in a transaction: where it is, its key, its value.
 type Pending = (i64, Vec<u8>, Option<Vec<u8>>);
 
-/// See the module's head.
+/// The latest value of each key, and the records of open transactions.
 #[derive(Debug)]
 pub struct Live {
     kind: Kind,
@@ -33,7 +32,7 @@ pub struct Live {
 }
 
 impl Live {
-    /// Of a log of a coordinator of that kind, nothing of which is read yet.
+    /// An empty set, for the log of a coordinator of this kind.
     pub fn new(kind: Kind) -> Live {
         Live { kind, values: HashMap::new(), pending: HashMap::new(), bytes: 0 }
     }

@@ -1,4 +1,4 @@
-//! The two state machines under one roof, so that one runtime runs both.
+//! One interface over the group and transaction coordinators, so that one runtime drives both.
 
 use ringlog_wire::Uuid;
 use ringlog_wire::records::group::GroupRecord;
@@ -40,9 +40,9 @@ impl Ask {
 /// A coordinator's answer.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// Of one of groups.
+    /// From a group coordinator.
     Group(group::Response),
-    /// Of one of transactions.
+    /// From a transaction coordinator.
     Transaction(txn::Response),
 }
 
@@ -87,9 +87,9 @@ pub struct Around<'a> {
 /// What is done when a decision's records are durable.
 #[derive(Debug)]
 pub enum Command {
-    /// Somebody is answered.
+    /// Send a response.
     Reply {
-        /// Who.
+        /// The request to answer.
         to: Ticket,
         /// With what.
         answer: Answer,
@@ -138,9 +138,9 @@ pub struct Machine {
 
 #[derive(Debug)]
 enum State {
-    /// Of groups.
+    /// A group coordinator.
     Groups(Box<Groups>),
-    /// Of transactions.
+    /// A transaction coordinator.
     Transactions(Box<Transactions>),
 }
 

@@ -2,10 +2,9 @@
 //! ([`crate::group`]) or `__transaction_state` ([`crate::txn`]), and that partition's log is all
 //! that it knows after a restart.
 //!
-//! A machine takes events and decides: records for its log, and commands. The shell
-//! (`shell/coordinators.rs`) appends a decision's records as one batch, and carries out its
-//! commands, answers among them, when that batch and all before it are durable. When an append
-//! fails, the machine is thrown away and rebuilt from the log.
+//! A machine turns events into records for its log, and commands. The node appends the records as
+//! one batch, and runs the commands (including responses) once that batch and all earlier ones are
+//! durable. If an append fails, the machine is discarded and rebuilt from the log.
 
 mod clock;
 mod live;

@@ -1,26 +1,24 @@
-//! From a coordinator's log back to its state.
+//! Rebuilds a coordinator's state from its log.
 //!
-//! Invariant: no record stops the reading. A client that calls itself `__admin_client` may write to
-//! these topics, here as in Kafka, so what cannot be read may stand in a log whose batches are
-//! sound. It is passed over, and told: what stood there before under its key holds. (Kafka gives a
-//! partition of groups up at such a record, and of transactions all that follows it: one record of
-//! nobody's would cost every group or transactional id of the partition, for good. The coordinator
-//! never writes one, so nobody was ever told what it says.) Records of types that this build does
-//! not know are passed over as well, as in Kafka: those of share and streams groups, or of a later
-//! Kafka.
+//! Invariant: no record stops the replay. As in Kafka, a client with the id `__admin_client` may
+//! write to these topics, so a valid batch can hold an unreadable record. Such a record is skipped
+//! and reported, and its key keeps its previous value. (Kafka stops loading there, so one bad
+//! record can cost a whole partition of groups or transactional ids. Skipping is safe because the
+//! coordinator never wrote the record, so no response depended on it.) Records of unknown types,
+//! such as those of share and streams groups, are skipped too, as in Kafka.
 
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::batch::{Batch, BatchError, Codecs, Compression, INFLATED_BYTES_MAX};
 
-/// So many of the records that cannot be read are told of one by one, per stretch of a log.
-const TOLD_MAX: usize = 8;
+/// How many unreadable records are reported individually for each replayed range of a log.
+const REPORTED_MAX: usize = 8;
 
 /// What a record is that could be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
-    /// Of a type that this build knows.
+    /// A record type that this build supports.
     Known,
-    /// Of another one: nothing came of it.
+    /// An unknown record type, which was skipped.
     OfUnknownType,
 }
 
@@ -52,14 +50,14 @@ pub struct Replay {
     pub unknown: u64,
     /// How many records, or batches as a whole, could not be read and were passed over.
     pub unreadable: u64,
-    /// Of the first of those: where, and why.
+    /// The position and the error of the first few unreadable records.
     pub why: Vec<String>,
 }
 
 impl Replay {
     fn unreadable(&mut self, why: String) {
         self.unreadable += 1;
-        if self.why.len() < TOLD_MAX {
+        if self.why.len() < REPORTED_MAX {
             self.why.push(why);
         }
     }
@@ -260,7 +258,7 @@ mod tests {
             assert_eq!(taken, [0, end - 1], "{kind:?}: {done:?}");
             assert_eq!((done.next, done.unknown), (end, 1));
             assert_eq!(done.unreadable, bad.len() as u64);
-            assert_eq!(done.why.len(), bad.len().min(TOLD_MAX));
+            assert_eq!(done.why.len(), bad.len().min(REPORTED_MAX));
             assert!(done.why[0].starts_with("the record at offset 2: "), "{:?}", done.why);
         }
     }

@@ -1,9 +1,9 @@
-//! A start on our own directory: what the files at its root say, and which directories are which
-//! partitions.
+//! Startup on an existing data directory: parses the files at its root and matches subdirectories
+//! to partitions.
 //!
 //! Invariants:
-//! - A checkpoint is a hint: a malformed one is told and treated as absent. Identity is no hint: a
-//!   malformed `meta.properties` is refused.
+//! - A malformed checkpoint is reported and ignored, since it is only a hint. A malformed
+//!   `meta.properties` prevents the start.
 //! - A directory is a partition's only if its `partition.metadata` names the topic that the image
 //!   has under that name, and this node is among the partition's replicas; otherwise it is set
 //!   aside as `-stray`, never removed.
@@ -184,7 +184,7 @@ impl Found {
             } else if let Some((topic, number)) = topic_and_number(&name) {
                 found.partitions.push((name.clone(), topic.to_string(), number));
             } else {
-                return Err(Refusal::Stranger { name });
+                return Err(Refusal::UnexpectedDirectory { name });
             }
         }
         Ok(found)

@@ -1,9 +1,9 @@
-//! A clean stop, in Kafka's order (`broker/KRAFT.md` A5): high watermarks, then every log closed,
-//! then recovery points and log starts, the marker last. And the names of directories whose
-//! partition is gone.
+//! Clean shutdown, in Kafka's order (`broker/KRAFT.md` A5): write high watermarks, close every log,
+//! write recovery points and log start offsets, and write the marker last. This module also names
+//! the directories of deleted partitions.
 //!
-//! Invariant: the marker is written only when every log was closed without an error; without it
-//! Kafka and Ringlog recover by themselves, with it they believe.
+//! Invariant: the marker is written only if every log closed without an error, because Kafka and
+//! Ringlog skip recovery when they find it.
 
 use ringlog_storage::RecoveryHint;
 use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
@@ -38,7 +38,7 @@ pub struct PartitionEnd {
 }
 
 impl PartitionEnd {
-    /// Of a log that could not be opened: what was known of it before.
+    /// The entry for a log that could not be opened: it keeps its previous checkpoint values.
     pub fn unopened(topic: &str, partition: i32, hint: RecoveryHint) -> PartitionEnd {
         PartitionEnd {
             topic: topic.into(),

@@ -1,4 +1,4 @@
-//! Directories as they are found, formatting cut anywhere, a start and a stop.
+//! Tests of inspection, interrupted formatting, startup and shutdown.
 
 use super::*;
 use crate::metadata::image::{Endpoint, Image, PartitionImage, TopicImage};
@@ -263,7 +263,7 @@ fn directories_are_sorted_by_name() {
     assert_eq!(found.set_aside, ["u-0.00-stray", "u-1.00-future"]);
     for name in ["ringlog", "t-", "-0", "t-x", "t-01", "t-+1", "a b-0", "t-4294967296"] {
         let entries = Dir::of(&[&format!("{name}/")]).entries();
-        assert_eq!(Found::sort(&entries), Err(Refusal::Stranger { name: name.into() }));
+        assert_eq!(Found::sort(&entries), Err(Refusal::UnexpectedDirectory { name: name.into() }));
     }
 }
 

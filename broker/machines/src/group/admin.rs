@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_groups::DeletableGroupResult;
 use ringlog_wire::api::describe_groups::{DescribedGroup, DescribedGroupMember};
-use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use ringlog_wire::api::list_groups::ListGroupsResponse;
 use ringlog_wire::api::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
@@ -13,32 +13,13 @@ use ringlog_wire::api::offset_delete::{
 
 use super::Groups;
 use super::classic::{ClassicGroup, Member, State};
-use super::event::Output;
+use super::event::{Filters, Output};
 use super::kind::Group;
 use super::records::{self, GroupRecord};
 use crate::coordinator::TopicsView;
 
 /// From this version a group that is not there is an error, and not "Dead".
 const DESCRIBE_VERSION_NOT_FOUND: i16 = 6;
-
-/// Which groups are listed: those that pass all. Names are compared without case.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Filters {
-    /// Names of states, in small letters; empty for all.
-    states: BTreeSet<String>,
-    /// Names of kinds, likewise.
-    kinds: BTreeSet<String>,
-}
-
-impl Filters {
-    /// Those that a request names.
-    pub fn of(request: &ListGroupsRequest) -> Filters {
-        let lower = |names: &[String]| -> BTreeSet<String> {
-            names.iter().map(|name| name.to_lowercase().trim().to_owned()).collect()
-        };
-        Filters { states: lower(&request.states_filter), kinds: lower(&request.types_filter) }
-    }
-}
 
 impl Groups {
     pub(super) fn list(&self, filters: &Filters) -> ListGroupsResponse {

@@ -230,7 +230,7 @@ impl Groups {
 
     fn check_committer(&self, frame: &Frame) -> Result<(), ErrorCode> {
         let Some(group) = self.groups.get(frame.group_id) else {
-            // Who is no member of anything commits for a group that only has offsets.
+            // A client that is not a member may commit to a group that only stores offsets.
             return match frame.who {
                 Committer { generation: ..0, .. } => Ok(()),
                 Committer { transactional: false, version, .. }
@@ -329,8 +329,8 @@ fn merge(told: &mut Vec<Told>, results: Vec<Told>) {
     }
 }
 
-/// Looks a topic up, and leaves its partitions that exist. False when none is left. Who named a
-/// topic by its name has said nothing of its id, and none is remembered.
+/// Looks up a topic and keeps only its existing partitions; false if none remain. No topic id is
+/// stored if the request identified the topic by name.
 fn keep_known(topic: &mut AskedTopic, topics: &dyn TopicsView, told: &mut Vec<Told>) -> bool {
     let (count, unknown) = if topic.by_id {
         match topics.with_id(topic.id) {

@@ -1,6 +1,10 @@
-//! The numbers that groups live by: Kafka's names, Kafka's defaults.
+//! Group settings, with Kafka's names and defaults.
 
 use super::consumer::ConsumerGroupConfig;
+
+/// How long a member's id may be, and a static member's name: they are kept in many tables and in
+/// each record of the member. Kafka's own ids are 36 bytes, or a client id and 37.
+pub(crate) const MEMBER_ID_BYTES_MAX: usize = 1 << 10;
 
 /// Settings of all groups of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]

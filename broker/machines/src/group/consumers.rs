@@ -1,12 +1,12 @@
-//! Consumer groups among the groups of a partition: heartbeats, descriptions, and groups that
-//! become ones of the other kind.
+//! Routes heartbeats and describe requests to consumer groups, and converts groups between the
+//! classic and the consumer type.
 //!
 //! Invariants:
-//! - A consumer group's records hold in it before they are handed out: only what reads a log, and
-//!   what ends groups, applies them here.
+//! - A consumer group applies its own records before it returns them. This module applies records
+//!   only during replay and when it deletes a group.
 //! - Each consumer group with something due has its first deadline among the partition's timers.
-//! - A group that a heartbeat makes, or changes the kind of, is put in only when the heartbeat is
-//!   accepted; a refused one leaves everything as it was.
+//! - A heartbeat creates or converts a group only if it is accepted; a rejected one changes
+//!   nothing.
 
 use std::sync::Arc;
 
@@ -32,15 +32,15 @@ const COPIES: usize = 4;
 const TEXT_BYTES: usize = 64;
 
 /// A ConsumerGroupHeartbeat, and who sent it.
-pub(super) struct Beat {
+pub(super) struct HeartbeatCall {
     pub client: Client,
     pub version: i16,
     pub request: ConsumerGroupHeartbeatRequest,
 }
 
-impl Beat {
+impl HeartbeatCall {
     /// About how many bytes of its subscription are kept.
-    fn said_bytes(&self) -> usize {
+    fn subscription_bytes(&self) -> usize {
         let ConsumerGroupHeartbeatRequest {
             instance_id,
             rack_id,
@@ -55,7 +55,7 @@ impl Beat {
     }
 }
 
-/// As [`Beat::said_bytes`], of what a member has said before.
+/// As [`HeartbeatCall::subscription_bytes`], of what a member has said before.
 fn known_bytes(member: &Member) -> usize {
     let others = [&member.instance_id, &member.rack_id, &member.regex, &member.assignor];
     let texts = member.topics.iter().chain(others.into_iter().flatten());
@@ -70,11 +70,11 @@ impl Groups {
     pub(super) fn consumer_heartbeat(
         &mut self,
         now: Now<'_>,
-        beat: &Beat,
+        call: &HeartbeatCall,
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Output,
     ) -> ConsumerGroupHeartbeatResponse {
-        self.try_heartbeat(now, beat, ids, out).unwrap_or_else(|refusal| {
+        self.try_heartbeat(now, call, ids, out).unwrap_or_else(|refusal| {
             ConsumerGroupHeartbeatResponse {
                 error_code: refusal.code,
                 error_message: Some(refusal.message),
@@ -86,14 +86,14 @@ impl Groups {
     fn try_heartbeat(
         &mut self,
         now: Now<'_>,
-        beat: &Beat,
+        call: &HeartbeatCall,
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Output,
     ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
-        let Beat { client, version, request } = beat;
+        let HeartbeatCall { client, version, request } = call;
         ConsumerGroup::check_heartbeat(*version, request, &self.config.consumer)?;
         let id = &request.group_id;
-        if !self.has_room_for_beat(beat) {
+        if !self.has_room_for_heartbeat(call) {
             let message = "The coordinator has no room for more members.";
             return Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, message));
         }
@@ -102,7 +102,7 @@ impl Groups {
             Some(Group::Consumer(_)) => Ok(self.on_consumer(now, id, out, |group, at| {
                 group.heartbeat(at, client, *version, request, ids)
             })),
-            _ if joins => self.begin_consumers(now, beat, ids, out),
+            _ if joins => self.begin_consumers(now, call, ids, out),
             Some(Group::Classic(_)) => {
                 Err(not_found(format!("Group {id} is not a consumer group.")))
             }
@@ -115,8 +115,8 @@ impl Groups {
 
     /// Whether memory has room for what a heartbeat says. Newcomers leave a quarter to those who
     /// are there.
-    fn has_room_for_beat(&self, beat: &Beat) -> bool {
-        let request = &beat.request;
+    fn has_room_for_heartbeat(&self, call: &HeartbeatCall) -> bool {
+        let request = &call.request;
         if request.member_epoch <= EPOCH_LEAVE {
             return true;
         }
@@ -125,30 +125,31 @@ impl Groups {
             Group::Consumer(group) => group.members().get(&request.member_id),
             Group::Classic(_) => None,
         });
-        let said = COPIES * beat.said_bytes();
+        let subscription = COPIES * call.subscription_bytes();
         match known.map(|member| COPIES * known_bytes(member)) {
             Some(before) => {
-                said <= before || self.bytes() + said - before <= self.config.memory_bytes_max
+                subscription <= before
+                    || self.bytes() + subscription - before <= self.config.memory_bytes_max
             }
             None => {
-                let Client { id, host } = &beat.client;
+                let Client { id, host } = &call.client;
                 let names = request.group_id.len() + request.member_id.len();
-                let bytes = NEWCOMER_BYTES + said + 8 * names + id.len() + host.len();
+                let bytes = NEWCOMER_BYTES + subscription + 8 * names + id.len() + host.len();
                 self.bytes() + bytes <= self.config.memory_bytes_for_new()
             }
         }
     }
 
-    /// Somebody joins what is no consumer group yet: one that is new, one that takes the place of
-    /// a classic group that nobody is in, or one that a classic group with members becomes.
+    /// Handles a join when no consumer group has this id: creates one, replaces an empty classic
+    /// group, or upgrades a classic group that has members.
     fn begin_consumers(
         &mut self,
         now: Now<'_>,
-        beat: &Beat,
+        call: &HeartbeatCall,
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Output,
     ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
-        let Beat { client, version, request } = beat;
+        let HeartbeatCall { client, version, request } = call;
         let id = request.group_id.as_str();
         let config = &self.config.consumer.for_group(id, now.topics);
         let at = Context { now_ms: now.now_ms, topics: now.topics, config };

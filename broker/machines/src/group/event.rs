@@ -1,5 +1,6 @@
-//! What comes in, and what goes out.
+//! The group coordinator's events, commands and responses.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
@@ -12,7 +13,7 @@ use ringlog_wire::api::describe_groups::{DescribedGroup, DescribedGroupMember};
 use ringlog_wire::api::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupResponse};
 use ringlog_wire::api::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
-use ringlog_wire::api::list_groups::ListGroupsResponse;
+use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use ringlog_wire::api::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use ringlog_wire::api::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
 use ringlog_wire::api::offset_fetch::{
@@ -21,11 +22,29 @@ use ringlog_wire::api::offset_fetch::{
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::api::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
-use super::admin::Filters;
 use super::records::GroupRecord;
 use crate::coordinator::Ticket;
 
-/// Who sent a request.
+/// Which groups are listed: those that pass all. Names are compared without case.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Filters {
+    /// Group states in lower case; empty for all.
+    pub(super) states: BTreeSet<String>,
+    /// Group types in lower case; empty for all.
+    pub(super) kinds: BTreeSet<String>,
+}
+
+impl Filters {
+    /// The filters of a ListGroups request.
+    pub fn of(request: &ListGroupsRequest) -> Filters {
+        let lower = |names: &[String]| -> BTreeSet<String> {
+            names.iter().map(|name| name.to_lowercase().trim().to_owned()).collect()
+        };
+        Filters { states: lower(&request.states_filter), kinds: lower(&request.types_filter) }
+    }
+}
+
+/// The sender of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
     /// The header's client id; empty for null.
@@ -48,9 +67,9 @@ pub struct DeletedTopic {
 pub enum Event {
     /// JoinGroup.
     Join {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
-        /// Who asks.
+        /// The request's sender.
         client: Client,
         /// The request's version.
         version: i16,
@@ -59,21 +78,21 @@ pub enum Event {
     },
     /// SyncGroup.
     Sync {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// The request.
         request: SyncGroupRequest,
     },
     /// Heartbeat.
     Heartbeat {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// The request.
         request: HeartbeatRequest,
     },
     /// LeaveGroup.
     Leave {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// The request's version: up to 2 the request names one member.
         version: i16,
@@ -82,9 +101,9 @@ pub enum Event {
     },
     /// ConsumerGroupHeartbeat.
     ConsumerHeartbeat {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
-        /// Who asks.
+        /// The request's sender.
         client: Client,
         /// The request's version: from 1 members make their ids.
         version: i16,
@@ -93,14 +112,14 @@ pub enum Event {
     },
     /// One group of a ConsumerGroupDescribe.
     ConsumerDescribe {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// The group.
         group_id: String,
     },
     /// OffsetCommit.
     Commit {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// The request's version.
         version: i16,
@@ -110,7 +129,7 @@ pub enum Event {
     /// TxnOffsetCommit of a producer that the partition's log would take: the runtime has checked
     /// its epoch and its transaction, because what is decided here is not taken back.
     TxnCommit {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// The request's version.
         version: i16,
@@ -119,7 +138,7 @@ pub enum Event {
     },
     /// One group of an OffsetFetch.
     Fetch {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// The request's version.
         version: i16,
@@ -130,14 +149,14 @@ pub enum Event {
     },
     /// ListGroups.
     List {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// Which groups are wanted; the same for all coordinators.
         filters: Arc<Filters>,
     },
     /// One group of a DescribeGroups.
     Describe {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// The request's version: from 6 an unknown group is an error.
         version: i16,
@@ -146,14 +165,14 @@ pub enum Event {
     },
     /// One group of a DeleteGroups.
     Delete {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// The group.
         group_id: String,
     },
     /// OffsetDelete.
     DeleteOffsets {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// The request.
         request: OffsetDeleteRequest,
@@ -253,7 +272,7 @@ fn consumer_bytes(member: &consumer_group_describe::Member) -> usize {
 pub enum Command {
     /// Answers a request.
     Reply {
-        /// Who waits.
+        /// The request to answer.
         to: Ticket,
         /// The answer.
         response: Response,

@@ -1,8 +1,7 @@
-//! What goes by itself: offsets whose time is over, groups that nobody is in and that have none,
-//! offsets of deleted topics.
+//! Expiration of old offsets, of empty groups without offsets, and of deleted topics' offsets.
 //!
-//! All groups are walked, in the order of their ids, a bounded part at a time: so that no batch is
-//! too large, and nobody waits long.
+//! The sweep visits groups in id order, a bounded number per step, to limit the size of each batch
+//! and the delay to other requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -49,7 +48,7 @@ pub(super) struct Sweep {
     after: Option<Arc<str>>,
     /// The deleted topics that this walk looks for, by name.
     topics: HashMap<String, Deleted>,
-    /// Those that the next walk looks for, each with the position of its deletion.
+    /// The deleted topics for the next sweep, each with the log position of its deletion.
     topics_next: Vec<(i64, DeletedTopic)>,
 }
 

@@ -57,7 +57,7 @@ impl Groups {
         let group = self.groups.get(group_id.as_str());
         let checked =
             group.map(|group| group.any().check_fetch(member_id.as_deref(), member_epoch));
-        // Of a group that is not there nothing is committed, and that is no error.
+        // An unknown group has no committed offsets; that is not an error.
         let is_there = checked.is_some();
         if let Some(Err(error_code)) = checked {
             return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };

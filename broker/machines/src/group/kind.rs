@@ -1,5 +1,5 @@
-//! A group of any kind, as those see it that do not care for its kind: commits, fetches, lists,
-//! deletions, expiry.
+//! The interface that both group types offer to offset commits, fetches, listing, deletion and
+//! expiration.
 
 use ringlog_wire::api::list_groups::ListedGroup;
 use ringlog_wire::consumer_protocol::PROTOCOL_TYPE;
@@ -9,7 +9,7 @@ use super::classic::{ClassicGroup, State};
 use super::consumer::{CommitCheck, ConsumerGroup, GroupState};
 use super::records::{self, GroupRecord};
 
-/// Who commits, and as what.
+/// The identity that an offset commit claims.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Committer<'a> {
     /// The member's id; empty for none.
@@ -41,7 +41,7 @@ pub(crate) trait AnyGroup {
     fn state_name(&self) -> &'static str;
     /// The protocol type; empty without one.
     fn protocol_type(&self) -> &str;
-    /// Nobody is in it.
+    /// Whether the group has no members.
     fn is_empty(&self) -> bool;
     /// Members read the topic.
     fn reads(&self, topic: &str) -> bool;
@@ -68,9 +68,9 @@ pub(crate) trait AnyGroup {
 #[allow(clippy::large_enum_variant, reason = "most groups are classic: a box for each costs more")]
 #[derive(Debug)]
 pub(crate) enum Group {
-    /// Of the classic protocol, or of nobody who only commits.
+    /// A classic group, or a group that only stores offsets.
     Classic(Box<ClassicGroup>),
-    /// Of the consumer protocol (KIP-848); some of its members may speak the classic one.
+    /// A consumer group (KIP-848); some members may use the classic protocol.
     Consumer(Box<ConsumerGroup>),
 }
 
@@ -137,7 +137,7 @@ impl AnyGroup for ClassicGroup {
     }
 
     fn check_delete_offsets(&self) -> Result<(), ErrorCode> {
-        // Of consumers it is known what they read; of others it is not.
+        // Subscriptions are known only for the protocol type "consumer".
         if AnyGroup::is_empty(self) || self.is_consumers() {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! What members ask for: JoinGroup, SyncGroup, Heartbeat, LeaveGroup, on their way to their group.
+//! Routes JoinGroup, SyncGroup, Heartbeat and LeaveGroup to their group.
 
 use std::sync::Arc;
 
@@ -11,10 +11,11 @@ use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::classic::{self, ClassicGroup, Joining, Turn};
+use super::config::MEMBER_ID_BYTES_MAX;
 use super::consumer::{Answer, ConsumerGroup, Context, Member};
 use super::event::{Output, Response};
 use super::kind::Group;
-use super::{Groups, MEMBER_ID_BYTES_MAX, Now, records};
+use super::{Groups, Now, records};
 use crate::coordinator::Ticket;
 
 /// Up to this version LeaveGroup names one member, and the answer has no list.
@@ -73,7 +74,7 @@ impl Groups {
         self.on_classic(at.now_ms, &group_id, out, |group, turn| group.join(turn, asks, ids));
     }
 
-    /// Somebody of the classic protocol joins a consumer group, and is answered at once.
+    /// A classic-protocol member joins a consumer group; it is answered immediately.
     fn join_consumers(
         &mut self,
         at: Now<'_>,

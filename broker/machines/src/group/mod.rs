@@ -1,4 +1,4 @@
-//! The groups of one partition of `__consumer_offsets`, of both kinds, and committed offsets.
+//! The group coordinator of one partition of `__consumer_offsets`: groups and committed offsets.
 //!
 //! ```text
 //!  replay (records, markers) ─► loaded ─► step, timer ─► Output: records, then commands
@@ -7,19 +7,19 @@
 //! ```
 //!
 //! * [`classic`], [`consumer`]: the state machines of one group; [`kind`]: a group of any kind.
-//! * [`members`], [`consumers`]: what members ask for, on its way to their group.
-//! * [`offsets`], [`commit`], [`fetch`], [`expire`]: offsets, from commit to end.
+//! * [`members`], [`consumers`]: route members' requests to their group.
+//! * [`offsets`], [`commit`], [`fetch`], [`expire`]: offsets, from commit to expiration.
 //! * [`admin`]: lists, descriptions, deletions.
 //!
 //! Invariants:
 //! - No clock, no I/O, no random source: time and ids come in.
-//! - A decision holds as soon as it is made, and is told when its records are durable. Who cannot
-//!   make them durable throws everything away and reads the log again.
-//! - What is in the log reads back as what is here: members of groups that are on their way to
-//!   their next generation, and ids given out ahead, are not in the log, as in Kafka.
+//! - A change applies in memory at once, but its response is sent only when its records are
+//!   durable. If the append fails, the caller discards the state and replays the log.
+//! - Replaying the log reproduces the state, except for rebalances in progress and pending member
+//!   ids, which Kafka does not store either.
 //! - Every ticket is answered once.
-//! - What is kept is bounded by [`GroupConfig::memory_bytes_max`]; a member has at most one
-//!   JoinGroup and one SyncGroup that wait.
+//! - Memory is bounded by [`GroupConfig::memory_bytes_max`]; a member has at most one pending
+//!   JoinGroup and one pending SyncGroup.
 
 mod admin;
 pub mod assignor;
@@ -46,11 +46,10 @@ use std::sync::Arc;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::heartbeat::HeartbeatResponse;
 
-pub use admin::Filters;
 use classic::{ClassicGroup, Joining, Turn};
 pub use config::GroupConfig;
-use consumers::Beat;
-pub use event::{Client, Command, DeletedTopic, Event, Output, Response};
+use consumers::HeartbeatCall;
+pub use event::{Client, Command, DeletedTopic, Event, Filters, Output, Response};
 use kind::Group;
 use offsets::{Committed, Offsets};
 pub use records::GroupRecord;
@@ -61,10 +60,6 @@ use crate::coordinator::{Ticket, TopicsView};
 /// Timers that one call of [`Groups::timer`] handles; the rest is due at once again.
 const TIMERS_PER_TURN: usize = 1_000;
 
-/// How long a member's id may be, and a static member's name: they are kept in many tables and in
-/// each record of the member. Kafka's own ids are 36 bytes, or a client id and 37.
-pub(crate) const MEMBER_ID_BYTES_MAX: usize = 1 << 10;
-
 /// When something happens, and what topics there are then.
 #[derive(Clone, Copy)]
 struct Now<'a> {
@@ -72,7 +67,7 @@ struct Now<'a> {
     topics: &'a dyn TopicsView,
 }
 
-/// The groups of one partition; see the module.
+/// All groups and committed offsets of one partition.
 #[derive(Debug)]
 pub struct Groups {
     config: GroupConfig,
@@ -166,8 +161,8 @@ impl Groups {
                 out.reply(to, Response::Leave(response));
             }
             Event::ConsumerHeartbeat { to, client, version, request } => {
-                let beat = Beat { client, version, request };
-                let response = self.consumer_heartbeat(now, &beat, ids, &mut out);
+                let call = HeartbeatCall { client, version, request };
+                let response = self.consumer_heartbeat(now, &call, ids, &mut out);
                 out.reply(to, Response::ConsumerHeartbeat(response));
             }
             Event::ConsumerDescribe { to, group_id } => {
@@ -251,7 +246,7 @@ impl Groups {
         self.timers.next_ms()
     }
 
-    /// Who waits: they are to be told that the coordinator is elsewhere.
+    /// Drops all groups and returns their pending requests, which the caller must answer.
     pub fn unload(&mut self) -> Vec<Ticket> {
         let groups = std::mem::take(&mut self.groups);
         self.groups_bytes = 0;

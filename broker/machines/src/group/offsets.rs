@@ -3,9 +3,8 @@
 //! Invariants:
 //! - `open` has exactly the partitions and producers of `pending`.
 //! - No map in a map is empty.
-//! - Of an offset committed in a transaction and one committed outside of it, the one that stands
-//!   later in the log holds, whenever the marker comes: that is what a reader of the compacted log
-//!   finds as well.
+//! - Between a transactional and a plain commit, the one later in the log wins, regardless of when
+//!   the marker arrives. A compacted log gives the same result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -215,7 +214,7 @@ impl Offsets {
         put(self.pending.entry(producer_id).or_default(), key, value, &mut self.bytes);
     }
 
-    /// The same name is kept once per group, where that is easy.
+    /// Reuses the group's existing copy of a topic name, if it is cheap to find.
     fn topic_name(&self, group: &str, topic: &str) -> Arc<str> {
         let known = self.committed.get(group).and_then(|topics| topics.get_key_value(topic));
         known.map_or_else(|| Arc::from(topic), |(name, _)| name.clone())

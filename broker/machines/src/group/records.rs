@@ -1,4 +1,4 @@
-//! The records of classic groups and of offsets, and about how many bytes they are.
+//! Builds the records of classic groups and offsets, and estimates their sizes.
 
 pub use ringlog_wire::records::group::{
     GroupMetadataKey, GroupMetadataValue, GroupRecord, MemberMetadata, OffsetCommitKey,

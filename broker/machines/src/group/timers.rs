@@ -1,4 +1,4 @@
-//! What is due, and when.
+//! The group coordinator's timers, ordered by deadline.
 //!
 //! Invariant: a timer is in both maps at the same time, or in neither.
 

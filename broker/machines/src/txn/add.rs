@@ -1,8 +1,7 @@
-//! AddPartitionsToTxn, AddOffsetsToTxn, and the question that a partition's leader asks at Produce.
+//! AddPartitionsToTxn, AddOffsetsToTxn, and the verification that a leader requests at Produce.
 //!
-//! Under the first transaction version a client adds its partitions by request and the leader only
-//! looks whether it did (rule 33 of `wire/PROTOCOL.md`); under the second, the leader adds them
-//! (rule 34).
+//! In transaction version 1 the client adds its partitions and the leader only verifies that (rule
+//! 33 of `wire/PROTOCOL.md`). In version 2 the leader adds them (rule 34).
 
 use std::sync::Arc;
 
@@ -27,7 +26,7 @@ const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// A record beside its topics and partitions, and a topic beside its name: bytes, at most.
 const RECORD_OVERHEAD: usize = 128;
 
-/// Who says that it is the producer of a transactional id.
+/// The producer identity that a request claims for a transactional id.
 #[derive(Clone, Copy)]
 pub(super) struct Claim<'a> {
     pub(super) transactional_id: &'a str,

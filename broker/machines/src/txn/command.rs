@@ -1,4 +1,4 @@
-//! What goes out of the coordinator.
+//! The transaction coordinator's commands and responses.
 
 use ringlog_wire::api::add_offsets_to_txn::AddOffsetsToTxnResponse;
 use ringlog_wire::api::add_partitions_to_txn::AddPartitionsToTxnResult;

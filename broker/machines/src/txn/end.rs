@@ -1,8 +1,8 @@
 //! EndTxn, and the coordinator's own aborts.
 //!
-//! EndTxn v0-4 is the first transaction version: the epoch stays, and a retry is one of the same
-//! epoch. v5 is the second: every end bumps the epoch, so the epoch tells a retry (one less than
-//! now) from the end of another transaction (that of now). Kafka 4.3's tables:
+//! EndTxn v0-4 is transaction version 1: the epoch does not change, so a retry has the same epoch.
+//! v5 is version 2: every end bumps the epoch, so a retry has the previous epoch and the end of a
+//! new transaction has the current one. Kafka 4.3's tables:
 //!
 //! ```text
 //!                    v0-4: the epoch of now     v5: one less          v5: the epoch of now
@@ -14,12 +14,12 @@
 //! COMPLETE_COMMIT    state     none             state     none        bump     state
 //! ```
 //!
-//! state: INVALID_TXN_STATE. bump: an abort of nothing, which gives the producer a new epoch. In
-//! PREPARE_* nothing of v5 is judged: the producer may know the epoch that comes already, so that
-//! it ends its next transaction, or find its id used up.
+//! "state" means INVALID_TXN_STATE. "bump" aborts an empty transaction, which gives the producer a
+//! new epoch. A v5 request is not validated in PREPARE_*: the producer may already be using the
+//! next epoch, or its producer id may have run out of epochs.
 //!
-//! One epoch less is a retry only behind an end of the second version: those of the first give no
-//! new epoch, and there it is a zombie's. (Kafka 4.3 gives that zombie the epoch of now.)
+//! The previous epoch counts as a retry only after a version 2 end. A version 1 end bumps no epoch,
+//! so there the sender is a zombie. (Kafka 4.3 gives that zombie the current epoch.)
 
 use std::sync::Arc;
 

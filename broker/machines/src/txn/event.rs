@@ -1,4 +1,4 @@
-//! What comes into the coordinator.
+//! The transaction coordinator's events.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub type Refused = BTreeMap<String, BTreeMap<i32, ErrorCode>>;
 pub enum Event {
     /// A producer asks for its id and epoch.
     InitProducerId {
-        /// Who is answered.
+        /// The request to answer.
         to: Ticket,
         /// The request's version.
         version: i16,
@@ -29,7 +29,7 @@ pub enum Event {
     },
     /// Partitions are added to a transaction, or looked up in it.
     AddPartitions {
-        /// Who is answered.
+        /// The request to answer.
         to: Ticket,
         /// The request's version.
         version: i16,
@@ -41,7 +41,7 @@ pub enum Event {
     },
     /// A group's offsets become part of a transaction.
     AddOffsets {
-        /// Who is answered.
+        /// The request to answer.
         to: Ticket,
         /// The request's version.
         version: i16,
@@ -52,7 +52,7 @@ pub enum Event {
     },
     /// A transaction is to end.
     EndTxn {
-        /// Who is answered.
+        /// The request to answer.
         to: Ticket,
         /// The request's version: from 5 on, each transaction has an epoch of its own.
         version: i16,
@@ -61,7 +61,7 @@ pub enum Event {
     },
     /// A partition's leader asks at Produce, or a group's coordinator at TxnOffsetCommit.
     Verify {
-        /// Who is answered.
+        /// The request to answer.
         to: Ticket,
         /// Whose transaction.
         transactional_id: String,
@@ -95,14 +95,14 @@ pub enum Event {
     },
     /// What is known of a transactional id?
     Describe {
-        /// Who is answered.
+        /// The request to answer.
         to: Ticket,
         /// Whose.
         transactional_id: String,
     },
     /// Which transactional ids are there?
     List {
-        /// Who is answered.
+        /// The request to answer.
         to: Ticket,
         /// Which ones are wanted; the same for all coordinators.
         filters: Arc<Filters>,
@@ -121,9 +121,9 @@ pub struct Filters {
     pub states: Option<HashSet<State>>,
     /// Producer ids; empty for all.
     pub producer_ids: HashSet<i64>,
-    /// Those that began more than so many milliseconds ago; negative for all.
+    /// Only transactions running longer than this many milliseconds; negative for all.
     pub duration_ms: Option<i64>,
-    /// Those whose transactional id passes.
+    /// Only transactional ids that match this filter.
     pub id: Option<IdFilter>,
 }
 

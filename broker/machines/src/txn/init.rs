@@ -1,7 +1,7 @@
-//! InitProducerId: an id and an epoch for a producer, and the end of those before it.
+//! InitProducerId: assigns a producer id and epoch, and fences earlier instances.
 //!
-//! With a producer id and epoch of its own (KIP-360), a producer asks for the next epoch after an
-//! error. It is refused when another one was begun under the same transactional id since.
+//! After an error, a producer may send its current id and epoch to get the next epoch (KIP-360).
+//! This is rejected if a newer instance has taken over the transactional id.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The transactional ids of one partition, and what is due when.
+//! The transactional ids of one partition, and their deadlines.
 //!
 //! Invariants: an id is in `deadlines` exactly when its entry has a deadline, and with that one.
 //! `bytes` is the sum over the entries. Markers exist exactly while an id is PREPARE_*.
@@ -24,7 +24,7 @@ use crate::coordinator::Ticket;
 #[derive(Debug)]
 pub struct Transactions {
     pub(super) config: TxnConfig,
-    /// That of the partition's leader: newer ones shut older ones' markers out.
+    /// The partition's leader epoch, which fences the markers of earlier coordinators.
     pub(super) coordinator_epoch: i32,
     pub(super) entries: BTreeMap<Arc<str>, Entry>,
     deadlines: BTreeSet<(i64, Arc<str>)>,

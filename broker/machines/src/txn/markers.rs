@@ -1,4 +1,4 @@
-//! The markers of a decided transaction: sent, tried again, written.
+//! Sends and retries the commit or abort markers of a decided transaction.
 //!
 //! Every partition gets the marker, or is known to be gone, before COMPLETE_* is written. What
 //! failed is gathered and tried again after a pause, for as long as it takes.
@@ -20,13 +20,13 @@ use crate::coordinator::Ticket;
 pub(super) struct Markers {
     /// Partitions that have no marker yet.
     pub(super) left: TopicPartitions,
-    /// Those of them that are to be tried again.
+    /// The partitions whose marker must be retried.
     failed: TopicPartitions,
-    /// Those that were not there when they were tried last. Twice in a row, and they are gone: the
-    /// first time may be a shard that does not know of them yet.
+    /// The partitions that were unknown at the last attempt. One counts as deleted only after two
+    /// such attempts in a row, because its shard may not have learned of it yet.
     unknown: TopicPartitions,
     retry_at_ms: Option<i64>,
-    /// Who waits for the end, the longest first.
+    /// The requests waiting for the transaction to complete, oldest first.
     parked: VecDeque<Parked>,
 }
 
@@ -108,7 +108,7 @@ impl Transactions {
         };
         let Some((id, transaction)) = self.find(&transactional_id) else { return };
         if transaction.identity() != (producer_id, producer_epoch) {
-            // Of a transaction that is over.
+            // The result belongs to a transaction that has already completed.
             return;
         }
         if coordinator_epoch != self.coordinator_epoch {

@@ -45,7 +45,7 @@ impl Transactions {
         let response = ListTransactionsResponse {
             throttle_time_ms: 0,
             error_code: ErrorCode::None,
-            // Who asks all coordinators says it once.
+            // The caller fills this in once, when it merges all coordinators' responses.
             unknown_state_filters: Vec::new(),
             transaction_states: listed.map(shown).collect(),
         };
@@ -55,7 +55,7 @@ impl Transactions {
 
 fn described(transactional_id: String, entry: &Entry) -> TransactionState {
     let transaction = &entry.transaction;
-    // Of a decided transaction, the partitions that still need a marker.
+    // For a decided transaction, list only the partitions that still need a marker.
     let partitions = match &entry.markers {
         Some(markers) => &markers.left,
         None => &transaction.partitions,

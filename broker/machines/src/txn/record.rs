@@ -1,8 +1,8 @@
 //! A transactional id as a record of `__transaction_state`, and back.
 //!
 //! The previous and next producer id and the client's transaction version are tagged fields,
-//! written when they say something. `next_producer_epoch` (two-phase commit) is read over and never
-//! written, as Kafka 4.3 does it.
+//! written only when set. `next_producer_epoch` (two-phase commit) is ignored and never written, as
+//! Kafka 4.3 does it.
 
 use ringlog_wire::records::TransactionRecord;
 use ringlog_wire::records::txn::{PartitionsSchema, TransactionLogKey, TransactionLogValue};

@@ -1,4 +1,4 @@
-//! One transactional id: what the log says of it, and the ways it may change.
+//! The stored state of one transactional id, and its transitions.
 //!
 //! ```text
 //! EMPTY ──add──▶ ONGOING ──end──▶ PREPARE_COMMIT ──markers──▶ COMPLETE_COMMIT ─┐

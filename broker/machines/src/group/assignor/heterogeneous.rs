@@ -1,6 +1,6 @@
-//! `uniform` where members are subscribed to different topics: what is unassigned goes to the
-//! subscriber with the least, then partitions move from who has the most to who has the least,
-//! topic by topic, until no move helps (or [`ROUNDS_MAX`]).
+//! The `uniform` assignor for members with different subscriptions. Unassigned partitions go to the
+//! least loaded subscriber. Then partitions move from the most to the least loaded member, topic by
+//! topic, until no move helps or [`ROUNDS_MAX`] is reached.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -29,8 +29,8 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<String, Partitions> {
         let surplus = cut_to(&mut kept, quota + usize::from(extra));
         free.extend(surplus);
         let mut room = quota + usize::from(extra) - count(&kept);
-        // Who would have to be given its extra partition leaves it to a member that has one
-        // already, unless there are no more members left than extras.
+        // To avoid a move, leave the extra partition to a later member that already has one, unless
+        // every remaining member must take an extra.
         if room > 0 && extra && members - index > extras {
             room -= 1;
             extra = false;

@@ -1,11 +1,10 @@
-//! Server-side assignors of KIP-848: which member of a consumer group is to have which partition.
+//! The server-side assignors of KIP-848, which compute a consumer group's target assignment.
 //!
-//! An assignor is a function of the members, what each is subscribed to, what each was to have so
-//! far, and how many partitions each topic has. The same input gives the same answer: members are
-//! taken in the order of their ids, topics in the order of theirs. Kafka takes members in a hash
-//! map's order; which of two equal members has the odd partition differs therefore, nothing else.
+//! An assignor is a deterministic function of the members, their subscriptions, the previous
+//! assignment and the partition counts. Members and topics are visited in id order. Kafka visits
+//! members in hash order, so it may give a leftover partition to a different member.
 //!
-//! Invariants of every answer: each partition of each topic with a subscriber has exactly one
+//! Invariants of every assignment: each partition of each topic with a subscriber has exactly one
 //! member; no member has a partition of a topic that it is not subscribed to.
 
 mod heterogeneous;

@@ -1,4 +1,4 @@
-//! Properties of every answer, over random groups; and some answers in full.
+//! Property tests over random groups, and some exact assignments.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 

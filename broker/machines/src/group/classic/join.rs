@@ -11,8 +11,8 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::member::protocols_bytes;
 use super::{ClassicGroup, Member, State, Turn};
 use crate::coordinator::Ticket;
-use crate::group::MEMBER_ID_BYTES_MAX;
 use crate::group::config::GroupConfig;
+use crate::group::config::MEMBER_ID_BYTES_MAX;
 use crate::group::event::Client;
 use crate::group::timers::Timer;
 
@@ -83,34 +83,34 @@ fn count(
 
 impl ClassicGroup {
     /// A member joins, or joins again.
-    pub fn join(&mut self, turn: &mut Turn, asks: Joining, ids: &mut dyn FnMut() -> Uuid) {
-        let id = asks.request.member_id.clone();
+    pub fn join(&mut self, turn: &mut Turn, join: Joining, ids: &mut dyn FnMut() -> Uuid) {
+        let id = join.request.member_id.clone();
         if !self.has_room_for(&id, turn.config) {
             self.remove(turn, &id, ErrorCode::GroupMaxSizeReached);
-            return turn.join_error(asks.to, "", ErrorCode::GroupMaxSizeReached);
+            return turn.join_error(join.to, "", ErrorCode::GroupMaxSizeReached);
         }
-        if !self.supports(&asks.request.protocol_type, &asks.request.protocols) {
-            return turn.join_error(asks.to, &id, ErrorCode::InconsistentGroupProtocol);
+        if !self.supports(&join.request.protocol_type, &join.request.protocols) {
+            return turn.join_error(join.to, &id, ErrorCode::InconsistentGroupProtocol);
         }
         if !id.is_empty() {
-            return self.join_known(turn, asks);
+            return self.join_known(turn, join);
         }
-        match asks.request.group_instance_id.clone() {
+        match join.request.group_instance_id.clone() {
             Some(instance_id) => {
                 let new_id = member_id(&instance_id, ids());
                 match self.instances.get(&instance_id).cloned() {
-                    Some(old_id) => self.replace_static(turn, asks, old_id, new_id),
-                    None => self.add_and_rebalance(turn, asks, new_id),
+                    Some(old_id) => self.replace_static(turn, join, old_id, new_id),
+                    None => self.add_and_rebalance(turn, join, new_id),
                 }
             }
             None => {
-                let new_id = member_id(&asks.client.id, ids());
-                if asks.version < VERSION_MEMBER_ID_REQUIRED {
-                    return self.add_and_rebalance(turn, asks, new_id);
+                let new_id = member_id(&join.client.id, ids());
+                if join.version < VERSION_MEMBER_ID_REQUIRED {
+                    return self.add_and_rebalance(turn, join, new_id);
                 }
-                let due_ms = turn.now_ms + i64::from(asks.request.session_timeout_ms.max(1));
+                let due_ms = turn.now_ms + i64::from(join.request.session_timeout_ms.max(1));
                 turn.timers.set(Timer::Member(self.id.clone(), new_id.clone()), due_ms);
-                turn.join_error(asks.to, &new_id, ErrorCode::MemberIdRequired);
+                turn.join_error(join.to, &new_id, ErrorCode::MemberIdRequired);
                 self.pending_joins.insert(new_id);
             }
         }
@@ -143,16 +143,16 @@ impl ClassicGroup {
             && protocols.iter().any(|protocol| common(&protocol.name))
     }
 
-    /// Somebody who has an id.
-    fn join_known(&mut self, turn: &mut Turn, asks: Joining) {
-        let request = &asks.request;
+    /// Handles a JoinGroup that carries a member id.
+    fn join_known(&mut self, turn: &mut Turn, join: Joining) {
+        let request = &join.request;
         if let Some(id) = self.pending_joins.get(&*request.member_id).cloned() {
             if request.group_instance_id.is_some() {
                 // Ids are given out ahead to dynamic members only.
                 let error = ErrorCode::UnknownServerError;
-                return turn.join_error(asks.to, &request.member_id, error);
+                return turn.join_error(join.to, &request.member_id, error);
             }
-            return self.add_and_rebalance(turn, asks, id);
+            return self.add_and_rebalance(turn, join, id);
         }
         let instance_id = request.group_instance_id.as_deref();
         if let Err(error_code) = self.check_member(&request.member_id, instance_id) {
@@ -163,24 +163,24 @@ impl ClassicGroup {
                 protocol_name: None,
                 ..Default::default()
             };
-            return turn.join_reply(asks.to, error);
+            return turn.join_reply(join.to, error);
         }
         let same = self.members[&*request.member_id].protocols == request.protocols;
         match self.state {
-            State::PreparingRebalance => self.update_and_rebalance(turn, asks),
+            State::PreparingRebalance => self.update_and_rebalance(turn, join),
             State::CompletingRebalance if same => {
                 // Its answer was lost on the way.
                 let response = self.generation_for(&request.member_id);
-                turn.join_reply(asks.to, response);
+                turn.join_reply(join.to, response);
             }
             State::Stable if same && !self.is_leader(&request.member_id) => {
                 let response = self.generation_for(&request.member_id);
-                turn.join_reply(asks.to, response);
+                turn.join_reply(join.to, response);
             }
             // A leader that joins again wants a rebalance: what it assigns has changed.
-            State::CompletingRebalance | State::Stable => self.update_and_rebalance(turn, asks),
+            State::CompletingRebalance | State::Stable => self.update_and_rebalance(turn, join),
             State::Empty => {
-                turn.join_error(asks.to, &request.member_id, ErrorCode::UnknownMemberId);
+                turn.join_error(join.to, &request.member_id, ErrorCode::UnknownMemberId);
             }
         }
     }
@@ -209,8 +209,8 @@ impl ClassicGroup {
     }
 
     /// A new member comes in, and everybody joins again.
-    fn add_and_rebalance(&mut self, turn: &mut Turn, asks: Joining, id: Arc<str>) {
-        let Joining { to, client, request, .. } = asks;
+    fn add_and_rebalance(&mut self, turn: &mut Turn, join: Joining, id: Arc<str>) {
+        let Joining { to, client, request, .. } = join;
         if self.state == State::PreparingRebalance && self.from_empty {
             self.newcomers = true;
         }
@@ -235,8 +235,8 @@ impl ClassicGroup {
         self.rebalance_or_complete(turn);
     }
 
-    fn update_and_rebalance(&mut self, turn: &mut Turn, asks: Joining) {
-        let Joining { to, request, .. } = asks;
+    fn update_and_rebalance(&mut self, turn: &mut Turn, join: Joining) {
+        let Joining { to, request, .. } = join;
         let id = request.member_id.clone();
         self.update(turn, &id, request, Some(to));
         self.rebalance_or_complete(turn);

@@ -1,4 +1,4 @@
-//! A classic group becomes a consumer group, or was one.
+//! Converts a classic group to and from a consumer group.
 
 use std::sync::Arc;
 

@@ -12,7 +12,7 @@ const MEMBER_OVERHEAD: usize = 512;
 /// What a protocol takes in memory beside its name and metadata.
 const PROTOCOL_OVERHEAD: usize = 64;
 
-/// See the module.
+/// A member's identity, protocols, assignment and pending requests.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Member {
     /// Its id; also its key in the group.

@@ -1,4 +1,5 @@
-//! One classic group: members join, the leader assigns, everybody is told; then heartbeats.
+//! A classic group: members join, the leader computes the assignment, members receive it through
+//! SyncGroup and then send heartbeats.
 //!
 //! ```text
 //!            a member joins             all joined, or their time is up
@@ -13,8 +14,8 @@
 //! - `joining` is the number of members whose JoinGroup waits, `instances` names the static ones.
 //! - The members have at least one protocol in common; `supported` counts them by protocol.
 //! - The leader is a member; without members there is none.
-//! - A group is written to the log when it is Stable or Empty anew, and when a static member of a
-//!   Stable one is replaced: what is Stable or Empty here reads the same from the log.
+//! - A group is written to the log when it becomes Stable or Empty, and when a static member of a
+//!   Stable group is replaced. A Stable or Empty group therefore survives a restart unchanged.
 //!
 //! Absent on purpose: Kafka's state Dead. A group that is deleted is gone, at once.
 
@@ -112,7 +113,7 @@ struct InitialWait {
     remaining_ms: i64,
 }
 
-/// See the module.
+/// The state machine of one group that uses the classic protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ClassicGroup {
     pub(crate) id: Arc<str>,
@@ -284,7 +285,7 @@ impl ClassicGroup {
             + subscribed.sum::<usize>()
     }
 
-    /// The group goes: nothing of it is due any more. Who waits is handed out.
+    /// Cancels the group's timers before its removal, and returns its unanswered requests.
     pub fn end(&self, timers: &mut Timers) -> Vec<Ticket> {
         timers.cancel(Timer::Join(self.id.clone()));
         timers.cancel(Timer::Sync(self.id.clone()));

@@ -1,4 +1,4 @@
-//! From one generation to the next.
+//! Rebalancing: how a classic group moves to its next generation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,7 +65,7 @@ impl ClassicGroup {
         }
         match self.initial_wait {
             Some(wait) if self.newcomers && wait.remaining_ms != 0 => {
-                // Somebody came while we waited: there may be more.
+                // A member joined during the delay, so wait for more.
                 self.newcomers = false;
                 let initial_ms = i64::from(turn.config.initial_rebalance_delay_ms.max(0));
                 let delay_ms = initial_ms.min(wait.remaining_ms);
@@ -185,8 +185,8 @@ impl ClassicGroup {
         self.prepare_rebalance(turn);
     }
 
-    /// [`Timer::Member`]: somebody was silent for too long. Who waits for us is not silent, unless
-    /// it has never been in a generation.
+    /// Handles a session timeout ([`Timer::Member`]). A member with a pending request counts as
+    /// alive, unless it has never been part of a generation.
     pub fn member_due(&mut self, turn: &mut Turn, id: &str) {
         if self.pending_joins.contains(id) {
             self.remove(turn, id, ErrorCode::UnknownMemberId);

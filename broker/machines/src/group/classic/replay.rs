@@ -1,4 +1,4 @@
-//! A classic group as the log has it.
+//! Converts a classic group to and from its log record.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A static member comes back under a new id (rule 71 of `wire/PROTOCOL.md`).
+//! A static member rejoins with a new member id (rule 71 of `wire/PROTOCOL.md`).
 
 use std::sync::Arc;
 
@@ -19,16 +19,16 @@ impl ClassicGroup {
     pub(super) fn replace_static(
         &mut self,
         turn: &mut Turn,
-        asks: Joining,
+        join: Joining,
         old_id: Arc<str>,
         new_id: Arc<str>,
     ) {
         let leader_before = self.leader.clone();
-        if self.state == State::Stable && !self.replacement_fits(turn, &asks, &old_id, &new_id) {
-            return turn.join_error(asks.to, "", ErrorCode::UnknownServerError);
+        if self.state == State::Stable && !self.replacement_fits(turn, &join, &old_id, &new_id) {
+            return turn.join_error(join.to, "", ErrorCode::UnknownServerError);
         }
         self.rename(turn, &old_id, &new_id);
-        let Joining { to, version, request, .. } = asks;
+        let Joining { to, version, request, .. } = join;
         self.update(turn, &new_id, request, Some(to));
         // In Kafka this is the session of the member's former life, which may have been shorter.
         self.heard_of(turn, &new_id);
@@ -49,12 +49,12 @@ impl ClassicGroup {
     }
 
     /// Whether the group can still be written with the member's new id and metadata.
-    fn replacement_fits(&self, turn: &Turn, asks: &Joining, old: &str, new: &str) -> bool {
+    fn replacement_fits(&self, turn: &Turn, join: &Joining, old: &str, new: &str) -> bool {
         let record = records::group(&self.id, Some(self.written()));
         let chosen = self.protocol_name.as_deref().unwrap_or_default();
-        let protocols = &asks.request.protocols;
-        let said = protocols.iter().find(|known| known.name == chosen);
-        let growth = said.map_or(0, |known| known.metadata.len()) + 2 * new.len();
+        let protocols = &join.request.protocols;
+        let offered = protocols.iter().find(|known| known.name == chosen);
+        let growth = offered.map_or(0, |known| known.metadata.len()) + 2 * new.len();
         let shrink = self.member(old).map_or(0, |member| member.metadata(chosen).len());
         let bytes = (records::bytes(&record) + growth).saturating_sub(shrink);
         bytes + records::BATCH_OVERHEAD <= turn.config.batch_bytes_max

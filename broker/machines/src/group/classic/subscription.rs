@@ -1,5 +1,5 @@
-//! The topics that a member of protocol type "consumer" says it reads: the one thing that the
-//! broker looks up in a member's metadata, to spare the offsets of topics that are being read.
+//! Parses the subscribed topics from the metadata of a member of protocol type "consumer". The
+//! broker needs them only to keep the offsets of subscribed topics.
 //!
 //! ```text
 //! | i16 version | i32 count | count × (i16 length, topic) | i32 length, user data | ... |

@@ -1,4 +1,4 @@
-//! SyncGroup: the leader assigns, everybody hears its part (rule 69 of `wire/PROTOCOL.md`).
+//! SyncGroup: distributes the leader's assignment (rule 69 of `wire/PROTOCOL.md`).
 
 use std::collections::HashMap;
 
@@ -43,7 +43,8 @@ impl ClassicGroup {
         if request.generation_id != self.generation {
             return Err(ErrorCode::IllegalGeneration);
         }
-        let differs = |said: &Option<String>, is: &Option<String>| said.is_some() && said != is;
+        let differs =
+            |offered: &Option<String>, is: &Option<String>| offered.is_some() && offered != is;
         if differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol_name, &self.protocol_name)
         {
@@ -96,7 +97,8 @@ impl ClassicGroup {
         self.prepare_rebalance(turn);
     }
 
-    /// Tells everybody who waits its part, or an error. Who waited gets a fresh session.
+    /// Answers every pending SyncGroup with the member's assignment or with `error`, and restarts
+    /// those members' session timers.
     pub(super) fn answer_syncs(&mut self, turn: &mut Turn, error: ErrorCode) {
         let waiting = self.members.values_mut();
         let waiting = waiting.filter_map(|m| m.sync.take().map(|ticket| (m.id.clone(), ticket)));

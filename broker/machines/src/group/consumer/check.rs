@@ -1,4 +1,4 @@
-//! What a ConsumerGroupHeartbeat must be like, and who may send it.
+//! Validates a ConsumerGroupHeartbeat and its sender.
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::consumer_group_heartbeat::{
@@ -7,7 +7,7 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 
 use super::member::{Epochs, Member};
 use super::{ConsumerGroup, ConsumerGroupConfig, Refusal};
-use crate::group::MEMBER_ID_BYTES_MAX;
+use crate::group::config::MEMBER_ID_BYTES_MAX;
 
 /// The version from which on a member makes its own id (KIP-1082).
 const OWN_MEMBER_ID_VERSION: i16 = 1;

@@ -1,5 +1,5 @@
-//! Members of a consumer group that speak the classic protocol: a rolling upgrade, seen from the
-//! group. They join and sync without waiting for each other; the broker assigns for them too.
+//! Classic-protocol members of a consumer group, as during a rolling upgrade. They join and sync
+//! without waiting for each other, and the broker computes their assignments.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +15,9 @@ use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::consumer_protocol::{self, ConsumerProtocolSubscription, PROTOCOL_TYPE};
 use ringlog_wire::records::group::{ClassicMemberMetadata, ClassicProtocol};
 
-use super::heartbeat::{Context, Wish};
+use super::heartbeat::MemberUpdate;
 use super::member::{Member, MemberState};
+use super::step::Context;
 use super::timers::TimerKind;
 use super::{Answer, Client, ConsumerGroup, MigrationPolicy, Refusal, check, migrate};
 
@@ -70,11 +71,11 @@ impl ConsumerGroup {
         let join = read_join(at, client, request)?;
         let after = joined(&before, &join);
         let owned = Some(join.owned.as_slice());
-        let wish = Wish { before, after, owned, records, regex_bumps: true };
+        let update = MemberUpdate { before, after, owned, records, regex_bumps: true };
         if downgrades {
-            return self.join_and_downgrade(at, wish);
+            return self.join_and_downgrade(at, update);
         }
-        let decided = self.decide(at, wish)?;
+        let decided = self.decide(at, update)?;
         self.check_batch(&decided.records, at.config)?;
         let (records, member) = self.carry_out(at, decided);
         self.expect_classic(at.now_ms, &member, &join);
@@ -95,7 +96,7 @@ impl ConsumerGroup {
 
     fn check_protocols(&self, id: &str, request: &JoinGroupRequest) -> Result<(), Refusal> {
         let of_all = |name: &str| {
-            self.classic_protocols.get(name).copied().unwrap_or(0) == self.classic_members
+            self.classic.protocols.get(name).copied().unwrap_or(0) == self.classic.members
         };
         let supported = request.protocol_type == PROTOCOL_TYPE
             && request.protocols.iter().any(|protocol| of_all(&protocol.name));
@@ -119,16 +120,16 @@ impl ConsumerGroup {
     fn join_and_downgrade(
         &mut self,
         at: &Context<'_>,
-        wish: Wish<'_>,
+        update: MemberUpdate<'_>,
     ) -> Result<Answer<JoinGroupResponse>, Refusal> {
-        let subscribed = self.subscribe(at, &wish)?;
-        let (mut records, mut member) = (subscribed.records, wish.after);
+        let subscribed = self.subscribe(at, &update)?;
+        let (mut records, mut member) = (subscribed.records, update.after);
         let rebalance = self.target_epoch < subscribed.bumped.epoch;
         if !rebalance {
             let target = self.target_of(&member);
             let changed = subscribed.changed;
             let next =
-                self.reconcile(at, &member, self.target_epoch, &target, changed, wish.owned)?;
+                self.reconcile(at, &member, self.target_epoch, &target, changed, update.owned)?;
             if next != member {
                 records.push(super::records::assignment(&self.id, &next));
             }

@@ -1,4 +1,4 @@
-//! The settings that consumer groups obey, Kafka's names and defaults.
+//! Consumer group settings, with Kafka's names and defaults.
 
 use crate::coordinator::TopicsView;
 use crate::group::assignor::Assignor;
@@ -41,7 +41,7 @@ impl MigrationPolicy {
     }
 }
 
-/// See the module's head.
+/// The timeouts, limits and policies of consumer groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupConfig {
     /// `group.consumer.session.timeout.ms`, or the group's `consumer.session.timeout.ms`.

@@ -1,9 +1,9 @@
-//! Members go: they leave, or their time is up.
+//! Removes members that leave or time out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::heartbeat::Context;
 use super::member::Member;
+use super::step::Context;
 use super::timers::TimerKind;
 use super::{Answer, ConsumerGroup, Refusal, records};
 
@@ -41,11 +41,11 @@ impl ConsumerGroup {
     }
 
     fn regexes_of_only(&self, members: &[&Member]) -> BTreeSet<String> {
-        let mut going: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut leaving: BTreeMap<&str, usize> = BTreeMap::new();
         for regex in members.iter().filter_map(|member| member.regex()) {
-            *going.entry(regex).or_default() += 1;
+            *leaving.entry(regex).or_default() += 1;
         }
-        let only = going.into_iter().filter(|(regex, count)| *count == self.regex_members(regex));
+        let only = leaving.into_iter().filter(|(regex, count)| *count == self.regex_members(regex));
         only.map(|(regex, _)| regex.to_string()).collect()
     }
 

@@ -1,5 +1,5 @@
-//! The hash that tells whether a group's topics have changed (KIP-1101), as Kafka computes it: the
-//! log may go from one broker to the other, and a group is not to be rebalanced for that.
+//! The hash that detects changes to a group's topics (KIP-1101). It must match Kafka's, so that
+//! moving a log between Kafka and Ringlog causes no rebalance.
 //!
 //! ```text
 //! topic  XXH3-64 of | 0 u8 | id, two longs | name | partitions i32 |, then for each partition

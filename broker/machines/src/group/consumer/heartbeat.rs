@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat: a member joins, stays, changes its mind, or leaves.
+//! ConsumerGroupHeartbeat: a member joins, stays alive, changes its subscription, or leaves.
 
 use std::collections::BTreeMap;
 
@@ -11,22 +11,12 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::member::{Epochs, LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
 use super::reconcile::Goal;
+use super::resolving::Resolving;
+use super::step::Context;
 use super::target::{Bumped, Change};
 use super::timers::TimerKind;
-use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig, Refusal, check, records, resolve};
-use crate::coordinator::TopicsView;
+use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig, Refusal, check, records};
 use crate::group::assignor::Partitions;
-
-/// When and where a step happens.
-#[derive(Clone, Copy)]
-pub struct Context<'a> {
-    /// The time, in milliseconds since 1970.
-    pub now_ms: i64,
-    /// The topics.
-    pub topics: &'a dyn TopicsView,
-    /// The settings of this group.
-    pub config: &'a ConsumerGroupConfig,
-}
 
 /// A step that has been decided.
 pub(super) struct Decided {
@@ -37,11 +27,11 @@ pub(super) struct Decided {
     pub assignment_changed: bool,
     /// The member's current assignment was written.
     pub reconciled: bool,
-    pub resolve: Option<resolve::Resolving>,
+    pub resolve: Option<Resolving>,
 }
 
 /// What a member is to be like, and what it says that it has.
-pub(super) struct Wish<'a> {
+pub(super) struct MemberUpdate<'a> {
     pub before: Member,
     pub after: Member,
     pub owned: Option<&'a [TopicPartitions]>,
@@ -57,7 +47,7 @@ pub(super) struct Subscribed {
     pub bumped: Bumped,
     /// The member's subscription is another.
     pub changed: bool,
-    pub resolve: Option<resolve::Resolving>,
+    pub resolve: Option<Resolving>,
 }
 
 impl ConsumerGroup {
@@ -107,8 +97,8 @@ impl ConsumerGroup {
         };
         let after = updated(&before, client, request);
         let owned = request.topic_partitions.as_deref();
-        let wish = Wish { before, after, owned, records, regex_bumps: false };
-        let decided = self.decide(at, wish)?;
+        let update = MemberUpdate { before, after, owned, records, regex_bumps: false };
+        let decided = self.decide(at, update)?;
         self.check_batch(&decided.records, at.config)?;
 
         let member = &decided.member;
@@ -133,10 +123,14 @@ impl ConsumerGroup {
     }
 
     /// Writes what changes, from the subscription to the member's assignment.
-    pub(super) fn decide(&self, at: &Context<'_>, wish: Wish<'_>) -> Result<Decided, Refusal> {
-        let Wish { before, after, owned, .. } = &wish;
+    pub(super) fn decide(
+        &self,
+        at: &Context<'_>,
+        update: MemberUpdate<'_>,
+    ) -> Result<Decided, Refusal> {
+        let MemberUpdate { before, after, owned, .. } = &update;
         let change = Change { before, after };
-        let Subscribed { mut records, bumped, changed, resolve } = self.subscribe(at, &wish)?;
+        let Subscribed { mut records, bumped, changed, resolve } = self.subscribe(at, &update)?;
         let (target_epoch, target) = self.update_target(at, &bumped, change, &mut records);
         let member = self.reconcile(at, after, target_epoch, &target, changed, *owned)?;
         let reconciled = member != *after;
@@ -151,16 +145,16 @@ impl ConsumerGroup {
     pub(super) fn subscribe(
         &self,
         at: &Context<'_>,
-        wish: &Wish<'_>,
+        update: &MemberUpdate<'_>,
     ) -> Result<Subscribed, Refusal> {
-        let change = Change { before: &wish.before, after: &wish.after };
-        let mut records = wish.records.clone();
-        if wish.before != wish.after {
-            records.push(records::member_metadata(&self.id, &wish.after));
+        let change = Change { before: &update.before, after: &update.after };
+        let mut records = update.records.clone();
+        if update.before != update.after {
+            records.push(records::member_metadata(&self.id, &update.after));
         }
-        let names_changed = wish.before.topics != wish.after.topics;
+        let names_changed = update.before.topics != update.after.topics;
         let regex = self.change_regex(at, change, &mut records)?;
-        let regex_bumps = if wish.regex_bumps { regex.changed } else { regex.resolved };
+        let regex_bumps = if update.regex_bumps { regex.changed } else { regex.resolved };
         let bumped = self.bump_epoch(at, change, names_changed || regex_bumps, &mut records);
         let changed = names_changed || regex.changed;
         Ok(Subscribed { records, bumped, changed, resolve: regex.resolve })
@@ -355,7 +349,7 @@ fn gone_for_a_while(member: &Member) -> Member {
 
 fn updated(before: &Member, client: &Client, request: &ConsumerGroupHeartbeatRequest) -> Member {
     let mut member = before.clone();
-    let or_before = |said: &Option<String>, before: Option<String>| said.clone().or(before);
+    let or_before = |sent: &Option<String>, before: Option<String>| sent.clone().or(before);
     member.instance_id = or_before(&request.instance_id, member.instance_id);
     member.rack_id = or_before(&request.rack_id, member.rack_id);
     member.assignor = or_before(&request.server_assignor, member.assignor);

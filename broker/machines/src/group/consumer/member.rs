@@ -1,4 +1,4 @@
-//! One member of a consumer group, as its records say it.
+//! A member of a consumer group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,7 @@ impl MemberState {
     }
 }
 
-/// See the module's head.
+/// A member's metadata and current assignment, as stored in the log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
     /// Its id.
@@ -60,7 +60,7 @@ pub struct Member {
     pub epoch: i32,
     /// The epoch before; a heartbeat with it is answered too, for the answer may have been lost.
     pub previous_epoch: i32,
-    /// See [`MemberState`].
+    /// How far the member has reconciled with its target assignment.
     pub state: MemberState,
     /// A static member's instance id.
     pub instance_id: Option<String>,

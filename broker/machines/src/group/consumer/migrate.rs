@@ -10,63 +10,18 @@ use ringlog_wire::consumer_protocol::{
 use ringlog_wire::records::group::{ClassicMemberMetadata, ClassicProtocol, GroupRecord};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::heartbeat::Context;
 use super::member::{Epochs, Member};
+use super::snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
+use super::step::Context;
 use super::timers::TimerKind;
 use super::{ConsumerGroup, Refusal, records};
 use crate::coordinator::TopicsView;
 use crate::group::assignor::Partitions;
 
-/// A classic group, as far as it becomes a consumer group or was one.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct ClassicSnapshot {
-    /// Its id.
-    pub group_id: String,
-    /// Its generation; the consumer group's epoch.
-    pub generation: i32,
-    /// The type of its protocol; only "consumer" becomes a consumer group.
-    pub protocol_type: Option<String>,
-    /// The protocol that its members have agreed on.
-    pub protocol_name: Option<String>,
-    /// Its members, with what they have.
-    pub members: Vec<ClassicMember>,
-}
-
-/// A member of a classic group.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct ClassicMember {
-    /// Its id.
-    pub member_id: String,
-    /// A static member's instance id.
-    pub instance_id: Option<String>,
-    /// Its client id.
-    pub client_id: String,
-    /// Its address.
-    pub client_host: String,
-    /// How long it may take to join again, in milliseconds.
-    pub rebalance_timeout_ms: i32,
-    /// How long it may be silent, in milliseconds.
-    pub session_timeout_ms: i32,
-    /// The protocols that it can, the best first, and its subscription in each.
-    pub protocols: Vec<ClassicProtocol>,
-    /// What it has, as a serialized assignment; empty for a member that has never synced.
-    pub assignment: Vec<u8>,
-}
-
-/// What a consumer group leaves behind when it becomes a classic group: a stable group, whose
-/// members have what the target gave them.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Downgrade {
-    /// The group; its record has still to be written.
-    pub group: ClassicSnapshot,
-    /// Its members have to join again, for the target was not of the last epoch.
-    pub rebalance: bool,
-}
-
 impl ConsumerGroup {
-    /// The consumer group that a classic group becomes, and the records that make it; the records
-    /// that end the classic group come before them. Who waits for a join or a sync of the classic
-    /// group is told REBALANCE_IN_PROGRESS. GROUP_ID_NOT_FOUND if the group cannot become one.
+    /// Upgrades a classic group: returns the consumer group and its records, which must follow the
+    /// classic group's tombstone. Pending joins and syncs must be answered with
+    /// REBALANCE_IN_PROGRESS. Fails with GROUP_ID_NOT_FOUND if the group cannot be upgraded.
     pub fn from_classic(
         at: &Context<'_>,
         classic: &ClassicSnapshot,
@@ -103,7 +58,7 @@ impl ConsumerGroup {
         let classic = ids.iter().filter(|id| self.members[*id].is_classic()).count();
         let left = self.members.len() - ids.len();
         left > 0
-            && self.classic_members - classic == left
+            && self.classic.members - classic == left
             && at.config.migration_policy.allows_downgrade()
             && left <= at.config.classic_members_max
     }
@@ -111,7 +66,7 @@ impl ConsumerGroup {
     /// Whether only classic members are left when this one has been replaced by another.
     pub(super) fn becomes_classic_with(&self, at: &Context<'_>, replaced: &Member) -> bool {
         !replaced.is_classic()
-            && self.classic_members == self.members.len() - 1
+            && self.classic.members == self.members.len() - 1
             && at.config.migration_policy.allows_downgrade()
             && self.members.len() <= at.config.classic_members_max
     }

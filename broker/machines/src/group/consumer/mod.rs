@@ -1,5 +1,4 @@
-//! Consumer groups (KIP-848): the members of one group, what each is to have, and how it gets
-//! there.
+//! Consumer groups (KIP-848): membership, the target assignment, and reconciliation.
 //!
 //! ```text
 //! heartbeat ── validate ─ subscribe ─ group epoch ─ target ─ reconcile ─→ records, answer
@@ -7,16 +6,15 @@
 //! records ── replay ─→ the group's state
 //! ```
 //!
-//! Three epochs, each growing: the group's (somebody wants something else, or a topic changed), the
-//! target's (the assignor has answered to that group epoch), and each member's (it has given up
-//! what the target of that epoch does not give it). A partition that the target moves goes first
-//! out of the heartbeat answers of the member that has it, then, when that member no longer lists
-//! it, into the answers of the member that is to have it.
+//! Three epochs only ever increase. The group epoch advances when a subscription or a topic
+//! changes. The target epoch follows when the assignor has run. A member's epoch follows when it
+//! has revoked the partitions that the target takes from it. A partition that moves is given to its
+//! new owner only after the old owner's heartbeat no longer lists it.
 //!
 //! Invariants:
-//! * What records say is all there is to a group: a step applies its own records by
-//!   [`ConsumerGroup::replay`], as a restart does. Besides there are only timers, an expression
-//!   being resolved, and whether the topics' hash is of today; each begins anew after a restart.
+//! * The records define the state: a step applies its own records through
+//!   [`ConsumerGroup::replay`], as a restart does. Only timers, regex resolution in progress and
+//!   the freshness of the topic hash are not stored; a restart resets them.
 //! * No two members have one partition (`assigned` or `revoking`).
 //! * A step that is refused changes nothing.
 //!
@@ -38,6 +36,9 @@ mod records;
 mod regex;
 mod replay;
 mod resolve;
+mod resolving;
+mod snapshot;
+mod step;
 mod subscription;
 mod target;
 #[cfg(test)]
@@ -47,51 +48,18 @@ mod timers;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::Client;
 use super::assignor::Partitions;
+use resolving::Resolving;
 use timers::Timers;
 
 pub use config::{ConsumerGroupConfig, MigrationPolicy};
-pub use heartbeat::Context;
 pub use member::{Epochs, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
-pub use migrate::{ClassicMember, ClassicSnapshot, Downgrade};
 pub use offsets::CommitCheck;
-
-/// Why a request is refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    /// The code.
-    pub code: ErrorCode,
-    /// The reason in words, where the protocol has room for it.
-    pub message: String,
-}
-
-impl Refusal {
-    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Refusal {
-        Refusal { code, message: message.into() }
-    }
-}
-
-/// What a step decided. Without `downgrade` the group has applied the records already.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Answer<R> {
-    /// Records to append, as one batch.
-    pub records: Vec<GroupRecord>,
-    /// To be sent once the records are durable.
-    pub response: R,
-    /// The group becomes a classic group: `records` end it, what is here takes its place.
-    pub downgrade: Option<Downgrade>,
-}
-
-impl<R> Answer<R> {
-    /// An answer with no records.
-    pub(crate) fn only(response: R) -> Answer<R> {
-        Answer { records: Vec::new(), response, downgrade: None }
-    }
-}
+pub use snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
+pub use step::{Answer, Context, Refusal};
 
 /// What an expression stood for when it was last resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +76,15 @@ pub(crate) struct Subscribers {
     by_regex: usize,
 }
 
-/// See the module's head.
+/// Counts of the members that use the classic protocol.
+#[derive(Debug, Default)]
+struct ClassicCounts {
+    members: usize,
+    /// How many of them support each protocol, by its name.
+    protocols: BTreeMap<String, usize>,
+}
+
+/// The state machine of one consumer group.
 #[derive(Debug)]
 pub struct ConsumerGroup {
     id: String,
@@ -127,20 +103,19 @@ pub struct ConsumerGroup {
 
     // What follows from the members.
     static_members: BTreeMap<String, String>,
-    /// Who has a partition, be it to give it up.
+    /// The member that owns each partition, including partitions pending revocation.
     owners: HashMap<Uuid, BTreeMap<i32, Arc<str>>>,
     topics: BTreeMap<String, Subscribers>,
     regexes: BTreeMap<String, usize>,
     assignors: BTreeMap<String, usize>,
-    classic_members: usize,
-    classic_protocols: BTreeMap<String, usize>,
+    classic: ClassicCounts,
     /// About how many bytes all of this takes.
     bytes: usize,
 
     // What a restart forgets.
     /// The topics' version that `metadata_hash` was last compared at.
     compared_version: Option<i64>,
-    resolving: Option<resolve::Resolving>,
+    resolving: Option<Resolving>,
     timers: Timers,
 }
 
@@ -188,8 +163,7 @@ impl ConsumerGroup {
             topics: BTreeMap::new(),
             regexes: BTreeMap::new(),
             assignors: BTreeMap::new(),
-            classic_members: 0,
-            classic_protocols: BTreeMap::new(),
+            classic: ClassicCounts::default(),
             bytes: 0,
             compared_version: None,
             resolving: None,
@@ -243,7 +217,7 @@ impl ConsumerGroup {
         self.bytes + size_of::<ConsumerGroup>() + self.id.len()
     }
 
-    /// See [`GroupState`].
+    /// The group's state, derived from its members and epochs.
     pub fn state(&self) -> GroupState {
         if self.members.is_empty() {
             GroupState::Empty

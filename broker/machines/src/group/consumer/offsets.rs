@@ -1,4 +1,4 @@
-//! Who may commit and fetch a group's offsets.
+//! Checks whether a client may commit or fetch a consumer group's offsets.
 
 use ringlog_wire::{ErrorCode, Uuid};
 
@@ -11,12 +11,12 @@ const COMMIT_WITH_EPOCH_VERSION: i16 = 9;
 /// What a commit may be of.
 #[derive(Clone, Copy, Debug)]
 pub enum CommitCheck<'a> {
-    /// Of any partition.
+    /// Any partition may be committed.
     Any,
-    /// Of those that the member was given in this epoch or before: it is behind, but what it has
-    /// it may commit.
+    /// The member's epoch is stale: it may commit only partitions assigned in that epoch or
+    /// earlier.
     HeldSince {
-        /// Who commits.
+        /// The committing member.
         member: &'a Member,
         /// The epoch that it knows.
         epoch: i32,
@@ -60,7 +60,7 @@ impl ConsumerGroup {
         transactional: bool,
         version: i16,
     ) -> Result<CommitCheck<'_>, Refusal> {
-        // Who does not take part in the group commits while nobody does.
+        // A non-member may commit only while the group is empty.
         if epoch < 0 && self.members.is_empty() {
             return Ok(CommitCheck::Any);
         }

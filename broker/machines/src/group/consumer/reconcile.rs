@@ -1,4 +1,4 @@
-//! One member's next step from what it has to what the target gives it.
+//! Reconciliation: moves a member's current assignment one step towards its target.
 //!
 //! ```text
 //! STABLE ── target moved, nothing to give up ─→ STABLE / UNRELEASED_PARTITIONS, target's epoch

@@ -1,7 +1,7 @@
-//! Records become state: of the steps that this group takes, and of a log that is read back.
+//! Applies records to a consumer group, both new ones and those replayed from the log.
 //!
-//! Invariant: no record stops the reading. A log of Kafka's, cut off or compacted anywhere, may
-//! hold ends of what never began; those are passed over, as Kafka does.
+//! Invariant: no record stops the replay. A truncated or compacted log may hold tombstones for
+//! unknown keys; they are ignored, as in Kafka.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -117,9 +117,9 @@ impl ConsumerGroup {
             self.static_members.insert(instance.clone(), member.id.clone());
         }
         if let Some(classic) = &member.classic {
-            self.classic_members += 1;
+            self.classic.members += 1;
             for protocol in &classic.supported_protocols {
-                *self.classic_protocols.entry(protocol.name.clone()).or_default() += 1;
+                *self.classic.protocols.entry(protocol.name.clone()).or_default() += 1;
             }
         }
         let id: Arc<str> = member.id.as_str().into();
@@ -145,9 +145,9 @@ impl ConsumerGroup {
             self.static_members.remove(instance);
         }
         if let Some(classic) = &member.classic {
-            self.classic_members -= 1;
+            self.classic.members -= 1;
             for protocol in &classic.supported_protocols {
-                decrement(&mut self.classic_protocols, &protocol.name);
+                decrement(&mut self.classic.protocols, &protocol.name);
             }
         }
         for (topic, partition) in pairs(&member.assigned).chain(pairs(&member.revoking)) {

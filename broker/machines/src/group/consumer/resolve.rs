@@ -1,16 +1,16 @@
-//! Subscriptions by expression: which expressions a group has, and which topics they stand for.
+//! Regex subscriptions: tracks a group's regular expressions and the topics that they match.
 //!
-//! A member's expression is not resolved in its heartbeat: the heartbeat asks for it, the next
-//! [`ConsumerGroup::timer`], due at once, does it, as Kafka's executor does. All expressions of a
-//! group are resolved together, at most every [`REFRESH_MS_MIN`], [`STEPS_PER_TURN`] at a time, so
-//! that a group with many of them, or with bad ones, does not hold its shard up.
+//! As in Kafka, resolution is asynchronous: a heartbeat requests it and the next
+//! [`ConsumerGroup::timer`] performs it. All expressions of a group are resolved together, at most
+//! every [`REFRESH_MS_MIN`], and [`STEPS_PER_TURN`] at a time so that they cannot stall the shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::group::GroupRecord;
 
-use super::heartbeat::Context;
+use super::resolving::{Current, Resolving};
+use super::step::Context;
 use super::target::Change;
 use super::{ConsumerGroup, Refusal, Resolved, records, regex};
 
@@ -19,56 +19,6 @@ const REFRESH_MS_MIN: i64 = 10_000;
 /// What is done in one turn, in steps ([`regex::Expression::steps`]): about ten milliseconds if
 /// each is taken, and few are.
 const STEPS_PER_TURN: usize = 4_000_000;
-/// What it takes to compile one byte of an expression, in steps.
-const COMPILE_STEPS_PER_BYTE: usize = 1_000;
-
-/// Expressions on their way to topics.
-#[derive(Clone, Debug)]
-pub(super) struct Resolving {
-    /// When it was asked for.
-    pub since_ms: i64,
-    todo: BTreeSet<String>,
-    current: Option<Current>,
-    done: BTreeMap<String, BTreeSet<String>>,
-    /// The topics' version, and the time, when the first was resolved.
-    begun: Option<(i64, i64)>,
-}
-
-/// The expression whose turn it is.
-#[derive(Clone, Debug)]
-struct Current {
-    pattern: String,
-    /// `None` stands for no topic.
-    regex: Option<regex::Expression>,
-    topics: BTreeSet<String>,
-    /// How many topics have been held against it.
-    position: usize,
-}
-
-impl Current {
-    fn new(pattern: String, steps: &mut usize) -> Current {
-        *steps = steps.saturating_sub(pattern.len() * COMPILE_STEPS_PER_BYTE);
-        // It was compiled when its member subscribed; a log of Kafka's may have another one.
-        let regex = regex::compile(&pattern).ok();
-        Current { pattern, regex, topics: BTreeSet::new(), position: 0 }
-    }
-
-    /// Goes through the topics while there are steps left; whether that was all of them.
-    fn go_on(&mut self, at: &Context<'_>, steps: &mut usize) -> bool {
-        let Some(regex) = &self.regex else { return true };
-        for name in at.topics.names().skip(self.position) {
-            if *steps == 0 {
-                return false;
-            }
-            self.position += 1;
-            *steps = steps.saturating_sub(regex.steps(name));
-            if regex.is_match(name) {
-                self.topics.insert(name.to_string());
-            }
-        }
-        true
-    }
-}
 
 /// What a step does to the group's expressions.
 #[derive(Default)]
@@ -162,7 +112,7 @@ impl ConsumerGroup {
             let current = resolving.current.take();
             let next = || Some(Current::new(resolving.todo.pop_first()?, &mut steps));
             let Some(mut current) = current.or_else(next) else { break };
-            if current.go_on(at, &mut steps) {
+            if current.advance(at, &mut steps) {
                 resolving.done.insert(current.pattern, current.topics);
             } else {
                 resolving.current = Some(current);

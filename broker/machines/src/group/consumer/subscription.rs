@@ -1,4 +1,4 @@
-//! Who is subscribed to what, now and after a change that is not applied yet.
+//! A group's subscriptions, both current and as they will be after a pending change.
 
 use std::collections::{BTreeMap, BTreeSet};
 

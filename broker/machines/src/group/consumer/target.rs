@@ -1,11 +1,11 @@
-//! The group's epoch and the target assignment that answers to it.
+//! Bumps the group epoch and computes the target assignment for it.
 
 use std::collections::BTreeMap;
 
 use ringlog_wire::records::group::GroupRecord;
 
-use super::heartbeat::Context;
 use super::member::Member;
+use super::step::Context;
 use super::subscription::After;
 use super::{ConsumerGroup, records};
 use crate::group::assignor::{Assignor, GroupSpec, MemberSpec, Partitions};
@@ -94,7 +94,7 @@ impl ConsumerGroup {
         let spec = self.group_spec(at, homogeneous, change.after);
         let assignor = self.preferred_assignor(at, change);
         let mut assignment = assignor.assign(&spec);
-        // Who takes another's place was given the other's target in this very step.
+        // A member that replaces another inherited its target earlier in this step.
         let is_new = |id: &String| *id == change.after.id && self.replaced_by(change.after);
         for (id, partitions) in &assignment {
             if self.target.get(id) != Some(partitions) || is_new(id) {

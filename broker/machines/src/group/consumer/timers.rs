@@ -1,4 +1,4 @@
-//! What is due when, for a group's members.
+//! The deadlines of a consumer group's members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) enum TimerKind {
     /// A sign of life.
     Session,
-    /// That it leaves this epoch, by giving partitions up.
+    /// The member must revoke partitions and leave this epoch.
     Rebalance {
         /// The epoch.
         epoch: i32,
     },
-    /// That it joins again (classic protocol).
+    /// A classic-protocol member must rejoin.
     Join,
-    /// That it fetches its assignment (classic protocol).
+    /// A classic-protocol member must send SyncGroup.
     Sync,
 }
 

@@ -1,13 +1,13 @@
 //! Seeded histories of a group that members of both protocols come to: it becomes a consumer group
 //! and a classic group again, members stall, leave and die, the coordinator restarts. What holds:
 //!
-//! - *replay*: what the log has is what is here;
+//! - *replay*: replaying the log reproduces the state;
 //! - *one answer*: every ticket is answered once ([`Bench`] looks);
 //! - *epochs grow*: a group with members never goes back to an earlier generation, whatever its
 //!   kind, but for what a restart forgets;
 //! - *it settles*: left alone, everybody is in, and each partition has one owner.
 //!
-//! `RINGLOG_SEED=n cargo test -p ringlog group::tests::both` replays one history.
+//! `RINGLOG_SEED=n cargo test -p ringlog-machines group::tests::both` replays one history.
 
 use ringlog_storage::sim::Random;
 use ringlog_wire::api::consumer_group_heartbeat::TopicPartitions;

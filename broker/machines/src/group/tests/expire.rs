@@ -1,4 +1,4 @@
-//! What goes by itself.
+//! Expiration of offsets and groups.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 

@@ -33,19 +33,19 @@ fn rule_70_a_heartbeat_says_where_the_group_is() {
     use ErrorCode::*;
     let mut bench = Bench::new();
     let members = bench.stable(2);
-    let said = |generation_id: i32, member_id: &str| JoinGroupResponse {
+    let response_with = |generation_id: i32, member_id: &str| JoinGroupResponse {
         generation_id,
         member_id: member_id.to_owned(),
         ..Default::default()
     };
     let id = members[0].member_id.clone();
     let table = [
-        (said(1, &id), None),
-        (said(2, &id), IllegalGeneration),
-        (said(0, &id), IllegalGeneration),
-        (said(-1, &id), IllegalGeneration),
-        (said(1, ""), UnknownMemberId),
-        (said(1, "who"), UnknownMemberId),
+        (response_with(1, &id), None),
+        (response_with(2, &id), IllegalGeneration),
+        (response_with(0, &id), IllegalGeneration),
+        (response_with(-1, &id), IllegalGeneration),
+        (response_with(1, ""), UnknownMemberId),
+        (response_with(1, "who"), UnknownMemberId),
     ];
     for (who, error) in table {
         assert_eq!(bench.heartbeat(&who), error);
@@ -53,10 +53,14 @@ fn rule_70_a_heartbeat_says_where_the_group_is() {
     bench.newcomer();
     assert_eq!(bench.heartbeat(&members[0]), RebalanceInProgress);
     let mut bench = Bench::new();
-    assert_eq!(bench.heartbeat(&said(1, &id)), UnknownMemberId, "no group");
+    assert_eq!(bench.heartbeat(&response_with(1, &id)), UnknownMemberId, "no group");
     let ticket = bench.join(asks("").version(4));
     let pending = bench.joined(ticket);
-    assert_eq!(bench.heartbeat(&said(0, &pending.member_id)), UnknownMemberId, "no member yet");
+    assert_eq!(
+        bench.heartbeat(&response_with(0, &pending.member_id)),
+        UnknownMemberId,
+        "no member yet"
+    );
 }
 
 #[test]

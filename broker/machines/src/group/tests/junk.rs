@@ -1,5 +1,5 @@
-//! A log may say anything that is a record: who calls itself an administrator may write to it. What
-//! comes of it may be of no use to anybody, but nothing breaks.
+//! An admin client can write arbitrary records to the log. Replaying them may give useless groups,
+//! but must not panic.
 
 use ringlog_wire::records::group::{
     ClassicMemberMetadata, ClassicProtocol, ConsumerGroupCurrentMemberAssignmentKey,
@@ -196,7 +196,7 @@ fn whatever_a_log_says_nothing_breaks() {
         let mut bench = Bench::of_consumers();
         bench.log = (0..RECORDS).map(|_| random.entry()).collect();
         bench.restart();
-        // Who was there says something, somebody comes, and time goes by.
+        // Existing members send requests, a new one joins, and time passes.
         for member in ["a", "b", "c"] {
             let epoch = random.of(&[-2, -1, 1, i32::MAX]);
             bench.beat(&alive(member, epoch));

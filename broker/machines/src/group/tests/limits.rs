@@ -47,7 +47,7 @@ fn a_million_group_ids_do_not_fit_and_the_others_go_on() {
     assert_eq!((told.error_code, told.generation_id), (ErrorCode::None, 2));
     let part = bench.sync(&told, &[(&told.member_id, "part")]);
     assert_eq!(bench.synced(part).assignment, b"part");
-    // And what comes to nothing goes with time, so that there is room again.
+    // Unused groups expire, which frees memory again.
     let retention_ms = bench.groups.config.offsets_retention_ms;
     bench.pass(retention_ms + 2 * bench.groups.config.offsets_retention_check_ms);
     assert_eq!(bench.groups.bytes(), 0);

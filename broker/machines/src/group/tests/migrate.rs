@@ -1,4 +1,4 @@
-//! A group of one kind becomes one of the other.
+//! Conversion between classic and consumer groups.
 
 use ringlog_wire::consumer_protocol::{ConsumerProtocolAssignment, TopicPartition};
 
@@ -197,7 +197,7 @@ fn a_group_that_cannot_be_converted_stays() {
     bench.stable(2);
     assert_eq!(bench.beat(&first("new", &["a"])).error_code, ErrorCode::GroupIdNotFound);
     assert_eq!(bench.state(), "Stable");
-    // And one that is accepted as a group, but not as a member.
+    // The group could be upgraded, but the joining member is rejected.
     let mut bench = Bench::of_consumers();
     two(&mut bench);
     let mut bad = first("new", &[]);
@@ -299,10 +299,10 @@ fn a_static_member_that_returns_to_the_classic_protocol_ends_the_consumer_group(
 fn who_is_not_of_a_consumer_group_is_told_so() {
     let mut bench = Bench::of_consumers();
     bench.good_beat(&first("one", &["a"]));
-    let stranger =
+    let impostor =
         JoinGroupResponse { member_id: "one".to_owned(), generation_id: 2, ..Default::default() };
-    let other = JoinGroupResponse { member_id: "who".to_owned(), ..stranger.clone() };
-    for who in [&stranger, &other] {
+    let other = JoinGroupResponse { member_id: "who".to_owned(), ..impostor.clone() };
+    for who in [&impostor, &other] {
         assert_eq!(bench.heartbeat(who), ErrorCode::UnknownMemberId);
         let ticket = bench.sync(who, &[]);
         assert_eq!(bench.synced(ticket).error_code, ErrorCode::UnknownMemberId);

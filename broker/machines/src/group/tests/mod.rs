@@ -1,4 +1,4 @@
-//! What the tests stand on: a clock, topics, ids, a log, and who waits.
+//! The test fixture: a clock, topics, ids, a log and the pending requests.
 
 mod both;
 mod consumers;

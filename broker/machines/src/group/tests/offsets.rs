@@ -300,7 +300,7 @@ fn offsets_of_topics_that_nobody_reads_are_deleted_one_by_one() {
     assert_eq!(told.topics[0].partitions[0].error_code, None, "it is gone already");
     assert_eq!(bench.log.len(), records + 1);
     assert_eq!(bench.fetch("b", &[0], true), [(-1, None)]);
-    // Of others than consumers nobody knows what they read.
+    // Subscriptions are unknown for protocol types other than "consumer".
     let mut bench = Bench::new();
     let ticket = bench.join(asks("").version(0).with(|r| r.protocol_type = "connect".to_owned()));
     bench.pass(3_000);

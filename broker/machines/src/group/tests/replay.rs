@@ -1,4 +1,4 @@
-//! Rule 76 of `wire/PROTOCOL.md`: a restart gives what there was.
+//! Rule 76 of `wire/PROTOCOL.md`: a restart restores the state.
 
 use super::*;
 

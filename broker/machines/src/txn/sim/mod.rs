@@ -11,8 +11,8 @@
 //! is committed. Once a new instance has its answer, no older one gets anything done. The log
 //! replayed, whole or compacted, is the live state. Every ticket is answered exactly once.
 //!
-//! `RINGLOG_SEED=n cargo test -p ringlog --lib txn::sim` replays one, `RINGLOG_SEEDS=n` sets how
-//! many run.
+//! `RINGLOG_SEED=n cargo test -p ringlog-machines --lib txn::sim` replays one, `RINGLOG_SEEDS=n`
+//! sets how many run.
 
 mod checks;
 mod partitions;

@@ -1,4 +1,4 @@
-//! The coordinator, its log, and everything on its way.
+//! The simulated coordinator, its log and the messages in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 

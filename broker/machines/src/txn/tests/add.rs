@@ -20,10 +20,10 @@ fn rule_33_partitions_are_added_by_request() {
         (State::CompleteCommit, begins),
         (State::CompleteAbort, begins),
     ];
-    check(&table, at, |desk| desk.add(3, (PID, 5), &[("a", 0)]));
+    check(&table, at, |fixture| fixture.add(3, (PID, 5), &[("a", 0)]));
     let more = "t: Ongoing 100/5 [a-0 a-1 b-7] v0; AddPartitions a-0:NONE a-1:NONE b-7:NONE";
     let wanted = [("b", 7), ("a", 1), ("a", 0), ("a", 1)];
-    assert_eq!(Desk::of(at(State::Ongoing)).add(3, (PID, 5), &wanted), more);
+    assert_eq!(Fixture::of(at(State::Ongoing)).add(3, (PID, 5), &wanted), more);
 }
 
 #[test]
@@ -34,17 +34,17 @@ fn rule_33_who_is_not_the_producer_adds_nothing() {
             ((PID, 4), "PRODUCER_FENCED"),
             ((PID, 6), "PRODUCER_FENCED"),
         ] {
-            let mut desk = Desk::of(at(state));
-            let told = desk.add(3, claim, &[("a", 0)]);
+            let mut fixture = Fixture::of(at(state));
+            let told = fixture.add(3, claim, &[("a", 0)]);
             assert_eq!(told, format!("AddPartitions a-0:{code}"), "{state:?}");
-            assert_eq!(desk.add_offsets(3, claim), format!("AddOffsets {code}"), "{state:?}");
-            let told = desk.verify(claim, &[("a", 0)], true);
+            assert_eq!(fixture.add_offsets(3, claim), format!("AddOffsets {code}"), "{state:?}");
+            let told = fixture.verify(claim, &[("a", 0)], true);
             assert_eq!(told, format!("Verify a-0:{code}"), "{state:?}");
-            let told = desk.verify(claim, &[("a", 0)], false);
+            let told = fixture.verify(claim, &[("a", 0)], false);
             assert_eq!(told, format!("Verify a-0:{code}"), "{state:?}");
         }
     }
-    let told = Desk::new().add(3, (PID, 5), &[("a", 0)]);
+    let told = Fixture::new().add(3, (PID, 5), &[("a", 0)]);
     assert_eq!(told, "AddPartitions a-0:INVALID_PRODUCER_ID_MAPPING");
     let Event::AddPartitions { to, version, mut transaction, refused } =
         adding(3, (PID, 5), &[("a", 0)], false)
@@ -52,7 +52,7 @@ fn rule_33_who_is_not_the_producer_adds_nothing() {
         unreachable!("it is one")
     };
     transaction.transactional_id.clear();
-    let told = Desk::new().step(Event::AddPartitions { to, version, transaction, refused });
+    let told = Fixture::new().step(Event::AddPartitions { to, version, transaction, refused });
     assert_eq!(told, "AddPartitions a-0:INVALID_REQUEST");
 }
 
@@ -68,9 +68,9 @@ fn rule_33_a_leader_looks_whether_its_partition_was_added() {
         (State::CompleteCommit, absent),
         (State::CompleteAbort, absent),
     ];
-    check(&table, at, |desk| desk.verify((PID, 5), &[("a", 0), ("a", 1)], false));
-    let by_request = |desk: &mut Desk| {
-        let told = desk.step(adding(4, (PID, 5), &[("a", 0), ("a", 1)], true));
+    check(&table, at, |fixture| fixture.verify((PID, 5), &[("a", 0), ("a", 1)], false));
+    let by_request = |fixture: &mut Fixture| {
+        let told = fixture.step(adding(4, (PID, 5), &[("a", 0), ("a", 1)], true));
         told.replace("AddPartitions", "Verify")
     };
     check(&table, at, by_request);
@@ -88,41 +88,41 @@ fn rule_34_a_leader_adds_its_partition() {
         (State::CompleteCommit, begins),
         (State::CompleteAbort, begins),
     ];
-    check(&table, second, |desk| desk.verify((PID, 5), &[("a", 0)], true));
-    let told = Desk::of(at(State::Empty)).add(4, (PID, 5), &[("a", 0)]);
+    check(&table, second, |fixture| fixture.verify((PID, 5), &[("a", 0)], true));
+    let told = Fixture::of(at(State::Empty)).add(4, (PID, 5), &[("a", 0)]);
     assert_eq!(told, "t: Ongoing 100/5 [a-0] v2; AddPartitions a-0:NONE");
 }
 
 #[test]
 fn rule_34_a_leader_that_came_early_waits_for_the_markers() {
-    let mut desk = Desk::of(second(State::Ongoing));
-    desk.end(5, (PID, 5), true);
-    assert_eq!(desk.verify((PID, 6), &[("b", 0), ("b", 1)], true), "");
-    let told = desk.written((PID, 6), ("a", 0), ErrorCode::None);
+    let mut fixture = Fixture::of(second(State::Ongoing));
+    fixture.end(5, (PID, 5), true);
+    assert_eq!(fixture.verify((PID, 6), &[("b", 0), ("b", 1)], true), "");
+    let told = fixture.written((PID, 6), ("a", 0), ErrorCode::None);
     let goes_on = "t: CompleteCommit 100/6 [] v2; t: Ongoing 100/6 [b-0 b-1] v2; \
                    Verify b-0:NONE b-1:NONE";
     assert_eq!(told, goes_on);
     // It does not wait for ever.
-    desk.end(5, (PID, 6), true);
-    assert_eq!(desk.verify((PID, 7), &[("b", 0)], true), "");
-    let before_ms = desk.now_ms;
-    assert_eq!(desk.ring(), "Verify b-0:CONCURRENT_TRANSACTIONS");
-    assert_eq!(desk.now_ms, before_ms + 100, "add.partitions.to.txn.retry.backoff.max.ms");
-    // Who waits when the partition goes is handed back.
-    desk.verify((PID, 7), &[("b", 0)], true);
-    assert_eq!(desk.machine.unload(), [TICKET]);
-    assert!(desk.machine.is_empty());
-    assert_eq!(desk.machine.next_deadline_ms(), None);
+    fixture.end(5, (PID, 6), true);
+    assert_eq!(fixture.verify((PID, 7), &[("b", 0)], true), "");
+    let before_ms = fixture.now_ms;
+    assert_eq!(fixture.ring(), "Verify b-0:CONCURRENT_TRANSACTIONS");
+    assert_eq!(fixture.now_ms, before_ms + 100, "add.partitions.to.txn.retry.backoff.max.ms");
+    // Unloading the partition returns the waiting requests.
+    fixture.verify((PID, 7), &[("b", 0)], true);
+    assert_eq!(fixture.machine.unload(), [TICKET]);
+    assert!(fixture.machine.is_empty());
+    assert_eq!(fixture.machine.next_deadline_ms(), None);
 }
 
 #[test]
 fn rule_34_the_new_id_waits_too() {
     let ongoing = Transaction { producer_epoch: i16::MAX - 1, ..second(State::Ongoing) };
-    let mut desk = Desk::of(ongoing);
-    let ends = desk.end(5, (PID, i16::MAX - 1), true);
+    let mut fixture = Fixture::of(ongoing);
+    let ends = fixture.end(5, (PID, i16::MAX - 1), true);
     assert!(ends.ends_with("EndTxn NONE 200/0"), "{ends}");
-    assert_eq!(desk.verify((200, 0), &[("b", 0)], true), "");
-    let told = desk.written((PID, i16::MAX), ("a", 0), ErrorCode::None);
+    assert_eq!(fixture.verify((200, 0), &[("b", 0)], true), "");
+    let told = fixture.written((PID, i16::MAX), ("a", 0), ErrorCode::None);
     let goes_on = "t: CompleteCommit 200/0 [] v2 before 100; t: Ongoing 200/0 [b-0] v2; \
                    Verify b-0:NONE";
     assert_eq!(told, goes_on);
@@ -130,7 +130,7 @@ fn rule_34_the_new_id_waits_too() {
 
 #[test]
 fn rule_37_one_bad_partition_and_none_is_added() {
-    let mut desk = Desk::of(at(State::Empty));
+    let mut fixture = Fixture::of(at(State::Empty));
     let Event::AddPartitions { to, version, transaction, .. } =
         adding(3, (PID, 5), &[("a", 0), ("a", 1), ("b", 0)], false)
     else {
@@ -140,7 +140,7 @@ fn rule_37_one_bad_partition_and_none_is_added() {
         ("a".to_owned(), [(1, ErrorCode::UnknownTopicOrPartition)].into()),
         ("b".to_owned(), [(0, ErrorCode::TopicAuthorizationFailed)].into()),
     ]);
-    let told = desk.step(Event::AddPartitions { to, version, transaction, refused });
+    let told = fixture.step(Event::AddPartitions { to, version, transaction, refused });
     let expected = "AddPartitions a-0:OPERATION_NOT_ATTEMPTED a-1:UNKNOWN_TOPIC_OR_PARTITION \
                     b-0:TOPIC_AUTHORIZATION_FAILED";
     assert_eq!(told, expected);
@@ -153,7 +153,7 @@ fn rule_37_one_bad_partition_and_none_is_added() {
 fn rule_37_many_bad_partitions_take_no_time() {
     let name = "a".repeat(i16::MAX as usize);
     let indexes = 0..100_000;
-    let mut desk = Desk::of(at(State::Empty));
+    let mut fixture = Fixture::of(at(State::Empty));
     let mut event = adding(3, (PID, 5), &[], false);
     let Event::AddPartitions { transaction, refused, .. } = &mut event else {
         unreachable!("it is one")
@@ -163,7 +163,7 @@ fn rule_37_many_bad_partitions_take_no_time() {
     let code = ErrorCode::UnknownTopicOrPartition;
     refused.insert(name, indexes.clone().map(|index| (index, code)).collect());
     let began = Instant::now();
-    let output = desk.machine.step(desk.now_ms, event, &mut || None);
+    let output = fixture.machine.step(fixture.now_ms, event, &mut || None);
     assert!(began.elapsed() < Duration::from_secs(20), "{:?}", began.elapsed());
     let [Command::Reply { response: Response::AddPartitions(told), .. }] = &output.commands[..]
     else {
@@ -190,26 +190,26 @@ fn rule_40_a_groups_offsets_are_a_partition_of_the_transaction() {
         (State::CompleteCommit, begins),
         (State::CompleteAbort, begins),
     ];
-    check(&table, at, |desk| desk.add_offsets(3, (PID, 5)));
+    check(&table, at, |fixture| fixture.add_offsets(3, (PID, 5)));
     // They end like any other, by a marker: after a commit, an abort, a timeout.
     let all = "[__consumer_offsets-12 a-0]";
-    let mut desk = Desk::of(at(State::Ongoing));
-    desk.add_offsets(3, (PID, 5));
-    assert!(desk.end(4, (PID, 5), true).contains(&format!("markers commit t 100/5 v0 {all}")));
-    let mut desk = Desk::of(at(State::Ongoing));
-    desk.add_offsets(3, (PID, 5));
-    assert!(desk.end(4, (PID, 5), false).contains(&format!("markers abort t 100/5 v0 {all}")));
-    let mut desk = Desk::of(at(State::Ongoing));
-    desk.add_offsets(3, (PID, 5));
-    assert!(desk.ring().contains(&format!("markers abort t 100/6 v2 {all}")));
+    let mut fixture = Fixture::of(at(State::Ongoing));
+    fixture.add_offsets(3, (PID, 5));
+    assert!(fixture.end(4, (PID, 5), true).contains(&format!("markers commit t 100/5 v0 {all}")));
+    let mut fixture = Fixture::of(at(State::Ongoing));
+    fixture.add_offsets(3, (PID, 5));
+    assert!(fixture.end(4, (PID, 5), false).contains(&format!("markers abort t 100/5 v0 {all}")));
+    let mut fixture = Fixture::of(at(State::Ongoing));
+    fixture.add_offsets(3, (PID, 5));
+    assert!(fixture.ring().contains(&format!("markers abort t 100/6 v2 {all}")));
 }
 
 #[test]
 fn rule_42_old_clients_know_no_producer_fenced() {
     for (version, code) in [(1, "INVALID_PRODUCER_EPOCH"), (2, "PRODUCER_FENCED")] {
-        let mut desk = Desk::of(at(State::Empty));
-        let told = desk.add(version, (PID, 4), &[("a", 0)]);
+        let mut fixture = Fixture::of(at(State::Empty));
+        let told = fixture.add(version, (PID, 4), &[("a", 0)]);
         assert_eq!(told, format!("AddPartitions a-0:{code}"));
-        assert_eq!(desk.add_offsets(version, (PID, 4)), format!("AddOffsets {code}"));
+        assert_eq!(fixture.add_offsets(version, (PID, 4)), format!("AddOffsets {code}"));
     }
 }

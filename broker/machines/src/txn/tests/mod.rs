@@ -40,8 +40,8 @@ const ALL: [State; 6] = [
     State::CompleteAbort,
 ];
 
-/// A coordinator at a desk.
-struct Desk {
+/// A coordinator under test, with its clock and its supply of producer ids.
+struct Fixture {
     machine: Transactions,
     now_ms: i64,
     /// Producer ids at hand, the next one last.
@@ -49,21 +49,21 @@ struct Desk {
     log: Vec<TransactionRecord>,
 }
 
-impl Desk {
-    fn new() -> Desk {
-        Desk::with(TxnConfig::default())
+impl Fixture {
+    fn new() -> Fixture {
+        Fixture::with(TxnConfig::default())
     }
 
-    fn with(config: TxnConfig) -> Desk {
+    fn with(config: TxnConfig) -> Fixture {
         let ids = (0..20).map(|at| 219 - at).collect();
-        Desk { machine: Transactions::new(config), now_ms: START_MS, ids, log: Vec::new() }
+        Fixture { machine: Transactions::new(config), now_ms: START_MS, ids, log: Vec::new() }
     }
 
-    /// A desk that knows "t" as it says.
-    fn of(transaction: Transaction) -> Desk {
-        let mut desk = Desk::new();
-        desk.know("t", transaction);
-        desk
+    /// A coordinator whose transactional id "t" is in the given state.
+    fn of(transaction: Transaction) -> Fixture {
+        let mut fixture = Fixture::new();
+        fixture.know("t", transaction);
+        fixture
     }
 
     /// Learns of an id, and that its markers are on their way.
@@ -79,7 +79,7 @@ impl Desk {
     }
 
     fn step(&mut self, event: Event) -> String {
-        let Desk { machine, ids, .. } = self;
+        let Fixture { machine, ids, .. } = self;
         let output = machine.step(self.now_ms, event, &mut || ids.pop());
         self.tell(output)
     }
@@ -91,7 +91,7 @@ impl Desk {
     }
 
     fn ring_now(&mut self) -> String {
-        let Desk { machine, ids, .. } = self;
+        let Fixture { machine, ids, .. } = self;
         let output = machine.timer(self.now_ms, &mut || ids.pop());
         self.tell(output)
     }
@@ -222,7 +222,7 @@ fn at(state: State) -> Transaction {
     }
 }
 
-/// The same, by a client of the second transaction version.
+/// Like [`at`], for a client of transaction version 2.
 fn second(state: State) -> Transaction {
     Transaction { client_version: 2, ..at(state) }
 }
@@ -308,11 +308,11 @@ fn show_response(response: &Response) -> String {
 fn check(
     table: &[(State, &str)],
     of: impl Fn(State) -> Transaction,
-    event: impl Fn(&mut Desk) -> String,
+    event: impl Fn(&mut Fixture) -> String,
 ) {
     assert_eq!(table.len(), ALL.len(), "every state has a row");
     for (place, &(state, expected)) in table.iter().enumerate() {
         assert_eq!(state, ALL[place], "rows are in order");
-        assert_eq!(event(&mut Desk::of(of(state))), expected, "{state:?}");
+        assert_eq!(event(&mut Fixture::of(of(state))), expected, "{state:?}");
     }
 }

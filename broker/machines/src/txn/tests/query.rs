@@ -9,9 +9,9 @@ use ringlog_wire::api::describe_transactions::{TopicData, TransactionState};
 use super::super::{Filters, IdFilter, states_named};
 use super::*;
 
-fn describe(desk: &mut Desk, id: &str) -> TransactionState {
+fn describe(fixture: &mut Fixture, id: &str) -> TransactionState {
     let event = Event::Describe { to: TICKET, transactional_id: id.to_owned() };
-    let output = desk.machine.step(desk.now_ms, event, &mut || None);
+    let output = fixture.machine.step(fixture.now_ms, event, &mut || None);
     assert!(output.records.is_empty());
     match &output.commands[..] {
         [Command::Reply { to: TICKET, response: Response::Describe(state) }] => state.clone(),
@@ -21,8 +21,8 @@ fn describe(desk: &mut Desk, id: &str) -> TransactionState {
 
 #[test]
 fn rule_43_a_transaction_is_described() {
-    let mut desk = Desk::of(second(State::Ongoing));
-    desk.verify((PID, 5), &[("a", 4), ("b", 0)], true);
+    let mut fixture = Fixture::of(second(State::Ongoing));
+    fixture.verify((PID, 5), &[("a", 4), ("b", 0)], true);
     let topic = |topic: &str, partitions: &[i32]| TopicData {
         topic: topic.to_owned(),
         partitions: partitions.to_vec(),
@@ -37,33 +37,33 @@ fn rule_43_a_transaction_is_described() {
         producer_epoch: 5,
         topics: vec![topic("a", &[0, 4]), topic("b", &[0])],
     };
-    assert_eq!(describe(&mut desk, "t"), ongoing);
-    desk.end(5, (PID, 5), true);
-    desk.written((PID, 6), ("a", 4), ErrorCode::None);
+    assert_eq!(describe(&mut fixture, "t"), ongoing);
+    fixture.end(5, (PID, 5), true);
+    fixture.written((PID, 6), ("a", 4), ErrorCode::None);
     let prepared = TransactionState {
         transaction_state: "PrepareCommit".to_owned(),
         producer_epoch: 6,
         topics: vec![topic("a", &[0]), topic("b", &[0])],
         ..ongoing
     };
-    assert_eq!(describe(&mut desk, "t"), prepared, "what still needs a marker");
+    assert_eq!(describe(&mut fixture, "t"), prepared, "what still needs a marker");
     for (id, code) in [("", ErrorCode::InvalidRequest), ("u", ErrorCode::TransactionalIdNotFound)] {
-        let state = describe(&mut desk, id);
+        let state = describe(&mut fixture, id);
         assert_eq!((&*state.transactional_id, state.error_code), (id, code));
     }
 }
 
 #[test]
 fn rule_43_transactions_are_listed_by_what_is_asked_for() {
-    let mut desk = Desk::new();
+    let mut fixture = Fixture::new();
     for (place, state) in ALL.into_iter().enumerate() {
         let producer_id = place as i64;
-        desk.know(&format!("t{place}"), Transaction { producer_id, ..at(state) });
+        fixture.know(&format!("t{place}"), Transaction { producer_id, ..at(state) });
     }
-    desk.now_ms += 500;
+    fixture.now_ms += 500;
     let mut check = |filters: Filters, ids: &str| {
         let event = Event::List { to: TICKET, filters: Arc::new(filters.clone()) };
-        let output = desk.machine.step(desk.now_ms, event, &mut || None);
+        let output = fixture.machine.step(fixture.now_ms, event, &mut || None);
         let [Command::Reply { to: TICKET, response: Response::List(listed) }] =
             &output.commands[..]
         else {

@@ -1,5 +1,5 @@
-//! A group, its log and its topics, driven by hand; after every step the log read back must be the
-//! group as it is (rule 76 of `wire/PROTOCOL.md`).
+//! The test fixture: a group, its log and its topics. After every step, replaying the log must
+//! reproduce the group (rule 76 of `wire/PROTOCOL.md`).
 
 mod actor;
 mod classic;
@@ -20,7 +20,7 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::heartbeat::Context;
+use super::step::Context;
 use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig};
 use crate::coordinator::TopicsView;
 
@@ -81,7 +81,7 @@ fn client() -> Client {
 }
 
 /// One group and what is around it.
-struct Desk {
+struct Fixture {
     group: ConsumerGroup,
     log: Vec<GroupRecord>,
     world: World,
@@ -93,16 +93,16 @@ struct Desk {
     read_back_steps: usize,
 }
 
-impl Desk {
+impl Fixture {
     /// A group of which nothing is known, and topics "a" with 4 partitions and "b" with 2. Targets
     /// are made as often as they are asked for.
-    fn new() -> Desk {
+    fn new() -> Fixture {
         let mut world = World::default();
         world.create("a", 4);
         world.create("b", 2);
         let config = ConsumerGroupConfig { assignment_interval_ms: 0, ..Default::default() };
         let group = ConsumerGroup::new("g");
-        Desk {
+        Fixture {
             group,
             log: Vec::new(),
             world,
@@ -218,7 +218,7 @@ impl ConsumerGroup {
                 (self.target_ms, self.has_partition_metadata, &self.members),
                 (&self.target, &self.resolved, &self.static_members, owners),
                 (&self.topics, &self.regexes, &self.assignors),
-                (self.classic_members, &self.classic_protocols, self.bytes),
+                (self.classic.members, &self.classic.protocols, self.bytes),
             )
         )
     }

@@ -1,4 +1,4 @@
-//! Who may commit and fetch.
+//! Which clients may commit and fetch offsets.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
@@ -6,16 +6,16 @@ use super::*;
 
 #[test]
 fn rule_75_commits_are_checked_against_epochs() {
-    let mut desk = Desk::new();
-    assert!(desk.group.check_commit("", None, -1, false, 9).is_ok(), "an empty group");
-    desk.good(&join("m", &["a"]));
-    desk.good(&join("n", &["a"]));
-    let kept = desk.list(&[("a", &[0, 1])]);
-    desk.good(&owning("m", 2, desk.list(&[("a", &[0, 1])])));
-    desk.good(&owning("m", 2, kept));
-    desk.good(&alive("n", 3));
-    let topic = desk.topic("a");
-    let group = &desk.group;
+    let mut fixture = Fixture::new();
+    assert!(fixture.group.check_commit("", None, -1, false, 9).is_ok(), "an empty group");
+    fixture.good(&join("m", &["a"]));
+    fixture.good(&join("n", &["a"]));
+    let kept = fixture.list(&[("a", &[0, 1])]);
+    fixture.good(&owning("m", 2, fixture.list(&[("a", &[0, 1])])));
+    fixture.good(&owning("m", 2, kept));
+    fixture.good(&alive("n", 3));
+    let topic = fixture.topic("a");
+    let group = &fixture.group;
     // (member, epoch, transactional, version) -> error
     let cases = [
         ("m", 3, false, 9, None),
@@ -45,9 +45,9 @@ fn rule_75_commits_are_checked_against_epochs() {
 
 #[test]
 fn rule_75_fetches_are_checked_against_epochs() {
-    let mut desk = Desk::new();
-    desk.good(&join("m", &["a"]));
-    let code = |member, epoch| desk.group.check_fetch(member, epoch).err().map(|r| r.code);
+    let mut fixture = Fixture::new();
+    fixture.good(&join("m", &["a"]));
+    let code = |member, epoch| fixture.group.check_fetch(member, epoch).err().map(|r| r.code);
     assert_eq!(code(None, -1), None);
     assert_eq!(code(Some("m"), 2), None);
     assert_eq!(code(Some("m"), 1), Some(ErrorCode::StaleMemberEpoch));

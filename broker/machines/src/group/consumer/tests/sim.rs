@@ -5,7 +5,7 @@
 //! heartbeat that has arrived, or is fenced. Never two owners of a partition; epochs only grow;
 //! when things have been quiet for a while, everybody has exactly what the target gives.
 //!
-//! `RINGLOG_SEED=n cargo test -p ringlog consumer::tests::sim` replays one history,
+//! `RINGLOG_SEED=n cargo test -p ringlog-machines consumer::tests::sim` replays one history,
 //! `RINGLOG_SEEDS=n` sets how many are tried.
 
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
@@ -19,7 +19,7 @@ const SEEDS_DEFAULT: u64 = 300;
 const STEPS: usize = 250;
 
 struct Sim {
-    desk: Desk,
+    fixture: Fixture,
     random: Random,
     actors: Vec<Actor>,
     quiet: bool,
@@ -29,12 +29,12 @@ struct Sim {
 
 impl Sim {
     fn new(seed: u64) -> Sim {
-        let mut desk = Desk::new();
+        let mut fixture = Fixture::new();
         let mut random = Random(seed);
-        desk.read_back_steps = 25;
-        desk.config.migration_policy = MigrationPolicy::Upgrade;
-        desk.config.assignment_interval_ms = [0, 1_000][random.below(2) as usize];
-        Sim { desk, random, actors: Vec::new(), quiet: false, names: 0, epochs: (0, 0) }
+        fixture.read_back_steps = 25;
+        fixture.config.migration_policy = MigrationPolicy::Upgrade;
+        fixture.config.assignment_interval_ms = [0, 1_000][random.below(2) as usize];
+        Sim { fixture, random, actors: Vec::new(), quiet: false, names: 0, epochs: (0, 0) }
     }
 
     fn run(&mut self) {
@@ -105,7 +105,7 @@ impl Sim {
 
     fn change_topics(&mut self) {
         let name = ["a", "b", "c", "c2"][self.random.below(4) as usize];
-        let world = &mut self.desk.world;
+        let world = &mut self.fixture.world;
         match (world.topics.contains_key(name), self.random.below(3)) {
             (false, _) => {
                 let partitions = 1 + self.random.below(5) as i32;
@@ -117,21 +117,21 @@ impl Sim {
     }
 
     fn pass(&mut self, ms: i64) {
-        self.desk.now_ms += ms;
-        while self.desk.group.next_deadline_ms().is_some_and(|due| due <= self.desk.now_ms) {
-            self.desk.timer();
-            check_owners(&self.desk.group);
-            // Who was fenced owns nothing any more, whether it knows or not.
+        self.fixture.now_ms += ms;
+        while self.fixture.group.next_deadline_ms().is_some_and(|due| due <= self.fixture.now_ms) {
+            self.fixture.timer();
+            check_owners(&self.fixture.group);
+            // A fenced member owns nothing, even if it does not know yet.
             for actor in &mut self.actors {
-                actor.fenced |= !self.desk.group.members().contains_key(&actor.id);
+                actor.fenced |= !self.fixture.group.members().contains_key(&actor.id);
             }
         }
     }
 
     fn restart(&mut self) {
-        self.desk.group = read_back(&self.desk.log);
-        let session_ms = self.desk.config.session_timeout_ms;
-        self.desk.group.loaded(self.desk.now_ms, session_ms);
+        self.fixture.group = read_back(&self.fixture.log);
+        let session_ms = self.fixture.config.session_timeout_ms;
+        self.fixture.group.loaded(self.fixture.now_ms, session_ms);
     }
 
     /// Something happens to a client.
@@ -141,7 +141,7 @@ impl Sim {
             0 => self.actors[index].dead = true,
             1 => {
                 let ms = self.random.below(90_000) as i64;
-                self.actors[index].silent_until_ms = self.desk.now_ms + ms;
+                self.actors[index].silent_until_ms = self.fixture.now_ms + ms;
             }
             2 => self.leave(index),
             _ => self.subscribe(index),
@@ -156,14 +156,14 @@ impl Sim {
         let mut request = alive(&self.actors[index].id, if away { -2 } else { -1 });
         request.instance_id = self.actors[index].instance.clone();
         self.actors[index].reset();
-        self.desk.beat(&request);
+        self.fixture.beat(&request);
         self.names += 1;
         self.actors[index].id = format!("m{}", self.names);
     }
 
     fn act(&mut self, index: usize) {
         let actor = &mut self.actors[index];
-        if actor.dead || actor.silent_until_ms > self.desk.now_ms {
+        if actor.dead || actor.silent_until_ms > self.fixture.now_ms {
             return;
         }
         if actor.owned.is_subset(&actor.told) || self.quiet || self.random.one_in(2) {
@@ -178,13 +178,13 @@ impl Sim {
         } else {
             self.act_consumer(index, lost);
         }
-        let group = &self.desk.group;
+        let group = &self.fixture.group;
         check_owners(group);
         assert!(group.epoch() >= group.target_epoch(), "the target answers to the group's epoch");
         if lost && self.random.one_in(2) {
             self.restart();
         }
-        let epochs = (self.desk.group.epoch(), self.desk.group.target_epoch());
+        let epochs = (self.fixture.group.epoch(), self.fixture.group.target_epoch());
         assert!(epochs.0 >= self.epochs.0 && epochs.1 >= self.epochs.1, "epochs only grow");
         self.epochs = epochs;
     }
@@ -201,11 +201,11 @@ impl Sim {
         }
         actor.full = lost;
         // A crash may take with it what nobody was told of.
-        let written = self.desk.log.len();
-        let response = self.desk.beat(&request);
+        let written = self.fixture.log.len();
+        let response = self.fixture.beat(&request);
         if lost {
             if self.random.one_in(2) {
-                self.desk.log.truncate(written);
+                self.fixture.log.truncate(written);
                 self.restart();
             }
             return;
@@ -231,21 +231,21 @@ impl Sim {
 
     fn act_classic(&mut self, index: usize, lost: bool) {
         let at = Context {
-            now_ms: self.desk.now_ms,
-            topics: &self.desk.world,
-            config: &self.desk.config,
+            now_ms: self.fixture.now_ms,
+            topics: &self.fixture.world,
+            config: &self.fixture.config,
         };
         let actor = &mut self.actors[index];
-        let group = &mut self.desk.group;
+        let group = &mut self.fixture.group;
         if group.is_empty() {
             // A classic group would begin; that is another machine's.
             return actor.reset();
         }
         if actor.epoch == 0 || actor.rejoin {
-            let request = classic_join(actor, &self.desk.world);
+            let request = classic_join(actor, &self.fixture.world);
             let answer = group.classic_join(&at, &client(), 9, &request, &mut || Uuid::ZERO);
             let answer = answer.expect("a join that fits");
-            self.desk.log.extend(answer.records);
+            self.fixture.log.extend(answer.records);
             if !lost {
                 actor.epoch = answer.response.generation_id;
                 (actor.rejoin, actor.sync) = (false, true);
@@ -260,7 +260,7 @@ impl Sim {
             match group.classic_sync(&at, &request) {
                 Ok(response) if !lost => {
                     actor.sync = false;
-                    let told = told_classic(&response.assignment, &self.desk.world);
+                    let told = told_classic(&response.assignment, &self.fixture.world);
                     return self.give(index, told);
                 }
                 Ok(_) => return,
@@ -284,7 +284,7 @@ impl Sim {
 
     /// A client is told what it has: nobody else may own any of what is new.
     fn give(&mut self, index: usize, told: Owned) {
-        let group = &self.desk.group;
+        let group = &self.fixture.group;
         for (other, actor) in self.actors.iter().enumerate() {
             let member = group.members().get(&actor.id).filter(|_| !actor.fenced);
             let owned = member.map(|_| &actor.owned).filter(|_| other != index);
@@ -300,7 +300,7 @@ impl Sim {
     }
 
     fn check_settled(&mut self) {
-        let group = &self.desk.group;
+        let group = &self.fixture.group;
         let living: Vec<&Actor> = self.actors.iter().filter(|actor| !actor.dead).collect();
         if group.is_empty() {
             assert!(living.iter().all(|actor| actor.classic), "who lives is in the group");
@@ -321,7 +321,7 @@ impl Sim {
             assert_eq!((&actor.owned, &assigned), (&target, &target), "{}", actor.id);
         }
         let given: Owned = pairs(group.target().values().flatten());
-        for (name, (id, partitions)) in &self.desk.world.topics {
+        for (name, (id, partitions)) in &self.fixture.world.topics {
             let wanted = group.is_subscribed_to(name);
             for partition in 0..*partitions {
                 assert_eq!(given.contains(&(*id, partition)), wanted, "{name}-{partition}");

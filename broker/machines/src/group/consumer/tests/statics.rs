@@ -20,10 +20,10 @@ fn static_alive(member: &str, epoch: i32, instance: &str) -> ConsumerGroupHeartb
 
 #[test]
 fn rule_75_a_static_member_comes_back_to_its_partitions() {
-    let mut desk = Desk::new();
-    let first = assigned(&desk.good(&static_join("m", "i")));
+    let mut fixture = Fixture::new();
+    let first = assigned(&fixture.good(&static_join("m", "i")));
     assert_eq!(
-        desk.bad(&static_join("n", "i")),
+        fixture.bad(&static_join("n", "i")),
         (
             ErrorCode::UnreleasedInstanceId,
             "Static member n with instance id i cannot join the group because the instance id is \
@@ -31,76 +31,76 @@ fn rule_75_a_static_member_comes_back_to_its_partitions() {
                 .to_string()
         )
     );
-    let left = desk.good(&static_alive("m", -2, "i"));
+    let left = fixture.good(&static_alive("m", -2, "i"));
     assert_eq!((left.member_epoch, left.member_id.as_deref()), (-2, Some("m")));
-    assert_eq!(desk.group.epoch(), 2, "nothing is rebalanced");
+    assert_eq!(fixture.group.epoch(), 2, "nothing is rebalanced");
 
     let request = static_join("n", "i");
-    let answer = desk.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
+    let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
     let expected = ["-current", "-target", "-member", "member", "target", "current", "current"];
     assert_eq!(kinds(&answer.records), expected);
     assert_eq!(assigned(&answer.response), first);
-    assert_eq!((answer.response.member_epoch, desk.group.epoch()), (2, 2));
+    assert_eq!((answer.response.member_epoch, fixture.group.epoch()), (2, 2));
     assert_eq!(
-        desk.bad(&static_alive("m", 2, "i")),
+        fixture.bad(&static_alive("m", 2, "i")),
         (
             ErrorCode::FencedInstanceId,
             "Static member m with instance id i was fenced by member n.".to_string()
         )
     );
-    assert_eq!(desk.bad(&static_alive("m", -2, "i")).0, ErrorCode::FencedInstanceId);
+    assert_eq!(fixture.bad(&static_alive("m", -2, "i")).0, ErrorCode::FencedInstanceId);
 }
 
 #[test]
 fn rule_75_unknown_instances_are_told() {
-    let mut desk = Desk::new();
-    desk.good(&static_join("m", "i"));
+    let mut fixture = Fixture::new();
+    fixture.good(&static_join("m", "i"));
     for epoch in [2, -1, -2] {
         assert_eq!(
-            desk.bad(&static_alive("m", epoch, "j")),
+            fixture.bad(&static_alive("m", epoch, "j")),
             (ErrorCode::UnknownMemberId, "Instance id j is unknown.".to_string())
         );
     }
     // Leaving for good, as a static member too, makes room.
-    desk.good(&static_alive("m", -1, "i"));
-    assert!(desk.group.is_empty());
+    fixture.good(&static_alive("m", -1, "i"));
+    assert!(fixture.group.is_empty());
 }
 
 #[test]
 fn rule_75_who_is_away_keeps_its_partitions_until_its_session_ends() {
-    let mut desk = Desk::new();
-    desk.good(&static_join("m", "i"));
-    desk.good(&static_alive("m", -2, "i"));
-    let other = desk.good(&join("n", &["a"]));
+    let mut fixture = Fixture::new();
+    fixture.good(&static_join("m", "i"));
+    fixture.good(&static_alive("m", -2, "i"));
+    let other = fixture.good(&join("n", &["a"]));
     assert_eq!(assigned(&other), Vec::new());
-    desk.now_ms += 44_999;
-    desk.good(&alive("n", 3));
-    assert_eq!(desk.timer(), []);
-    desk.now_ms += 1;
-    assert_eq!(kinds(&desk.timer()), ["-current", "-target", "-member", "epoch"]);
-    assert_eq!(assigned(&desk.good(&alive("n", 3))), desk.list(&[("a", &[0, 1, 2, 3])]));
+    fixture.now_ms += 44_999;
+    fixture.good(&alive("n", 3));
+    assert_eq!(fixture.timer(), []);
+    fixture.now_ms += 1;
+    assert_eq!(kinds(&fixture.timer()), ["-current", "-target", "-member", "epoch"]);
+    assert_eq!(assigned(&fixture.good(&alive("n", 3))), fixture.list(&[("a", &[0, 1, 2, 3])]));
 }
 
 #[test]
 fn rule_75_a_replacement_may_want_something_else() {
-    let mut desk = Desk::new();
-    desk.good(&static_join("m", "i"));
-    desk.good(&static_alive("m", -2, "i"));
+    let mut fixture = Fixture::new();
+    fixture.good(&static_join("m", "i"));
+    fixture.good(&static_alive("m", -2, "i"));
     let mut request = static_join("n", "i");
     request.subscribed_topic_names = Some(vec!["b".to_string()]);
-    let told = desk.good(&request);
+    let told = fixture.good(&request);
     // It lists nothing, so that what it has no longer is free at once.
-    assert_eq!((told.member_epoch, assigned(&told)), (3, desk.list(&[("b", &[0, 1])])));
-    assert_eq!(desk.group.members().len(), 1);
+    assert_eq!((told.member_epoch, assigned(&told)), (3, fixture.list(&[("b", &[0, 1])])));
+    assert_eq!(fixture.group.members().len(), 1);
 }
 
 /// A member id that was in the group takes the place of another: its target is the other's, though
 /// the assignor gives it what it had.
 #[test]
 fn who_takes_the_place_of_another_is_given_its_target_in_the_log_too() {
-    let mut desk = Desk::new();
-    desk.world.create("t", 3);
-    desk.world.create("u", 1);
+    let mut fixture = Fixture::new();
+    fixture.world.create("t", 3);
+    fixture.world.create("u", 1);
     let asks = |request: ConsumerGroupHeartbeatRequest, topics: &[&str], assignor: &str| {
         ConsumerGroupHeartbeatRequest {
             subscribed_topic_names: Some(topics.iter().map(ToString::to_string).collect()),
@@ -108,12 +108,12 @@ fn who_takes_the_place_of_another_is_given_its_target_in_the_log_too() {
             ..request
         }
     };
-    desk.good(&asks(static_join("s0", "i0"), &["t"], "range"));
-    desk.good(&asks(static_join("a", "i9"), &["t"], "range"));
-    desk.good(&asks(join("x", &[]), &["t"], "range"));
-    desk.good(&static_alive("a", -2, "i9"));
-    desk.good(&asks(static_join("x", "i9"), &["t", "u"], "uniform"));
-    let epoch = desk.group.epoch();
-    desk.good(&asks(static_alive("s0", 2, "i0"), &["t", "u"], "uniform"));
-    assert_eq!(desk.group.epoch(), epoch + 1);
+    fixture.good(&asks(static_join("s0", "i0"), &["t"], "range"));
+    fixture.good(&asks(static_join("a", "i9"), &["t"], "range"));
+    fixture.good(&asks(join("x", &[]), &["t"], "range"));
+    fixture.good(&static_alive("a", -2, "i9"));
+    fixture.good(&asks(static_join("x", "i9"), &["t", "u"], "uniform"));
+    let epoch = fixture.group.epoch();
+    fixture.good(&asks(static_alive("s0", 2, "i0"), &["t", "u"], "uniform"));
+    assert_eq!(fixture.group.epoch(), epoch + 1);
 }

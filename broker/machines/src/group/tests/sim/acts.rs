@@ -1,4 +1,4 @@
-//! What members, producers, strangers and administrators do.
+//! The actions of members, producers, misbehaving clients and administrators.
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
@@ -172,8 +172,8 @@ impl World {
         Ok(())
     }
 
-    /// Somebody with wrong ideas of the group.
-    pub(super) fn stranger(&mut self) {
+    /// Sends a request with a wrong member id or generation.
+    pub(super) fn impostor(&mut self) {
         let who = self.random.index(self.members.len());
         let member = self.members[who].clone();
         let id = self.random.pick(&[member.id.as_str(), "", "who"]).to_owned();
@@ -181,7 +181,7 @@ impl World {
         let instance = self.random.chance(1, 4).then(|| "i0".to_owned());
         let group_id = member.group.clone();
         if self.random.chance(1, 3) {
-            let to = self.ticket(Wait::Stranger(who, generation));
+            let to = self.ticket(Wait::Impostor(who, generation));
             let request = HeartbeatRequest {
                 group_id,
                 generation_id: generation,

@@ -27,7 +27,7 @@ pub enum Phase {
     Fenced,
 }
 
-/// See the module.
+/// A simulated client.
 #[derive(Clone, Debug)]
 pub struct Member {
     pub number: usize,

@@ -1,15 +1,15 @@
 //! Random histories of groups: members join, die, stall and come back, producers commit in
 //! transactions, coordinators crash, and the log keeps what was durable.
 //!
-//! One seed decides everything. `RINGLOG_SEED=n cargo test -p ringlog group::tests::sim` replays
-//! one, `RINGLOG_SEEDS=n` sets how many are run. What must hold:
+//! One seed decides everything. `RINGLOG_SEED=n cargo test -p ringlog-machines group::tests::sim`
+//! replays one, `RINGLOG_SEEDS=n` sets how many are run. What must hold:
 //!
 //! - *one owner*: in a generation a partition has one owner;
-//! - *generations grow*: who was told its part is never told one of an earlier generation, and a
-//!   heartbeat of an earlier generation is refused;
+//! - *generations grow*: a member never receives an assignment older than its last one, and a
+//!   heartbeat from an earlier generation is rejected;
 //! - *offsets stay*: what was acknowledged is never read as less, unless it was deleted;
 //! - *one answer*: every ticket is answered once, by the coordinator or when it is unloaded;
-//! - *replay*: what the log tells is what is here.
+//! - *replay*: replaying the log reproduces the state.
 
 mod acts;
 mod member;

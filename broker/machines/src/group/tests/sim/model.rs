@@ -1,4 +1,4 @@
-//! What must hold, whatever happens.
+//! The model against which the simulation checks its invariants.
 
 use std::collections::BTreeMap;
 
@@ -100,7 +100,7 @@ impl Model {
         }
     }
 
-    /// Somebody was told an offset.
+    /// Checks an offset that a client fetched.
     pub fn read(&self, place: &Place, offset: i64) -> Result<(), String> {
         match self.acked.get(place) {
             Some(acked) if offset < *acked => {

@@ -1,4 +1,4 @@
-//! The coordinator with its log, its clients, and what befalls them.
+//! The simulated coordinator, its log, its clients and the injected faults.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -45,7 +45,7 @@ pub(super) enum Wait {
     Member(usize),
     Heartbeat(usize, i32),
     /// A heartbeat of somebody who says to be of a member's group.
-    Stranger(usize, i32),
+    Impostor(usize, i32),
     Commit((String, i32), i64, bool),
     Fetch(String),
     Other,
@@ -221,7 +221,7 @@ impl World {
                     member.failed(told.error_code);
                 }
             }
-            (Wait::Stranger(who, generation), Response::Heartbeat(told)) => {
+            (Wait::Impostor(who, generation), Response::Heartbeat(told)) => {
                 if told.error_code.is_none() {
                     let group = &self.members[who].group;
                     self.model.alive(&self.log[..end], group, generation)?;
@@ -262,7 +262,7 @@ impl World {
             76..80 => self.commit_of_nobody(),
             80..86 => self.transaction(),
             86..90 => self.end_transaction()?,
-            90..94 => self.stranger(),
+            90..94 => self.impostor(),
             94..96 => self.admin(),
             96..98 => self.member_dies(),
             _ => self.crash()?,
