@@ -1,4 +1,4 @@
-//! Tells the program which commit it was built from, so that its reports can say so.
+//! Embeds the commit hash, which reports include.
 
 use std::process::Command;
 

@@ -1,6 +1,5 @@
-//! What an operator asks: the cluster, more partitions, pages of topics, the quorum, features,
-//! elections and reassignments, as Kafka 4.3.1 answers them ("rule" is a row of
-//! `wire/PROTOCOL.md`).
+//! Admin APIs: DescribeCluster, CreatePartitions, topic pagination, the quorum, features, elections
+//! and reassignments, as Kafka 4.3.1 answers them ("rule" is a row of `wire/PROTOCOL.md`).
 
 use crate::common::client::Topic;
 use crate::common::records::{batch, values};

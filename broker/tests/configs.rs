@@ -1,5 +1,5 @@
-//! Settings over the wire: described, changed, kept over a restart, and at work at once on open
-//! partitions. Codes, words and flags are those of Kafka 4.3.1.
+//! Configuration APIs: settings are described, altered, kept across a restart, and applied to open
+//! partitions immediately. Codes, messages and flags are those of Kafka 4.3.1.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 

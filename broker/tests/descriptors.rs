@@ -1,4 +1,4 @@
-//! A broker that is short of file descriptors: nothing stops for good, and nobody uses them up.
+//! File descriptor exhaustion: the broker recovers from it, and clients cannot cause it.
 
 use std::thread::sleep;
 use std::time::Duration;

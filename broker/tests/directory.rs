@@ -1,4 +1,4 @@
-//! The data directory: whose it is, what a stop leaves in it, and what a start finds there.
+//! The data directory: its identity, and its contents after shutdown and at startup.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 #![allow(clippy::disallowed_methods, reason = "a test looks at files from outside")]

@@ -1,7 +1,7 @@
-//! A full disk: the partition says so, others are served, what was acknowledged stays, and writing
-//! goes on once there is room. A disk that fails after the page cache has taken what it shall
-//! write: the partition stops, and what is served later is what the disk has. A disk that takes
-//! nothing for a while: who waits for it holds a bounded share of the memory.
+//! Disk faults. On a full disk the partition returns errors, other partitions are served,
+//! acknowledged data survives, and writes resume when there is space. After a failed write-back the
+//! partition goes offline, and later serves only what is on disk. While the disk stalls, pending
+//! writes hold a bounded share of memory.
 //!
 //! Needs root and a loop device for small file systems of its own; without them the tests say so
 //! and pass.

@@ -1,5 +1,6 @@
-//! Fetch sessions over the wire (rule 49 of `wire/PROTOCOL.md`, KIP-227): epochs and ids, what is
-//! told and what is not, who wakes a wait. The codes and what is left out are Apache Kafka 4.3.1's.
+//! Fetch sessions over the wire (rule 49 of `wire/PROTOCOL.md`, KIP-227): epochs and ids, which
+//! partitions a response includes, and what wakes a waiting fetch. The codes and what is left out
+//! are Apache Kafka 4.3.1's.
 
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ impl Reader {
     }
 }
 
-/// Of each partition told: (number, code, records).
+/// The index, error code and record count of each partition in the response.
 fn told(response: &FetchResponse) -> Vec<(i32, ErrorCode, usize)> {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let told = partitions.map(|data| {

@@ -178,7 +178,7 @@ fn a_group_lives_in_every_mode() {
             assert_eq!(beat(&mut one, group, &first), ErrorCode::None);
             assert_eq!(commit(&mut one, group, Some(&first), 7), ErrorCode::None);
             assert_eq!(committed(&mut one, group), (7, Some("note".into()), ErrorCode::None));
-            // Whoever is none of it may not.
+            // A non-member may not commit.
             assert_eq!(commit(&mut one, group, None, 9), ErrorCode::UnknownMemberId);
         }
     }
@@ -234,7 +234,7 @@ fn rule_76_a_restart_forgets_nothing() {
     }
 }
 
-/// Who calls itself an administrator may write anything where the groups are.
+/// An admin client can write arbitrary records to `__consumer_offsets`.
 #[test]
 fn rule_76_what_cannot_be_read_costs_no_group() {
     let broker = Broker::start_with(options(1, Advertise::Node));

@@ -1,6 +1,5 @@
-//! Large requests with one partition, whose records are received where their log can keep them
-//! (`shell/landing.rs`): whatever pieces they come in and whoever else writes meanwhile, what is
-//! stored is what was sent.
+//! Large single-partition requests, which are received directly into log memory. The stored bytes
+//! must equal the sent ones, however they are fragmented and despite concurrent writers.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 

@@ -1,5 +1,6 @@
 //! A real broker in this process, seen by clients over TCP. All of these are one program, since
-//! each program links the whole broker; tests that weigh their process are programs of their own.
+//! each program links the whole broker; tests that measure their process's memory are programs of
+//! their own.
 
 mod common;
 

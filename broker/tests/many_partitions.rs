@@ -1,5 +1,5 @@
 //! Requests that name many partitions of many shards: each partition is answered once, in the order
-//! asked, and what is wrong with one is no matter of the others.
+//! asked, and an error in one does not affect the others.
 //!
 //! `RINGLOG_PARTITIONS=10000` is what the long run names; figures are printed with `--nocapture`.
 //!

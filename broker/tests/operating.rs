@@ -1,4 +1,4 @@
-//! What operators see: figures that are right, health that tells the truth, limits that hold.
+//! Operations: metrics, health checks and limits.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 use std::io::{Read, Write};

@@ -196,7 +196,7 @@ fn rules_44_and_49b_records_are_empty_never_null_and_nothing_asked_for_is_missin
             assert_eq!(data.error_code.code(), code, "v{version} {index} {offset}");
             assert_eq!(data.records, Some(Vec::new()), "rule 44, v{version} {index} {offset}");
         }
-        // Who reads what is committed is told of no aborted transactions: an empty list, not none.
+        // A read_committed fetch gets an empty list of aborted transactions, not a null one.
         for (isolation_level, aborted) in [(0, None), (1, Some(0))] {
             let request = fetch_request(&topic, &[(0, 0)]);
             let request = fetch::FetchRequest { isolation_level, ..request };
@@ -329,7 +329,7 @@ fn metadata_in_every_version_creates_topics() {
     }
 }
 
-/// Whoever names it first: groups must not all live in one partition, whose records are deleted.
+/// Internal topics get their own partition count and cleanup policy, even when auto-created.
 #[test]
 fn metadata_creates_the_coordinators_topics_as_they_are_needed() {
     let broker = Broker::start();

@@ -71,7 +71,7 @@ fn header(change: Change) -> Vec<u8> {
     reheaded(&good(), change)
 }
 
-/// The same, compressed.
+/// Three compressed records, with a modified header.
 fn small(change: Change) -> Vec<u8> {
     reheaded(&compressed(&good(), Compression::Lz4, 0), change)
 }

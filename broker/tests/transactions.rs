@@ -213,7 +213,7 @@ fn rule_33_version_1_of_transactions_adds_partitions_first() {
         for index in 0..3 {
             assert_eq!(settled(&broker, &topic, index, 2), (vec!["v1".into()], 0));
         }
-        // The same producer again, and this time it thinks better of it.
+        // The producer begins a second transaction and aborts it.
         assert_eq!(producer.add(&broker, &topic, 1), ErrorCode::None);
         assert_eq!(producer.produce(&broker, 11, &topic, 1, "v2"), ErrorCode::None);
         assert_eq!(producer.end(&broker, 4, false), ErrorCode::None);
@@ -223,7 +223,7 @@ fn rule_33_version_1_of_transactions_adds_partitions_first() {
 
 #[test]
 fn rule_34_version_2_of_transactions_adds_partitions_by_itself() {
-    // Also where version 1 is not asked about.
+    // This holds even when verification for transaction version 1 is disabled.
     let set = vec!["transaction.partition.verification.enable=false"];
     let unverified = Broker::start_with(Options { set, ..Options::default() });
     for broker in brokers().chain([unverified]) {

@@ -1,5 +1,5 @@
-//! The log of acknowledgements: what a producer was promised, so that a reader can hold the broker
-//! to it after a crash.
+//! The acknowledgement log: records what the broker acknowledged, so that a consumer can verify it
+//! after a crash.
 //!
 //! One line for each acknowledged request and partition, written when the acknowledgement came:
 //! `producer(hex) partition first_sequence last_sequence base_offset`. The base offset is -1 when
@@ -67,8 +67,7 @@ impl AckLog {
 /// Holds what is read against what was acknowledged.
 #[derive(Debug)]
 pub struct AckCheck {
-    /// Of each partition: the ranges in the order of their offsets, how much of each was read, and
-    /// the first that may still be read.
+    /// Per partition: the acknowledged ranges in offset order, and the progress of reading them.
     partitions: Vec<Expected>,
     unplaced: Vec<Acknowledged>,
 }

@@ -119,7 +119,7 @@ mod tests {
         arrivals.read(3, 70, read(5));
         arrivals.acknowledged(&batch(70), &Intended::at(after(1)));
         arrivals.read(3, 70, read(9));
-        // Of another producer, and of another partition.
+        // Batches from another producer or another partition are ignored.
         arrivals.read(3, 80, read(9));
         arrivals.read(4, 70, read(9));
         arrivals.meter.end(after(10), 0);

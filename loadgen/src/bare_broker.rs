@@ -45,22 +45,22 @@ pub fn serve(listen: SocketAddr, told: impl FnOnce(SocketAddr)) -> Result<()> {
     let address = listener.local_addr()?;
     told(address);
     let mut partition = Partition { address, topic: None, batches: VecDeque::new(), next: 0 };
-    let mut guests: Vec<Guest> = Vec::new();
+    let mut peers: Vec<Peer> = Vec::new();
     let mut buffer = vec![0; READ_BYTES];
     for round in 0_u32.. {
         if round % ROUNDS_PER_ACCEPT == 0 {
             while let Ok((stream, _)) = listener.accept() {
                 stream.set_nonblocking(true)?;
                 stream.set_nodelay(true)?;
-                guests.push(Guest { stream, input: Vec::new(), waits_until: None });
+                peers.push(Peer { stream, input: Vec::new(), waits_until: None });
             }
         }
-        guests.retain_mut(|guest| guest.step(&mut partition, &mut buffer).is_some());
+        peers.retain_mut(|peer| peer.step(&mut partition, &mut buffer).is_some());
     }
     Ok(())
 }
 
-struct Guest {
+struct Peer {
     stream: TcpStream,
     /// Requests that are not answered yet, the last perhaps in part.
     input: Vec<u8>,
@@ -68,7 +68,7 @@ struct Guest {
     waits_until: Option<Instant>,
 }
 
-impl Guest {
+impl Peer {
     /// `None`: it is gone, or does not speak the protocol.
     fn step(&mut self, partition: &mut Partition, buffer: &mut [u8]) -> Option<()> {
         match self.stream.read(buffer) {
@@ -141,8 +141,8 @@ impl Partition {
             self.append(Message::read(version, body).ok()?)?.write(version, out);
         } else if key == fetch::API.key {
             let request = fetch::FetchRequest::read(version, body).ok()?;
-            let patience = Duration::from_millis(request.max_wait_ms.max(0) as u64);
-            let until = *waits_until.get_or_insert_with(|| Instant::now() + patience);
+            let max_wait = Duration::from_millis(request.max_wait_ms.max(0) as u64);
+            let until = *waits_until.get_or_insert_with(|| Instant::now() + max_wait);
             let records = self.read(&request);
             if records.is_empty() && Instant::now() < until {
                 return Some(false);

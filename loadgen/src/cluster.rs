@@ -1,7 +1,7 @@
-//! Who leads what: what Metadata said of one topic, asked for again when something moved.
+//! The partition leaders of one topic, from Metadata; refreshed when leadership moves.
 //!
-//! These conversations block. They precede the load, and they mend it: a run that meets an error
-//! pauses for them, a run without one has none.
+//! These requests block. They run before the load starts and after errors, so they never pause an
+//! error-free run.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use crate::options::Common;
 /// Metadata is not asked for again sooner than this, however many connections fail at once.
 pub const REFRESH_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a run waits for a broker where nobody listens yet.
-const START_PATIENCE: Duration = Duration::from_secs(3);
+const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// Partitions that a topic is created with when the options do not say.
 pub const PARTITIONS_DEFAULT: i32 = 4;
 
@@ -65,7 +65,7 @@ impl Cluster {
                     return Err(Error::Broker(format!("topic {}: {code}", common.topic)));
                 }
                 // It may have been started in the same breath.
-                Err(error) if error.is_refusal() && begun.elapsed() < START_PATIENCE => {
+                Err(error) if error.is_refusal() && begun.elapsed() < START_TIMEOUT => {
                     std::thread::sleep(SETTLE_PAUSE);
                     continue;
                 }

@@ -32,7 +32,7 @@ use crate::options::{Common, ConsumeOptions, Consuming, From};
 use crate::produce::flow::Outcome;
 use crate::report::Report;
 use crate::tally::Tally;
-use fetches::{Lane, Slot, deal, request};
+use fetches::{Lane, Slot, assign_partitions, request};
 use reader::{Checks, Reader, Taken, Watch};
 
 /// Runs `ringlog-loadgen consume`. An `Err` is a run that could not start; one that failed later
@@ -69,8 +69,7 @@ pub fn run(options: &ConsumeOptions) -> Result<Report<ConsumeOptions>, Error> {
     let mut report = consumer.tally.report("consume", 0, consumer.retries, options.clone());
     report.failure = result.err().map(|error| error.to_string());
     consumer.conclude(&mut report);
-    report.finish(&log);
-    Ok(report)
+    Ok(report.finish(&log))
 }
 
 /// How the topic is read.
@@ -177,7 +176,13 @@ impl Consumer {
                 let own = |reader: &Reader| Reader { consumer, ..reader.clone() };
                 let readers: Vec<Reader> = readers.iter().map(own).collect();
                 for index in 0..exclusive {
-                    self.lanes.push(deal(leader, &readers, index, exclusive, self.common.inflight));
+                    self.lanes.push(assign_partitions(
+                        leader,
+                        &readers,
+                        index,
+                        exclusive,
+                        self.common.inflight,
+                    ));
                 }
             }
         }
@@ -267,7 +272,7 @@ impl Consumer {
         let mut sum: Option<Verdict> = None;
         for checks in std::mem::take(&mut self.watch.checks) {
             let mut acknowledged = Verdict::default();
-            // Of a run that was stopped the rest of what was acknowledged was not looked for.
+            // An interrupted run has not read everything, so it cannot report messages as missing.
             if let Some(acks) = checks.acks.filter(|_| !report.stopped) {
                 acks.finish(&checks.checker, &mut acknowledged);
             }
@@ -442,11 +447,11 @@ impl Consumer {
 
     fn look(&mut self, now: Instant) -> Result<(), Error> {
         self.look_at = now + TICK;
-        let patience =
+        let max_wait =
             self.common.timeout() + Duration::from_millis(self.options.max_wait_ms as u64);
         for index in 0..self.lanes.len() {
             let lane = &self.lanes[index];
-            let late = |since: Instant| now.saturating_duration_since(since) > patience;
+            let late = |since: Instant| now.saturating_duration_since(since) > max_wait;
             let down = lane.down_since.is_some_and(late);
             if down || lane.slots.iter().any(|slot| slot.waits_since().is_some_and(late)) {
                 return Err(self.tally.timed_out("a fetch was not answered", self.common.timeout));

@@ -1,4 +1,4 @@
-//! One blocking connection to one broker: a question, its answer, and no more.
+//! A blocking connection to one broker, with one request in flight at a time.
 //!
 //! A `Control` also opens every data connection: it connects, asks for the versions, and gives its
 //! stream away.
@@ -178,7 +178,7 @@ impl Control {
         self.offsets(topic, partitions, timestamp, Isolation::ReadUncommitted)
     }
 
-    /// The same, where the latest is where an isolation level ends.
+    /// The offset of each partition at a timestamp, under the given isolation level.
     pub fn offsets(
         &mut self,
         topic: &str,

@@ -23,7 +23,7 @@ pub const TICK: Duration = Duration::from_millis(10);
 const SPIN: Duration = Duration::from_micros(1_500);
 const EVENTS_MAX: usize = 1024;
 /// How long a run that was stopped waits for what is still under way.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A workload that is stepped by the loop.
 pub trait Engine {
@@ -54,7 +54,7 @@ fn turns(poll: &mut Poll, engine: &mut impl Engine, live: &mut Live) -> Result<(
     loop {
         let now = Instant::now();
         if give_up_at.is_none() && interrupt::was_asked() {
-            give_up_at = Some(now + STOP_PATIENCE);
+            give_up_at = Some(now + STOP_TIMEOUT);
             engine.stop();
         }
         let next = engine.tick(now)?;

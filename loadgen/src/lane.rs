@@ -1,4 +1,4 @@
-//! What the connections of both engines have in common: when to try again, and their count.
+//! Retry timing and counters shared by producer and consumer connections (*lanes*).
 
 use std::time::{Duration, Instant};
 

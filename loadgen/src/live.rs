@@ -1,5 +1,5 @@
-//! What is seen of a run while it goes on: on a terminal a table that is rewritten each second,
-//! elsewhere one plain line for each second and kind of work.
+//! Live progress: a table redrawn every second on a terminal, otherwise one line per second and
+//! kind of work.
 
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};

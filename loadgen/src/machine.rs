@@ -1,4 +1,4 @@
-//! What a report says of where it was measured, and with what.
+//! The description of the machine and the build in a report.
 
 use serde::Serialize;
 

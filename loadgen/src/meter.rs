@@ -85,7 +85,7 @@ impl Intended {
         Intended { first, step: Duration::ZERO, count: 1 }
     }
 
-    /// Of `count` messages from `index` on, out of these.
+    /// The intended send times of the `count` messages that start at `index`.
     pub fn part(&self, index: u32, count: u32) -> Intended {
         if self.count == 1 {
             return *self;

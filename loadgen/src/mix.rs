@@ -51,7 +51,7 @@ pub fn run(options: &MixOptions) -> Result<Report<MixOptions>, Error> {
 pub struct Reading<'a> {
     /// Each reads everything.
     pub consumers: usize,
-    /// Of each; one for each leader when it is not given.
+    /// Connections per consumer; by default one per leader.
     pub connections: Option<usize>,
     /// What fetches ask for.
     pub options: &'a Consuming,
@@ -60,7 +60,7 @@ pub struct Reading<'a> {
 /// How older data is read.
 #[derive(Clone, Debug)]
 pub struct CatchUp<'a> {
-    /// Who reads.
+    /// The consumers' settings.
     pub reading: Reading<'a>,
     /// Where they begin, each time.
     pub from: From,
@@ -82,21 +82,21 @@ pub fn measure<O: serde::Serialize>(
     let log = hdr_log::open(common, &run.clock)?;
     let arrivals = Rc::new(RefCell::new(Arrivals::new(tail.consumers)));
     arrivals.borrow_mut().meter.track = hdr_log::track(&log, "end-to-end");
-    let mut crew = Crew::open(common, producing, tail, catch_up, poll.registry(), run, &arrivals)?;
-    crew.producer.log(&log);
-    for (consumer, tag) in [(&mut crew.tail, "fetch"), (&mut crew.catch_up, "catch-up")] {
+    let mut engines =
+        Engines::open(common, producing, tail, catch_up, poll.registry(), run, &arrivals)?;
+    engines.producer.log(&log);
+    for (consumer, tag) in [(&mut engines.tail, "fetch"), (&mut engines.catch_up, "catch-up")] {
         if let Some(consumer) = consumer {
             consumer.tally.meter.track = hdr_log::track(&log, tag);
         }
     }
-    let result = drive::drive(&mut poll, &mut crew, common);
-    let mut report = crew.report(workload, options, result.err());
-    report.finish(&log);
-    Ok(report)
+    let result = drive::drive(&mut poll, &mut engines, common);
+    let report = engines.report(workload, options, result.err());
+    Ok(report.finish(&log))
 }
 
 /// Everybody.
-struct Crew {
+struct Engines {
     producer: Producer,
     tail: Option<Consumer>,
     catch_up: Option<Consumer>,
@@ -110,7 +110,7 @@ struct Crew {
     timeout: Duration,
 }
 
-impl Crew {
+impl Engines {
     fn open(
         common: &Common,
         producing: &Producing,
@@ -119,7 +119,7 @@ impl Crew {
         registry: &Registry,
         run: Run,
         arrivals: &Rc<RefCell<Arrivals>>,
-    ) -> Result<Crew, Error> {
+    ) -> Result<Engines, Error> {
         let registry = || registry.try_clone().map_err(|error| Error::io("poll", error));
         let tail_from = Producer::tokens(common, producing);
         // Reading ends where producing did, and begins before it: the positions are taken first.
@@ -147,7 +147,7 @@ impl Crew {
         let cluster = Cluster::open(common)?;
         let mut producer = Producer::open(common, producing, Some(cluster), registry()?, run)?;
         producer.tally.arrivals = Some(Rc::clone(arrivals));
-        Ok(Crew {
+        Ok(Engines {
             producer,
             tail: tail_consumer,
             catch_up: catch_up_consumer,
@@ -196,7 +196,7 @@ impl Crew {
     }
 }
 
-impl Engine for Crew {
+impl Engine for Engines {
     fn ready(&mut self, index: usize, ready: Readiness) -> Result<(), Error> {
         if index < self.tail_from {
             return self.producer.ready(index, ready);

@@ -659,8 +659,8 @@ impl MixOptions {
 
     /// How many readers there are.
     pub fn readers(&self) -> usize {
-        let is_asked = self.readers_from.is_some() || self.readers_topic.is_some();
-        self.readers.unwrap_or(usize::from(is_asked))
+        let is_in_flight = self.readers_from.is_some() || self.readers_topic.is_some();
+        self.readers.unwrap_or(usize::from(is_in_flight))
     }
 }
 

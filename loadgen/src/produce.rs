@@ -61,9 +61,8 @@ pub fn run(options: &ProduceOptions) -> Result<Report<ProduceOptions>, Error> {
     let mut producer = Producer::open(&options.common, &options.producing, cluster, registry, run)?;
     producer.log(&log);
     let result = drive::drive(&mut poll, &mut producer, &options.common);
-    let mut report = producer.report(options.clone(), result.err());
-    report.finish(&log);
-    Ok(report)
+    let report = producer.report(options.clone(), result.err());
+    Ok(report.finish(&log))
 }
 
 /// What tells this run's messages from another's.
@@ -88,7 +87,7 @@ struct Lane {
     backoff: Backoff,
     /// Since when there is no connection.
     down_since: Option<Instant>,
-    /// Of a transactional producer.
+    /// The connection to the transaction coordinator, if the producer is transactional.
     coordination: Option<Coordination>,
     /// The place of its next request in the schedule of all; of its next message when it lingers.
     next: u64,
@@ -564,7 +563,7 @@ fn setup(common: &Common, options: &Producing, framing: Framing, run: Run) -> Se
         clock: run.clock,
     };
     let mut maker = Maker::new(recipe);
-    // Of fresh requests only the partitions are prebuilt.
+    // For requests built at send time, only the partition list is prebuilt.
     let messages = if making == Making::Fresh { 1 } else { options.batch_messages as u64 };
     let transactional = options.transactional.is_some();
     let order = || Order { transactional, ..Order::plain(messages, Instant::now()) };

@@ -187,19 +187,19 @@ pub struct Report<Options> {
     pub errors: BTreeMap<String, u64>,
     /// What checking found.
     pub verification: Option<Verdict>,
-    /// Of transactional producers.
+    /// Transaction statistics, if the producers are transactional.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transactions: Option<Commits>,
-    /// Of a mixed run: what producing found. The figures above are the same.
+    /// The producers' results in a mixed run; equal to the top-level figures.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub produce: Option<Side>,
-    /// Of a mixed run: what reading at the tail found, all consumers together.
+    /// The combined results of the tail consumers in a mixed run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fetch: Option<Side>,
-    /// Of a mixed run: from the producer to each consumer.
+    /// The latency from the producer to each consumer in a mixed run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_to_end: Option<Side>,
-    /// Of a mixed run: what reading older data found.
+    /// The results of the catch-up consumers in a mixed run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub catch_up: Option<Side>,
     /// Versions of the APIs that were used.
@@ -222,10 +222,11 @@ impl<Options: Serialize> Report<Options> {
         self.failure.is_none() && self.verification.as_ref().is_none_or(Verdict::is_clean)
     }
 
-    /// The log's failure is the run's, when that has none of its own.
-    pub fn finish(&mut self, log: &Option<Rc<RefCell<HdrLog>>>) {
+    /// Closes the histogram log and returns the final report. An error of the log becomes the
+    /// run's failure, unless the run has already failed.
+    pub fn finish(self, log: &Option<Rc<RefCell<HdrLog>>>) -> Self {
         let failed = log.as_ref().and_then(|log| log.borrow_mut().finish().err());
-        self.failure = self.failure.take().or_else(|| failed.map(|error| error.to_string()));
+        Report { failure: self.failure.or_else(|| failed.map(|error| error.to_string())), ..self }
     }
 
     /// One JSON object on one line.

@@ -1,4 +1,4 @@
-//! A server that only takes in: it speaks the bare protocol, reads frames and answers them at once.
+//! A server for the bare protocol that discards each frame and acknowledges it at once.
 //!
 //! It shows how much the client can send when nothing behind the socket costs anything, and it is
 //! the other end in tests. One thread serves all connections.
@@ -70,7 +70,7 @@ impl Drop for Sink {
 }
 
 /// One connection: what is left of the frame that is being received, and its head.
-struct Guest {
+struct Peer {
     stream: TcpStream,
     head: Vec<u8>,
     left: usize,
@@ -81,7 +81,7 @@ fn serve(mut listener: TcpListener, stop: &AtomicBool) -> std::io::Result<u64> {
     let mut poll = Poll::new()?;
     poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
     let mut events = Events::with_capacity(256);
-    let mut guests: HashMap<usize, Guest> = HashMap::new();
+    let mut peers: HashMap<usize, Peer> = HashMap::new();
     let mut next = 0;
     let mut total = 0;
     let mut buffer = vec![0; READ_BYTES];
@@ -93,11 +93,11 @@ fn serve(mut listener: TcpListener, stop: &AtomicBool) -> std::io::Result<u64> {
         for event in &events {
             if event.token() != LISTENER {
                 let index = event.token().0;
-                if let Some(guest) = guests.get_mut(&index) {
-                    match guest.step(&mut buffer) {
+                if let Some(peer) = peers.get_mut(&index) {
+                    match peer.step(&mut buffer) {
                         Ok(bytes) => total += bytes,
                         Err(_) => {
-                            guests.remove(&index);
+                            peers.remove(&index);
                         }
                     }
                 }
@@ -108,7 +108,7 @@ fn serve(mut listener: TcpListener, stop: &AtomicBool) -> std::io::Result<u64> {
                 let interest = Interest::READABLE | Interest::WRITABLE;
                 poll.registry().register(&mut stream, Token(next), interest)?;
                 let (head, answers) = (Vec::new(), Vec::new());
-                guests.insert(next, Guest { stream, head, left: 0, answers });
+                peers.insert(next, Peer { stream, head, left: 0, answers });
                 next += 1;
             }
         }
@@ -116,7 +116,7 @@ fn serve(mut listener: TcpListener, stop: &AtomicBool) -> std::io::Result<u64> {
     Ok(total)
 }
 
-impl Guest {
+impl Peer {
     fn step(&mut self, buffer: &mut [u8]) -> std::io::Result<u64> {
         let mut total = 0;
         loop {

@@ -128,7 +128,7 @@ pub fn run(options: &SweepOptions) -> Result<Sweep, Error> {
     };
     let mut search = Search::new(options);
     let mut next = Some(search.next);
-    let mut doubted = None;
+    let mut unconfirmed = None;
     while let Some(rate) = next {
         let report = match produce::run(&options.at(rate)) {
             Ok(report) => report,
@@ -145,8 +145,8 @@ pub fn run(options: &SweepOptions) -> Result<Sweep, Error> {
         }
         let step = step(rate, p99_max_us, &report);
         // One stall decides the p99 of a short run, so a rate has to fail twice.
-        if !step.is_good && doubted != Some(rate) {
-            doubted = Some(rate);
+        if !step.is_good && unconfirmed != Some(rate) {
+            unconfirmed = Some(rate);
             continue;
         }
         next = search.tried(step.is_good);

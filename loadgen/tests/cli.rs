@@ -37,8 +37,8 @@ fn a_run_that_is_stopped_reports_what_it_has() {
         let began = Instant::now();
         let output = signalled(&words, signal, Duration::from_millis(2_500));
         assert!(began.elapsed() < Duration::from_secs(20));
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.success(), "{signal}: {} {said}", output.status);
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success(), "{signal}: {} {stderr}", output.status);
         let json: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!((&json["stopped"], &json["failure"]), (&Value::Bool(true), &Value::Null));
         assert!(json["messages"].as_u64().unwrap() > 0);
@@ -48,7 +48,7 @@ fn a_run_that_is_stopped_reports_what_it_has() {
         assert_eq!(Some(sum), json["messages"].as_u64());
         assert_eq!(json["latency"]["percentiles"].as_array().unwrap().len(), 61);
         assert!(json["host"]["kernel"].is_string() && json["loadgen"]["commit"].is_string());
-        assert!(said.contains(" s produce: ") && said.contains("  p99.9 "), "{said}");
+        assert!(stderr.contains(" s produce: ") && stderr.contains("  p99.9 "), "{stderr}");
         let log = std::fs::read_to_string(path).unwrap();
         std::fs::remove_file(path).unwrap();
         assert_eq!(log.matches("\nTag=produce,").count(), series.len(), "{log}");
@@ -66,11 +66,11 @@ fn contradictions_are_told_and_exit_with_2() {
         &["sweep", "--rate", "1"],
     ] {
         let output = loadgen(words).output().unwrap();
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{words:?}: {said}");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{words:?}: {stderr}");
         assert!(
-            said.contains(words.iter().rfind(|word| word.starts_with("--")).unwrap()),
-            "{said}"
+            stderr.contains(words.iter().rfind(|word| word.starts_with("--")).unwrap()),
+            "{stderr}"
         );
     }
 }

@@ -123,7 +123,7 @@ fn a_count_that_is_not_reached_is_a_failure() {
     let report = consume::run(&options::<ConsumeOptions>(&broker, line)).unwrap();
     let expected = format!("expected 5000 messages, found {produced}");
     assert!(report.failure.as_ref().is_some_and(|why| why.contains(&expected)), "{report:?}");
-    // Of more connections than partitions some have nothing to do.
+    // With more connections than partitions, some connections stay idle.
     assert_eq!(consume(&broker, "--connections 4").messages, produced);
 }
 

@@ -38,7 +38,7 @@ use crate::process;
 use clients::{Clients, Pace};
 use fleet::Fleet;
 use results::{Head, Results};
-use runner::{Manner, Runner};
+use runner::{RunPolicy, Runner};
 use spec::{Experiment, Kind};
 
 /// What every experiment needs: topics are made and deleted with our own tool, whatever the broker.
@@ -260,7 +260,7 @@ fn narrowed(mut experiment: Experiment, options: &Options) -> Result<Experiment,
             }
         }
     }
-    // That one is as short as it should be.
+    // The quick experiment is already short, so it is not shortened further.
     let is_quick = options.quick && experiment.name != QUICK;
     for workload in &mut experiment.workloads {
         let quick = |value: f64, quick: f64| if is_quick { value.min(quick) } else { value };
@@ -308,7 +308,7 @@ fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result
     let is_short = options.quick && head.experiment.name == QUICK;
     let left = QUICK_TIME_MAX.saturating_sub(process::age()?);
     let warm = left.saturating_sub(QUICK_ROUNDS_TIME).clamp(KAFKA_WARM_MIN, KAFKA_WARM);
-    let manner = Manner {
+    let run_policy = RunPolicy {
         first_window: is_short.then_some(Pace { warmup: warm.as_secs_f64(), ..QUICK_WINDOW }),
         first_window_counts: is_short && warm < KAFKA_WARM,
         windows_max: if options.quick { QUICK_WINDOWS_MAX } else { WINDOWS_MAX },
@@ -320,7 +320,7 @@ fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result
     let fleet = Fleet::new(place, &kafka)?;
     let clients = Clients { place, kafka: &kafka };
     let results = Results { head, rows: Vec::new() };
-    let mut runner = Runner::new(fleet, clients, manner, &folder, results);
+    let mut runner = Runner::new(fleet, clients, run_policy, &folder, results);
     let outcome = runner.run();
     let results = runner.results;
     if results.rows.is_empty() {

@@ -28,7 +28,7 @@ use crate::kafka::Kafka;
 use crate::kcat::{CODECS, MESSAGES};
 use crate::place::Place;
 use crate::process::{self, TemporaryFolder};
-use program::{Line, Outcome, Program, Said, Visit};
+use program::{CheckResults, Line, Outcome, Program, Visit};
 use report::Results;
 
 const PARTITIONS: &str = "num.partitions=4";
@@ -36,7 +36,7 @@ const PARTITIONS: &str = "num.partitions=4";
 const SEGMENT: &str = "log.segment.bytes=2097152";
 const PERF_RECORDS: u64 = 200_000;
 const PERF_RECORD_BYTES: u64 = 100;
-/// So that groups and transactions need not wait as long as they do by default.
+/// Broker settings that shorten the default delays of groups and transactions.
 const PACE: [&str; 4] = [
     "group.initial.rebalance.delay.ms=300",
     "group.consumer.min.heartbeat.interval.ms=300",
@@ -88,9 +88,9 @@ impl Arguments {
 
 /// What one combination showed.
 struct Shown {
-    said: BTreeMap<String, Said>,
+    reported: BTreeMap<String, CheckResults>,
     /// What went wrong with the broker itself or its files.
-    complaints: Vec<String>,
+    problems: Vec<String>,
 }
 
 struct Clients<'a> {
@@ -117,32 +117,32 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let brokers = Brokers::build(place, &kafka, &kinds)?;
     let programs = install::programs(place, &kafka, &arguments.client)?;
     let clients = Clients { place, kafka: &kafka, brokers, programs, only };
-    let mut complaints = Vec::new();
+    let mut problems = Vec::new();
     let mut runs = Vec::new();
     for (kind, shown) in kinds.iter().zip(clients.all_combinations(&kinds)?) {
         let shown = shown.map_err(|failure| format!("{kind}: {failure}"))?;
         let of_kind = |text: &String| format!("{kind}: {text}");
-        complaints.extend(shown.complaints.iter().map(of_kind));
-        runs.push(shown.said);
+        problems.extend(shown.problems.iter().map(of_kind));
+        runs.push(shown.reported);
     }
     match arguments.server {
         ServerName::Kafka => answers::keep(place, &runs[0], arguments.check.is_empty())?,
-        ServerName::Ringlog => complaints.extend(compared(place, arguments, &kinds, &runs)?),
+        ServerName::Ringlog => problems.extend(compared(place, arguments, &kinds, &runs)?),
     }
     let names = kinds.iter().map(ToString::to_string).collect();
     let results = Results::of(&clients.programs, names, &runs);
     println!("\n{}", results.markdown());
     match (arguments.server, arguments.write_readme) {
-        (ServerName::Kafka, _) => complaints.extend(results.regressions(&Results::default())),
+        (ServerName::Kafka, _) => problems.extend(results.regressions(&Results::default())),
         (ServerName::Ringlog, true) => results.write(place)?,
         (ServerName::Ringlog, false) => {
-            complaints.extend(results.regressions(&Results::listed(place)?));
+            problems.extend(results.regressions(&Results::listed(place)?));
         }
     }
-    if complaints.is_empty() {
+    if problems.is_empty() {
         return Ok(());
     }
-    Err(format!("{} complaints:\n  {}", complaints.len(), complaints.join("\n  ")).into())
+    Err(format!("{} complaints:\n  {}", problems.len(), problems.join("\n  ")).into())
 }
 
 fn kinds_of(arguments: &Arguments) -> Vec<Kind> {
@@ -169,21 +169,21 @@ fn compared(
     place: &Place,
     arguments: &Arguments,
     kinds: &[Kind],
-    runs: &[BTreeMap<String, Said>],
+    runs: &[BTreeMap<String, CheckResults>],
 ) -> Result<Vec<String>, Failure> {
     let of_kafka = answers::of_kafka(place)?;
     let listed = answers::differences(place)?;
     let mut is_seen = vec![false; listed.len()];
-    let mut complaints = Vec::new();
-    for (kind, said) in kinds.iter().zip(runs) {
+    let mut problems = Vec::new();
+    for (kind, reported) in kinds.iter().zip(runs) {
         let has_all = arguments.check.is_empty();
-        let found = answers::compare(&of_kafka, &listed, &mut is_seen, said, has_all);
-        complaints.extend(found.iter().map(|text| format!("{kind}: {text}")));
+        let found = answers::compare(&of_kafka, &listed, &mut is_seen, reported, has_all);
+        problems.extend(found.iter().map(|text| format!("{kind}: {text}")));
     }
     if arguments.is_whole() {
-        complaints.extend(answers::stale(&listed, &is_seen));
+        problems.extend(answers::stale(&listed, &is_seen));
     }
-    Ok(complaints)
+    Ok(problems)
 }
 
 impl Clients<'_> {
@@ -219,21 +219,21 @@ impl Combination<'_> {
             arguments: &[],
         };
         let mut server = self.clients.brokers.start(&setup)?;
-        let mut complaints = Vec::new();
+        let mut problems = Vec::new();
         let mut note = |name: &str, result: Result<String, Failure>| match result {
             Ok(detail) => self.print(&format!("pass  {name}: {detail}")),
             Err(failure) => {
                 self.print(&format!("FAIL  {name}: {failure}"));
-                complaints.push(format!("{name}: {failure}"));
+                problems.push(format!("{name}: {failure}"));
             }
         };
         let visit =
             Visit { address: setup.address(), folder: folder.path(), only: &self.clients.only };
-        let mut said = self.all_said(&visit);
+        let mut reported = self.run_programs(&visit);
         server.check_alive()?;
         note("kcat -L", brokers_shown(self.kind, &setup));
-        let mut sent = said.get(kcat::PREFIX).map_or(0, sent_by_kcat);
-        if let Some(tools) = self.tools_of(&mut said) {
+        let mut sent = reported.get(kcat::PREFIX).map_or(0, sent_by_kcat);
+        if let Some(tools) = self.tools_of(&mut reported) {
             self.tell(tools, "kafka-producer-perf-test/many", self.producer_perf(&setup));
             self.tell(tools, "kafka-get-offsets/many", self.offsets(&setup));
             sent += PERF_RECORDS;
@@ -241,27 +241,30 @@ impl Combination<'_> {
         server.check_alive()?;
         let log = server.log.clone();
         note("clean stop", setup.stop(server).map(|()| "done".to_string()));
-        if let Some(tools) = self.tools_of(&mut said) {
+        if let Some(tools) = self.tools_of(&mut reported) {
             for name in dump::CHECK_NAMES {
                 let expected = (name == "log").then_some(sent);
                 let check = format!("kafka-dump-log/{}", name.replace(' ', "-"));
                 self.tell(tools, &check, self.dump(&setup.data(), name, expected));
             }
         }
-        if !complaints.is_empty() || said.values().flat_map(Said::values).any(is_failed) {
+        if !problems.is_empty() || reported.values().flat_map(CheckResults::values).any(is_failed) {
             let text = std::fs::read_to_string(&log).unwrap_or_default();
             self.print(&format!("the end of the broker's log:\n{}", process::tail(&text)));
         }
-        Ok(Shown { said, complaints })
+        Ok(Shown { reported, problems })
     }
 
     /// Where to tell of Kafka's tools that are called from here; `None` when nobody asked.
-    fn tools_of<'b>(&self, said: &'b mut BTreeMap<String, Said>) -> Option<&'b mut Said> {
-        said.get_mut(install::KAFKA_CLI).filter(|_| self.clients.only.is_empty())
+    fn tools_of<'b>(
+        &self,
+        reported: &'b mut BTreeMap<String, CheckResults>,
+    ) -> Option<&'b mut CheckResults> {
+        reported.get_mut(install::KAFKA_CLI).filter(|_| self.clients.only.is_empty())
     }
 
     /// Tells of a command line class; what two right brokers share is only that it went well.
-    fn tell(&self, said: &mut Said, name: &str, result: Result<String, Failure>) {
+    fn tell(&self, reported: &mut CheckResults, name: &str, result: Result<String, Failure>) {
         let check = format!("{}{name}", program::TOOLS);
         let line = match result {
             Ok(detail) => {
@@ -274,11 +277,11 @@ impl Combination<'_> {
                 program::failed(&check, &failure.to_string())
             }
         };
-        said.insert(check, line);
+        reported.insert(check, line);
     }
 
     /// All client programs: some at a time, then those that need the broker for themselves.
-    fn all_said(&self, visit: &Visit<'_>) -> BTreeMap<String, Said> {
+    fn run_programs(&self, visit: &Visit<'_>) -> BTreeMap<String, CheckResults> {
         let all = Mutex::new(BTreeMap::new());
         for (is_alone, at_once) in [(false, PROGRAMS_AT_ONCE), (true, 1)] {
             let programs = &self.clients.programs;
@@ -287,8 +290,10 @@ impl Combination<'_> {
             let next = || waiting.lock().expect("no thread panicked").pop_front();
             let work = || {
                 while let Some(program) = next() {
-                    let said = self.played(program, visit);
-                    all.lock().expect("no thread panicked").insert(program.name.to_string(), said);
+                    let reported = self.played(program, visit);
+                    all.lock()
+                        .expect("no thread panicked")
+                        .insert(program.name.to_string(), reported);
                 }
             };
             std::thread::scope(|scope| {
@@ -300,21 +305,21 @@ impl Combination<'_> {
         all.into_inner().expect("no thread panicked")
     }
 
-    fn played(&self, program: &Program, visit: &Visit<'_>) -> Said {
+    fn played(&self, program: &Program, visit: &Visit<'_>) -> CheckResults {
         let began = Instant::now();
-        let said = match program.command.is_empty() {
+        let reported = match program.command.is_empty() {
             true => kcat::run(self.clients.kafka, visit),
             false => program::run(program, visit),
         };
-        let count = |outcome| said.values().filter(|line| line.result == outcome).count();
+        let count = |outcome| reported.values().filter(|line| line.result == outcome).count();
         let (passed, absent) = (count(Outcome::Pass), count(Outcome::Absent));
         let mut text = format!("{}: {passed} pass, {absent} absent", program.name);
         text += &format!(" ({:.1} s)", began.elapsed().as_secs_f64());
-        for line in said.values().filter(|line| is_failed(line)) {
+        for line in reported.values().filter(|line| is_failed(line)) {
             text += &format!("\n  FAIL  {} {}: {}", program.name, line.check, line.detail);
         }
         self.print(&text);
-        said
+        reported
     }
 
     fn producer_perf(&self, setup: &Setup<'_>) -> Result<String, Failure> {
@@ -327,7 +332,7 @@ impl Combination<'_> {
         let summary = text.lines().rfind(|line| line.contains(" records sent, "));
         let wanted = format!("{PERF_RECORDS} records sent, ");
         match summary {
-            Some(line) if is_success && line.starts_with(&wanted) && !has_trouble(&text) => {
+            Some(line) if is_success && line.starts_with(&wanted) && !has_errors(&text) => {
                 Ok(line.to_string())
             }
             _ => Err(format!("unexpected output:\n{}", process::tail(&text)).into()),
@@ -365,9 +370,9 @@ fn is_failed(line: &Line) -> bool {
 }
 
 /// How many records kcat's codec checks have left, as far as they passed.
-fn sent_by_kcat(said: &Said) -> u64 {
+fn sent_by_kcat(reported: &CheckResults) -> u64 {
     let is_sent = |codec: &&&str| {
-        said.get(&format!("codec/{codec}")).is_some_and(|line| line.result == Outcome::Pass)
+        reported.get(&format!("codec/{codec}")).is_some_and(|line| line.result == Outcome::Pass)
     };
     CODECS.iter().filter(is_sent).count() as u64 * MESSAGES
 }
@@ -387,7 +392,7 @@ fn brokers_shown(kind: &Kind, setup: &Setup<'_>) -> Result<String, Failure> {
 
 /// Kafka's tools print what went wrong in a callback and end well all the same. That a topic is
 /// made at its first use is no trouble: they warn of it and ask again.
-fn has_trouble(text: &str) -> bool {
-    let is_trouble = |line: &str| ["Exception", "ERROR", "WARN"].iter().any(|w| line.contains(w));
-    text.lines().any(|line| is_trouble(line) && !line.contains("reported a recoverable issue"))
+fn has_errors(text: &str) -> bool {
+    let is_error = |line: &str| ["Exception", "ERROR", "WARN"].iter().any(|w| line.contains(w));
+    text.lines().any(|line| is_error(line) && !line.contains("reported a recoverable issue"))
 }

@@ -13,9 +13,9 @@ use crate::process;
 
 const TOOL: &str = "org.apache.kafka.tools.DumpLogSegments";
 const METADATA_TOPIC: &str = "__cluster_metadata-0";
-/// Of a sound file the tool says nothing but these. It takes -1 for the offset before every
-/// segment, and so reports a gap (the line after `Non-consecutive`) in each that does not begin at
-/// 0.
+/// The prefixes of all lines that the tool prints for a valid file. It takes -1 for the offset
+/// before every segment, and so reports a gap (the line after `Non-consecutive`) in each that does
+/// not begin at 0.
 const EXPECTED_STARTS: [&str; 10] = [
     "Dumping ",
     "Log starting offset: ",
@@ -32,7 +32,7 @@ const EXPECTED_STARTS: [&str; 10] = [
 const EXPECTED_ENDS: [&str; 2] = [" passed sanity check.", " is empty."];
 /// Linux takes arguments of 128 KiB; a path here has some 120 bytes.
 const FILES_AT_ONCE: usize = 800;
-const COMPLAINTS_SHOWN_MAX: usize = 5;
+const PROBLEMS_SHOWN_MAX: usize = 5;
 
 /// What was found.
 #[derive(Debug, Default)]
@@ -87,27 +87,27 @@ pub fn check(kafka: &Kafka, data: &Path, name: &str, counted: &[&str]) -> Result
     }
     let (is_success, text) = dumped(kafka, check, &files)?;
     let dumps = text.lines().filter(|line| line.starts_with("Dumping ")).count();
-    let mut complaints: Vec<String> = text.lines().filter_map(complaint).collect();
+    let mut problems: Vec<String> = text.lines().filter_map(problem).collect();
     let is_pass = |line: &&str| EXPECTED_ENDS.iter().any(|end| line.ends_with(end));
     let passes = text.lines().filter(is_pass).count();
     let is_sanity = check.flags.contains(&"--index-sanity-check");
     let empties = text.lines().filter(|line| line.ends_with(" is empty.")).count();
     if empties == files.len() {
-        complaints.push("every index is empty".to_string());
+        problems.push("every index is empty".to_string());
     }
     if !is_success {
-        complaints.push("the tool failed".to_string());
+        problems.push("the tool failed".to_string());
     }
     if dumps != files.len() || (is_sanity && passes != files.len()) {
-        complaints.push(format!("{dumps} dumped and {passes} passed of {} files", files.len()));
+        problems.push(format!("{dumps} dumped and {passes} passed of {} files", files.len()));
     }
-    if complaints.is_empty() {
+    if problems.is_empty() {
         let records = records_of(&text, data, counted);
         return Ok(Dumped { files: files.len(), records });
     }
-    let count = complaints.len();
-    complaints.truncate(COMPLAINTS_SHOWN_MAX);
-    Err(format!("{count} complaints:\n  {}", complaints.join("\n  ")).into())
+    let count = problems.len();
+    problems.truncate(PROBLEMS_SHOWN_MAX);
+    Err(format!("{count} complaints:\n  {}", problems.join("\n  ")).into())
 }
 
 /// Runs the tool over all files, as many at a time as a command line holds.
@@ -138,7 +138,7 @@ fn records_of(text: &str, data: &Path, counted: &[&str]) -> u64 {
 }
 
 /// A line of the tool that is not part of a sound file's description, cut to a readable length.
-fn complaint(line: &str) -> Option<String> {
+fn problem(line: &str) -> Option<String> {
     const LINE_CHARACTERS_MAX: usize = 300;
     let is_expected = line.is_empty()
         || EXPECTED_STARTS.iter().any(|start| line.starts_with(start))
@@ -174,7 +174,7 @@ fn files_of(data: &Path, check: &Check) -> Result<Vec<PathBuf>, Failure> {
 mod tests {
     use std::path::Path;
 
-    use super::{complaint, records_of};
+    use super::{problem, records_of};
 
     #[test]
     fn records_are_counted_where_asked() {
@@ -190,7 +190,7 @@ mod tests {
             "baseOffset: 0 lastOffset: 9 count: 10 crc: 7 isvalid: true",
             "/x/0.index passed sanity check.",
         ] {
-            assert_eq!(complaint(line), None);
+            assert_eq!(problem(line), None);
         }
         for line in [
             "baseOffset: 0 lastOffset: 9 count: 10 crc: 7 isvalid: false",
@@ -198,7 +198,7 @@ mod tests {
             "  7 is followed by 9",
             "Found 12 invalid bytes at the end of 0.log",
         ] {
-            assert!(complaint(line).is_some(), "{line}");
+            assert!(problem(line).is_some(), "{line}");
         }
     }
 }

@@ -87,7 +87,7 @@ struct Pace {
 }
 
 /// What the parts share.
-struct Ground<'a> {
+struct Harness<'a> {
     place: &'a Place,
     brokers: &'a Brokers<'a>,
     kind: Kind,
@@ -97,7 +97,7 @@ struct Ground<'a> {
     promises: Promises,
 }
 
-type Part = fn(&mut Ground<'_>) -> Result<(), Failure>;
+type Part = fn(&mut Harness<'_>) -> Result<(), Failure>;
 
 const PARTS: [(&str, Part); 4] = [
     ("streams", streams::run),
@@ -119,7 +119,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let kafka = if is_kafka_needed { Kafka::fetch(place)? } else { Kafka::absent() };
     let brokers = Brokers::build(place, &kafka, std::slice::from_ref(&kind))?;
     let pace = pace(arguments);
-    let mut ground = Ground {
+    let mut harness = Harness {
         place,
         brokers: &brokers,
         kind,
@@ -131,11 +131,11 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     for name in &arguments.parts {
         let part = PARTS.iter().find(|(known, _)| known == name);
         let (name, part) = part.ok_or_else(|| format!("--parts: there is no {name:?}"))?;
-        println!("{name} on {}:", ground.kind);
-        ground.promises.part = name;
-        part(&mut ground).map_err(|failure| format!("{name}: {failure}"))?;
+        println!("{name} on {}:", harness.kind);
+        harness.promises.part = name;
+        part(&mut harness).map_err(|failure| format!("{name}: {failure}"))?;
     }
-    let Ground { promises, kind, .. } = ground;
+    let Harness { promises, kind, .. } = harness;
     let experiment = if kind == Kind::Kafka { "exactly-once-kafka" } else { "exactly-once" };
     promises.report(place, &Machine::read(place)?, pace.is_quick, experiment)
 }
@@ -158,7 +158,7 @@ fn pace(arguments: &Arguments) -> Pace {
     }
 }
 
-impl Ground<'_> {
+impl Harness<'_> {
     fn folder(&self) -> Result<TemporaryFolder, Failure> {
         let name = format!("exactly-once-{}", self.promises.part);
         TemporaryFolder::new(self.place.work(), &name)

@@ -1,11 +1,10 @@
-//! `cargo perf hostile`: clients that mean harm or simply too much, and well-behaved ones beside
-//! them.
+//! `cargo perf hostile`: malicious and overloading clients, alongside well-behaved ones.
 //!
 //! The broker has core 0 and all load core 1; attackers run at idle priority, so that what a good
-//! client sees is the broker's doing and not the attackers' hunger. Each part starts a broker of
+//! client sees is the broker's doing and not the attackers' CPU use. Each part starts a broker of
 //! its own, prints its rows, and says of each whether the promise was kept; one broken promise
 //! fails the run. Where a good client's latency is compared, its records are acknowledged from
-//! memory: a disk shared with strangers stalls for longer than what is looked for.
+//! memory: the stalls of a shared disk would hide the effect.
 
 mod fairness;
 mod idle;
@@ -68,7 +67,7 @@ struct Pace {
 }
 
 /// What the parts share.
-struct Ground<'a> {
+struct Harness<'a> {
     place: &'a Place,
     brokers: Brokers<'a>,
     loadgen: Loadgen,
@@ -100,7 +99,7 @@ impl fmt::Display for P99s {
     }
 }
 
-type Part = fn(&mut Ground<'_>) -> Result<(), Failure>;
+type Part = fn(&mut Harness<'_>) -> Result<(), Failure>;
 
 const PARTS: [(&str, Part); 5] = [
     ("malformed", malformed::run),
@@ -122,7 +121,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     place.build(&["ringlog-loadgen", "ringlog"])?;
     let _fair = WithoutAutogroups::begin();
     let kafka = Kafka::absent();
-    let mut ground = Ground {
+    let mut harness = Harness {
         place,
         brokers: Brokers { kafka: &kafka, binaries: place.binaries() },
         loadgen: Loadgen::new(place.binaries(), Some(LOAD_CPU)),
@@ -134,10 +133,10 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         let part = PARTS.iter().find(|(known, _)| known == name);
         let (name, part) = part.ok_or_else(|| format!("--parts: there is no {name:?}"))?;
         println!("{name}:");
-        ground.promises.part = name;
-        part(&mut ground).map_err(|failure| format!("{name}: {failure}"))?;
+        harness.promises.part = name;
+        part(&mut harness).map_err(|failure| format!("{name}: {failure}"))?;
     }
-    ground.promises.report(place, &machine, pace.is_quick, "hostile")
+    harness.promises.report(place, &machine, pace.is_quick, "hostile")
 }
 
 fn pace(arguments: &Arguments) -> Pace {
@@ -155,7 +154,7 @@ fn pace(arguments: &Arguments) -> Pace {
     }
 }
 
-impl<'a> Ground<'a> {
+impl<'a> Harness<'a> {
     fn folder(&self) -> Result<TemporaryFolder, Failure> {
         TemporaryFolder::new(self.place.work(), &format!("hostile-{}", self.promises.part))
     }
@@ -210,8 +209,8 @@ impl<'a> Ground<'a> {
         self.loadgen.run("produce", setup.address(), &arguments)
     }
 
-    /// The 99th percentile of a good client's latency beside something, which may be at most twice
-    /// what it is alone. Medians of the runs: a disk shared with strangers stalls now and then.
+    /// The 99th percentile of a good client's latency under attack, which may be at most twice what
+    /// it is alone. Medians of the runs: a shared disk stalls now and then.
     fn compare_p99(&mut self, what: &str, alone: &P99s, beside: &P99s) {
         // A quick run is for machines that do other things as well.
         let noise = if self.pace.is_quick { NOISE_QUICK_US } else { NOISE_US };

@@ -29,7 +29,7 @@ const JVM_FLAGS: [&str; 7] = [
     "-XX:MaxInlineLevel=15",
     "-Djava.awt.headless=true",
 ];
-/// Of the guide, for brokers alone.
+/// Recommended JVM flags, used only for brokers.
 const BROKER_FLAGS: [&str; 4] = [
     "-XX:G1HeapRegionSize=16M",
     "-XX:MetaspaceSize=96m",

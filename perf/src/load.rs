@@ -32,7 +32,7 @@ pub struct Report {
     pub messages_per_second: f64,
     /// Millions of bytes of record batches a second.
     pub megabytes_per_second: f64,
-    /// Of the answers.
+    /// Response latency.
     pub latency: Option<Latency>,
     /// Connections made again after one was lost.
     pub reconnections: u64,
@@ -104,8 +104,8 @@ impl Loadgen {
         let mut command = self.command(workload, bootstrap, arguments);
         let output = command.stdin(Stdio::null()).output()?;
         let text = String::from_utf8_lossy(&output.stdout);
-        let said = String::from_utf8_lossy(&output.stderr);
-        let report = Report::parse(&text).map_err(|error| format!("{error}\n{said}"))?;
+        let reported = String::from_utf8_lossy(&output.stderr);
+        let report = Report::parse(&text).map_err(|error| format!("{error}\n{reported}"))?;
         Ok((output.status.success(), report))
     }
 }
@@ -132,20 +132,20 @@ impl Running {
     pub fn finish(mut self) -> Result<Option<Report>, Failure> {
         use std::io::Read as _;
         let mut text = String::new();
-        let mut said = String::new();
+        let mut reported = String::new();
         if let Some(stdout) = &mut self.child.stdout {
             stdout.read_to_string(&mut text)?;
         }
         if let Some(stderr) = &mut self.child.stderr {
-            stderr.read_to_string(&mut said)?;
+            stderr.read_to_string(&mut reported)?;
         }
         let status = self.child.wait()?;
         if !status.success() && text.is_empty() {
             return Ok(None);
         }
         if !status.success() {
-            let (text, said) = (process::tail(&text), process::tail(&said));
-            return Err(format!("a producer ended with {status}:\n{text}{said}").into());
+            let (text, reported) = (process::tail(&text), process::tail(&reported));
+            return Err(format!("a producer ended with {status}:\n{text}{reported}").into());
         }
         Report::parse(&text).map(Some)
     }

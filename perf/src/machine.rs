@@ -1,4 +1,4 @@
-//! What a number needs beside it: machine, commit, date.
+//! The context recorded with every measurement: machine, commit and date.
 
 use std::fs;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -98,10 +98,10 @@ pub fn memory_bytes() -> Result<u64, Failure> {
 
 fn commit(place: &Place) -> String {
     if place.is_built() {
-        let said = process::output_of(
+        let reported = process::output_of(
             std::process::Command::new(place.binaries().join("ringlog-loadgen")).arg("--version"),
         );
-        let commit = said.ok().and_then(|text| {
+        let commit = reported.ok().and_then(|text| {
             let (_, commit) = text.trim().rsplit_once(' ')?;
             Some(commit.trim_end_matches(')').to_string())
         });

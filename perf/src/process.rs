@@ -114,8 +114,8 @@ impl Server {
         Ok(Duration::from_secs_f64(ticks as f64 / TICKS_PER_SECOND))
     }
 
-    /// The same for the threads alive now, in nanoseconds as the scheduler counts them: for
-    /// stretches of time in which a hundredth of a second is much and no thread ends.
+    /// CPU time of the live threads, at the scheduler's nanosecond resolution. Use it for short
+    /// intervals in which no thread exits.
     pub fn running_time(&self) -> Result<Duration, Failure> {
         let mut nanoseconds = 0;
         for thread in fs::read_dir(format!("/proc/{}/task", self.id()))? {
@@ -208,7 +208,7 @@ pub fn run<S: AsRef<OsStr>>(
     output_of(Command::new(program).args(arguments))
 }
 
-/// The same command, to run only when nobody else wants its core.
+/// Wraps a command so that it runs only when its core is otherwise idle.
 pub fn at_idle_priority(command: &Command) -> Command {
     let mut idle = Command::new("chrt");
     idle.args(["--idle", "0"]).arg(command.get_program()).args(command.get_args());
@@ -222,8 +222,9 @@ pub fn output_of(command: &mut Command) -> Result<String, Failure> {
     if output.status.success() {
         return Ok(text);
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(format!("{command:?} failed ({}):\n{}{}", output.status, tail(&text), tail(&said)).into())
+    let reported = String::from_utf8_lossy(&output.stderr);
+    Err(format!("{command:?} failed ({}):\n{}{}", output.status, tail(&text), tail(&reported))
+        .into())
 }
 
 /// Both output streams in one text, as a person would see them, and whether it succeeded.

@@ -1,4 +1,4 @@
-//! What an experiment found, what it may be, and whether the promise was kept.
+//! An experiment's measurements, their limits, and whether each limit was met.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Numbers that one seed decides.
+//! A seeded pseudo-random generator.
 
 /// splitmix64: small, and the same everywhere.
 pub struct Random(u64);

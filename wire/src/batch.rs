@@ -89,7 +89,7 @@ pub enum BatchError {
     Crc {
         /// In the header.
         stored: u32,
-        /// Of the bytes.
+        /// The CRC computed from the bytes.
         computed: u32,
     },
     /// A compression number that is not Kafka's.
@@ -457,8 +457,8 @@ impl<'a> Batch<'a> {
         self.rewrite(codecs, (to, level), bytes_max, true)
     }
 
-    /// The same records, not compressed. Unlike by [`Batch::recompress`], offset deltas may have
-    /// gaps, as compaction leaves them.
+    /// Decompresses the batch. Unlike in [`Batch::recompress`], offset deltas may have gaps, as
+    /// compaction leaves them.
     pub fn open(&self, codecs: &mut Codecs, bytes_max: usize) -> Result<BatchHeader, BatchError> {
         let (_, header) = self.rewrite(codecs, (Compression::None, -1), bytes_max, false)?;
         Ok(header)

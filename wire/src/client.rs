@@ -1,4 +1,4 @@
-//! What a client adds: whole request frames.
+//! Encodes complete request frames, for clients.
 
 use crate::api::Api;
 use crate::frame;

@@ -38,7 +38,7 @@ pub struct RequestHeader<'a> {
     pub version: i16,
     /// Repeated in the response.
     pub correlation_id: i32,
-    /// Who asks, as it calls itself.
+    /// The name that the client gives itself.
     pub client_id: Option<&'a str>,
 }
 

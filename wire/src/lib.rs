@@ -1,4 +1,4 @@
-//! Kafka's wire format: bytes to meaning and back, and nothing else.
+//! Encoding and decoding of Kafka's wire format.
 //!
 //! * [`frame`] and [`header`]: where a message begins and ends, and whom it is for.
 //! * [`api`]: one module per Kafka API, each message declared once; [`records`]: the records of the

@@ -258,7 +258,7 @@ pub const fn ascend(tags: &[u32]) -> bool {
     true
 }
 
-/// Declares messages; see the module's head.
+/// Generates message structs, with their encoders and decoders, from tables of fields.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! messages {

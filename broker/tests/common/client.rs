@@ -58,7 +58,7 @@ impl Client {
         self.send_as("test", api, version, request)
     }
 
-    /// The same, under another client id.
+    /// Sends a request with the given client id, and returns its correlation id.
     pub fn send_as<Q: Message>(
         &mut self,
         client_id: &str,

@@ -1,4 +1,4 @@
-//! A reader of Prometheus' text format that takes nothing on trust, and of the broker's pages.
+//! Scrapes the broker's metrics with a strict parser of Prometheus' text format.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::{Read, Write};

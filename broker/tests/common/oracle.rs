@@ -1,5 +1,5 @@
-//! The same questions to a broker of ours and to Apache Kafka: with `RINGLOG_ORACLE=HOST:PORT` in
-//! the environment a test speaks to that broker instead of starting one.
+//! Runs a test against Ringlog or against Apache Kafka: with `RINGLOG_ORACLE=HOST:PORT` in the
+//! environment, the test connects to that broker instead of starting one.
 //!
 //! Expectations are what Apache Kafka 4.3.1 said; where Ringlog differs on purpose, a case says so.
 
@@ -15,7 +15,7 @@ use ringlog_wire::api::produce::PartitionProduceResponse;
 use super::client::{Client, Topic};
 use super::{Broker, Options, eventually, now_ms};
 
-/// Who is asked.
+/// The broker under test.
 pub struct Target {
     broker: Option<Broker>,
     address: SocketAddr,
@@ -27,7 +27,7 @@ impl Target {
         Target::start_with(Options::default())
     }
 
-    /// The same; a broker of ours is started like this.
+    /// Connects to the oracle if one is configured; otherwise starts Ringlog with these options.
     pub fn start_with(options: Options) -> Target {
         match std::env::var("RINGLOG_ORACLE") {
             Ok(address) => Target { broker: None, address: address.parse().expect("an address") },

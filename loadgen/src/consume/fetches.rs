@@ -1,4 +1,4 @@
-//! The fetches of one connection: which partitions are asked for together, and what is under way.
+//! The fetches of one connection: how partitions are grouped, and which requests are in flight.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -71,7 +71,7 @@ impl Lane {
 }
 
 /// The share of connection `index` among `count` that read the same leader's partitions.
-pub(super) fn deal(
+pub(super) fn assign_partitions(
     leader: i32,
     readers: &[Reader],
     index: usize,

@@ -1,4 +1,4 @@
-//! One partition as a consumer reads it: where it is, and what the batches it gets say.
+//! A consumer's position in one partition, and the processing of its batches.
 //!
 //! Without checks only the batch headers are looked at. With checks every batch's CRC, every
 //! message's stamp and the density of the offsets are.
@@ -27,7 +27,7 @@ pub struct Checks {
 /// What all readers of a run feed.
 #[derive(Default)]
 pub struct Watch {
-    /// Of each consumer; none when nothing is checked.
+    /// One entry per consumer; empty when checking is off.
     pub checks: Vec<Checks>,
     /// Where the producers of this process say what they sent.
     pub arrivals: Option<Rc<RefCell<Arrivals>>>,

@@ -8,7 +8,7 @@ use ringlog_wire::api;
 
 use super::Producer;
 use super::frames::Framing;
-use super::transactions::{Answered, Dialect, PRODUCE_IMPLICIT, Transactions};
+use super::transactions::{Answered, ApiVersions, PRODUCE_IMPLICIT, Transactions};
 use crate::client::{Connection, Readiness};
 use crate::control::{Control, SETTLE_PAUSE};
 use crate::error::Error;
@@ -90,8 +90,8 @@ impl Producer {
         let flow = &mut self.lanes[index].flow;
         flow.identity = Some(identity);
         flow.transactional_id = Some(id.clone());
-        let dialect = Dialect { add, end, is_implicit };
-        let transactions = Transactions::new(id, topic.clone(), dialect, requests);
+        let api_versions = ApiVersions { add, end, is_implicit };
+        let transactions = Transactions::new(id, topic.clone(), api_versions, requests);
         self.lanes[index].coordination = Some(Coordination {
             transactions,
             connection: Some(self.attach(control, index)?),
@@ -129,10 +129,10 @@ impl Producer {
         if backoff.is_waiting() {
             return;
         }
-        transactions.wonder(lane.flow.is_idle(), stopping, lane.flow.next_partitions());
+        transactions.plan_request(lane.flow.is_idle(), stopping, lane.flow.next_partitions());
         let (id, epoch) = lane.flow.identity.unwrap_or((-1, -1));
         transactions.ask(id, epoch, output);
-        if transactions.is_asked() {
+        if transactions.is_in_flight() {
             asked_at.get_or_insert(now);
         }
         while *written < output.len() && connection.is_writable() {

@@ -418,7 +418,7 @@ impl Flow {
         count
     }
 
-    /// So many bytes were written.
+    /// Records that `bytes` more bytes were written to the socket.
     pub fn sent(&mut self, bytes: usize, outcome: &mut impl Outcome) {
         self.written += bytes;
         while let Some(&at) = self.queue.front() {

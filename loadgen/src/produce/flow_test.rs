@@ -101,7 +101,7 @@ fn write(flow: &mut Flow, step: usize, seen: &mut Seen) -> Vec<u8> {
     all
 }
 
-/// Of each request: its correlation id, and of each partition the first sequence of its batch.
+/// Parses each request into its correlation id and its partitions' base sequences.
 fn requests(mut bytes: &[u8]) -> Vec<(i32, Vec<(i32, i32)>)> {
     let mut found = Vec::new();
     while !bytes.is_empty() {

@@ -23,10 +23,10 @@ pub const PRODUCE_IMPLICIT: i16 = 12;
 
 /// The versions that the coordinator speaks.
 #[derive(Clone, Copy, Debug)]
-pub struct Dialect {
-    /// Of AddPartitionsToTxn.
+pub struct ApiVersions {
+    /// The version of AddPartitionsToTxn.
     pub add: i16,
-    /// Of EndTxn.
+    /// The version of EndTxn.
     pub end: i16,
     /// Whether Produce adds partitions itself.
     pub is_implicit: bool,
@@ -57,27 +57,32 @@ pub enum Answered {
 pub struct Transactions {
     id: String,
     topic: String,
-    dialect: Dialect,
+    api_versions: ApiVersions,
     requests: u64,
     left: u64,
     added: BTreeSet<i32>,
     question: Option<Question>,
-    is_asked: bool,
+    is_in_flight: bool,
     correlation_id: i32,
 }
 
 impl Transactions {
     /// Each takes `requests` requests.
-    pub fn new(id: String, topic: String, dialect: Dialect, requests: u64) -> Transactions {
+    pub fn new(
+        id: String,
+        topic: String,
+        api_versions: ApiVersions,
+        requests: u64,
+    ) -> Transactions {
         Transactions {
             id,
             topic,
-            dialect,
+            api_versions,
             requests,
             left: requests,
             added: BTreeSet::new(),
             question: None,
-            is_asked: false,
+            is_in_flight: false,
             correlation_id: 0,
         }
     }
@@ -89,7 +94,7 @@ impl Transactions {
 
     /// Whether a request to these partitions may be begun now.
     pub fn allows(&self, mut partitions: impl Iterator<Item = i32>) -> bool {
-        let is_added = |partition| self.dialect.is_implicit || self.added.contains(&partition);
+        let is_added = |partition| self.api_versions.is_implicit || self.added.contains(&partition);
         self.question.is_none() && self.left > 0 && partitions.all(is_added)
     }
 
@@ -104,21 +109,21 @@ impl Transactions {
         self.question.is_some() || self.left < self.requests || !self.added.is_empty()
     }
 
-    /// Whether the coordinator owes an answer.
-    pub fn is_asked(&self) -> bool {
-        self.is_asked
+    /// Whether a request to the coordinator is in flight.
+    pub fn is_in_flight(&self) -> bool {
+        self.is_in_flight
     }
 
     /// What to ask next, if anything. `is_idle`: every request was acknowledged; `is_last`: no
     /// other will be begun; `next`: the partitions of the next request.
-    pub fn wonder(&mut self, is_idle: bool, is_last: bool, next: impl Iterator<Item = i32>) {
+    pub fn plan_request(&mut self, is_idle: bool, is_last: bool, next: impl Iterator<Item = i32>) {
         if self.question.is_some() {
             return;
         }
         let is_over = self.left == 0 || is_last;
         if is_over && is_idle && self.is_open() {
             self.question = Some(Question::End);
-        } else if !is_over && !self.dialect.is_implicit {
+        } else if !is_over && !self.api_versions.is_implicit {
             let missing: Vec<i32> = next.filter(|one| !self.added.contains(one)).collect();
             self.question = (!missing.is_empty()).then_some(Question::Add(missing));
         }
@@ -126,10 +131,10 @@ impl Transactions {
 
     /// The request to send, if one is due.
     pub fn ask(&mut self, producer_id: i64, producer_epoch: i16, out: &mut Vec<u8>) {
-        if self.is_asked || self.question.is_none() {
+        if self.is_in_flight || self.question.is_none() {
             return;
         }
-        self.is_asked = true;
+        self.is_in_flight = true;
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let id = self.correlation_id;
         let transactional_id = self.id.clone();
@@ -145,7 +150,7 @@ impl Transactions {
                     }],
                     ..Default::default()
                 };
-                let version = self.dialect.add;
+                let version = self.api_versions.add;
                 client::encode_request_into(&add::API, version, id, Some(CLIENT_ID), out, |out| {
                     request.write(version, out);
                 });
@@ -154,7 +159,7 @@ impl Transactions {
                 let committed = true;
                 let request =
                     end::EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
-                let version = self.dialect.end;
+                let version = self.api_versions.end;
                 client::encode_request_into(&end::API, version, id, Some(CLIENT_ID), out, |out| {
                     request.write(version, out);
                 });
@@ -164,12 +169,12 @@ impl Transactions {
 
     /// The connection to the coordinator is gone: the question will be asked again.
     pub fn lost(&mut self) {
-        self.is_asked = false;
+        self.is_in_flight = false;
     }
 
     /// One frame arrived from the coordinator, without its size. An error ends the run.
     pub fn answer(&mut self, content: &[u8]) -> Result<Answered, Error> {
-        if !std::mem::take(&mut self.is_asked) {
+        if !std::mem::take(&mut self.is_in_flight) {
             return Err(Error::protocol("the coordinator answers what it was not asked"));
         }
         match &self.question {
@@ -179,12 +184,12 @@ impl Transactions {
     }
 
     fn is_added(&mut self, content: &[u8]) -> Result<Answered, Error> {
-        let version = self.dialect.add;
+        let version = self.api_versions.add;
         let answer: add::AddPartitionsToTxnResponse = self.read(&add::API, version, content)?;
         let topics = &answer.results_by_topic_v3_and_below;
         let partitions = topics.iter().flat_map(|topic| &topic.results_by_partition);
         let codes = partitions.map(|partition| partition.partition_error_code);
-        // Those that were fine are not attempted beside one that was not, which tells why.
+        // If one partition fails, the others report OPERATION_NOT_ATTEMPTED; find the real error.
         let failed = codes
             .filter(|code| !code.is_none())
             .min_by_key(|code| (*code == ErrorCode::OperationNotAttempted, judge(*code).is_some()));
@@ -198,7 +203,7 @@ impl Transactions {
     }
 
     fn is_ended(&mut self, content: &[u8]) -> Result<Answered, Error> {
-        let version = self.dialect.end;
+        let version = self.api_versions.end;
         let answer: end::EndTxnResponse = self.read(&end::API, version, content)?;
         if !answer.error_code.is_none() {
             return self.refused("EndTxn", answer.error_code);

@@ -5,11 +5,11 @@ use ringlog_wire::header::RequestHeader;
 
 use super::*;
 
-const EXPLICIT: Dialect = Dialect { add: 3, end: 3, is_implicit: false };
-const IMPLICIT: Dialect = Dialect { add: 3, end: 5, is_implicit: true };
+const EXPLICIT: ApiVersions = ApiVersions { add: 3, end: 3, is_implicit: false };
+const IMPLICIT: ApiVersions = ApiVersions { add: 3, end: 5, is_implicit: true };
 
-fn transactions(dialect: Dialect) -> Transactions {
-    Transactions::new("id".into(), "t".into(), dialect, 2)
+fn transactions(api_versions: ApiVersions) -> Transactions {
+    Transactions::new("id".into(), "t".into(), api_versions, 2)
 }
 
 /// What is asked, as the API's name and its partitions.
@@ -70,7 +70,7 @@ fn pair() -> impl Iterator<Item = i32> {
 fn partitions_are_added_before_they_are_written_to_and_committed_after() {
     let mut one = transactions(EXPLICIT);
     assert!(!one.is_open() && !one.allows(pair()));
-    one.wonder(true, false, pair());
+    one.plan_request(true, false, pair());
     assert_eq!(asked(&mut one), Some(("AddPartitionsToTxn", vec![4, 5])));
     assert_eq!(asked(&mut one), None, "one thing at a time");
     assert_eq!(one.answer(&added(1, &[(4, OK), (5, OK)])).unwrap(), Answered::Added);
@@ -79,26 +79,26 @@ fn partitions_are_added_before_they_are_written_to_and_committed_after() {
         one.begun();
     }
     assert!(!one.allows(pair()), "two requests make a transaction");
-    one.wonder(false, false, pair());
+    one.plan_request(false, false, pair());
     assert_eq!(asked(&mut one), None, "not everything is acknowledged");
-    one.wonder(true, false, pair());
+    one.plan_request(true, false, pair());
     assert_eq!(asked(&mut one), Some(("EndTxn", vec![])));
     assert_eq!(one.answer(&ended(2, 3, OK)).unwrap(), Answered::Committed(None));
     assert!(!one.is_open());
-    one.wonder(true, false, pair());
+    one.plan_request(true, false, pair());
     assert!(asked(&mut one).is_some(), "the next transaction adds them anew");
 }
 
 #[test]
 fn newer_brokers_need_no_adding_and_tell_the_next_epoch() {
     let mut one = transactions(IMPLICIT);
-    one.wonder(true, false, pair());
+    one.plan_request(true, false, pair());
     assert_eq!(asked(&mut one), None);
     assert!(one.allows(pair()));
     one.begun();
-    one.wonder(true, false, pair());
+    one.plan_request(true, false, pair());
     assert_eq!(asked(&mut one), None, "there is room for another request");
-    one.wonder(true, true, pair());
+    one.plan_request(true, true, pair());
     assert_eq!(asked(&mut one), Some(("EndTxn", vec![])), "a run's last one is committed early");
     assert_eq!(one.answer(&ended(1, 5, OK)).unwrap(), Answered::Committed(Some((7, 2))));
 }
@@ -106,7 +106,7 @@ fn newer_brokers_need_no_adding_and_tell_the_next_epoch() {
 #[test]
 fn errors_that_pass_are_asked_again_and_others_end_the_run() {
     let mut one = transactions(EXPLICIT);
-    one.wonder(true, false, pair());
+    one.plan_request(true, false, pair());
     asked(&mut one);
     let busy = ErrorCode::ConcurrentTransactions;
     let answer = added(1, &[(4, ErrorCode::OperationNotAttempted), (5, busy)]);

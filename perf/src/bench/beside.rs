@@ -1,4 +1,4 @@
-//! What runs beside a workload: another load, or work for the disk that no broker has a part in.
+//! Background load during a workload: a second client load, or disk I/O outside the broker.
 
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};

@@ -1,4 +1,4 @@
-//! Which pictures a workload's rows make.
+//! Chooses the charts for a workload's results.
 
 use serde_json::Value;
 
@@ -114,7 +114,7 @@ fn percentiles(results: &Results, workload: &Workload, part: &str, name: &str) -
     curves(results, workload, name, &|row| curve(row.report.pointer(&at)))
 }
 
-/// The same of workloads whose reports have it in its old place.
+/// End-to-end latency by percentile, for reports in the older format.
 fn end_to_end(results: &Results, workload: &Workload) -> Plot {
     let at = "/end_to_end_latency";
     curves(results, workload, "end-to-end latency", &|row| curve(row.report.pointer(at)))

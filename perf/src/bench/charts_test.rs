@@ -1,4 +1,4 @@
-//! From reports to lines.
+//! Tests of how reports become chart lines.
 
 use serde_json::json;
 
@@ -52,7 +52,7 @@ fn sweeps_are_drawn_by_the_rate_that_was_reached() {
         ]});
     }
     let plot = sweep(&made, &made.head.experiment.workloads[0]);
-    // Of the round with the median knee, in order of rate.
+    // The points come from the round with the median knee, ordered by rate.
     let expected: [(&str, &[(f64, f64)]); 1] = [("Ringlog p99", &[(4.0, 5.0), (8.0, 7.0)])];
     assert_eq!(series_of(&plot), expected);
 }

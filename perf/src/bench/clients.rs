@@ -1,4 +1,4 @@
-//! Who makes the load: our load generator, Kafka's own tools, librdkafka.
+//! The load clients: our load generator, Kafka's own tools, and librdkafka.
 
 use std::net::SocketAddr;
 use std::process::{Command as Process, Stdio};

@@ -1,4 +1,4 @@
-//! What other people's tools print.
+//! Tests of parsing the output of external load tools.
 
 use super::*;
 

@@ -96,7 +96,7 @@ fn text(before: &Results, after: &Results, is_whole: bool) -> Result<String, Fai
 }
 
 fn is_redefined(old: &Workload, new: &Workload) -> bool {
-    old.name == new.name && !old.does_as(new)
+    old.name == new.name && !old.has_same_load(new)
 }
 
 /// The broker of a workload that is the same program in both results: the same Apache Kafka,

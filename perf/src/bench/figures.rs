@@ -146,7 +146,7 @@ pub struct Moved {
     pub messages: f64,
     /// Bytes of their record batches, each time that they were moved.
     pub bytes: f64,
-    /// Of these, those that were written; of a client that only reads, none of them is.
+    /// The part of those bytes that was produced; zero for a client that only consumes.
     pub written: f64,
     /// Requests; 0: not known.
     pub requests: f64,

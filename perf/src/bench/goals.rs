@@ -1,4 +1,4 @@
-//! How the goals stand: each with what was measured of it.
+//! Evaluates each performance goal against the measurements.
 
 use std::fmt::Write;
 
@@ -9,11 +9,11 @@ use crate::table::{Spread, significant};
 
 /// What became of a goal on one workload.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Standing {
+pub enum GoalStatus {
     /// The median meets it, and so do most pairs.
     Met,
     /// The median meets it or not, and the rounds disagree so far that it may be chance.
-    Unsure(bool),
+    Inconclusive(bool),
     /// The median does not meet it.
     Missed,
     /// Neither does that of a bare program with the same limit, which is this.
@@ -22,28 +22,28 @@ pub enum Standing {
     Unmeasured,
 }
 
-impl Standing {
+impl GoalStatus {
     /// For tables.
     pub fn text(self) -> String {
         match self {
-            Standing::Met => "met".into(),
-            Standing::Unsure(true) => "met, rounds differ".into(),
-            Standing::Unsure(false) => "MISSED, rounds differ".into(),
-            Standing::Missed => "MISSED".into(),
-            Standing::Beyond(limit) => {
+            GoalStatus::Met => "met".into(),
+            GoalStatus::Inconclusive(true) => "met, rounds differ".into(),
+            GoalStatus::Inconclusive(false) => "MISSED, rounds differ".into(),
+            GoalStatus::Missed => "MISSED".into(),
+            GoalStatus::Beyond(limit) => {
                 format!("beyond this machine: a bare program {} ×", significant(limit))
             }
-            Standing::Unmeasured => "not measured".into(),
+            GoalStatus::Unmeasured => "not measured".into(),
         }
     }
 
     /// Whether the median meets it.
     pub fn is_met(self) -> bool {
-        matches!(self, Standing::Met | Standing::Unsure(true))
+        matches!(self, GoalStatus::Met | GoalStatus::Inconclusive(true))
     }
 
     fn is_missed(self) -> bool {
-        matches!(self, Standing::Missed | Standing::Unsure(false))
+        matches!(self, GoalStatus::Missed | GoalStatus::Inconclusive(false))
     }
 }
 
@@ -57,7 +57,7 @@ pub struct Judged<'a> {
     /// The ratio of medians (or the median), and the range of the rounds.
     pub found: Option<Spread>,
     /// What that means.
-    pub standing: Standing,
+    pub status: GoalStatus,
 }
 
 impl Judged<'_> {
@@ -88,9 +88,9 @@ impl Judged<'_> {
 
 /// How many are met, in a sentence.
 pub fn tally(judged: &[Judged<'_>]) -> String {
-    let met = judged.iter().filter(|one| one.standing.is_met()).count();
-    let unknown = judged.iter().filter(|one| one.standing == Standing::Unmeasured).count();
-    let beyond = judged.iter().filter(|one| matches!(one.standing, Standing::Beyond(_))).count();
+    let met = judged.iter().filter(|one| one.status.is_met()).count();
+    let unknown = judged.iter().filter(|one| one.status == GoalStatus::Unmeasured).count();
+    let beyond = judged.iter().filter(|one| matches!(one.status, GoalStatus::Beyond(_))).count();
     let mut text = format!("{met} of {} met", judged.len());
     if beyond > 0 {
         let _ = write!(text, ", {beyond} beyond what a bare program reaches on this machine");
@@ -107,14 +107,14 @@ pub fn judge(results: &Results) -> Vec<Judged<'_>> {
     for goal in &results.head.experiment.goals {
         for workload in &goal.workloads {
             let found = found(results, goal, workload);
-            let standing = found.map_or(Standing::Unmeasured, |found| standing(goal, found));
-            let standing = match limit(results, goal, workload) {
-                Some(limit) if standing.is_missed() && !is_within(goal, limit) => {
-                    Standing::Beyond(limit)
+            let status = found.map_or(GoalStatus::Unmeasured, |found| status(goal, found));
+            let status = match limit(results, goal, workload) {
+                Some(limit) if status.is_missed() && !is_within(goal, limit) => {
+                    GoalStatus::Beyond(limit)
                 }
-                _ => standing,
+                _ => status,
             };
-            all.push(Judged { goal, workload, found, standing });
+            all.push(Judged { goal, workload, found, status });
         }
     }
     all
@@ -162,13 +162,13 @@ fn is_within(goal: &Goal, value: f64) -> bool {
         && goal.at_most.is_none_or(|most| value <= most)
 }
 
-fn standing(goal: &Goal, found: Spread) -> Standing {
+fn status(goal: &Goal, found: Spread) -> GoalStatus {
     let is_met = is_within(goal, found.median);
     let is_split = is_within(goal, found.low) != is_within(goal, found.high);
     match (is_met, is_split) {
-        (_, true) => Standing::Unsure(is_met),
-        (true, false) => Standing::Met,
-        (false, false) => Standing::Missed,
+        (_, true) => GoalStatus::Inconclusive(is_met),
+        (true, false) => GoalStatus::Met,
+        (false, false) => GoalStatus::Missed,
     }
 }
 
@@ -177,27 +177,27 @@ mod tests {
     use super::*;
     use crate::bench::results::tests::{TWO, nothing_of, push, results};
 
-    fn judged(goal: &str, ours: &[f64], theirs: &[f64]) -> (Standing, String, String) {
+    fn judged(goal: &str, ours: &[f64], theirs: &[f64]) -> (GoalStatus, String, String) {
         let text = format!("{TWO}[[goal]]\ntext = 'a goal'\nworkloads = ['work']\n{goal}");
         let values = [("ringlog", ours), ("kafka", theirs)];
         let results = results(&text, "p99_us", &values);
         let all = judge(&results);
         assert_eq!(all.len(), 1);
-        (all[0].standing, all[0].measured(), all[0].wanted())
+        (all[0].status, all[0].measured(), all[0].wanted())
     }
 
     #[test]
     fn goals_are_met_missed_or_in_doubt() {
         let ratio = "figure = 'p99_us'\nagainst = 'kafka'\nat-most = 0.5\n";
         let theirs = [100.0, 100.0, 100.0];
-        for (ours, standing) in [
-            (&[40.0, 45.0, 49.0][..], Standing::Met),
-            (&[60.0, 61.0, 62.0][..], Standing::Missed),
-            (&[40.0, 45.0, 60.0][..], Standing::Unsure(true)),
-            (&[40.0, 55.0, 60.0][..], Standing::Unsure(false)),
-            (&[][..], Standing::Unmeasured),
+        for (ours, status) in [
+            (&[40.0, 45.0, 49.0][..], GoalStatus::Met),
+            (&[60.0, 61.0, 62.0][..], GoalStatus::Missed),
+            (&[40.0, 45.0, 60.0][..], GoalStatus::Inconclusive(true)),
+            (&[40.0, 55.0, 60.0][..], GoalStatus::Inconclusive(false)),
+            (&[][..], GoalStatus::Unmeasured),
         ] {
-            assert_eq!(judged(ratio, ours, &theirs).0, standing, "{ours:?}");
+            assert_eq!(judged(ratio, ours, &theirs).0, status, "{ours:?}");
         }
     }
 
@@ -212,12 +212,12 @@ mod tests {
             let values = [("ringlog", &[ours][..]), ("kafka", &[100.0]), ("ceiling", &[bare])];
             let results = results(&text, "p99_us", &values);
             let all = judge(&results);
-            (all[0].standing, tally(&all))
+            (all[0].status, tally(&all))
         };
-        assert_eq!(of(40.0, 90.0).0, Standing::Met, "whatever the bare server does");
-        assert_eq!(of(60.0, 30.0).0, Standing::Missed);
-        let (standing, tally) = of(95.0, 90.0);
-        assert_eq!(standing, Standing::Beyond(0.9));
+        assert_eq!(of(40.0, 90.0).0, GoalStatus::Met, "whatever the bare server does");
+        assert_eq!(of(60.0, 30.0).0, GoalStatus::Missed);
+        let (status, tally) = of(95.0, 90.0);
+        assert_eq!(status, GoalStatus::Beyond(0.9));
         assert_eq!(tally, "0 of 1 met, 1 beyond what a bare program reaches on this machine.");
     }
 
@@ -229,15 +229,15 @@ mod tests {
                     beside-disk = { operation = 'read', block-bytes = 4096, depth = 2 }\n\
                     [[goal]]\ntext = 'calm'\nworkloads = ['beside']\nfigure = 'p99_us'\n\
                     against-workload = 'alone'\nlimit = 'bare'\nat-most = 1.5\n";
-        let standing = |bare: f64| {
+        let status = |bare: f64| {
             let mut results = nothing_of(text);
             push(&mut results, ("alone", "ringlog"), "p99_us", &[10.0, 10.0, 10.0]);
             push(&mut results, ("beside", "ringlog"), "p99_us", &[12.0, 30.0, 31.0]);
             push(&mut results, ("bare", "echo"), "p99_us", &[bare]);
-            judge(&results)[0].standing
+            judge(&results)[0].status
         };
-        assert_eq!(standing(25.0), Standing::Beyond(2.5));
-        assert_eq!(standing(14.0), Standing::Unsure(false));
+        assert_eq!(status(25.0), GoalStatus::Beyond(2.5));
+        assert_eq!(status(14.0), GoalStatus::Inconclusive(false));
     }
 
     #[test]
@@ -254,8 +254,8 @@ mod tests {
     #[test]
     fn absolute_goals_have_units() {
         let goal = "figure = 'p99_us'\nat-least = 1500.0\n";
-        let (standing, measured, wanted) = judged(goal, &[2000.0], &[]);
-        assert_eq!(standing, Standing::Met);
+        let (status, measured, wanted) = judged(goal, &[2000.0], &[]);
+        assert_eq!(status, GoalStatus::Met);
         assert_eq!((measured.as_str(), wanted.as_str()), ("2.00 p99 ms", "≥ 1.50"));
     }
 }

@@ -309,11 +309,11 @@ fn draw_series(svg: &mut String, frame: &Frame, series: &Series) {
 pub fn opened(width: f64, height: f64, title: &str, is_alone: bool) -> String {
     let title = escaped(title);
     let style = if is_alone { format!("<style>{STYLE}</style>") } else { String::new() };
-    let ground =
+    let harness =
         if is_alone { "<rect class=\"ground\" width=\"100%\" height=\"100%\"/>" } else { "" };
     format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \
-         width=\"{width}\" height=\"{height}\" role=\"img\" aria-label=\"{title}\">{style}{ground}"
+         width=\"{width}\" height=\"{height}\" role=\"img\" aria-label=\"{title}\">{style}{harness}"
     )
 }
 

@@ -1,4 +1,4 @@
-//! Where things stand in a picture.
+//! Tests of plot layout.
 
 use super::*;
 use crate::table::Spread;

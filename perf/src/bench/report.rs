@@ -142,14 +142,14 @@ fn goal_table(judged: &[Judged<'_>]) -> Option<Table> {
             one.workload.to_string(),
             one.wanted(),
             one.measured(),
-            one.standing.text(),
+            one.status.text(),
         ]);
     }
     (!judged.is_empty()).then_some(table)
 }
 
 /// How runs were made, in one paragraph.
-fn manner(results: &Results) -> String {
+fn run_policy(results: &Results) -> String {
     let mut rounds: Vec<u32> = results.workloads().map(|one| results.rounds(one)).collect();
     rounds.sort_unstable();
     rounds.dedup();
@@ -202,7 +202,7 @@ pub fn markdown(results: &Results, pictures: &[String]) -> String {
         "{}\n\n{}\n\n{}\n\n`{}` · rows in `rows.jsonl` · all of it with curves in `report.html`\n",
         head.experiment.about,
         head.machine.line(),
-        manner(results),
+        run_policy(results),
         head.command
     );
     if pictures.iter().any(|name| name == "overview.svg") {
@@ -252,7 +252,7 @@ fn page(results: &Results, overview: Option<String>, parts: &[(&Workload, Vec<Ch
     }
     paragraph(&head.experiment.about);
     paragraph(&head.machine.line());
-    paragraph(&manner(results));
+    paragraph(&run_policy(results));
     if let Some(overview) = overview {
         let _ = writeln!(html, "<div class=\"pictures\">{overview}</div>");
     }

@@ -1,5 +1,5 @@
-//! Rounds: each one runs a workload on every broker, in an order that turns around from round to
-//! round, so that what drifts drifts for all.
+//! Runs the rounds of an experiment. Each round runs a workload on every broker; the order
+//! alternates between rounds so that drift affects all brokers equally.
 //!
 //! All rounds of one workload follow each other: a pair is minutes apart at most. Before them,
 //! Apache Kafka is run until it is no longer getting faster, and one short run of each broker is
@@ -22,7 +22,8 @@ use crate::process;
 
 /// A score that is at most this much above the best so far is no rise.
 const RISE_MAX: f64 = 1.03;
-/// So many windows without a rise, and a broker is warm: one alone may be the machine's bad moment.
+/// A broker counts as warm after this many windows without improvement; a single one could be
+/// noise.
 const WINDOWS_WITHOUT_RISE: u32 = 3;
 /// As many does a new JVM get in any case: in a bad minute its rate stands still long before it is
 /// warm (1.4 M messages a second after 8 of them, 2.3 M after 16).
@@ -36,7 +37,7 @@ const REST_WAIT: Duration = Duration::from_secs(5);
 
 /// How an experiment is to be run.
 #[derive(Clone, Copy, Debug)]
-pub struct Manner {
+pub struct RunPolicy {
     /// The first warm-up window for Kafka, which then is its workload's only one.
     pub first_window: Option<Pace>,
     /// What that gives is Kafka's first round: there is no time for both.
@@ -55,7 +56,7 @@ pub struct Manner {
 pub struct Runner<'a> {
     fleet: Fleet<'a>,
     clients: Clients<'a>,
-    manner: Manner,
+    run_policy: RunPolicy,
     folder: &'a Path,
     topics: u32,
     begun: Instant,
@@ -68,11 +69,11 @@ impl<'a> Runner<'a> {
     pub fn new(
         fleet: Fleet<'a>,
         clients: Clients<'a>,
-        manner: Manner,
+        run_policy: RunPolicy,
         folder: &'a Path,
         results: Results,
     ) -> Self {
-        Self { fleet, clients, manner, folder, topics: 0, begun: Instant::now(), results }
+        Self { fleet, clients, run_policy, folder, topics: 0, begun: Instant::now(), results }
     }
 
     /// Runs it all. A workload that fails is left at that, and the next one begins.
@@ -120,7 +121,7 @@ impl<'a> Runner<'a> {
     }
 
     fn is_out_of_time(&self) -> bool {
-        self.manner.time_max.is_some_and(|time_max| self.begun.elapsed() > time_max)
+        self.run_policy.time_max.is_some_and(|time_max| self.begun.elapsed() > time_max)
     }
 
     /// What comes before the first round: warmth and counts.
@@ -133,7 +134,7 @@ impl<'a> Runner<'a> {
             }
         }
         for broker in brokers {
-            if is_countable(workload, broker) && self.manner.counts_syscalls {
+            if is_countable(workload, broker) && self.run_policy.counts_syscalls {
                 self.count(workload, broker)?;
             }
         }
@@ -155,20 +156,21 @@ impl<'a> Runner<'a> {
         let windows_max = match workload.command {
             Command::Rest => 0,
             Command::JavaEndToEnd | Command::JavaConsumer | Command::Sweep => 1,
-            _ if self.manner.first_window.is_some() => 1,
-            _ => self.manner.windows_max,
+            _ if self.run_policy.first_window.is_some() => 1,
+            _ => self.run_policy.windows_max,
         };
-        let pace = self.manner.first_window.take().unwrap_or(self.manner.window);
-        let mut warmth = Warmth::default();
+        let pace = self.run_policy.first_window.take().unwrap_or(self.run_policy.window);
+        let mut warm_up_state = WarmUp::default();
         let windows_min = if self.fleet.is_kept(broker) { 0 } else { FRESH_WINDOWS_MIN };
         for window in 1..=windows_max {
             let plain = workload.alone();
             let (figures, outcome) = self.sample(&plain, broker, pace, false)?;
             eprintln!("  {} warms up: {}", broker.title, line(&figures));
-            if std::mem::take(&mut self.manner.first_window_counts) {
+            if std::mem::take(&mut self.run_policy.first_window_counts) {
                 return self.keep(workload, broker, 1, figures, outcome);
             }
-            let is_warm = warmth.is_there(score(workload, &figures)) && window >= windows_min;
+            let is_warm =
+                warm_up_state.is_there(score(workload, &figures)) && window >= windows_min;
             if is_warm || self.is_out_of_time() {
                 break;
             }
@@ -182,7 +184,7 @@ impl<'a> Runner<'a> {
         figures.retain(|name, _| name.starts_with("syscalls_"));
         if figures.is_empty() {
             eprintln!("  system calls cannot be counted here; their columns stay out");
-            self.manner.counts_syscalls = false;
+            self.run_policy.counts_syscalls = false;
             return Ok(());
         }
         self.keep(workload, broker, 0, figures, Outcome::default())
@@ -343,12 +345,12 @@ fn is_countable(workload: &Workload, broker: &Broker) -> bool {
 
 /// How a broker's score has risen.
 #[derive(Default)]
-struct Warmth {
+struct WarmUp {
     best: f64,
     windows_without_rise: u32,
 }
 
-impl Warmth {
+impl WarmUp {
     /// Whether it no longer rises, now that another window gave this.
     fn is_there(&mut self, score: f64) -> bool {
         let rose = score > self.best * RISE_MAX;
@@ -422,9 +424,9 @@ mod tests {
 
     #[test]
     fn a_broker_is_warm_when_three_windows_in_a_row_were_no_better() {
-        let mut warmth = Warmth::default();
+        let mut warm_up_state = WarmUp::default();
         let scores = [10.0, 20.0, 15.0, 19.0, 25.0, 25.5, 20.0, 25.7];
-        let warm: Vec<bool> = scores.map(|score| warmth.is_there(score)).into();
+        let warm: Vec<bool> = scores.map(|score| warm_up_state.is_there(score)).into();
         assert_eq!(warm, [false, false, false, false, false, false, false, true]);
     }
 

@@ -1,4 +1,4 @@
-//! What an experiment file says, read, completed and checked.
+//! Parses and validates an experiment file, and fills in its defaults.
 //!
 //! ```toml
 //! about = "One line for the report."
@@ -96,7 +96,7 @@ pub struct Broker {
     pub address: Option<SocketAddr>,
 }
 
-/// Who makes the load, and what it does.
+/// The load client and its mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Command {
@@ -161,8 +161,8 @@ pub enum DiskOperation {
     WriteThrough,
     /// Writes, `depth` at a time, then fdatasync.
     WriteFlush,
-    /// The same into allocated space that was never written, as a log does: the file system has to
-    /// note what is written now.
+    /// Writes and fdatasync into preallocated, unwritten space, as a log does. The file system must
+    /// also update its extent metadata.
     AppendFlush,
     /// Single writes into written space at a fixed rate, each with its latency from the time that
     /// it was meant to begin: what any broker on this disk adds to.
@@ -181,7 +181,7 @@ pub struct Workload {
     /// The heading it stands under; filled in from the file.
     #[serde(default)]
     pub section: String,
-    /// Who makes the load.
+    /// The load client and its mode.
     pub command: Command,
     /// Arguments for it.
     #[serde(default)]
@@ -236,8 +236,8 @@ impl Workload {
     }
 
     /// Whether what it does to a broker is the same, however often and for how long.
-    pub fn does_as(&self, other: &Self) -> bool {
-        let deed = |workload: &Self| Self {
+    pub fn has_same_load(&self, other: &Self) -> bool {
+        let load_only = |workload: &Self| Self {
             title: String::new(),
             section: String::new(),
             options: words(&workload.options),
@@ -249,10 +249,10 @@ impl Workload {
             kafka_warmup: 0,
             ..workload.clone()
         };
-        deed(self) == deed(other)
+        load_only(self) == load_only(other)
     }
 
-    /// The same with nothing beside it and nobody who stops the broker.
+    /// This workload without background load and without stopping the broker.
     pub fn alone(&self) -> Self {
         Self { stall_ms: 0, beside: String::new(), beside_disk: None, ..self.clone() }
     }
@@ -344,7 +344,7 @@ pub struct Experiment {
     pub name: String,
     /// One line for the report.
     pub about: String,
-    /// Those that some workload names.
+    /// The brokers that at least one workload uses.
     pub brokers: Vec<Broker>,
     /// In the order in which they run.
     pub workloads: Vec<Workload>,

@@ -1,4 +1,4 @@
-//! Files as they should and should not be.
+//! Tests of valid and invalid experiment files.
 
 use super::*;
 

@@ -16,11 +16,11 @@ const VALUES_MAX: usize = 40;
 pub enum Verdict {
     /// It is larger than noise, and this way.
     Higher,
-    /// The same, the other way.
+    /// Lower by more than noise.
     Lower,
     /// It may be noise, or is too small to matter.
     Same,
-    /// So few runs could not tell, whatever they had been.
+    /// There are too few runs for any difference to be significant.
     TooFew,
 }
 

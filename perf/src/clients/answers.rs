@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::program::{Outcome, Said};
+use super::program::{CheckResults, Outcome};
 use crate::Failure;
 use crate::place::Place;
 use crate::process;
@@ -60,14 +60,18 @@ pub fn of_kafka(place: &Place) -> Result<Answers, Failure> {
 
 /// Keeps what Kafka answered now; what was not asked stays as it was, but for checks that clients
 /// which play all of theirs no longer have.
-pub fn keep(place: &Place, said: &BTreeMap<String, Said>, is_whole: bool) -> Result<(), Failure> {
+pub fn keep(
+    place: &Place,
+    reported: &BTreeMap<String, CheckResults>,
+    is_whole: bool,
+) -> Result<(), Failure> {
     let mut answers = of_kafka(place)?;
-    for (client, said) in said {
+    for (client, reported) in reported {
         let kept = answers.entry(client.clone()).or_default();
         if is_whole {
             kept.clear();
         }
-        for (check, line) in said {
+        for (check, line) in reported {
             let answer = Answer { result: line.result, answer: line.answer.clone() };
             kept.insert(check.clone(), answer);
         }
@@ -90,20 +94,20 @@ pub fn compare(
     kafka: &Answers,
     listed: &[Difference],
     is_seen: &mut [bool],
-    said: &BTreeMap<String, Said>,
+    reported: &BTreeMap<String, CheckResults>,
     is_whole: bool,
 ) -> Vec<String> {
-    let mut complaints = Vec::new();
-    for (client, said) in said {
+    let mut problems = Vec::new();
+    for (client, reported) in reported {
         let of_kafka = kafka.get(client);
-        let is_unsaid = |check: &&String| is_whole && !said.contains_key(*check);
+        let is_unsaid = |check: &&String| is_whole && !reported.contains_key(*check);
         for check in of_kafka.into_iter().flat_map(BTreeMap::keys).filter(is_unsaid) {
-            complaints.push(format!("{client} {check}: said nothing of it"));
+            problems.push(format!("{client} {check}: said nothing of it"));
         }
-        for line in said.values().filter(|line| line.result != Outcome::Fail) {
+        for line in reported.values().filter(|line| line.result != Outcome::Fail) {
             let place = format!("{client} {}", line.check);
-            let Some(answer) = of_kafka.and_then(|said| said.get(&line.check)) else {
-                complaints.push(format!("{place}: Kafka was not asked (--server kafka)"));
+            let Some(answer) = of_kafka.and_then(|reported| reported.get(&line.check)) else {
+                problems.push(format!("{place}: Kafka was not asked (--server kafka)"));
                 continue;
             };
             if (answer.result, &answer.answer) == (line.result, &line.answer) {
@@ -117,29 +121,29 @@ pub fn compare(
             };
             match listed.iter().position(is_this) {
                 Some(index) => is_seen[index] = true,
-                None => complaints.push(format!(
+                None => problems.push(format!(
                     "{place}: Kafka: {:?} {:?}; Ringlog: {:?} {:?}",
                     answer.result, answer.answer, line.result, line.answer
                 )),
             }
         }
     }
-    complaints
+    problems
 }
 
 /// Complaints about listed differences that a whole run did not show, or that give no reason.
 pub fn stale(listed: &[Difference], is_seen: &[bool]) -> Vec<String> {
-    let mut complaints = Vec::new();
+    let mut problems = Vec::new();
     for (difference, is_seen) in listed.iter().zip(is_seen) {
         let place = format!("differences.toml: {} {}", difference.client, difference.check);
         if !is_seen {
-            complaints.push(format!("{place}: no longer so"));
+            problems.push(format!("{place}: no longer so"));
         }
         if difference.why.trim().is_empty() {
-            complaints.push(format!("{place}: no reason given"));
+            problems.push(format!("{place}: no reason given"));
         }
     }
-    complaints
+    problems
 }
 
 #[cfg(test)]
@@ -147,14 +151,14 @@ mod tests {
     use super::*;
     use crate::clients::program::Line;
 
-    fn said(answer: &str) -> BTreeMap<String, Said> {
+    fn reported(answer: &str) -> BTreeMap<String, CheckResults> {
         let line = Line {
             check: "nulls".into(),
             result: Outcome::Pass,
             detail: String::new(),
             answer: answer.into(),
         };
-        BTreeMap::from([("kcat".to_string(), Said::from([("nulls".to_string(), line)]))])
+        BTreeMap::from([("kcat".to_string(), CheckResults::from([("nulls".to_string(), line)]))])
     }
 
     fn kafka(answer: &str) -> Answers {
@@ -168,26 +172,27 @@ mod tests {
     #[test]
     fn only_listed_differences_are_borne_and_must_be_seen() {
         let listed = toml::from_str::<DifferenceFile>(LISTED).unwrap().difference;
-        for (of_kafka, of_ringlog, complaints, stale_count) in
+        for (of_kafka, of_ringlog, problems, stale_count) in
             [("a", "b", 0, 0), ("a", "a", 0, 1), ("a", "c", 1, 1), ("c", "b", 1, 1)]
         {
             let mut is_seen = [false];
-            let found = compare(&kafka(of_kafka), &listed, &mut is_seen, &said(of_ringlog), true);
+            let found =
+                compare(&kafka(of_kafka), &listed, &mut is_seen, &reported(of_ringlog), true);
             let place = format!("{of_kafka} {of_ringlog}");
-            assert_eq!(found.len(), complaints, "{place}: {found:?}");
+            assert_eq!(found.len(), problems, "{place}: {found:?}");
             assert_eq!(stale(&listed, &is_seen).len(), stale_count, "{place}");
         }
     }
 
     #[test]
     fn what_kafka_was_not_asked_is_a_complaint() {
-        let found = compare(&Answers::new(), &[], &mut [], &said("a"), true);
+        let found = compare(&Answers::new(), &[], &mut [], &reported("a"), true);
         assert!(found[0].contains("not asked"), "{found:?}");
     }
 
     #[test]
     fn what_only_kafka_was_asked_is_a_complaint() {
-        let nothing = BTreeMap::from([("kcat".to_string(), Said::new())]);
+        let nothing = BTreeMap::from([("kcat".to_string(), CheckResults::new())]);
         assert_eq!(compare(&kafka("a"), &[], &mut [], &nothing, false).len(), 0);
         let found = compare(&kafka("a"), &[], &mut [], &nothing, true);
         assert_eq!(found, ["kcat nulls: said nothing of it"]);

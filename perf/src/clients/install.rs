@@ -23,12 +23,12 @@ pub fn programs(place: &Place, kafka: &Kafka, wanted: &[String]) -> Result<Vec<P
     if let Some(name) = wanted.iter().find(|name| !MAKERS.iter().any(|(known, _)| known == name)) {
         return Err(format!("no such client: {name}").into());
     }
-    let workshop = &Workshop::new(place, kafka);
+    let installer = &Installer::new(place, kafka);
     let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name);
     let made: Vec<Result<Program, String>> = thread::scope(|scope| {
         let begin = |(name, make): (&'static str, Make)| {
             scope.spawn(move || {
-                let made = make(workshop).map_err(|failure| format!("client {name}: {failure}"));
+                let made = make(installer).map_err(|failure| format!("client {name}: {failure}"));
                 let (version, command) = made?;
                 let has_scenario = name != KAFKA_CLI;
                 let is_alone = ALONE.contains(&name);
@@ -53,9 +53,9 @@ pub struct ExactlyOnce {
 /// Brings the programs of `exactly-once` up to date.
 pub fn exactly_once(place: &Place) -> Result<ExactlyOnce, Failure> {
     let kafka = Kafka::absent();
-    let workshop = Workshop::new(place, &kafka);
-    let class_path = workshop.compiled("exactly-once")?;
-    let (_, python) = workshop.python("confluent-kafka", "exactly_once.py")?;
+    let installer = Installer::new(place, &kafka);
+    let class_path = installer.compiled("exactly-once")?;
+    let (_, python) = installer.python("confluent-kafka", "exactly_once.py")?;
     Ok(ExactlyOnce { class_path, python })
 }
 
@@ -63,20 +63,20 @@ pub fn exactly_once(place: &Place) -> Result<ExactlyOnce, Failure> {
 type Made = Result<(String, Vec<String>), Failure>;
 
 /// How a client's program comes about.
-type Make = fn(&Workshop<'_>) -> Made;
+type Make = fn(&Installer<'_>) -> Made;
 
 /// The clients in the order of reports.
 const MAKERS: [(&str, Make); 10] = [
     ("kcat", |_| Ok((kcat_version()?, Vec::new()))),
-    ("rdkafka", |workshop| workshop.rdkafka()),
-    ("confluent-kafka", |workshop| workshop.python("confluent-kafka", "confluent.py")),
-    ("kafka-python", |workshop| workshop.python("kafka-python", "kafka_python.py")),
-    ("aiokafka", |workshop| workshop.python("aiokafka", "aiokafka_client.py")),
-    ("kafkajs", |workshop| workshop.kafkajs()),
-    ("franz-go", |workshop| workshop.go("franz-go", "github.com/twmb/franz-go v")),
-    ("sarama", |workshop| workshop.go("sarama", "github.com/IBM/sarama v")),
-    ("java", |workshop| workshop.java()),
-    (KAFKA_CLI, |workshop| workshop.kafka_cli()),
+    ("rdkafka", |installer| installer.rdkafka()),
+    ("confluent-kafka", |installer| installer.python("confluent-kafka", "confluent.py")),
+    ("kafka-python", |installer| installer.python("kafka-python", "kafka_python.py")),
+    ("aiokafka", |installer| installer.python("aiokafka", "aiokafka_client.py")),
+    ("kafkajs", |installer| installer.kafkajs()),
+    ("franz-go", |installer| installer.go("franz-go", "github.com/twmb/franz-go v")),
+    ("sarama", |installer| installer.go("sarama", "github.com/IBM/sarama v")),
+    ("java", |installer| installer.java()),
+    (KAFKA_CLI, |installer| installer.kafka_cli()),
 ];
 
 /// Kafka's own command line classes.
@@ -85,7 +85,7 @@ pub const KAFKA_CLI: &str = "kafka-cli";
 /// They change settings of the whole broker, for a moment.
 const ALONE: [&str; 3] = ["franz-go", "java", KAFKA_CLI];
 
-struct Workshop<'a> {
+struct Installer<'a> {
     place: &'a Place,
     kafka: &'a Kafka,
     /// `perf/clients`.
@@ -94,7 +94,7 @@ struct Workshop<'a> {
     python: Mutex<()>,
 }
 
-impl<'a> Workshop<'a> {
+impl<'a> Installer<'a> {
     fn new(place: &'a Place, kafka: &'a Kafka) -> Self {
         Self { place, kafka, sources: place.root().join("perf/clients"), python: Mutex::new(()) }
     }
@@ -192,7 +192,7 @@ impl<'a> Workshop<'a> {
 
 const JVM: [&str; 4] = ["java", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp"];
 
-impl Workshop<'_> {
+impl Installer<'_> {
     /// The Java producer, consumer and Admin client.
     fn java(&self) -> Made {
         let path = self.compiled("java")?;

@@ -1,4 +1,4 @@
-//! kcat plays the checks too: a command line for each, and what it prints.
+//! Runs the client checks with kcat: one command line per check, and its expected output.
 //!
 //! It makes no topics, so they are made at first use, with the broker's number of partitions; those
 //! that must differ are made by Kafka's tool before. What a shell user cannot ask of kcat is
@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::kcat_group;
-use super::program::{CHECKS, Line, Outcome, Said, Visit, failed};
+use super::program::{CHECKS, CheckResults, Line, Outcome, Visit, failed};
 use crate::Failure;
 use crate::kafka::Kafka;
 use crate::kcat;
@@ -41,7 +41,7 @@ struct Kcat<'a> {
 }
 
 /// Plays all wanted checks.
-pub fn run(kafka: &Kafka, visit: &Visit<'_>) -> Said {
+pub fn run(kafka: &Kafka, visit: &Visit<'_>) -> CheckResults {
     let kcat = Kcat { visit, kafka };
     let line_of = |check: &str| {
         let (result, detail, answer) = match kcat.play(check) {

@@ -1,4 +1,4 @@
-//! Client programs: started with a time limit, and what they say.
+//! Runs client programs with a time limit and parses their results.
 //!
 //! The contract: `PROGRAM --bootstrap HOST:PORT --prefix PREFIX` plays the checks of [`CHECKS`] and
 //! prints a JSON object for each, one a line (see [`Line`]); its topics begin with the prefix; it
@@ -149,7 +149,7 @@ pub struct Line {
 }
 
 /// What one client says of each check, by its name.
-pub type Said = BTreeMap<String, Line>;
+pub type CheckResults = BTreeMap<String, Line>;
 
 /// A client as it is started.
 pub struct Program {
@@ -183,17 +183,17 @@ impl Visit<'_> {
 }
 
 /// Runs a client program to its end and returns a line for each wanted check.
-pub fn run(program: &Program, visit: &Visit<'_>) -> Said {
-    let mut said = Said::new();
-    let ended = play(program, visit, &mut said);
+pub fn run(program: &Program, visit: &Visit<'_>) -> CheckResults {
+    let mut reported = CheckResults::new();
+    let ended = play(program, visit, &mut reported);
     let trouble = ended.as_ref().err().map_or("said nothing of it".into(), ToString::to_string);
     for check in CHECKS.iter().filter(|check| program.has_scenario && visit.wants(check)) {
-        said.entry((*check).to_string()).or_insert_with(|| failed(check, &trouble));
+        reported.entry((*check).to_string()).or_insert_with(|| failed(check, &trouble));
     }
-    if ended.is_err() && !said.values().any(|line| line.result == Outcome::Fail) {
-        said.insert(END.to_string(), failed(END, &trouble));
+    if ended.is_err() && !reported.values().any(|line| line.result == Outcome::Fail) {
+        reported.insert(END.to_string(), failed(END, &trouble));
     }
-    said
+    reported
 }
 
 /// A failure as a line.
@@ -202,7 +202,7 @@ pub fn failed(check: &str, detail: &str) -> Line {
     Line { check, result: Outcome::Fail, detail, answer: String::new() }
 }
 
-fn play(program: &Program, visit: &Visit<'_>, said: &mut Said) -> Result<(), Failure> {
+fn play(program: &Program, visit: &Visit<'_>, reported: &mut CheckResults) -> Result<(), Failure> {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL"]).args(&program.command);
     command.args(["--bootstrap", &visit.address.to_string(), "--prefix", program.name]);
@@ -218,15 +218,15 @@ fn play(program: &Program, visit: &Visit<'_>, said: &mut Said) -> Result<(), Fai
         if !is_known(&line.check) {
             return Err(format!("speaks of an unknown check: {}", line.check).into());
         }
-        if said.insert(line.check.clone(), line.clone()).is_some() {
+        if reported.insert(line.check.clone(), line.clone()).is_some() {
             return Err(format!("speaks twice of {}", line.check).into());
         }
     }
-    let complaints = fs::read_to_string(&errors)?;
+    let problems = fs::read_to_string(&errors)?;
     match status? {
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(format!("ended with {status}: {}", process::tail(&complaints)).into()),
-        None => Err(format!("not done after {TIME_MAX:?}: {}", process::tail(&complaints)).into()),
+        Some(status) => Err(format!("ended with {status}: {}", process::tail(&problems)).into()),
+        None => Err(format!("not done after {TIME_MAX:?}: {}", process::tail(&problems)).into()),
     }
 }
 
@@ -257,7 +257,7 @@ mod tests {
     use super::*;
     use crate::process::TemporaryFolder;
 
-    fn said_by(name: &'static str, script: &str) -> Said {
+    fn results_of(name: &'static str, script: &str) -> CheckResults {
         let folder = TemporaryFolder::new(&std::env::temp_dir(), name).unwrap();
         let command = ["sh", "-c", script, "sh"].map(String::from).to_vec();
         let (version, has_scenario, is_alone) = (String::new(), true, false);
@@ -272,13 +272,13 @@ mod tests {
 
     #[test]
     fn what_a_program_does_not_say_has_failed() {
-        let said = said_by("says-one", NULLS);
-        assert_eq!(said["nulls"].result, Outcome::Pass);
-        assert_eq!(said["sizes"], failed("sizes", "said nothing of it"));
-        assert_eq!(said.len(), 2);
-        let said = said_by("dies", &format!("{NULLS}; echo last words >&2; exit 3"));
-        assert_eq!(said["nulls"].result, Outcome::Pass);
-        assert!(said["sizes"].detail.contains("last words"), "{said:?}");
+        let reported = results_of("says-one", NULLS);
+        assert_eq!(reported["nulls"].result, Outcome::Pass);
+        assert_eq!(reported["sizes"], failed("sizes", "said nothing of it"));
+        assert_eq!(reported.len(), 2);
+        let reported = results_of("dies", &format!("{NULLS}; echo last words >&2; exit 3"));
+        assert_eq!(reported["nulls"].result, Outcome::Pass);
+        assert!(reported["sizes"].detail.contains("last words"), "{reported:?}");
     }
 
     #[test]
@@ -297,17 +297,17 @@ mod tests {
     #[test]
     fn a_bad_end_after_all_is_said_is_a_failure() {
         let sizes = NULLS.replace("nulls", "sizes");
-        let said = said_by("ends-well", &format!("{NULLS}; {sizes}"));
-        assert_eq!(said.len(), 2, "{said:?}");
-        let said = said_by("ends-badly", &format!("{NULLS}; {sizes}; exit 3"));
-        assert_eq!(said[END].result, Outcome::Fail);
+        let reported = results_of("ends-well", &format!("{NULLS}; {sizes}"));
+        assert_eq!(reported.len(), 2, "{reported:?}");
+        let reported = results_of("ends-badly", &format!("{NULLS}; {sizes}; exit 3"));
+        assert_eq!(reported[END].result, Outcome::Fail);
     }
 
     #[test]
     fn what_nobody_asked_for_is_a_failure() {
-        let said = said_by("says-other", &NULLS.replace("nulls", "naughts"));
-        assert!(said["nulls"].detail.contains("unknown check: naughts"));
-        let said = said_by("says-twice", &format!("{NULLS}; {NULLS}"));
-        assert!(said["sizes"].detail.contains("twice"));
+        let reported = results_of("says-other", &NULLS.replace("nulls", "naughts"));
+        assert!(reported["nulls"].detail.contains("unknown check: naughts"));
+        let reported = results_of("says-twice", &format!("{NULLS}; {NULLS}"));
+        assert!(reported["sizes"].detail.contains("twice"));
     }
 }

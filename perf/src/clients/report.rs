@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::program::{CHECKS, MORE, Outcome, Program, Said, TOOLS, family_of};
+use super::program::{CHECKS, CheckResults, MORE, Outcome, Program, TOOLS, family_of};
 use crate::Failure;
 use crate::place::Place;
 use crate::process;
@@ -48,12 +48,14 @@ impl Results {
     pub fn of(
         programs: &[Program],
         combinations: Vec<String>,
-        runs: &[BTreeMap<String, Said>],
+        runs: &[BTreeMap<String, CheckResults>],
     ) -> Self {
         let mut clients = Vec::new();
         for program in programs {
             let mut checks = BTreeMap::<String, CheckResult>::new();
-            for line in runs.iter().filter_map(|run| run.get(program.name)).flat_map(Said::values) {
+            for line in
+                runs.iter().filter_map(|run| run.get(program.name)).flat_map(CheckResults::values)
+            {
                 let is_absent = line.result == Outcome::Absent;
                 let detail = if is_absent { line.detail.clone() } else { String::new() };
                 let found = CheckResult { result: line.result, detail };
@@ -79,7 +81,7 @@ impl Results {
 
     /// What passed by the list, or is not listed, and did not pass now.
     pub fn regressions(&self, listed: &Self) -> Vec<String> {
-        let mut complaints = Vec::new();
+        let mut problems = Vec::new();
         for client in &self.clients {
             let before = listed.clients.iter().find(|other| other.name == client.name);
             for (check, found) in &client.checks {
@@ -91,11 +93,11 @@ impl Results {
                 if is_worse {
                     let was = was.map_or("not listed".to_string(), |was| format!("{was:?}"));
                     let now = found.result;
-                    complaints.push(format!("{} {check}: {now:?}, listed: {was}", client.name));
+                    problems.push(format!("{} {check}: {now:?}, listed: {was}", client.name));
                 }
             }
         }
-        complaints
+        problems
     }
 
     /// Writes the results and the table.
@@ -214,11 +216,11 @@ mod tests {
             detail: "no such thing".into(),
             answer: String::new(),
         };
-        let said = outcomes.iter().map(line).map(|line| (line.check.clone(), line)).collect();
+        let reported = outcomes.iter().map(line).map(|line| (line.check.clone(), line)).collect();
         let (command, has_scenario, is_alone) = (Vec::new(), true, false);
         let program =
             Program { name: "kcat", version: "1".into(), command, has_scenario, is_alone };
-        let run = BTreeMap::from([("kcat".to_string(), said)]);
+        let run = BTreeMap::from([("kcat".to_string(), reported)]);
         Results::of(&[program], vec!["1 shard, node".into()], &[run])
     }
 
@@ -238,8 +240,8 @@ mod tests {
                 Some(outcome) => results(&[("nulls", outcome)]),
                 None => Results::default(),
             };
-            let complaints = results(&[("nulls", found)]).regressions(&listed);
-            assert_eq!(complaints.len(), count, "{complaints:?}");
+            let problems = results(&[("nulls", found)]).regressions(&listed);
+            assert_eq!(problems.len(), count, "{problems:?}");
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_loadgen::raw;
 
-use super::Ground;
+use super::Harness;
 use crate::Failure;
 use crate::broker::{Brokers, Kind, Setup};
 use crate::process::{self, Server};
@@ -40,7 +40,7 @@ pub struct Broker<'a> {
 
 impl<'a> Broker<'a> {
     /// Starts it on an empty folder.
-    pub fn start(ground: &Ground<'a>, kind: Kind, folder: &'a Path) -> Result<Self, Failure> {
+    pub fn start(harness: &Harness<'a>, kind: Kind, folder: &'a Path) -> Result<Self, Failure> {
         let setup = Setup {
             kind,
             folder,
@@ -49,8 +49,8 @@ impl<'a> Broker<'a> {
             settings: &[],
             arguments: &[],
         };
-        let server = Some(ground.brokers.start(&setup)?);
-        Ok(Self { brokers: ground.brokers, setup, server, restarts: Vec::new() })
+        let server = Some(harness.brokers.start(&setup)?);
+        Ok(Self { brokers: harness.brokers, setup, server, restarts: Vec::new() })
     }
 
     /// A port for another server, of the ten behind those of the broker.

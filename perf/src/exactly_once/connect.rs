@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use super::Ground;
+use super::Harness;
 use super::broker::Broker;
 use super::connectors::{self, BATCH_LINES, Worker};
 use super::follower::{Follower, values};
@@ -30,24 +30,24 @@ const KILLS_PER_BROKER_KILL: u32 = 3;
 const SINK_WAIT_MAX: Duration = Duration::from_secs(120);
 const SINK_INTERVAL: Duration = Duration::from_millis(500);
 
-pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
-    let folder = ground.folder()?;
+pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
+    let folder = harness.folder()?;
     let folder = folder.path();
     let (source, sink) = (folder.join("source.txt"), folder.join("sink.txt"));
     process::write_file(&source, b"")?;
-    let mut broker = Broker::start(ground, ground.kind.clone(), folder)?;
+    let mut broker = Broker::start(harness, harness.kind.clone(), folder)?;
     let address = broker.setup.address();
-    ground.programs.create(address, folder, &["lines:3"])?;
-    let mut follower = ground.programs.follow(address, folder, TOPIC)?;
+    harness.programs.create(address, folder, &["lines:3"])?;
+    let mut follower = harness.programs.follow(address, folder, TOPIC)?;
     let mut workers = Vec::new();
     for index in 0..WORKERS {
-        workers.push(Worker::start(ground, &broker, index)?);
+        workers.push(Worker::start(harness, &broker, index)?);
     }
     connectors::create(&mut workers[0], TOPIC, &source, &sink)?;
     let file = GrowingFile { path: &source, lines: AtomicU64::new(0), is_over: false.into() };
     let source_kills = thread::scope(|scope| {
         let growing = scope.spawn(|| file.grow());
-        let outcome = kill_workers(ground, &mut broker, &mut follower, &mut workers, &file);
+        let outcome = kill_workers(harness, &mut broker, &mut follower, &mut workers, &file);
         file.is_over.store(true, Ordering::Relaxed);
         growing.join().map_err(|_| "the writer of lines failed")??;
         outcome
@@ -58,40 +58,40 @@ pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
         workers.iter_mut().try_for_each(|worker| worker.server.check_alive())
     })?;
     let followed = follower.finish()?;
-    let sunk = await_sink(&sink, written)?;
+    let sink_output = await_sink(&sink, written)?;
     for worker in workers {
         worker.server.kill()?;
     }
-    let programs = &ground.programs;
-    let read = programs.read_again(address, folder, TOPIC, &followed, &mut ground.promises)?;
+    let programs = &harness.programs;
+    let read = programs.read_again(address, folder, TOPIC, &followed, &mut harness.promises)?;
     let copied = tally(values(&read)?.into_iter().map(|(_, value)| value), written);
-    let promises = &mut ground.promises;
-    let kills = ground.pace.connect_kills;
+    let promises = &mut harness.promises;
+    let kills = harness.pace.connect_kills;
     promises.note("kills of workers", (kills - kills / KILLS_PER_BROKER_KILL).to_string());
     promises.at_least("of workers that read the file", source_kills as f64, 1.0, "");
     promises.note("lines in the file", written.to_string());
     promises.exactly("lines missing in the topic", copied.missing, 0);
     promises.exactly("lines repeated in the topic", copied.repeated, 0);
     promises.exactly("other lines in the topic", copied.strange, 0);
-    promises.exactly("lines missing in the sink", sunk.missing, 0);
-    promises.note("lines repeated in the sink", sunk.repeated.to_string());
+    promises.exactly("lines missing in the sink", sink_output.missing, 0);
+    promises.note("lines repeated in the sink", sink_output.repeated.to_string());
     broker.finish(promises)
 }
 
 /// Kills and waits for signs of life in turn, then until the topic has caught up with the file.
 /// Returns how many of the killed workers read the file.
 fn kill_workers(
-    ground: &mut Ground<'_>,
+    harness: &mut Harness<'_>,
     broker: &mut Broker<'_>,
     follower: &mut Follower,
     workers: &mut Vec<Worker>,
     file: &GrowingFile<'_>,
 ) -> Result<u64, Failure> {
     let mut source_kills = 0;
-    for kill in 1..=ground.pace.connect_kills {
+    for kill in 1..=harness.pace.connect_kills {
         let seen = follower.lines()?;
         follower.await_lines(seen + 1, || broker.check_alive())?;
-        sleep(ground.chance(UPTIME_MS_MAX));
+        sleep(harness.chance(UPTIME_MS_MAX));
         if kill % KILLS_PER_BROKER_KILL == 0 {
             broker.kill()?;
         } else {
@@ -100,7 +100,7 @@ fn kill_workers(
             // In doubt the first: between two owners, each does something for the source.
             let index = index.unwrap_or(0);
             let worker = workers.remove(index);
-            workers.insert(index, worker.kill(ground, broker)?);
+            workers.insert(index, worker.kill(harness, broker)?);
         }
         println!("  kill {kill}: {} lines by then", follower.lines()?);
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::Ground;
+use super::Harness;
 use super::broker::Broker;
 use super::rest;
 use crate::Failure;
@@ -29,7 +29,7 @@ pub struct Worker {
 
 impl Worker {
     /// Starts it; returns when its REST interface listens.
-    pub fn start(ground: &Ground<'_>, broker: &Broker<'_>, index: u16) -> Result<Self, Failure> {
+    pub fn start(harness: &Harness<'_>, broker: &Broker<'_>, index: u16) -> Result<Self, Failure> {
         let folder = broker.setup.folder;
         let address: SocketAddr = ([127, 0, 0, 1], broker.spare_port(index)).into();
         let settings = folder.join(format!("worker-{index}.properties"));
@@ -39,7 +39,7 @@ impl Worker {
         let class = "org.apache.kafka.connect.cli.ConnectDistributed";
         let server = Server::start(Plan {
             name: "a worker of Kafka Connect",
-            command: ground.programs.java(HEAP_MIB, folder, class, &[&settings]),
+            command: harness.programs.java(HEAP_MIB, folder, class, &[&settings]),
             cpus: "",
             address,
             log: folder.join(format!("worker-{index}.log")),
@@ -48,9 +48,9 @@ impl Worker {
     }
 
     /// `kill -9`, and a new one in its place.
-    pub fn kill(self, ground: &Ground<'_>, broker: &Broker<'_>) -> Result<Self, Failure> {
+    pub fn kill(self, harness: &Harness<'_>, broker: &Broker<'_>) -> Result<Self, Failure> {
         self.server.kill()?;
-        Self::start(ground, broker, self.index)
+        Self::start(harness, broker, self.index)
     }
 
     /// Whether the source connector's task runs here, as far as is known here.
@@ -121,7 +121,7 @@ fn put(worker: &mut Worker, name: &str, settings: &Value) -> Result<(), Failure>
         let answer = rest::call(worker.server.address, "PUT", &path, Some(settings));
         let why = match answer {
             Ok((200 | 201, _)) => return Ok(()),
-            Ok((status, said)) => format!("{status} {said}"),
+            Ok((status, reported)) => format!("{status} {reported}"),
             Err(failure) => failure.to_string(),
         };
         if started.elapsed() > CREATE_WAIT_MAX {

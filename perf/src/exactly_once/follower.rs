@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use super::client::Client;
 use crate::Failure;
 
-/// Without anything new for so long, something hangs: twice a JVM client's default patience, plus
-/// the restart of a JVM broker.
+/// A run without progress for this long is hung: twice a JVM client's default timeout, plus the
+/// restart of a JVM broker.
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(150);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// When all has come, whatever comes within this time is too much.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::Ground;
+use super::Harness;
 use super::broker::Broker;
 use super::client::Client;
 use crate::Failure;
@@ -33,31 +33,31 @@ struct Change {
     shared: u64,
 }
 
-pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
-    let mut kinds = vec![ground.kind.clone()];
-    if ground.kind != Kind::Kafka {
+pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
+    let mut kinds = vec![harness.kind.clone()];
+    if harness.kind != Kind::Kafka {
         kinds.push(Kind::Kafka);
     }
     for kind in kinds {
-        run_on(ground, &kind)?;
+        run_on(harness, &kind)?;
     }
     Ok(())
 }
 
-fn run_on(ground: &mut Ground<'_>, kind: &Kind) -> Result<(), Failure> {
-    let folder = ground.folder()?;
+fn run_on(harness: &mut Harness<'_>, kind: &Kind) -> Result<(), Failure> {
+    let folder = harness.folder()?;
     let folder = folder.path();
-    let mut broker = Broker::start(ground, kind.clone(), folder)?;
+    let mut broker = Broker::start(harness, kind.clone(), folder)?;
     let address = broker.setup.address();
-    let (members, partitions) = (ground.pace.members, ground.pace.partitions);
+    let (members, partitions) = (harness.pace.members, harness.pace.partitions);
     let name = if *kind == Kind::Kafka { kind.to_string() } else { "Ringlog".to_string() };
-    ground.promises.note(
+    harness.promises.note(
         &format!("{name}: group"),
         format!("{members} members, {partitions} partitions, on {kind}"),
     );
     for (protocol, title) in PROTOCOLS {
         let topic = format!("wide-{protocol}");
-        ground.programs.create(address, folder, &[&format!("{topic}:{partitions}")])?;
+        harness.programs.create(address, folder, &[&format!("{topic}:{partitions}")])?;
         let (members, partitions) = (members.to_string(), partitions.to_string());
         let arguments = [
             "--group",
@@ -71,7 +71,7 @@ fn run_on(ground: &mut Ground<'_>, kind: &Kind) -> Result<(), Failure> {
             "--partitions",
             &partitions,
         ];
-        let command = ground.programs.ours(HEAP_MIB, folder, "rebalance", address, &arguments);
+        let command = harness.programs.ours(HEAP_MIB, folder, "rebalance", address, &arguments);
         let text = Client::start(protocol, &command, folder)?.finish(END_WAIT_MAX)?;
         broker.check_alive()?;
         let mut shared = 0;
@@ -79,10 +79,10 @@ fn run_on(ground: &mut Ground<'_>, kind: &Kind) -> Result<(), Failure> {
             let change: Change = serde_json::from_str(line)?;
             shared = change.shared;
             let found = format!("{:.2} s, {} partitions moved", change.seconds, change.moved);
-            ground.promises.note(&format!("{name}: {title}: {}", change.change), found);
+            harness.promises.note(&format!("{name}: {title}: {}", change.change), found);
         }
         let what = format!("{name}: {title}: partitions with two owners at a time");
-        ground.promises.exactly(&what, shared, 0);
+        harness.promises.exactly(&what, shared, 0);
     }
-    broker.finish(&mut ground.promises)
+    broker.finish(&mut harness.promises)
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::thread::sleep;
 
-use super::Ground;
+use super::Harness;
 use super::broker::Broker;
 use super::client::Client;
 use super::follower::values;
@@ -22,57 +22,57 @@ const HEAP_MIB: u32 = 256;
 const UPTIME_MS_MAX: u64 = 3000;
 const KILLS_PER_BROKER_KILL: u32 = 3;
 
-pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
-    let folder = ground.folder()?;
+pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
+    let folder = harness.folder()?;
     let folder = folder.path();
-    let lines = words::lines(&mut ground.random, LINES);
+    let lines = words::lines(&mut harness.random, LINES);
     let file = folder.join("lines.txt");
     process::write_file(&file, lines.as_bytes())?;
-    let mut broker = Broker::start(ground, ground.kind.clone(), folder)?;
+    let mut broker = Broker::start(harness, harness.kind.clone(), folder)?;
     let address = broker.setup.address();
-    ground.programs.create(address, folder, &["lines:4", "counts:4"])?;
+    harness.programs.create(address, folder, &["lines:4", "counts:4"])?;
     let mut producer =
-        ground.programs.produce(address, folder, "lines", &file, LINES_PER_SECOND)?;
-    let mut follower = ground.programs.follow(address, folder, "counts")?;
+        harness.programs.produce(address, folder, "lines", &file, LINES_PER_SECOND)?;
+    let mut follower = harness.programs.follow(address, folder, "counts")?;
     let mut instances = Vec::new();
     for index in 0..INSTANCES {
-        instances.push(instance(ground, &broker, folder, index)?);
+        instances.push(instance(harness, &broker, folder, index)?);
     }
-    let mut deserters = 0;
-    for kill in 1..=ground.pace.streams_kills {
+    let mut unplanned_exits = 0;
+    for kill in 1..=harness.pace.streams_kills {
         let seen = follower.lines()?;
         follower.await_lines(seen + 1, || {
             broker.check_alive()?;
             producer.check_alive()?;
-            revive(ground, &broker, folder, &mut instances, &mut deserters)
+            revive(harness, &broker, folder, &mut instances, &mut unplanned_exits)
         })?;
-        sleep(ground.chance(UPTIME_MS_MAX));
+        sleep(harness.chance(UPTIME_MS_MAX));
         if kill % KILLS_PER_BROKER_KILL == 0 {
             broker.kill()?;
         } else {
-            let index = ground.random.below(INSTANCES as u64) as usize;
+            let index = harness.random.below(INSTANCES as u64) as usize;
             instances.remove(index).kill()?;
-            instances.insert(index, instance(ground, &broker, folder, index)?);
+            instances.insert(index, instance(harness, &broker, folder, index)?);
         }
         println!("  kill {kill}: {} counts by then", follower.lines()?);
     }
-    let sent = ground.programs.stop_producing(producer)?;
+    let sent = harness.programs.stop_producing(producer)?;
     follower.await_lines(sent * WORDS_PER_LINE, || {
         broker.check_alive()?;
-        revive(ground, &broker, folder, &mut instances, &mut deserters)
+        revive(harness, &broker, folder, &mut instances, &mut unplanned_exits)
     })?;
     let followed = follower.finish()?;
     for instance in instances {
         instance.kill()?;
     }
-    let Ground { programs, promises, .. } = ground;
+    let Harness { programs, promises, .. } = harness;
     let read = programs.read_again(address, folder, "counts", &followed, promises)?;
     let end = lines.match_indices('\n').nth(sent as usize - 1).map_or(0, |(at, _)| at + 1);
     let verdict = words::check(&lines[..end], &values(&read)?);
-    let kills = ground.pace.streams_kills;
+    let kills = harness.pace.streams_kills;
     let instance_kills = kills - kills / KILLS_PER_BROKER_KILL;
     promises.note("kills of Kafka Streams instances", instance_kills.to_string());
-    promises.exactly("instances that ended by themselves", deserters, 0);
+    promises.exactly("instances that ended by themselves", unplanned_exits, 0);
     promises.note("input", format!("{sent} lines, {} words", verdict.words));
     promises.exactly("counts read", read.lines().count() as u64, sent * WORDS_PER_LINE);
     promises.exactly("counts missing", verdict.missing, 0);
@@ -83,7 +83,7 @@ pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
 
 /// Starts an instance on its own state folder, which a killed one left behind.
 fn instance(
-    ground: &Ground<'_>,
+    harness: &Harness<'_>,
     broker: &Broker<'_>,
     folder: &Path,
     index: usize,
@@ -100,22 +100,22 @@ fn instance(
     let arguments =
         ["--application", "words", "--source", "lines", "--target", "counts", "--state", &state];
     let address = broker.setup.address();
-    let command = ground.programs.ours(HEAP_MIB, &temporary, "count", address, &arguments);
+    let command = harness.programs.ours(HEAP_MIB, &temporary, "count", address, &arguments);
     Client::start(&name, &command, folder)
 }
 
 /// Starts instances again that ended by themselves.
 fn revive(
-    ground: &Ground<'_>,
+    harness: &Harness<'_>,
     broker: &Broker<'_>,
     folder: &Path,
     instances: &mut [Client],
-    deserters: &mut u64,
+    unplanned_exits: &mut u64,
 ) -> Result<(), Failure> {
     for (index, running) in instances.iter_mut().enumerate() {
         if !running.is_alive()? {
-            *deserters += 1;
-            *running = instance(ground, broker, folder, index)?;
+            *unplanned_exits += 1;
+            *running = instance(harness, broker, folder, index)?;
         }
     }
     Ok(())

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::Ground;
+use super::Harness;
 use super::broker::Broker;
 use super::client::Client;
 use super::follower::values;
@@ -30,32 +30,32 @@ const UPTIME_MS_MAX: u64 = 1000;
 const KILLS_PER_PROCESSOR_KILL: u32 = 10;
 
 struct Processors<'g, 'a> {
-    ground: &'g Ground<'a>,
+    harness: &'g Harness<'a>,
     address: std::net::SocketAddr,
     folder: &'g Path,
     running: Vec<Client>,
     /// How many gave up by themselves.
-    deserters: u64,
+    unplanned_exits: u64,
     kills: u64,
 }
 
-pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
-    let folder = ground.folder()?;
+pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
+    let folder = harness.folder()?;
     let folder = folder.path();
-    let transfers = ledger::transfers(&mut ground.random, TRANSFERS);
+    let transfers = ledger::transfers(&mut harness.random, TRANSFERS);
     let file = folder.join("transfers.txt");
     process::write_file(&file, transfers.as_bytes())?;
-    let mut broker = Broker::start(ground, ground.kind.clone(), folder)?;
+    let mut broker = Broker::start(harness, harness.kind.clone(), folder)?;
     let address = broker.setup.address();
-    ground.programs.create(address, folder, &["transfers:6", "movements:4"])?;
-    let programs = &ground.programs;
+    harness.programs.create(address, folder, &["transfers:6", "movements:4"])?;
+    let programs = &harness.programs;
     let mut producer =
         programs.produce(address, folder, "transfers", &file, TRANSFERS_PER_SECOND)?;
     let mut follower = programs.follow(address, folder, "movements")?;
-    let moments: Vec<Duration> = (0..ground.pace.transfer_kills)
-        .map(|_| Duration::from_millis(UPTIME_MS_MIN) + ground.chance(UPTIME_MS_MAX))
+    let moments: Vec<Duration> = (0..harness.pace.transfer_kills)
+        .map(|_| Duration::from_millis(UPTIME_MS_MIN) + harness.chance(UPTIME_MS_MAX))
         .collect();
-    let mut processors = Processors::start(ground, address, folder)?;
+    let mut processors = Processors::start(harness, address, folder)?;
     for (kill, moment) in (1u32..).zip(moments) {
         let seen = follower.lines()?;
         follower.await_lines(seen + 1, || {
@@ -70,27 +70,27 @@ pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
         broker.kill()?;
         println!("  kill {kill}: {} movements by then", follower.lines()?);
     }
-    let sent = ground.programs.stop_producing(producer)?;
+    let sent = harness.programs.stop_producing(producer)?;
     follower.await_lines(2 * sent, || {
         broker.check_alive()?;
         processors.revive()
     })?;
     let followed = follower.finish()?;
-    let (kills, deserters) = processors.stop()?;
-    let Ground { programs, promises, .. } = ground;
+    let (kills, unplanned_exits) = processors.stop()?;
+    let Harness { programs, promises, .. } = harness;
     let read = programs.read_again(address, folder, "movements", &followed, promises)?;
     let end = transfers.match_indices('\n').nth(sent as usize - 1).map_or(0, |(at, _)| at + 1);
     let movements: Vec<&str> = values(&read)?.into_iter().map(|(_, value)| value).collect();
     let verdict = ledger::check(&transfers[..end], &movements);
     promises.note("input", format!("{sent} transfers between {ACCOUNTS} accounts"));
     promises.note("kills of processors", kills.to_string());
-    promises.exactly("processors that ended by themselves", deserters, 0);
+    promises.exactly("processors that ended by themselves", unplanned_exits, 0);
     let sum = verdict.sum;
     promises.row("sum of all movements", sum.to_string(), "= 0".into(), sum == 0);
     promises.exactly("movements missing", verdict.missing, 0);
     promises.exactly("movements repeated", verdict.repeated, 0);
     promises.exactly("movements of no transfer", verdict.strange, 0);
-    // Of two Java processors one may never have had its turn between the kills.
+    // One of the two Java processors may never have run between the kills.
     for (title, is_asked) in [("Java", true), ("librdkafka", false)] {
         let names = PROCESSORS.iter().filter(|(_, is_java)| *is_java == is_asked);
         let moved: u64 = names.filter_map(|(name, _)| verdict.by.get(*name)).sum();
@@ -102,12 +102,12 @@ pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
 
 impl<'g, 'a> Processors<'g, 'a> {
     fn start(
-        ground: &'g Ground<'a>,
+        harness: &'g Harness<'a>,
         address: std::net::SocketAddr,
         folder: &'g Path,
     ) -> Result<Self, Failure> {
         let running = Vec::new();
-        let mut all = Self { ground, address, folder, running, deserters: 0, kills: 0 };
+        let mut all = Self { harness, address, folder, running, unplanned_exits: 0, kills: 0 };
         for index in 0..PROCESSORS.len() {
             let processor = all.processor(index)?;
             all.running.push(processor);
@@ -128,7 +128,7 @@ impl<'g, 'a> Processors<'g, 'a> {
             "--transactional-id",
             name,
         ];
-        let programs = &self.ground.programs;
+        let programs = &self.harness.programs;
         let command = if is_java {
             programs.ours(HEAP_MIB, self.folder, "transfer", self.address, &arguments)
         } else {
@@ -141,7 +141,7 @@ impl<'g, 'a> Processors<'g, 'a> {
     fn revive(&mut self) -> Result<(), Failure> {
         for index in 0..self.running.len() {
             if !self.running[index].is_alive()? {
-                self.deserters += 1;
+                self.unplanned_exits += 1;
                 self.running[index] = self.processor(index)?;
             }
         }
@@ -163,6 +163,6 @@ impl<'g, 'a> Processors<'g, 'a> {
         for processor in self.running {
             processor.kill()?;
         }
-        Ok((self.kills, self.deserters))
+        Ok((self.kills, self.unplanned_exits))
     }
 }

@@ -1,6 +1,6 @@
 //! Thousands of busy connections, and one that wants everything.
 
-use super::Ground;
+use super::Harness;
 use crate::Failure;
 use crate::bench::stats::median;
 use crate::broker::Setup;
@@ -12,8 +12,8 @@ const RATIO_MAX: f64 = 2.0;
 /// What the others must keep of their throughput beside a connection that pipelines: it is one
 /// more of them, but its requests are larger and many.
 const SHARE_MIN: f64 = 0.5;
-/// Each is a measurement without the greedy client and one with each kind of it; the middle one
-/// counts, for this much changes from one second to the next on a machine shared with strangers.
+/// Each round measures without the greedy client and with each kind of it. The median round counts,
+/// because a shared machine is noisy.
 const ROUNDS: usize = 3;
 /// What a greedy client sends.
 const GREEDY: [(&str, [&str; 4]); 2] = [
@@ -29,27 +29,27 @@ struct Seen {
     greed: Vec<f64>,
 }
 
-pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
-    let folder = ground.folder()?;
-    let setup = ground.setup(&folder, &["--memory", "512M"], &[])?;
-    let mut server = ground.brokers.start(&setup)?;
+pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
+    let folder = harness.folder()?;
+    let setup = harness.setup(&folder, &["--memory", "512M"], &[])?;
+    let mut server = harness.brokers.start(&setup)?;
     let mut seen: [Seen; GREEDY.len()] = Default::default();
     for _ in 0..ROUNDS {
-        let alone = busy(ground, &setup)?;
-        told(ground, "alone", &alone)?;
+        let alone = busy(harness, &setup)?;
+        told(harness, "alone", &alone)?;
         for ((name, arguments), seen) in GREEDY.iter().zip(&mut seen) {
-            let (beside, greedy) = beside(ground, &setup, arguments)?;
-            told(ground, name, &beside)?;
+            let (beside, greedy) = beside(harness, &setup, arguments)?;
+            told(harness, name, &beside)?;
             seen.kept.push(beside.messages_per_second / alone.messages_per_second);
-            let each = beside.messages_per_second / ground.pace.active_connections as f64;
+            let each = beside.messages_per_second / harness.pace.active_connections as f64;
             seen.greed.push(greedy.messages_per_second / each);
         }
     }
     for ((name, _), seen) in GREEDY.iter().zip(&seen) {
         let [kept, greed] = [&seen.kept, &seen.greed].map(|values| median(values).unwrap_or(0.0));
-        ground.promises.at_least(&format!("{name}: throughput kept"), kept, SHARE_MIN, "of it");
+        harness.promises.at_least(&format!("{name}: throughput kept"), kept, SHARE_MIN, "of it");
         let what = format!("{name}: the greedy one got");
-        ground.promises.at_least(&what, greed, 1.0, "times as much as each of them");
+        harness.promises.at_least(&what, greed, 1.0, "times as much as each of them");
     }
     server.check_alive()?;
     setup.stop(server)
@@ -57,11 +57,11 @@ pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
 
 /// The many, and a greedy one beside them.
 fn beside(
-    ground: &Ground<'_>,
+    harness: &Harness<'_>,
     setup: &Setup<'_>,
     arguments: &[&str],
 ) -> Result<(Report, Report), Failure> {
-    let seconds = (ground.pace.seconds + 4.0).to_string();
+    let seconds = (harness.pace.seconds + 4.0).to_string();
     let common = [
         "--topic",
         "greedy",
@@ -75,17 +75,17 @@ fn beside(
         &seconds,
     ];
     let arguments = [&common[..], arguments].concat();
-    let command = ground.loadgen.command("produce", setup.address(), &arguments);
+    let command = harness.loadgen.command("produce", setup.address(), &arguments);
     let greedy = Running::start(&mut process::at_idle_priority(&command))?;
-    let beside = busy(ground, setup)?;
+    let beside = busy(harness, setup)?;
     let greedy = greedy.finish()?.ok_or("the greedy client failed")?;
     Ok((beside, greedy))
 }
 
 /// Many connections with one small request each under way.
-fn busy(ground: &Ground<'_>, setup: &Setup<'_>) -> Result<Report, Failure> {
+fn busy(harness: &Harness<'_>, setup: &Setup<'_>) -> Result<Report, Failure> {
     let (connections, seconds) =
-        (ground.pace.active_connections.to_string(), ground.pace.seconds.to_string());
+        (harness.pace.active_connections.to_string(), harness.pace.seconds.to_string());
     let arguments = [
         "--topic",
         "busy",
@@ -104,16 +104,18 @@ fn busy(ground: &Ground<'_>, setup: &Setup<'_>) -> Result<Report, Failure> {
         "--duration",
         &seconds,
     ];
-    ground.loadgen.run("produce", setup.address(), &arguments)
+    harness.loadgen.run("produce", setup.address(), &arguments)
 }
 
-fn told(ground: &mut Ground<'_>, name: &str, report: &Report) -> Result<(), Failure> {
+fn told(harness: &mut Harness<'_>, name: &str, report: &Report) -> Result<(), Failure> {
     let least = report.served_least.ok_or("an old load generator")?;
     let most = report.served_most.ok_or("an old load generator")?;
     let rate = format!("{:.0} messages/s", report.messages_per_second);
     let found = format!("{rate}, {least} to {most} of each");
-    ground.promises.note(&format!("{name}: {} connections", ground.pace.active_connections), found);
+    harness
+        .promises
+        .note(&format!("{name}: {} connections", harness.pace.active_connections), found);
     let ratio = most as f64 / (least as f64).max(0.5);
-    ground.promises.at_most(&format!("{name}: best to worst served"), ratio, RATIO_MAX, "");
+    harness.promises.at_most(&format!("{name}: best to worst served"), ratio, RATIO_MAX, "");
     Ok(())
 }

@@ -14,12 +14,12 @@ use std::time::Duration;
 use ringlog_loadgen::raw;
 
 use super::mutate::{Bad, Random, Seeds, mutate, seeds};
-use super::{Ground, MIB, settled_resident, socket};
+use super::{Harness, MIB, settled_resident, socket};
 use crate::Failure;
 
 const ATTACKERS: u64 = 16;
 /// A Fetch may wait that long by right; whoever waits longer is taken for answered.
-const PATIENCE: Duration = Duration::from_millis(50);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(50);
 /// Answers to what is still a good request come before the probe's.
 const PROBE: i32 = 0x7ead_beef;
 /// What the broker's tables may take.
@@ -27,29 +27,30 @@ const GROWTH_BYTES_MAX: f64 = 16.0 * MIB;
 
 /// What became of the bad frames.
 #[derive(Default)]
-struct Fates {
+struct Outcomes {
     answered: AtomicU64,
     refused: AtomicU64,
     silent: AtomicU64,
     unreachable: AtomicU64,
 }
 
-pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
-    let seeds = seeds(ground.place.root())?;
-    let folder = ground.folder()?;
+pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
+    let seeds = seeds(harness.place.root())?;
+    let folder = harness.folder()?;
     let settings = ["auto.create.topics.enable=false"];
-    let setup = ground.setup(&folder, &["--memory", "64M", "--durability", "memory"], &settings)?;
-    let mut server = ground.brokers.start(&setup)?;
-    let fates = Fates::default();
+    let setup =
+        harness.setup(&folder, &["--memory", "64M", "--durability", "memory"], &settings)?;
+    let mut server = harness.brokers.start(&setup)?;
+    let outcomes = Outcomes::default();
     // Once through everything, so that what is made once is made, and records enough to have the
     // broker touch the memory that it may keep records in.
-    ground.loadgen.run("produce", setup.address(), &["--topic", "warm", "--duration", "5"])?;
-    attack(&seeds, setup.address(), 200, &fates, ground.seed, || Ok(()))?;
-    let alone = ground.good_client(&setup)?;
+    harness.loadgen.run("produce", setup.address(), &["--topic", "warm", "--duration", "5"])?;
+    attack(&seeds, setup.address(), 200, &outcomes, harness.seed, || Ok(()))?;
+    let alone = harness.good_client(&setup)?;
     let before = settled_resident(&server)?;
     let mut beside = None;
-    attack(&seeds, setup.address(), ground.pace.frames, &fates, !ground.seed, || {
-        beside = Some(ground.good_client(&setup)?);
+    attack(&seeds, setup.address(), harness.pace.frames, &outcomes, !harness.seed, || {
+        beside = Some(harness.good_client(&setup)?);
         Ok(())
     })?;
     let after = settled_resident(&server)?;
@@ -57,23 +58,28 @@ pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
     let log = std::fs::read_to_string(&server.log)?;
     setup.stop(server)?;
     let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-    let sent = count(&fates.answered) + count(&fates.refused) + count(&fates.silent);
-    ground.promises.note("APIs", seeds.len().to_string());
-    let wanted = (ground.pace.frames * seeds.len() as u64) as f64;
-    ground.promises.at_least("malformed frames", sent as f64, wanted, "");
-    ground.promises.note("answered with an error", count(&fates.answered).to_string());
-    ground.promises.note("connection closed", count(&fates.refused).to_string());
-    ground.promises.note("no answer due", count(&fates.silent).to_string());
-    ground.promises.at_most("connections not accepted", count(&fates.unreachable) as f64, 0.0, "");
-    ground.promises.at_most("panics in the log", log.matches("panicked").count() as f64, 0.0, "");
-    ground.promises.at_most(
+    let sent = count(&outcomes.answered) + count(&outcomes.refused) + count(&outcomes.silent);
+    harness.promises.note("APIs", seeds.len().to_string());
+    let wanted = (harness.pace.frames * seeds.len() as u64) as f64;
+    harness.promises.at_least("malformed frames", sent as f64, wanted, "");
+    harness.promises.note("answered with an error", count(&outcomes.answered).to_string());
+    harness.promises.note("connection closed", count(&outcomes.refused).to_string());
+    harness.promises.note("no answer due", count(&outcomes.silent).to_string());
+    harness.promises.at_most(
+        "connections not accepted",
+        count(&outcomes.unreachable) as f64,
+        0.0,
+        "",
+    );
+    harness.promises.at_most("panics in the log", log.matches("panicked").count() as f64, 0.0, "");
+    harness.promises.at_most(
         "memory grown by",
         (after - before) / MIB,
         GROWTH_BYTES_MAX / MIB,
         "MiB",
     );
-    ground.promises.note("memory", format!("{:.1} MiB", after / MIB));
-    ground.compare_p99("good client's p99", &alone, &beside.ok_or("it never ran")?);
+    harness.promises.note("memory", format!("{:.1} MiB", after / MIB));
+    harness.compare_p99("good client's p99", &alone, &beside.ok_or("it never ran")?);
     Ok(())
 }
 
@@ -82,7 +88,7 @@ fn attack(
     seeds: &Seeds,
     address: SocketAddr,
     frames: u64,
-    fates: &Fates,
+    outcomes: &Outcomes,
     seed: u64,
     meanwhile: impl FnOnce() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
@@ -93,7 +99,7 @@ fn attack(
                 let (is_over, random) = (&is_over, Random(seed.wrapping_add(index)));
                 scope.spawn(move || {
                     socket::yield_to_others().map_err(|failure| failure.to_string())?;
-                    let mut attacker = Attacker { address, stream: None, fates, random };
+                    let mut attacker = Attacker { address, stream: None, outcomes, random };
                     let mut round = 0;
                     while round * ATTACKERS < frames || !is_over.load(Ordering::Relaxed) {
                         attacker.round(seeds);
@@ -115,7 +121,7 @@ fn attack(
 struct Attacker<'a> {
     address: SocketAddr,
     stream: Option<TcpStream>,
-    fates: &'a Fates,
+    outcomes: &'a Outcomes,
     random: Random,
 }
 
@@ -126,45 +132,45 @@ impl Attacker<'_> {
             let seed = &seeds[self.random.below(seeds.len())];
             let bad = mutate(seed, &mut self.random);
             let Some(stream) = self.connected() else {
-                self.fates.unreachable.fetch_add(1, Ordering::Relaxed);
-                thread::sleep(PATIENCE);
+                self.outcomes.unreachable.fetch_add(1, Ordering::Relaxed);
+                thread::sleep(RESPONSE_TIMEOUT);
                 continue;
             };
-            let fate = match send(&stream, &bad) {
-                Fate::Answered => {
+            let outcome = match send(&stream, &bad) {
+                Outcome::Answered => {
                     self.stream = Some(stream);
-                    &self.fates.answered
+                    &self.outcomes.answered
                 }
-                Fate::Refused => &self.fates.refused,
-                Fate::Silent => &self.fates.silent,
+                Outcome::Refused => &self.outcomes.refused,
+                Outcome::Silent => &self.outcomes.silent,
             };
-            fate.fetch_add(1, Ordering::Relaxed);
+            outcome.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     fn connected(&mut self) -> Option<TcpStream> {
         self.stream.take().or_else(|| {
             let stream = socket::connect(self.address).ok()?;
-            stream.set_read_timeout(Some(PATIENCE)).ok()?;
+            stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).ok()?;
             Some(stream)
         })
     }
 }
 
-enum Fate {
+enum Outcome {
     Answered,
     Refused,
     Silent,
 }
 
-fn send(mut stream: &TcpStream, bad: &Bad) -> Fate {
+fn send(mut stream: &TcpStream, bad: &Bad) -> Outcome {
     let probe = if bad.whole { raw::api_versions(PROBE) } else { Vec::new() };
     if stream.write_all(&[&bad.bytes[..], &probe].concat()).is_err() {
-        return Fate::Refused;
+        return Outcome::Refused;
     }
     // Nothing follows what announces more: the broker must not wait for it for ever.
     if !bad.whole && stream.shutdown(Shutdown::Write).is_err() {
-        return Fate::Refused;
+        return Outcome::Refused;
     }
     let mut answer = [0; 4];
     loop {
@@ -176,14 +182,14 @@ fn send(mut stream: &TcpStream, bad: &Bad) -> Fate {
                 error.kind(),
                 std::io::ErrorKind::WouldBlock | std::io::ErrorKind::TimedOut
             );
-            return if is_late { Fate::Silent } else { Fate::Refused };
+            return if is_late { Outcome::Silent } else { Outcome::Refused };
         }
         let left = u64::from(u32::from_be_bytes(size)).saturating_sub(4);
         if std::io::copy(&mut stream.take(left), &mut std::io::sink()).is_err() {
-            return Fate::Refused;
+            return Outcome::Refused;
         }
         if i32::from_be_bytes(answer) == PROBE {
-            return Fate::Answered;
+            return Outcome::Answered;
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Good frames made bad.
+//! Mutates valid frames into malformed ones.
 //!
 //! Invariant: a [`Bad`] frame that is `whole` has exactly the bytes that it announces, so what is
 //! sent after it is looked at by itself.
@@ -77,7 +77,7 @@ pub struct Bad {
 pub fn mutate(seed: &[u8], random: &mut Random) -> Bad {
     let mut content = seed.to_vec();
     for _ in 0..=random.below(3) {
-        harm(&mut content, random);
+        corrupt(&mut content, random);
     }
     let honest = content.len() as i32;
     let announced = match random.below(16) {
@@ -88,7 +88,7 @@ pub fn mutate(seed: &[u8], random: &mut Random) -> Bad {
     Bad { bytes, whole: announced == honest }
 }
 
-fn harm(content: &mut Vec<u8>, random: &mut Random) {
+fn corrupt(content: &mut Vec<u8>, random: &mut Random) {
     let length = content.len();
     if length <= HEADER_BYTES {
         return content.extend((0..RANDOM_BYTES_MAX.min(16)).map(|_| random.next() as u8));

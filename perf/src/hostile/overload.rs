@@ -1,7 +1,7 @@
 //! Ten times the load that the broker can take, in 512 MiB of memory.
 //!
 //! The broker is told nothing of the limit: it must find it by itself. A probe (one small request
-//! every ten milliseconds) sees what a patient client sees before, while and after; what producers
+//! every ten milliseconds) measures latency before, during and after the overload; what producers
 //! had acknowledged is read back and compared at the end.
 
 use std::net::{SocketAddr, TcpStream};
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_loadgen::raw;
 
-use super::{Ground, MIB, NOISE_US, settled_resident, socket};
+use super::{Harness, MIB, NOISE_US, settled_resident, socket};
 use crate::Failure;
 use crate::broker::Setup;
 use crate::load::Running;
@@ -25,7 +25,7 @@ use group::Group;
 const LIMIT_BYTES: u64 = 512 << 20;
 const TIMES: f64 = 10.0;
 const PROBE_EVERY: Duration = Duration::from_millis(10);
-const CALM: Duration = Duration::from_secs(2);
+const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// How soon after the overload ends the broker must answer normally again.
 const RECOVERY_MAX: Duration = Duration::from_secs(1);
 /// What the broker must still do of what it can.
@@ -41,52 +41,52 @@ struct Sample {
     latency: Option<Duration>,
 }
 
-pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
-    let folder = ground.folder()?;
-    let setup = ground.setup(&folder, &[], &[])?;
+pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
+    let folder = harness.folder()?;
+    let setup = harness.setup(&folder, &[], &[])?;
     let group = Group::create(LIMIT_BYTES);
     if let Err(why) = &group {
-        ground.promises.note("the limit is not enforced", why.to_string());
+        harness.promises.note("the limit is not enforced", why.to_string());
     }
     let group = group.ok();
     let setup = match &group {
         Some(_) => setup,
         None => Setup { arguments: &["--memory", "128M"], ..setup },
     };
-    let start = || ground.brokers.start(&setup);
+    let start = || harness.brokers.start(&setup);
     let mut server = match &group {
         Some(group) => group.within(start)?,
         None => start()?,
     };
-    let capacity = capacity(ground, &setup)?;
+    let capacity = capacity(harness, &setup)?;
     let probe_topic = ["--topic", "probe", "--partitions", "1", "--messages", "1"];
-    ground.loadgen.run("produce", setup.address(), &probe_topic)?;
+    harness.loadgen.run("produce", setup.address(), &probe_topic)?;
     let is_over = AtomicBool::new(false);
     let (samples, end) = thread::scope(|scope| {
         let probe = scope.spawn(|| probe(setup.address(), &is_over));
-        let end = storm(ground, &setup, capacity);
-        thread::sleep(2 * CALM);
+        let end = storm(harness, &setup, capacity);
+        thread::sleep(2 * QUIET_PERIOD);
         is_over.store(true, Ordering::Relaxed);
         let samples = probe.join().map_err(|_| "the probe panicked")?;
         Ok::<_, Failure>((samples, end?))
     })?;
     server.check_alive()?;
-    told(ground, &samples, end)?;
-    memory(ground, &server, group.as_ref())?;
+    told(harness, &samples, end)?;
+    memory(harness, &server, group.as_ref())?;
     for topic in ["small", "large"] {
-        check(ground, &setup, topic)?;
+        check(harness, &setup, topic)?;
     }
     server.check_alive()?;
     setup.stop(server)
 }
 
 /// Messages a second of a closed loop of small requests.
-fn capacity(ground: &mut Ground<'_>, setup: &Setup<'_>) -> Result<f64, Failure> {
+fn capacity(harness: &mut Harness<'_>, setup: &Setup<'_>) -> Result<f64, Failure> {
     let common = ["--topic", "capacity", "--connections", "4", "--inflight", "8"];
     let time = ["--duration", "2", "--warmup", "0.5"];
     let arguments = [&common[..], &SMALL, &time].concat();
-    let report = ground.loadgen.run("produce", setup.address(), &arguments)?;
-    ground.promises.note("closed loop", format!("{:.0} messages/s", report.messages_per_second));
+    let report = harness.loadgen.run("produce", setup.address(), &arguments)?;
+    harness.promises.note("closed loop", format!("{:.0} messages/s", report.messages_per_second));
     Ok(report.messages_per_second)
 }
 
@@ -94,11 +94,11 @@ fn capacity(ground: &mut Ground<'_>, setup: &Setup<'_>) -> Result<f64, Failure> 
 type Span = (Instant, Instant);
 
 /// Runs the load to its end.
-fn storm(ground: &mut Ground<'_>, setup: &Setup<'_>, capacity: f64) -> Result<Span, Failure> {
-    thread::sleep(CALM);
+fn storm(harness: &mut Harness<'_>, setup: &Setup<'_>, capacity: f64) -> Result<Span, Failure> {
+    thread::sleep(QUIET_PERIOD);
     let began = Instant::now();
     let (rate, seconds) =
-        ((TIMES * capacity).to_string(), ground.pace.overload_seconds.to_string());
+        ((TIMES * capacity).to_string(), harness.pace.overload_seconds.to_string());
     let mut producers = Vec::new();
     for (topic, connections, inflight, sizes) in
         [("small", "256", "64", SMALL), ("large", "32", "8", LARGE)]
@@ -122,11 +122,11 @@ fn storm(ground: &mut Ground<'_>, setup: &Setup<'_>, capacity: f64) -> Result<Sp
             "all",
         ];
         let mut command =
-            ground.loadgen.command("produce", setup.address(), &[&common[..], &sizes].concat());
+            harness.loadgen.command("produce", setup.address(), &[&common[..], &sizes].concat());
         producers.push(Running::start(&mut command)?);
     }
     // Readers of what is no longer in memory.
-    let mut command = ground.loadgen.command(
+    let mut command = harness.loadgen.command(
         "consume",
         setup.address(),
         &["--topic", "capacity", "--connections", "4", "--repeat", "--duration", &seconds],
@@ -140,9 +140,9 @@ fn storm(ground: &mut Ground<'_>, setup: &Setup<'_>, capacity: f64) -> Result<Sp
     }
     let end = Instant::now();
     let _ = readers.finish()?;
-    ground.promises.exactly("connections lost under it", lost, 0);
-    ground.promises.note("asked for", format!("{:.0} messages/s, twice", TIMES * capacity));
-    ground.promises.at_least(
+    harness.promises.exactly("connections lost under it", lost, 0);
+    harness.promises.note("asked for", format!("{:.0} messages/s, twice", TIMES * capacity));
+    harness.promises.at_least(
         "served under it",
         served / capacity,
         THROUGHPUT_MIN,
@@ -187,57 +187,61 @@ fn p99_us(samples: &[Sample]) -> f64 {
     latencies.get(place).copied().unwrap_or(f64::INFINITY)
 }
 
-fn told(ground: &mut Ground<'_>, samples: &[Sample], (began, end): Span) -> Result<(), Failure> {
+fn told(harness: &mut Harness<'_>, samples: &[Sample], (began, end): Span) -> Result<(), Failure> {
     let between = |from: Instant, to: Instant| -> Vec<Sample> {
         samples.iter().filter(|it| from <= it.sent && it.sent < to).copied().collect()
     };
     // The first questions are slower.
-    let before = between(began - CALM / 2, began);
+    let before = between(began - QUIET_PERIOD / 2, began);
     let during = between(began, end);
     if !p99_us(&before).is_finite() {
         return Err("the probe is not answered before the load begins".into());
     }
     let failed = during.iter().filter(|it| it.latency.is_none()).count();
-    ground.promises.note("the probe's p99 before", format!("{:.0} µs", p99_us(&before)));
-    ground.promises.note("its p99 under load", format!("{:.0} µs", p99_us(&during)));
-    ground.promises.at_most("its requests refused under load", failed as f64, 0.0, "");
+    harness.promises.note("the probe's p99 before", format!("{:.0} µs", p99_us(&before)));
+    harness.promises.note("its p99 under load", format!("{:.0} µs", p99_us(&during)));
+    harness.promises.at_most("its requests refused under load", failed as f64, 0.0, "");
     let answered = (during.len() - failed) as f64 / (end - began).as_secs_f64();
-    ground.promises.at_least("its answers under load", answered, 1.0, "a second");
-    let noise = if ground.pace.is_quick { 20.0 * NOISE_US } else { NOISE_US };
+    harness.promises.at_least("its answers under load", answered, 1.0, "a second");
+    let noise = if harness.pace.is_quick { 20.0 * NOISE_US } else { NOISE_US };
     let good = (2.0 * p99_us(&before)).max(noise);
-    let recovered = (0..40).map(|step| end + CALM * step / 40).find(|&from| {
-        let window = between(from, from + CALM / 2);
+    let recovered = (0..40).map(|step| end + QUIET_PERIOD * step / 40).find(|&from| {
+        let window = between(from, from + QUIET_PERIOD / 2);
         !window.is_empty() && p99_us(&window) <= good
     });
     let after = recovered.map_or(f64::INFINITY, |at| (at - end).as_secs_f64());
-    ground.promises.note("its p99 in the second after", {
-        format!("{:.0} µs", p99_us(&between(end, end + CALM / 2)))
+    harness.promises.note("its p99 in the second after", {
+        format!("{:.0} µs", p99_us(&between(end, end + QUIET_PERIOD / 2)))
     });
-    ground.promises.at_most("recovered after", after, RECOVERY_MAX.as_secs_f64(), "s");
+    harness.promises.at_most("recovered after", after, RECOVERY_MAX.as_secs_f64(), "s");
     Ok(())
 }
 
-fn memory(ground: &mut Ground<'_>, server: &Server, group: Option<&Group>) -> Result<(), Failure> {
-    ground.promises.at_most(
+fn memory(
+    harness: &mut Harness<'_>,
+    server: &Server,
+    group: Option<&Group>,
+) -> Result<(), Failure> {
+    harness.promises.at_most(
         "memory after it",
         settled_resident(server)? / MIB,
         LIMIT_BYTES as f64 / MIB,
         "MiB",
     );
     if let Some(peak) = group.and_then(Group::peak_bytes) {
-        ground.promises.note("most memory of the group", format!("{:.0} MiB", peak as f64 / MIB));
+        harness.promises.note("most memory of the group", format!("{:.0} MiB", peak as f64 / MIB));
     }
     Ok(())
 }
 
 /// Nothing acknowledged is missing.
-fn check(ground: &mut Ground<'_>, setup: &Setup<'_>, topic: &str) -> Result<(), Failure> {
+fn check(harness: &mut Harness<'_>, setup: &Setup<'_>, topic: &str) -> Result<(), Failure> {
     let log = ack_log(setup.folder, topic);
     let arguments = ["--topic", topic, "--verify", "--check-acks", &log];
-    let (_, report) = ground.loadgen.run_checked("consume", setup.address(), &arguments)?;
+    let (_, report) = harness.loadgen.run_checked("consume", setup.address(), &arguments)?;
     let verdict = report.verification.unwrap_or_default();
     let count = |name: &str| verdict[name].as_f64().unwrap_or(f64::INFINITY);
-    ground.promises.at_least(
+    harness.promises.at_least(
         &format!("{topic}: acknowledged"),
         count("acknowledged"),
         1.0,
@@ -245,7 +249,7 @@ fn check(ground: &mut Ground<'_>, setup: &Setup<'_>, topic: &str) -> Result<(), 
     );
     for name in ["acknowledged_missing", "lost", "corrupt", "reordered"] {
         let what = format!("{topic}: {}", name.replace('_', " "));
-        ground.promises.at_most(&what, count(name), 0.0, "");
+        harness.promises.at_most(&what, count(name), 0.0, "");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Clients that do everything slowly, and one kind that does nothing but come and go.
+//! Slow clients, and clients that only connect and disconnect.
 
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ringlog_loadgen::raw;
 
-use super::{Ground, MIB, P99s, settled_resident, socket};
+use super::{Harness, MIB, P99s, settled_resident, socket};
 use crate::Failure;
 
 const MEMORY: &str = "128M";
@@ -21,12 +21,12 @@ const TOPIC_MESSAGES: &str = "3000000";
 const FETCHES: usize = 20;
 const FETCH_BYTES: i32 = 4 << 20;
 const DRIBBLE_EVERY: Duration = Duration::from_millis(100);
-const COMERS: usize = 4;
+const CHURN_THREADS: usize = 4;
 
-pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
-    let folder = ground.folder()?;
-    let setup = ground.setup(&folder, &["--memory", MEMORY, "--durability", "memory"], &[])?;
-    let mut server = ground.brokers.start(&setup)?;
+pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
+    let folder = harness.folder()?;
+    let setup = harness.setup(&folder, &["--memory", MEMORY, "--durability", "memory"], &[])?;
+    let mut server = harness.brokers.start(&setup)?;
     let fill = [
         "--topic",
         TOPIC,
@@ -39,48 +39,54 @@ pub fn run(ground: &mut Ground<'_>) -> Result<(), Failure> {
         "--batch-messages",
         "500",
     ];
-    ground.loadgen.run("produce", setup.address(), &fill)?;
-    let alone = ground.good_client(&setup)?;
+    harness.loadgen.run("produce", setup.address(), &fill)?;
+    let alone = harness.good_client(&setup)?;
 
-    let readers = slow_readers(ground, setup.address())?;
-    let beside = ground.good_client(&setup)?;
+    let readers = slow_readers(harness, setup.address())?;
+    let beside = harness.good_client(&setup)?;
     let resident = settled_resident(&server)? / MIB;
-    ground.promises.note("slow readers", readers.len().to_string());
-    ground.promises.at_most("memory with slow readers", resident, MEMORY_MIB + BESIDES_MIB, "MiB");
-    ground.compare_p99("good client's p99 beside slow readers", &alone, &beside);
+    harness.promises.note("slow readers", readers.len().to_string());
+    harness.promises.at_most("memory with slow readers", resident, MEMORY_MIB + BESIDES_MIB, "MiB");
+    harness.compare_p99("good client's p99 beside slow readers", &alone, &beside);
     drop(readers);
 
-    let beside = beside_dribblers(ground, setup.address(), |ground| ground.good_client(&setup))?;
+    let beside = beside_dribblers(harness, setup.address(), |harness| harness.good_client(&setup))?;
     let resident = settled_resident(&server)? / MIB;
-    ground.promises.note("slow writers", ground.pace.slow_connections.to_string());
-    ground.promises.at_most("memory after slow writers", resident, MEMORY_MIB + BESIDES_MIB, "MiB");
-    ground.compare_p99("good client's p99 beside slow writers", &alone, &beside);
+    harness.promises.note("slow writers", harness.pace.slow_connections.to_string());
+    harness.promises.at_most(
+        "memory after slow writers",
+        resident,
+        MEMORY_MIB + BESIDES_MIB,
+        "MiB",
+    );
+    harness.compare_p99("good client's p99 beside slow writers", &alone, &beside);
 
-    let (beside, comings) = beside_comers(setup.address(), || ground.good_client(&setup))?;
+    let (beside, connects) =
+        with_connection_churn(setup.address(), || harness.good_client(&setup))?;
     let resident = settled_resident(&server)? / MIB;
-    ground.promises.note("connections that came and went", comings.to_string());
-    ground.promises.at_most("memory after them", resident, MEMORY_MIB + BESIDES_MIB, "MiB");
-    ground.compare_p99("good client's p99 beside comers and goers", &alone, &beside);
+    harness.promises.note("connections that came and went", connects.to_string());
+    harness.promises.at_most("memory after them", resident, MEMORY_MIB + BESIDES_MIB, "MiB");
+    harness.compare_p99("good client's p99 beside comers and goers", &alone, &beside);
     server.check_alive()?;
     setup.stop(server)
 }
 
 /// Connections that ask for much and read nothing.
-fn slow_readers(ground: &Ground<'_>, address: SocketAddr) -> Result<Vec<TcpStream>, Failure> {
+fn slow_readers(harness: &Harness<'_>, address: SocketAddr) -> Result<Vec<TcpStream>, Failure> {
     let questions = raw::fetch(TOPIC, 4, FETCH_BYTES).repeat(FETCHES);
     let connect = |_| {
         let mut stream = socket::connect(address)?;
         stream.write_all(&questions)?;
         Ok(stream)
     };
-    (0..ground.pace.slow_connections).map(connect).collect()
+    (0..harness.pace.slow_connections).map(connect).collect()
 }
 
 /// Runs something while connections send large requests byte by byte.
 fn beside_dribblers(
-    ground: &Ground<'_>,
+    harness: &Harness<'_>,
     address: SocketAddr,
-    meanwhile: impl FnOnce(&Ground<'_>) -> Result<P99s, Failure>,
+    meanwhile: impl FnOnce(&Harness<'_>) -> Result<P99s, Failure>,
 ) -> Result<P99s, Failure> {
     let frame = raw::produce(TOPIC, 0, 1, 1 << 20);
     let connect = |_| {
@@ -90,7 +96,7 @@ fn beside_dribblers(
         Ok(stream)
     };
     let mut streams: Vec<TcpStream> =
-        (0..ground.pace.slow_connections).map(connect).collect::<Result<_, Failure>>()?;
+        (0..harness.pace.slow_connections).map(connect).collect::<Result<_, Failure>>()?;
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         scope.spawn(|| {
@@ -104,21 +110,21 @@ fn beside_dribblers(
                 thread::sleep(DRIBBLE_EVERY);
             }
         });
-        let report = meanwhile(ground);
+        let report = meanwhile(harness);
         is_over.store(true, Ordering::Relaxed);
         report
     })
 }
 
 /// Runs something while connections come and go as fast as they can.
-fn beside_comers(
+fn with_connection_churn(
     address: SocketAddr,
     meanwhile: impl FnOnce() -> Result<P99s, Failure>,
 ) -> Result<(P99s, u64), Failure> {
-    let (is_over, comings) = (AtomicBool::new(false), AtomicU64::new(0));
+    let (is_over, connects) = (AtomicBool::new(false), AtomicU64::new(0));
     let report = thread::scope(|scope| {
-        for index in 0..COMERS {
-            let (is_over, comings) = (&is_over, &comings);
+        for index in 0..CHURN_THREADS {
+            let (is_over, connects) = (&is_over, &connects);
             scope.spawn(move || {
                 socket::yield_to_others().map_err(|failure| failure.to_string())?;
                 while !is_over.load(Ordering::Relaxed) {
@@ -127,7 +133,7 @@ fn beside_comers(
                         0 => socket::connect_and_greet(address),
                         _ => socket::connect(address),
                     };
-                    comings.fetch_add(u64::from(met.is_ok()), Ordering::Relaxed);
+                    connects.fetch_add(u64::from(met.is_ok()), Ordering::Relaxed);
                 }
                 Ok::<(), String>(())
             });
@@ -136,5 +142,5 @@ fn beside_comers(
         is_over.store(true, Ordering::Relaxed);
         report
     })?;
-    Ok((report, comings.into_inner()))
+    Ok((report, connects.into_inner()))
 }

@@ -89,7 +89,7 @@ fn timestamp(header: &BatchHeader, record: &Record<'_>) -> i64 {
     header.base_timestamp.wrapping_add(record.timestamp_delta)
 }
 
-/// The same records in a batch of our own are the same records.
+/// Rebuilding a batch from its records must give the same records.
 fn rebuilt(header: &BatchHeader, records: &[Record<'_>]) {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for record in records {

@@ -38,8 +38,8 @@ macro_rules! bodies {
             }
         }
 
-        /// The same in another version, as far as that has the fields; without a body, the one in
-        /// which every field is as if it were not there.
+        /// Converts a body to another version, keeping the fields that both have. Without a body,
+        /// encodes the default message.
         pub fn convert(side: Side, key: i16, from: Option<(i16, &[u8])>, to: i16) -> Vec<u8> {
             match side {
                 $(Side::Request if key == api::$module::API.key => {

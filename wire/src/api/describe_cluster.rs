@@ -27,7 +27,7 @@ messages! {
         include_fenced_brokers: bool => 2+;
     }
 
-    /// Who the cluster is.
+    /// The cluster's id, controller and brokers.
     DescribeClusterResponse, flexible 0 {
         /// For how long the client is held back.
         throttle_time_ms: i32 => 0+;

@@ -23,7 +23,7 @@ messages! {
         partition_indexes: Vec<i32> => 0+;
     }
 
-    /// Who it is.
+    /// The active producers of each requested partition.
     DescribeProducersResponse, flexible 0 {
         /// For how long the client is held back.
         throttle_time_ms: i32 => 0+;

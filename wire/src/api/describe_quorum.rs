@@ -69,7 +69,7 @@ messages! {
         high_watermark: i64 => 0+;
         /// The voters.
         current_voters: Vec<ReplicaState> => 0+;
-        /// Those who only follow.
+        /// The replicas that follow the log without voting.
         observers: Vec<ReplicaState> => 0+;
     }
 

@@ -79,13 +79,13 @@ messages! {
         leader_epoch: i32 => 0+ ignorable, default -1;
         /// The brokers that keep it.
         replica_nodes: Vec<i32> => 0+;
-        /// Those in sync with the leader.
+        /// The in-sync replicas.
         isr_nodes: Vec<i32> => 0+;
-        /// Those out of sync that may lead all the same.
+        /// Replicas outside the ISR that can become leader without data loss (KIP-966).
         eligible_leader_replicas: Option<Vec<i32>> => 0+, null 0+;
-        /// Those that were eligible at the last unclean stop.
+        /// The last known eligible leader replicas.
         last_known_elr: Option<Vec<i32>> => 0+, null 0+;
-        /// Those that are not there.
+        /// The replicas that are offline.
         offline_replicas: Vec<i32> => 0+ ignorable;
     }
 }

@@ -20,7 +20,7 @@ messages! {
     ElectLeadersRequest, flexible 2 {
         /// 0 preferred, 1 unclean.
         election_type: i8 => 1+;
-        /// Of which partitions; null is all of them.
+        /// The partitions to elect leaders for; null means all.
         topic_partitions: Option<Vec<TopicPartitions>> => 0+, null 0+, default Some(Vec::new());
         /// How long the answer may take.
         timeout_ms: i32 => 0+, default 60_000;

@@ -143,7 +143,7 @@ messages! {
         log_start_offset: i64 => 5+ ignorable, default -1;
         /// Where the reader's log and the leader's part.
         diverging_epoch: EpochEndOffset => 12+, tag 0, default EpochEndOffset::default();
-        /// Who leads, when it is not us.
+        /// The current leader, if it is another broker.
         current_leader: LeaderIdAndEpoch => 12+, tag 1, default LeaderIdAndEpoch::default();
         /// The snapshot to fetch instead.
         snapshot_id: SnapshotId => 12+, tag 2, default SnapshotId::default();

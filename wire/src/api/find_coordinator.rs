@@ -29,7 +29,7 @@ messages! {
         coordinator_keys: Vec<String> => 4+;
     }
 
-    /// Who coordinates.
+    /// The coordinators of the requested keys.
     FindCoordinatorResponse, flexible 3 {
         /// For how long the client is held back.
         throttle_time_ms: i32 => 1+ ignorable;
@@ -47,7 +47,7 @@ messages! {
         coordinators: Vec<Coordinator> => 4+;
     }
 
-    /// Who coordinates one key.
+    /// The coordinator of one key.
     Coordinator, flexible 3 {
         /// The key.
         key: String => 4+;

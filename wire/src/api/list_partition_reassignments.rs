@@ -19,7 +19,7 @@ messages! {
     ListPartitionReassignmentsRequest, flexible 0 {
         /// How long the answer may take.
         timeout_ms: i32 => 0+, default 60_000;
-        /// Of which topics; null is all of them.
+        /// The topics to list; null means all.
         topics: Option<Vec<ListPartitionReassignmentsTopics>> => 0+, null 0+;
     }
 
@@ -57,9 +57,9 @@ messages! {
         partition_index: i32 => 0+;
         /// The brokers that keep it now.
         replicas: Vec<i32> => 0+;
-        /// Those that are coming.
+        /// The replicas being added.
         adding_replicas: Vec<i32> => 0+;
-        /// Those that are going.
+        /// The replicas being removed.
         removing_replicas: Vec<i32> => 0+;
     }
 }

@@ -38,7 +38,7 @@ messages! {
         name: Option<String> => 0+, null 10+, default Some(String::new());
     }
 
-    /// Who leads what.
+    /// The brokers, and the leader and replicas of each partition.
     MetadataResponse, flexible 9 {
         /// For how long the client is held back.
         throttle_time_ms: i32 => 3+ ignorable;
@@ -96,9 +96,9 @@ messages! {
         leader_epoch: i32 => 7+ ignorable, default -1;
         /// The brokers that keep it.
         replica_nodes: Vec<i32> => 0+;
-        /// Those in sync with the leader.
+        /// The in-sync replicas.
         isr_nodes: Vec<i32> => 0+;
-        /// Those that are not there.
+        /// The replicas that are offline.
         offline_replicas: Vec<i32> => 5+ ignorable;
     }
 }

@@ -95,7 +95,7 @@ messages! {
         record_errors: Vec<BatchIndexAndErrorMessage> => 8+ ignorable;
         /// The error in words.
         error_message: Option<String> => 8+ ignorable, null 8+;
-        /// Who leads, when it is not us.
+        /// The current leader, if it is another broker.
         current_leader: LeaderIdAndEpoch => 10+, tag 0, default LeaderIdAndEpoch::default();
     }
 

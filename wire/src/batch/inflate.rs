@@ -1,4 +1,4 @@
-//! Compressed records, opened as a stream: a batch is never in memory as a whole.
+//! Streaming decompression: a decompressed batch is never in memory as a whole.
 //!
 //! Invariants: what is opened passes through buffers of a fixed size ([`Codecs`], one per shard,
 //! used again for every batch): a window of 64 KiB, a block of LZ4 (at most 4 MiB) or of snappy

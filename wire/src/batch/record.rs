@@ -123,7 +123,7 @@ pub struct WalkSummary {
     pub null_keys: u32,
 }
 
-/// So many records are walked one by one before a plain one is expected again.
+/// How many records take the general path before the fast path is tried again.
 const OTHERS: u32 = 16;
 
 /// See [`super::Batch::walk`].
@@ -199,7 +199,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The same for records whose length, timestamp delta and offset delta have so many bytes.
+    /// The fast path, specialised for the byte widths of a record's length, timestamp delta and
+    /// offset delta.
     #[inline(never)]
     fn run<const LENGTH: u32, const TIMESTAMP: u32, const OFFSET: u32>(
         self,
@@ -250,7 +251,7 @@ struct Form {
     /// The record's first bytes, and those of their bits that tell where things are.
     head: u64,
     head_mask: u64,
-    /// The same of the value's length.
+    /// The bytes that encode the value's length.
     value: u16,
     value_mask: u16,
     /// Where the value's length is.
@@ -496,7 +497,7 @@ mod tests {
     use crate::batch::{Batch, BatchBuilder, BatchOptions};
     use crate::tests::arbitrary::Rng;
 
-    /// The same walk, with nothing taken from one record to the next.
+    /// The reference implementation: parses every record independently.
     fn one_by_one(header: &BatchHeader, body: &[u8]) -> Result<WalkSummary, BatchError> {
         let (mut body, mut tally) = (Cursor::new(body), Tally::default());
         let count = header.records_count as u32;

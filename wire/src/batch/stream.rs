@@ -1,4 +1,4 @@
-//! Walking the records of a compressed batch, as they are opened.
+//! Iterates over the records of a compressed batch while decompressing it.
 //!
 //! Invariants: the same is checked as in an uncompressed batch (`record.rs`), in one pass; a record
 //! that fits the window is looked at as a whole, a larger one field by field, its key and value

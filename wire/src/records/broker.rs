@@ -27,7 +27,7 @@ messages! {
         in_controlled_shutdown: bool => 1+;
         /// Its log directories.
         log_dirs: Vec<Uuid> => 3+, tag 0;
-        /// Those that take no new partitions.
+        /// The log directories that accept no new partitions.
         cordoned_log_dirs: Option<Vec<Uuid>> => 4+, null 4+, tag 1;
     }
 
@@ -89,7 +89,7 @@ messages! {
         in_controlled_shutdown: i8 => 1+, tag 1;
         /// Its log directories; none is keep.
         log_dirs: Vec<Uuid> => 2+, tag 2;
-        /// Those that take no new partitions; null is keep.
+        /// The log directories that accept no new partitions; null means unchanged.
         cordoned_log_dirs: Option<Vec<Uuid>> => 3+, null 3+, tag 3;
     }
 

@@ -27,7 +27,7 @@ pub enum ControlKey {
     SnapshotFooter = 4,
     /// The quorum's protocol level.
     KRaftVersion = 5,
-    /// Who votes.
+    /// The set of voters.
     KRaftVoters = 6,
 }
 
@@ -74,9 +74,9 @@ messages! {
         version: i16 => 0+;
         /// The leader.
         leader_id: i32 => 0+;
-        /// Who could vote.
+        /// The voters at the time of the election.
         voters: Vec<LeaderChangeVoter> => 0+;
-        /// Who voted for it.
+        /// The voters that voted for the leader.
         granting_voters: Vec<LeaderChangeVoter> => 0+;
     }
 
@@ -110,7 +110,7 @@ messages! {
         kraft_version: i16 => 0+;
     }
 
-    /// Who votes; in force once appended.
+    /// The set of voters; it takes effect as soon as it is appended.
     VotersRecord, flexible 0 {
         /// The record's format, 0.
         version: i16 => 0+;
@@ -164,7 +164,7 @@ pub enum ControlRecord {
     SnapshotFooter(SnapshotFooterRecord),
     /// The quorum's protocol level.
     KRaftVersion(KRaftVersionRecord),
-    /// Who votes.
+    /// The set of voters.
     KRaftVoters(VotersRecord),
 }
 

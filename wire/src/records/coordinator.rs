@@ -49,7 +49,7 @@ macro_rules! coordinator_records {
                     value: Option<$value>,
                 },
             )*
-            /// Of a type that this build does not know.
+            /// A record of a type that this build does not know.
             Unknown {
                 /// The record's key.
                 key: Vec<u8>,

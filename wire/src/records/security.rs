@@ -1,4 +1,4 @@
-//! Metadata records about who may do what, and how much.
+//! Metadata records for access control and quotas.
 
 use crate::message::messages;
 use crate::uuid::Uuid;
@@ -14,7 +14,7 @@ messages! {
         resource_name: String => 0+;
         /// Whether the name is a prefix.
         pattern_type: i8 => 0+;
-        /// Who.
+        /// The principal that the ACL applies to.
         principal: String => 0+;
         /// From where.
         host: String => 0+;
@@ -34,7 +34,7 @@ messages! {
     ClientQuotaRecord, flexible 0 {
         /// Whose.
         entity: Vec<EntityData> => 0+;
-        /// Of what.
+        /// The name of the quota.
         key: String => 0+;
         /// How much.
         value: f64 => 0+;
@@ -54,9 +54,9 @@ messages! {
     DelegationTokenRecord, flexible 0 {
         /// Whose.
         owner: String => 0+;
-        /// Who asked for it.
+        /// The principal that requested the token.
         requester: String => 0+;
-        /// Who may renew it.
+        /// The principals that may renew the token.
         renewers: Vec<String> => 0+;
         /// Since when.
         issue_timestamp: i64 => 0+;

@@ -23,11 +23,11 @@ messages! {
         topic_id: Uuid => 0+;
         /// The brokers that keep it, the preferred leader first.
         replicas: Vec<i32> => 0+;
-        /// Those in sync.
+        /// The in-sync replicas.
         isr: Vec<i32> => 0+;
-        /// Those that a reassignment takes away.
+        /// The replicas that a reassignment is removing.
         removing_replicas: Vec<i32> => 0+;
-        /// Those that a reassignment adds.
+        /// The replicas that a reassignment is adding.
         adding_replicas: Vec<i32> => 0+;
         /// The leader, or -1.
         leader: i32 => 0+, default -1;
@@ -39,9 +39,9 @@ messages! {
         partition_epoch: i32 => 0+, default -1;
         /// The replicas' directories, in their order.
         directories: Vec<Uuid> => 1+;
-        /// Those out of sync that may lead without loss.
+        /// Replicas outside the ISR that can become leader without data loss (KIP-966).
         eligible_leader_replicas: Option<Vec<i32>> => 2+, null 2+, tag 1;
-        /// Those last known to be such.
+        /// The last known eligible leader replicas.
         last_known_elr: Option<Vec<i32>> => 2+, null 2+, tag 2;
     }
 
@@ -52,21 +52,21 @@ messages! {
         partition_id: i32 => 0+, default -1;
         /// Its topic.
         topic_id: Uuid => 0+;
-        /// Those in sync.
+        /// The in-sync replicas.
         isr: Option<Vec<i32>> => 0+, null 0+, tag 0;
         /// The leader; any number but [`LEADER_KEEP`] begins a new epoch.
         leader: i32 => 0+, tag 1, default LEADER_KEEP;
         /// The brokers that keep it.
         replicas: Option<Vec<i32>> => 0+, null 0+, tag 2;
-        /// Those that a reassignment takes away.
+        /// The replicas that a reassignment is removing.
         removing_replicas: Option<Vec<i32>> => 0+, null 0+, tag 3;
-        /// Those that a reassignment adds.
+        /// The replicas that a reassignment is adding.
         adding_replicas: Option<Vec<i32>> => 0+, null 0+, tag 4;
         /// -1 keep, 0 recovered, 1 recovering.
         leader_recovery_state: i8 => 0+, tag 5, default -1;
-        /// Those out of sync that may lead without loss.
+        /// Replicas outside the ISR that can become leader without data loss (KIP-966).
         eligible_leader_replicas: Option<Vec<i32>> => 2+, null 2+, tag 6;
-        /// Those last known to be such.
+        /// The last known eligible leader replicas.
         last_known_elr: Option<Vec<i32>> => 2+, null 2+, tag 7;
         /// The replicas' directories.
         directories: Option<Vec<Uuid>> => 1+, null 1+, tag 8;
@@ -80,7 +80,7 @@ messages! {
 
     /// Eligible leader replicas are forgotten.
     ClearElrRecord, flexible 0 {
-        /// Of this topic; empty is of all.
+        /// The topic; empty means all topics.
         topic_name: String => 0+;
     }
 

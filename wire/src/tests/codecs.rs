@@ -1,5 +1,5 @@
-//! Compressed batches: what is compressed opens to the same records, by every codec; what is cut,
-//! changed, or opens to too much is an error.
+//! Compressed batches round-trip with every codec; truncated, corrupt and oversized ones are
+//! errors.
 
 use std::io::Write;
 
@@ -152,7 +152,7 @@ fn a_bomb_costs_what_the_limit_says() {
         walk(&rebuilt(&large_record(), Compression::Gzip, &body), &mut codecs),
         Err(BatchError::Record(0) | BatchError::Inflated { .. })
     ));
-    // The same as one long record.
+    // The gigabyte of zeros as a single record.
     let head = large_record_head();
     let mut first = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
     first.write_all(&head).expect("memory");
@@ -163,7 +163,7 @@ fn a_bomb_costs_what_the_limit_says() {
     let body = [0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0];
     let bytes = rebuilt(&large_record(), Compression::Snappy, &body);
     assert_eq!(walk(&bytes, &mut codecs), inflated);
-    // And one that says 64 MiB with nothing behind it.
+    // A snappy block that claims 64 MiB and has no data.
     let body = [0x80, 0x80, 0x80, 0x20, 0, 0];
     let bytes = rebuilt(&large_record(), Compression::Snappy, &body);
     assert_eq!(walk(&bytes, &mut codecs), Err(BatchError::Corrupt("snappy")));

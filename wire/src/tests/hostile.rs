@@ -1,5 +1,5 @@
-//! Bytes that mean harm: random ones, and good messages mutated and cut, through every decoder.
-//! Nothing panics; the reader's allowance bounds what is allocated (asserted where it is spent: see
+//! Malformed input: random bytes, and good messages mutated and cut, through every decoder. Nothing
+//! panics; the reader's allowance bounds what is allocated (asserted where it is spent: see
 //! `codec::Reader::charge`, which every allocation passes first).
 //!
 //! `WIRE_HOSTILE_ROUNDS` sets the rounds per API and decoder; by default they are few.
@@ -23,7 +23,7 @@ fn rounds() -> usize {
 }
 
 /// Bytes made from a good message, or from nothing.
-fn harm(good: &[u8], rng: &mut Rng) -> Vec<u8> {
+fn corrupt(good: &[u8], rng: &mut Rng) -> Vec<u8> {
     if good.is_empty() || rng.below(8) == 0 {
         return (0..rng.below(64)).map(|_| rng.next() as u8).collect();
     }
@@ -55,7 +55,7 @@ fn check<M: Message + Arbitrary>(api: &Api, also: impl Fn(i16, &[u8])) {
             good.clear();
             arbitrary::message::<M>(version, &mut rng).write(version, &mut good);
         }
-        let bytes = harm(&good, &mut rng);
+        let bytes = corrupt(&good, &mut rng);
         accepted += usize::from(M::read(version, &bytes).is_ok());
         also(version, &bytes);
         let _ = header::parse_prefix(&bytes);
@@ -195,7 +195,7 @@ fn request_headers() {
         let api = &API_LIST[rng.below(API_LIST.len())];
         let version = api.min + rng.below((api.max - api.min) as usize + 1) as i16;
         let good = client::encode_request(api, version, 7, Some("client"), |_| {});
-        let mut bytes = harm(&good[4..], &mut rng);
+        let mut bytes = corrupt(&good[4..], &mut rng);
         if bytes.len() >= 2 {
             bytes[..2].copy_from_slice(&api.key.to_be_bytes());
         }
@@ -217,7 +217,7 @@ fn metadata_log() {
             good.clear();
             record.encode_value(record.version_max(), &mut good);
         }
-        let mut bytes = harm(&good, &mut rng);
+        let mut bytes = corrupt(&good, &mut rng);
         if rng.below(2) == 0 && bytes.len() >= 3 {
             // Any type, read as what it is not.
             let types = MetadataRecord::TYPES;
@@ -249,8 +249,8 @@ fn coordinators_topics() {
             let record = if rng.below(2) == 0 { member } else { group };
             record.encode(&mut key, &mut value);
         }
-        let bad_key = if rng.below(2) == 0 { key.clone() } else { harm(&key, &mut rng) };
-        let mut bad_value = harm(&value, &mut rng);
+        let bad_key = if rng.below(2) == 0 { key.clone() } else { corrupt(&key, &mut rng) };
+        let mut bad_value = corrupt(&value, &mut rng);
         if rng.below(2) == 0 && bad_value.len() >= 2 {
             // Any version, read as what it is not.
             bad_value[..2].copy_from_slice(&[0, rng.below(6) as u8]);
@@ -268,7 +268,7 @@ fn batches() {
     let mut rng = Rng(3);
     let good = super::batches::sample(20, 40);
     for _ in 0..rounds() {
-        let mut bytes = harm(&good, &mut rng);
+        let mut bytes = corrupt(&good, &mut rng);
         if bytes.len() > 16 && rng.below(2) == 0 {
             // As long as its header says, so that the records are reached.
             let length = bytes.len() as i32 - 12;

@@ -199,7 +199,7 @@ fn fetch_responses() {
             assert_eq!((view.name, view.topic_id), (owned.topic.as_str(), owned.topic_id));
             assert_eq!(view.partitions().len(), owned.partitions.len());
             for (view, owned) in view.partitions().zip(&owned.partitions) {
-                let parted = &owned.diverging_epoch;
+                let diverging = &owned.diverging_epoch;
                 let leader = &owned.current_leader;
                 let again = PartitionDataView {
                     index: owned.partition_index,
@@ -208,8 +208,8 @@ fn fetch_responses() {
                     last_stable_offset: owned.last_stable_offset,
                     log_start_offset: owned.log_start_offset,
                     preferred_read_replica: owned.preferred_read_replica,
-                    diverging_epoch: (*parted != EpochEndOffset::default())
-                        .then_some((parted.epoch, parted.end_offset)),
+                    diverging_epoch: (*diverging != EpochEndOffset::default())
+                        .then_some((diverging.epoch, diverging.end_offset)),
                     current_leader: (*leader != LeaderIdAndEpoch::default())
                         .then_some((leader.leader_id, leader.leader_epoch)),
                     aborted_count: owned.aborted_transactions.as_ref().map_or(0, Vec::len),
@@ -260,7 +260,7 @@ fn write_fetch(version: i16, owned: &fetch::FetchResponse, at_once: bool) -> Vec
             let aborted: Option<Vec<_>> = partition.aborted_transactions.as_ref().map(|list| {
                 list.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect()
             });
-            let (parted, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
+            let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
             let leader = &partition.current_leader;
             let result = PartitionResult {
                 index: partition.partition_index,
@@ -270,8 +270,8 @@ fn write_fetch(version: i16, owned: &fetch::FetchResponse, at_once: bool) -> Vec
                 log_start_offset: partition.log_start_offset,
                 aborted_transactions: aborted.as_deref(),
                 preferred_read_replica: partition.preferred_read_replica,
-                diverging_epoch: (*parted != EpochEndOffset::default())
-                    .then_some((parted.epoch, parted.end_offset)),
+                diverging_epoch: (*diverging != EpochEndOffset::default())
+                    .then_some((diverging.epoch, diverging.end_offset)),
                 current_leader: (*leader != LeaderIdAndEpoch::default())
                     .then_some((leader.leader_id, leader.leader_epoch)),
                 snapshot_id: (*snapshot != SnapshotId::default())

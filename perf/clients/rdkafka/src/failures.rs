@@ -38,7 +38,7 @@ impl Answers {
         self.add(what, first);
     }
 
-    /// That something went well is an error.
+    /// Fails if an operation that should have been rejected succeeded.
     fn all(self) -> Answer {
         let text = self.0.join("; ");
         if text.contains(": none") {

@@ -119,7 +119,7 @@ impl ConsumerContext for Watcher {
         match rebalance {
             Rebalance::Assign(list) => self.ledger().assigned(&self.name, places(list)),
             Rebalance::Revoke(list) => {
-                // Whoever owns the partitions next takes again what this one cannot commit.
+                // If this commit fails, the partitions' next owner reads the records again.
                 let _ = consumer.commit_consumer_state(CommitMode::Sync);
                 self.ledger().revoked(&self.name, &places(list));
             }

@@ -1,4 +1,4 @@
-//! A control group with a memory limit, in either version of the file system.
+//! A cgroup (v1 or v2) with a memory limit.
 
 use std::fs;
 use std::path::{Path, PathBuf};

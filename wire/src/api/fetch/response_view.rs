@@ -114,7 +114,7 @@ pub struct PartitionDataView<'a> {
     pub preferred_read_replica: i32,
     /// The epoch at which the logs part, and where it ended.
     pub diverging_epoch: Option<(i32, i64)>,
-    /// Who leads, and in which epoch.
+    /// The current leader's id and epoch.
     pub current_leader: Option<(i32, i32)>,
     /// How many transactions are to be skipped: the owned form names them.
     pub aborted_count: usize,

@@ -38,7 +38,7 @@ pub struct PartitionResult<'a> {
     pub preferred_read_replica: i32,
     /// The epoch at which the logs part, and where it ended; v12.
     pub diverging_epoch: Option<(i32, i64)>,
-    /// Who leads, and in which epoch, when it is not us; v12.
+    /// The current leader's id and epoch, if it is another broker; since v12.
     pub current_leader: Option<(i32, i32)>,
     /// The snapshot to fetch instead, as (end offset, epoch); v12.
     pub snapshot_id: Option<(i64, i32)>,

@@ -34,7 +34,7 @@ pub struct PartitionResult<'a> {
     pub record_errors: &'a [RecordError<'a>],
     /// The error in words; v8.
     pub error_message: Option<&'a str>,
-    /// Who leads, and in which epoch, when it is not us; v10.
+    /// The current leader's id and epoch, if it is another broker; since v10.
     pub current_leader: Option<(i32, i32)>,
 }
 
