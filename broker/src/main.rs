@@ -13,7 +13,7 @@ use clap::error::ContextKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use ringlog_broker::config::{Config, Flags, LogFormat, Machine, Origins, cores_of_quota, file};
-use ringlog_broker::message::Message;
+use ringlog_broker::node::Message;
 use ringlog_broker::tool::topic::{self, TopicArgs};
 use ringlog_broker::{check, serve};
 use ringlog_shard::{Remote, ShardId};

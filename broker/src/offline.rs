@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ringlog_machines::partition::TopicPartition;
 use ringlog_storage::{DiskError, DiskErrorKind, Failure, OpenError};
 use ringlog_wire::Uuid;
-
-use crate::message::TopicPartition;
 
 /// Why a partition takes no writes, by what the operator has to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -22,6 +22,7 @@ use ringlog_machines::metadata::topic_config::Surroundings;
 use ringlog_machines::metadata::{
     Command, Controller, Endpoint, Fold, Image, Node, Settings, placement,
 };
+use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::Pool;
 use ringlog_shard::fs::{DataDir, Lock};
 use ringlog_shard::probe::{self, Level};
@@ -31,14 +32,13 @@ use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{Durability, Log, LogConfig, LookBack, RecoveryHint};
 use ringlog_wire::Uuid;
 
+use crate::api::topology;
 use crate::config::{Advertise, Config, Executor, FetchPath, Io};
 use crate::connections::{self, Connections};
 use crate::http::{self, Http};
-use crate::memory::{LogMemory, PoolMemory};
-use crate::message::{Message, TopicPartition};
-use crate::shell::{
-    self, BlockingDisk, ClosedShard, DiskUse, METADATA_TOPIC_ID, Office, OpenedLog, Shared, Shell,
-    append_batch, carry_out, random_uuid, say_what_stays,
+use crate::node::{
+    BlockingDisk, ClosedShard, ControllerStart, LogMemory, METADATA_TOPIC_ID, Message, NodeShard,
+    OpenedLog, PoolMemory, Shared, Startup, append_batch, carry_out, random_uuid, warn_if_left,
 };
 
 /// Memory for the metadata log's records, beside that of the shards.
@@ -124,14 +124,15 @@ pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
         allocates,
         connections,
         short_shards,
-        disk_use: DiskUse::default(),
+        flush_gate: Default::default(),
         offline: Default::default(),
         answering,
         sweeper,
         closed,
     });
-    let office = Office { controller, log: metadata_log, pool: control_pool(0)?, ends };
-    let handle = run_shards(&shared, &image, logs, office)?;
+    let controller =
+        ControllerStart { controller, log: metadata_log, pool: control_pool(0)?, ends };
+    let handle = run_shards(&shared, &image, logs, controller)?;
     let config = &shared.config;
     for (shard, address) in handle.local_addrs().iter().enumerate() {
         tracing::info!(%address, shard, "listening");
@@ -201,7 +202,7 @@ fn node(config: &Config, directory: Uuid) -> Node {
         controller_incarnation: random_uuid(),
         endpoints: vec![endpoint("PLAINTEXT")],
         controller_endpoint: endpoint("CONTROLLER"),
-        rack: Some(shell::topology::rack(config)),
+        rack: Some(topology::rack(config)),
     }
 }
 
@@ -279,7 +280,7 @@ fn start_controller(
     let settings = Settings {
         num_partitions: config.defaults.num_partitions,
         replication_factor: config.defaults.default_replication_factor,
-        brokers_told: shell::topology::brokers(config).len() as i16,
+        brokers_told: topology::brokers(config).len() as i16,
         delete_topic_enable: config.defaults.delete_topic_enable,
         statics: config.statics.clone(),
     };
@@ -402,7 +403,7 @@ fn open_logs(
 /// of the process ends it.
 fn begin_sweeping(data: &DataDir) -> Sender<String> {
     let data = data.clone();
-    threads::background(move |dir: String| say_what_stays(&dir, data.remove_dir_all(&dir)))
+    threads::background(move |dir: String| warn_if_left(&dir, data.remove_dir_all(&dir)))
 }
 
 /// What was recovered is flushed: said at once, so that a crash loop never scans the same bytes
@@ -513,7 +514,7 @@ fn run_shards(
     shared: &Arc<Shared>,
     image: &Arc<Image>,
     logs: Vec<Vec<OpenedLog>>,
-    office: Office,
+    controller: ControllerStart,
 ) -> Result<ringlog_shard::Handle<Message>, String> {
     let config = &shared.config;
     let listeners = match config.advertise {
@@ -542,19 +543,16 @@ fn run_shards(
         connections_max: usize::MAX,
         ..ShardConfig::default()
     };
-    let seats: Vec<_> = logs.into_iter().map(|logs| Mutex::new(Some(logs))).collect();
-    let office = Mutex::new(Some(office));
+    // Shard 0 runs the controller.
+    let mut controller = Some(controller);
+    let startup = |logs| Mutex::new(Startup { logs, controller: controller.take() });
+    let startups: Vec<_> = logs.into_iter().map(startup).collect();
     let (shared, image) = (Arc::clone(shared), Arc::clone(image));
     let make = move |shard: ShardId| {
-        let logs = seats[shard.index()].lock().expect("taken once").take();
-        let office = match shard.index() {
-            0 => office.lock().expect("taken once").take(),
-            _ => None,
-        };
-        let (shared, image) = (Arc::clone(&shared), Arc::clone(&image));
-        Shell::new(shared, shard.index(), image, (logs.unwrap_or_default(), office))
+        let startup = std::mem::take(&mut *startups[shard.index()].lock().expect("taken once"));
+        NodeShard::new(Arc::clone(&shared), shard.index(), Arc::clone(&image), startup)
     };
-    ringlog_shard::run::<Shell, _>(shard_config, make).map_err(|error| error.to_string())
+    ringlog_shard::run::<NodeShard, _>(shard_config, make).map_err(|error| error.to_string())
 }
 
 impl Server {

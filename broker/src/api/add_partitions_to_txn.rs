@@ -15,16 +15,16 @@ use ringlog_wire::api::add_partitions_to_txn::{
 use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::IDS_MAX;
-use super::{Outcome, PARTITIONS_MAX, Request};
-use crate::shell::{ShardCore, Shell};
+use super::outcome::Weight;
+use super::{Outcome, PARTITIONS_MAX, Request, World};
 
 /// Answers an AddPartitionsToTxn request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match AddPartitionsToTxnRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let (to, version) = (request.reply_to(), request.version);
+    let version = request.version;
     let transactions = transactions(version, view);
     let topics = transactions.iter().flat_map(|transaction| &transaction.topics);
     let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
@@ -33,21 +33,19 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     }
     let unheard = transactions.clone();
     let asks = transactions.into_iter().map(|transaction| {
-        let (id, refused) = (transaction.transactional_id.clone(), unknown(shell, &transaction));
+        let (id, refused) = (transaction.transactional_id.clone(), unknown(world, &transaction));
         let event = move |to| Event::AddPartitions { to, version, transaction, refused };
         (id, Ask::Transaction(Box::new(event)))
     });
-    let asks = asks.collect();
-    let finish = move |shell: &mut Shell, core: &mut ShardCore, answers: Vec<_>| {
+    let respond = move |answers: Vec<_>| {
         let results = unheard.into_iter().zip(answers).map(|(asked, answer)| match answer {
             Ok(Answer::Transaction(Response::AddPartitions(result))) => result,
             Ok(_) => unreachable!("a coordinator answers what it is asked"),
             Err(code) => refused(asked, code),
         });
-        to.send(shell, core, &response(version, results.collect()));
+        response(version, results.collect())
     };
-    shell.coordinate_all(core, Kind::Transactions, asks, Box::new(finish));
-    Outcome::Parked
+    request.ask_coordinators(world, Kind::Transactions, asks, Weight::Light, respond)
 }
 
 /// Up to version 3 a request has one transaction, in fields of its own.
@@ -68,10 +66,10 @@ fn transactions(
 }
 
 /// Partitions that there are not.
-fn unknown(shell: &Shell, transaction: &AddPartitionsToTxnTransaction) -> Refused {
+fn unknown(world: &World, transaction: &AddPartitionsToTxnTransaction) -> Refused {
     let mut unknown = Refused::new();
     for topic in &transaction.topics {
-        let known = shell.topics.named(&topic.name);
+        let known = world.topics.named(&topic.name);
         let is_unknown = |index: &i32| known.and_then(|known| known.place(*index)).is_none();
         let mut indexes = topic.partitions.iter().copied().filter(is_unknown).peekable();
         if indexes.peek().is_some() {

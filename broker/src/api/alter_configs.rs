@@ -2,14 +2,17 @@
 //! v1 on; nothing else was added.
 //!
 //! AlterConfigs replaces all the settings of a resource, IncrementalAlterConfigs changes some. The
-//! controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard works by the new
-//! settings. The broker ids of requests are the outside's, those of the metadata log are nodes:
-//! translated here.
+//! controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard works by
+//! the new settings. The broker ids of requests are the outside's, those of the metadata log are
+//! nodes: translated here.
 
+use ringlog_machines::metadata;
 use ringlog_machines::metadata::alter::{
     AlterAsk, Op, RESOURCE_BROKER_LOGGER, Refusal, ResourceChange,
 };
 use ringlog_machines::metadata::image::RESOURCE_BROKER;
+use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_shard::buf::Slice;
 use ringlog_wire::api::alter_configs::{
     AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
@@ -17,15 +20,14 @@ use ringlog_wire::api::incremental_alter_configs::IncrementalAlterConfigsRequest
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message as _;
 
-use super::{Outcome, PendingControl, ReplyTo, Request};
-use crate::session::Reply;
-use crate::shell::{ControlAsk, ShardCore, Shell, topology};
+use super::outcome::{ControllerCall, error_of};
+use super::{Outcome, Reply, ReplyTo, Request, World, topology};
 
 /// A resource of a request: kind and name, as the client gave them.
 pub type Resource = (i8, String);
 
 /// Passes an AlterConfigs request to the controller.
-pub fn replace(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
     let view = match AlterConfigsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -42,16 +44,16 @@ pub fn replace(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -
         let changes = configs.map(|config| (config.name, Op::Set, config.value)).collect();
         ask.resources.push(ResourceChange {
             kind: resource.resource_type,
-            name: name_inside(shell, resource.resource_type, &resource.resource_name),
+            name: name_inside(world, resource.resource_type, &resource.resource_name),
             changes,
         });
         named.push((resource.resource_type, resource.resource_name));
     }
-    pass_on(shell, core, request, ask, named, bytes)
+    pass_on(request, ask, named, bytes)
 }
 
 /// Passes an IncrementalAlterConfigs request to the controller.
-pub fn change(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn change(world: &World, request: &Request<'_>) -> Outcome {
     let view = match IncrementalAlterConfigsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -69,35 +71,31 @@ pub fn change(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
             .map(|config| (config.name, Op::from_code(config.config_operation), config.value));
         ask.resources.push(ResourceChange {
             kind: resource.resource_type,
-            name: name_inside(shell, resource.resource_type, &resource.resource_name),
+            name: name_inside(world, resource.resource_type, &resource.resource_name),
             changes: changes.collect(),
         });
         named.push((resource.resource_type, resource.resource_name));
     }
-    pass_on(shell, core, request, ask, named, bytes)
+    pass_on(request, ask, named, bytes)
 }
 
-fn pass_on(
-    shell: &mut Shell,
-    core: &mut ShardCore,
-    request: &Request<'_>,
-    ask: AlterAsk,
-    named: Vec<Resource>,
-    bytes: usize,
-) -> Outcome {
-    let key = shell.controls.insert(PendingControl::AlterConfigs(request.reply_to(), named));
-    shell.ask_controller(core, key, ControlAsk::AlterConfigs(ask), bytes);
-    Outcome::Parked
+fn pass_on(request: &Request<'_>, ask: AlterAsk, named: Vec<Resource>, bytes: usize) -> Outcome {
+    let to = request.reply_to();
+    let respond = Box::new(move |_: &World, answer| {
+        let results = match answer {
+            Ok(metadata::Reply::AlterConfigs(results)) => results,
+            other => {
+                let code = error_of(other);
+                vec![Err((code, code.name().to_string())); named.len()]
+            }
+        };
+        reply(to, named, results)
+    });
+    Outcome::AskController(ControllerCall { ask: ControlAsk::AlterConfigs(ask), bytes, respond })
 }
 
 /// The controller has changed what a request asked for, or refused to.
-pub fn answered(
-    shell: &mut Shell,
-    core: &mut ShardCore,
-    to: ReplyTo,
-    named: Vec<Resource>,
-    results: Vec<Result<(), Refusal>>,
-) {
+fn reply(to: ReplyTo, named: Vec<Resource>, results: Vec<Result<(), Refusal>>) -> Reply<Slice> {
     assert!(named.len() == results.len(), "a result for each resource");
     let responses = named.into_iter().zip(results).map(|((kind, name), result)| {
         let (error_code, error_message) = match result {
@@ -116,12 +114,11 @@ pub fn answered(
     let flexible = to.api.is_flexible(to.version);
     let version = if flexible { 2 } else { 1 };
     let bytes = to.frame(|out| response.encode(version, out));
-    let reply = Reply { errors: response.errors(), ..Reply::from(bytes) };
-    shell.reply(core, to.conn, to.sequence, Some(reply));
+    Reply { errors: response.errors(), ..Reply::from(bytes) }
 }
 
 /// A resource's name in the metadata log; the error says why it cannot be meant.
-fn name_inside(shell: &Shell, kind: i8, name: &str) -> Result<String, String> {
+fn name_inside(world: &World, kind: i8, name: &str) -> Result<String, String> {
     let is_of_node = kind == RESOURCE_BROKER || kind == RESOURCE_BROKER_LOGGER;
     if !is_of_node || (name.is_empty() && kind == RESOURCE_BROKER) {
         return Ok(name.to_string());
@@ -129,11 +126,11 @@ fn name_inside(shell: &Shell, kind: i8, name: &str) -> Result<String, String> {
     let Ok(id) = name.parse::<i32>() else {
         return Err(format!("Node id must be an integer, but it is: {name}"));
     };
-    let config = &shell.shared.config;
+    let config = &world.config;
     if topology::shard_of_broker(config, id).is_some() {
         return Ok(config.node_id.to_string());
     }
-    let own = shell.broker_of_shard(shell.shard);
+    let own = world.broker_of_shard(world.shard);
     Err(match kind {
         RESOURCE_BROKER => format!("Unexpected broker id, expected {own}, but received {id}"),
         _ => format!("Unexpected node id. Expected {own}, but received {id}"),

@@ -14,14 +14,13 @@ use ringlog_wire::api::alter_partition_reassignments::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PARTITIONS_MAX, Request};
-use crate::shell::Shell;
+use super::{Outcome, PARTITIONS_MAX, Request, World};
 
 /// Why a partition does not move, with the words that Kafka has for it, if any.
 type Reason = (ErrorCode, Option<String>);
 
 /// Answers an AlterPartitionReassignments request.
-pub fn handle(shell: &Shell, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match AlterPartitionReassignmentsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -35,21 +34,21 @@ pub fn handle(shell: &Shell, request: &Request<'_>) -> Outcome {
         allow_replication_factor_change: may_change || view.topics.is_empty(),
         // Kafka answers a request for nothing before it looks at it.
         error_message: view.topics.is_empty().then(String::new),
-        responses: view.topics.iter().map(|topic| of_topic(shell, topic, may_change)).collect(),
+        responses: view.topics.iter().map(|topic| of_topic(world, topic, may_change)).collect(),
         ..AlterPartitionReassignmentsResponse::default()
     };
     Outcome::Reply(request.reply_to().answer(&response))
 }
 
 fn of_topic(
-    shell: &Shell,
+    world: &World,
     asked: &ReassignableTopic,
     may_change: bool,
 ) -> ReassignableTopicResponse {
-    let topic = shell.image.topic_named(&asked.name);
+    let topic = world.image.topic_named(&asked.name);
     let one = |partition: &ReassignablePartition| {
         let unknown = || unknown_topic(&asked.name);
-        let stays = topic.ok_or_else(unknown).and_then(|t| check(shell, t, partition, may_change));
+        let stays = topic.ok_or_else(unknown).and_then(|t| check(world, t, partition, may_change));
         let (error_code, error_message) = stays.err().unwrap_or_default();
         let partition_index = partition.partition_index;
         ReassignablePartitionResponse { partition_index, error_code, error_message }
@@ -66,7 +65,7 @@ fn unknown_topic(name: &str) -> Reason {
 
 /// Ok for a partition that is to stay where it is.
 fn check(
-    shell: &Shell,
+    world: &World,
     topic: &Arc<TopicImage>,
     asked: &ReassignablePartition,
     may_change: bool,
@@ -81,10 +80,10 @@ fn check(
     };
     let told = |(code, text)| (code, Some(text));
     let mut inside = outside.clone();
-    shell.make_inside_ids(&mut inside);
-    reassign::check_move(&shell.image, index, partition, &inside, may_change).map_err(told)?;
-    let home = placement::shard_of(topic.id, index, shell.shared.config.shards);
-    match shell.outside_ids(home, &partition.replicas) == *outside {
+    world.make_inside_ids(&mut inside);
+    reassign::check_move(&world.image, index, partition, &inside, may_change).map_err(told)?;
+    let home = placement::shard_of(topic.id, index, world.config.shards);
+    match world.outside_ids(home, &partition.replicas) == *outside {
         true => Ok(()),
         false => Err(told(reassign::stays())),
     }

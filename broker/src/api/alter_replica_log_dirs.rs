@@ -12,11 +12,10 @@ use ringlog_wire::api::alter_replica_log_dirs::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PARTITIONS_MAX, Request};
-use crate::shell::Shell;
+use super::{Outcome, PARTITIONS_MAX, Request, World};
 
 /// Answers an AlterReplicaLogDirs request.
-pub fn handle(shell: &Shell, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match AlterReplicaLogDirsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -26,12 +25,12 @@ pub fn handle(shell: &Shell, request: &Request<'_>) -> Outcome {
         let name = request.api.name;
         return Outcome::Close(format!("{name} names more than {PARTITIONS_MAX} partitions"));
     }
-    let response = answer(shell, &view);
+    let response = answer(world, &view);
     Outcome::Reply(request.reply_to().answer(&response))
 }
 
-fn answer(shell: &Shell, view: &AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
-    let own = std::path::absolute(&shell.shared.config.data_dir);
+fn answer(world: &World, view: &AlterReplicaLogDirsRequest) -> AlterReplicaLogDirsResponse {
+    let own = std::path::absolute(&world.config.data_dir);
     let mut found = BTreeMap::<&str, BTreeMap<i32, bool>>::new();
     for dir in &view.dirs {
         let is_own = own.as_ref().is_ok_and(|own| own == Path::new(&dir.path));
@@ -41,7 +40,7 @@ fn answer(shell: &Shell, view: &AlterReplicaLogDirsRequest) -> AlterReplicaLogDi
         }
     }
     let results = found.into_iter().map(|(name, partitions)| {
-        let topic = shell.image.topic_named(name);
+        let topic = world.image.topic_named(name);
         let one = |(partition_index, is_own): (i32, bool)| AlterReplicaLogDirPartitionResult {
             partition_index,
             error_code: match topic.is_some_and(|t| t.partitions.contains_key(&partition_index)) {

@@ -12,11 +12,10 @@ use ringlog_wire::api::api_versions::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, frame_reply};
-use crate::shell::Shell;
+use super::{Outcome, Request, World, frame_reply};
 
 /// Answers an ApiVersions request.
-pub fn handle(shell: &Shell, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match ApiVersionsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -25,7 +24,7 @@ pub fn handle(shell: &Shell, request: &Request<'_>) -> Outcome {
         || (is_software_name(&view.client_software_name)
             && is_software_name(&view.client_software_version));
     let response = match valid {
-        true => answer(shell, request.version),
+        true => answer(world, request.version),
         false => ApiVersionsResponse {
             error_code: ErrorCode::InvalidRequest,
             ..ApiVersionsResponse::default()
@@ -49,12 +48,12 @@ fn range(api: &'static ringlog_wire::api::Api) -> ApiVersion {
     ApiVersion { api_key: api.key, min_version: api.advertised_min, max_version: api.max }
 }
 
-fn answer(shell: &Shell, version: i16) -> ApiVersionsResponse {
+fn answer(world: &World, version: i16) -> ApiVersionsResponse {
     let supported = features::SUPPORTED.iter().filter(|(_, min, _)| version >= 4 || *min > 0);
     // The quorum's own level stands in control records.
-    let quorum = shell.image.quorum.kraft_version.filter(|level| *level > 0);
+    let quorum = world.image.quorum.kraft_version.filter(|level| *level > 0);
     let quorum = quorum.map(|level| (features::KRAFT_VERSION, level));
-    let levels = shell.image.features.iter().map(|(name, level)| (name.as_str(), *level));
+    let levels = world.image.features.iter().map(|(name, level)| (name.as_str(), *level));
     let finalized = levels.chain(quorum).map(|(name, level)| FinalizedFeature {
         name: name.into(),
         max_version_level: level,
@@ -71,7 +70,7 @@ fn answer(shell: &Shell, version: i16) -> ApiVersionsResponse {
                 max_version: *max,
             })
             .collect(),
-        finalized_features_epoch: shell.image.applied.offset.max(0),
+        finalized_features_epoch: world.image.applied.offset.max(0),
         finalized_features: finalized.collect(),
         zk_migration_ready: false,
     }

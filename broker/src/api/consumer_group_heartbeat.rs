@@ -8,19 +8,18 @@ use ringlog_wire::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::{Outcome, Request, World};
 
 /// Answers a ConsumerGroupHeartbeat request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match ConsumerGroupHeartbeatRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let id = view.group_id.clone();
-    let (client, version) = (shell.client_of(request), request.version);
+    let (client, version) = (request.client(), request.version);
     let event = move |to| Event::ConsumerHeartbeat { to, client, version, request: view };
-    shell.ask_group(core, request, &id, event, |answer| match answer {
+    request.ask_group(world, &id, event, |answer| match answer {
         Ok(Response::ConsumerHeartbeat(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => ConsumerGroupHeartbeatResponse { error_code, ..Default::default() },

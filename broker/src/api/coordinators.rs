@@ -2,15 +2,16 @@
 
 use std::collections::HashSet;
 
-use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::coordinator::{Answer, Ask, Kind, Ticket};
 use ringlog_machines::group::{self, Client};
+use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::topics::Place;
 use ringlog_machines::txn;
-use ringlog_shard::ConnId;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::outcome::{CoordinatorAnswers, CoordinatorCall, Weight};
+use super::{Outcome, Request, World};
 
 /// Most groups or transactional ids of one request.
 pub const IDS_MAX: usize = 10_000;
@@ -26,102 +27,94 @@ pub(super) fn each_once(mut ids: Vec<String>) -> Vec<String> {
     ids
 }
 
-impl Shell {
-    /// Asks the coordinator of group `id`; the request is answered with what `respond` makes of its
-    /// answer, or of the code for which there is none.
-    pub(crate) fn ask_group<R: Message>(
-        &mut self,
-        core: &mut ShardCore,
-        request: &Request<'_>,
-        id: &str,
-        event: impl FnOnce(ringlog_machines::coordinator::Ticket) -> group::Event + Send + 'static,
-        respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + Send + 'static,
+/// Whether clients take the shard of that partition for another broker.
+fn is_elsewhere(world: &World, of: TopicPartition) -> bool {
+    !world.forwards() && matches!(world.place(of), Some(Place::Remote(_)))
+}
+
+impl Request<'_> {
+    /// Asks the coordinator of each id, and replies with what `respond` makes of the answers.
+    pub fn ask_coordinators<R: Message>(
+        &self,
+        world: &World,
+        kind: Kind,
+        asks: impl IntoIterator<Item = (impl AsRef<str>, Ask)>,
+        weight: Weight,
+        respond: impl FnOnce(CoordinatorAnswers) -> R + 'static,
     ) -> Outcome {
-        let to = request.reply_to();
-        let ask = Ask::Group(Box::new(event));
-        self.coordinate(
-            core,
-            Kind::Groups,
-            id,
-            ask,
-            Box::new(move |shell, core, answer| {
-                to.send(shell, core, &respond(answer.map(Answer::into_group)));
-            }),
-        );
-        Outcome::Parked
+        let partition = |id: &str| match world.coordinator_of(kind, id) {
+            Ok(of) if is_elsewhere(world, of) => Err(ErrorCode::NotCoordinator),
+            found => found,
+        };
+        let questions = asks.into_iter().map(|(id, ask)| (partition(id.as_ref()), ask)).collect();
+        let respond = self.respond(respond);
+        Outcome::AskCoordinators(CoordinatorCall { questions, weight, respond })
     }
 
-    /// The same for offsets, which wait for the disk: what they hold meanwhile, those of all
-    /// connections together, is bounded. Beyond that the client is told to try again.
-    pub(crate) fn ask_for_offsets<R: Message>(
-        &mut self,
-        core: &mut ShardCore,
-        request: &Request<'_>,
-        id: &str,
-        event: impl FnOnce(ringlog_machines::coordinator::Ticket) -> group::Event + Send + 'static,
-        respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + Send + 'static,
+    /// Asks every coordinator of a kind that clients find at this broker.
+    pub fn ask_each_coordinator<R: Message>(
+        &self,
+        world: &World,
+        kind: Kind,
+        ask: impl Fn() -> Ask,
+        respond: impl FnOnce(CoordinatorAnswers) -> R + 'static,
     ) -> Outcome {
-        let held = OFFSETS_HELD * request.body.len();
-        // One that is alone may be larger.
-        if self.offsets_bytes > 0 && self.offsets_bytes + held > self.offsets_budget() {
-            let refused = respond(Err(ErrorCode::CoordinatorLoadInProgress));
-            return Outcome::Reply(request.reply_to().answer(&refused));
-        }
-        self.offsets_bytes += held;
-        let to = request.reply_to();
-        self.coordinate(
-            core,
-            Kind::Groups,
-            id,
-            Ask::Group(Box::new(event)),
-            Box::new(move |shell, core, answer| {
-                shell.offsets_bytes -= held;
-                to.send(shell, core, &respond(answer.map(Answer::into_group)));
-            }),
-        );
-        Outcome::Parked
+        let partitions = world.topics.named(kind.topic()).into_iter().flat_map(|topic| {
+            let indexes = 0..topic.places.len() as i32;
+            indexes.map(|index| TopicPartition { topic: topic.name.id, index })
+        });
+        let here = partitions.filter(|of| !is_elsewhere(world, *of));
+        let questions = here.map(|of| (Ok(of), ask())).collect();
+        let respond = self.respond(respond);
+        Outcome::AskCoordinators(CoordinatorCall { questions, weight: Weight::Light, respond })
     }
 
-    /// What requests for offsets may hold until they are answered, bytes.
-    pub(crate) fn offsets_budget(&self) -> usize {
-        (self.shared.config.memory_per_shard / 16) as usize
-    }
-
-    /// Asks the coordinator of a transactional id, likewise.
-    pub(crate) fn ask_transaction<R: Message>(
-        &mut self,
-        core: &mut ShardCore,
-        request: &Request<'_>,
+    /// Asks the coordinator of group `id`, and replies with what `respond` makes of its answer.
+    pub fn ask_group<R: Message>(
+        &self,
+        world: &World,
         id: &str,
-        event: impl FnOnce(ringlog_machines::coordinator::Ticket) -> txn::Event + Send + 'static,
-        respond: impl FnOnce(Result<txn::Response, ErrorCode>) -> R + Send + 'static,
+        event: impl FnOnce(Ticket) -> group::Event + Send + 'static,
+        respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
-        let to = request.reply_to();
-        let ask = Ask::Transaction(Box::new(event));
-        self.coordinate(
-            core,
-            Kind::Transactions,
-            id,
-            ask,
-            Box::new(move |shell, core, answer| {
-                to.send(shell, core, &respond(answer.map(Answer::into_transaction)));
-            }),
-        );
-        Outcome::Parked
+        let asks = [(id, Ask::Group(Box::new(event)))];
+        self.ask_coordinators(world, Kind::Groups, asks, Weight::Light, |mut answers| {
+            respond(answers.remove(0).map(Answer::into_group))
+        })
     }
 
-    /// Who sent a request, as groups remember it.
-    pub(crate) fn client_of(&self, request: &Request<'_>) -> Client {
-        Client {
-            id: request.client_id.unwrap_or_default().to_string(),
-            host: self.host_of(request.conn),
-        }
+    /// Like [`Request::ask_group`], for a commit: it counts towards a budget while it waits.
+    pub fn commit_offsets<R: Message>(
+        &self,
+        world: &World,
+        id: &str,
+        event: impl FnOnce(Ticket) -> group::Event + Send + 'static,
+        respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + 'static,
+    ) -> Outcome {
+        let weight = Weight::Commit(OFFSETS_HELD * self.body.len());
+        let asks = [(id, Ask::Group(Box::new(event)))];
+        self.ask_coordinators(world, Kind::Groups, asks, weight, |mut answers| {
+            respond(answers.remove(0).map(Answer::into_group))
+        })
     }
 
-    /// The address of a connection's other end, as Java writes it.
-    fn host_of(&self, conn: ConnId) -> String {
-        let peer = self.sessions.get(&conn).map(|session| session.peer.ip());
-        peer.map_or_else(|| "/".to_string(), |ip| format!("/{ip}"))
+    /// Like [`Request::ask_group`], for the coordinator of a transactional id.
+    pub fn ask_transaction<R: Message>(
+        &self,
+        world: &World,
+        id: &str,
+        event: impl FnOnce(Ticket) -> txn::Event + Send + 'static,
+        respond: impl FnOnce(Result<txn::Response, ErrorCode>) -> R + 'static,
+    ) -> Outcome {
+        let asks = [(id, Ask::Transaction(Box::new(event)))];
+        self.ask_coordinators(world, Kind::Transactions, asks, Weight::Light, |mut answers| {
+            respond(answers.remove(0).map(Answer::into_transaction))
+        })
+    }
+
+    /// Who sent the request, as groups remember it; the host is written as Java writes it.
+    pub fn client(&self) -> Client {
+        Client { id: self.client_id.unwrap_or_default().into(), host: format!("/{}", self.peer) }
     }
 }
 

@@ -1,15 +1,20 @@
 //! CreatePartitions · key 37 · v0–3.  v3: quota errors (never given).
 //!
-//! The controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard has its new
-//! partitions open. Broker ids in manual assignments are translated as in CreateTopics.
+//! The controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard has
+//! its new partitions open. Broker ids in manual assignments are translated as in CreateTopics.
 
-use ringlog_wire::api::create_partitions::CreatePartitionsRequest;
+use ringlog_machines::metadata::Reply;
+use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::create_partitions::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
+};
 
-use super::{Outcome, PendingControl, Request};
-use crate::shell::{ControlAsk, ShardCore, Shell};
+use super::outcome::error_of;
+use super::{Outcome, Request, World};
 
 /// Passes a CreatePartitions request to the controller.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let mut view = match CreatePartitionsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -19,15 +24,25 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     };
     let assignments = view.topics.iter_mut().filter_map(|topic| topic.assignments.as_mut());
     for assignment in assignments.flatten() {
-        shell.make_inside_ids(&mut assignment.broker_ids);
+        world.make_inside_ids(&mut assignment.broker_ids);
     }
     let names = view.topics.iter().map(|topic| topic.name.clone()).collect();
-    let key = shell.controls.insert(PendingControl::CreatePartitions(request.reply_to(), names));
-    shell.ask_controller(core, key, ControlAsk::CreatePartitions(view), bytes);
-    Outcome::Parked
+    let ask = ControlAsk::CreatePartitions(view);
+    request.ask_controller(ask, bytes, |_, answer| match answer {
+        Ok(Reply::CreatePartitions(response)) => response,
+        other => refused(names, error_of(other)),
+    })
 }
 
 fn elements(view: &CreatePartitionsRequest) -> usize {
     let assignments = view.topics.iter().flat_map(|topic| topic.assignments.iter().flatten());
     view.topics.len() + assignments.map(|one| 1 + one.broker_ids.len()).sum::<usize>()
+}
+
+fn refused(names: Vec<String>, code: ErrorCode) -> CreatePartitionsResponse {
+    let topic = |name| CreatePartitionsTopicResult { name, error_code: code, error_message: None };
+    CreatePartitionsResponse {
+        throttle_time_ms: 0,
+        results: names.into_iter().map(topic).collect(),
+    }
 }

@@ -1,17 +1,20 @@
 //! CreateTopics · key 19 · v2–7.  v4: -1 for the broker's defaults (KIP-464).  v5: the answer
 //! describes the topic. v6: quota errors (never given).  v7: topic ids.
 //!
-//! The controller decides ([`ringlog_machines::metadata`]); this file carries the request there and the answer
-//! back. The broker ids of manual assignments are the outside's, those of the metadata log are
-//! nodes: translated here.
+//! The controller decides ([`ringlog_machines::metadata`]); this file carries the request there and
+//! the answer back. The broker ids of manual assignments are the outside's, those of the metadata
+//! log are nodes: translated here.
 
-use ringlog_wire::api::create_topics::CreateTopicsRequest;
+use ringlog_machines::metadata::Reply;
+use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 
-use super::{Outcome, PendingControl, Request};
-use crate::shell::{ControlAsk, ShardCore, Shell};
+use super::outcome::error_of;
+use super::{Outcome, Request, World};
 
 /// Passes a CreateTopics request to the controller.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let mut view = match CreateTopicsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -20,16 +23,24 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         return Outcome::too_many_elements(request.api);
     };
     for assignment in view.topics.iter_mut().flat_map(|topic| &mut topic.assignments) {
-        shell.make_inside_ids(&mut assignment.broker_ids);
+        world.make_inside_ids(&mut assignment.broker_ids);
     }
     let names = view.topics.iter().map(|topic| topic.name.clone()).collect();
-    let key = shell.controls.insert(PendingControl::CreateTopics(request.reply_to(), names));
-    shell.ask_controller(core, key, ControlAsk::CreateTopics(view), bytes);
-    Outcome::Parked
+    let ask = ControlAsk::CreateTopics(view);
+    request.ask_controller(ask, bytes, |_, answer| match answer {
+        Ok(Reply::CreateTopics(response)) => response,
+        other => refused(names, error_of(other)),
+    })
 }
 
 fn elements(view: &CreateTopicsRequest) -> usize {
     let assignments = view.topics.iter().flat_map(|topic| &topic.assignments);
     let assigned = assignments.map(|one| 1 + one.broker_ids.len()).sum::<usize>();
     view.topics.iter().map(|topic| 1 + topic.configs.len()).sum::<usize>() + assigned
+}
+
+fn refused(names: Vec<String>, code: ErrorCode) -> CreateTopicsResponse {
+    use ringlog_wire::api::create_topics::CreatableTopicResult;
+    let topic = |name| CreatableTopicResult { name, error_code: code, ..Default::default() };
+    CreateTopicsResponse { throttle_time_ms: 0, topics: names.into_iter().map(topic).collect() }
 }

@@ -11,12 +11,11 @@ use ringlog_wire::api::delete_records::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::asks::{Answer, Answers, Question};
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::partitions::{Answer, Answers, Question};
+use super::{Outcome, Request, World};
 
 /// Deletes the oldest records of partitions.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match DeleteRecordsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -25,14 +24,14 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     for topic in &view.topics {
         for partition in &topic.partitions {
             let question = Question::DeleteRecords { before: partition.offset };
-            let placed = shell.placed(&topic.name, partition.partition_index);
+            let placed = world.placed(&topic.name, partition.partition_index);
             questions.push(match placed {
                 Ok(_) if is_internal(&topic.name) => Err(ErrorCode::InvalidTopicException),
                 placed => placed.map(|(of, place)| (of, place, question)),
             });
         }
     }
-    shell.ask_for(core, request, questions, move |answers| response(&view, answers))
+    request.ask_partitions(questions, move |answers| response(&view, answers))
 }
 
 fn response(request: &DeleteRecordsRequest, answers: Answers) -> DeleteRecordsResponse {

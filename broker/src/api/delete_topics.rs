@@ -1,16 +1,20 @@
 //! DeleteTopics · key 20 · v1–6.  v5: error messages.  v6: topics by id.
 //!
-//! The controller decides ([`ringlog_machines::metadata`]); the answer leaves when the logs are gone from
-//! every shard.
+//! The controller decides ([`ringlog_machines::metadata`]); the answer leaves when the logs are
+//! gone from every shard.
 
-use ringlog_wire::Uuid;
-use ringlog_wire::api::delete_topics::DeleteTopicsRequest;
+use ringlog_machines::metadata::Reply;
+use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_wire::api::delete_topics::{
+    DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
+};
+use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{Outcome, PendingControl, Request};
-use crate::shell::{ControlAsk, ShardCore, Shell};
+use super::outcome::error_of;
+use super::{Outcome, Request};
 
 /// Passes a DeleteTopics request to the controller.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(request: &Request<'_>) -> Outcome {
     let view = match DeleteTopicsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -21,7 +25,20 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     let by_name = view.topic_names.iter().map(|name| (Some(name.clone()), Uuid::ZERO));
     let by_state = view.topics.iter().map(|topic| (topic.name.clone(), topic.topic_id));
     let targets = by_name.chain(by_state).collect();
-    let key = shell.controls.insert(PendingControl::DeleteTopics(request.reply_to(), targets));
-    shell.ask_controller(core, key, ControlAsk::DeleteTopics(view), bytes);
-    Outcome::Parked
+    let ask = ControlAsk::DeleteTopics(view);
+    request.ask_controller(ask, bytes, |_, answer| match answer {
+        Ok(Reply::DeleteTopics(response)) => response,
+        other => refused(targets, error_of(other)),
+    })
+}
+
+fn refused(targets: Vec<(Option<String>, Uuid)>, code: ErrorCode) -> DeleteTopicsResponse {
+    let one = |(name, topic_id)| DeletableTopicResult {
+        name,
+        topic_id,
+        error_code: code,
+        ..Default::default()
+    };
+    let responses = targets.into_iter().map(one).collect();
+    DeleteTopicsResponse { throttle_time_ms: 0, responses }
 }

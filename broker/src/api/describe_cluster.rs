@@ -10,17 +10,16 @@ use ringlog_wire::api::describe_cluster::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, operations};
-use crate::shell::{Shell, topology};
+use super::{Outcome, Request, World, operations, topology};
 
 /// Answers a DescribeCluster request.
-pub fn handle(shell: &Shell, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match DescribeClusterRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let response = match view.endpoint_type {
-        ENDPOINTS_BROKERS => answer(shell, &view),
+        ENDPOINTS_BROKERS => answer(world, &view),
         ENDPOINTS_CONTROLLERS => refused(
             ErrorCode::MismatchedEndpointType,
             "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of \
@@ -40,8 +39,8 @@ fn refused(error_code: ErrorCode, text: String) -> DescribeClusterResponse {
     DescribeClusterResponse { error_code, error_message, ..DescribeClusterResponse::default() }
 }
 
-fn answer(shell: &Shell, view: &DescribeClusterRequest) -> DescribeClusterResponse {
-    let config = &shell.shared.config;
+fn answer(world: &World, view: &DescribeClusterRequest) -> DescribeClusterResponse {
+    let config = &world.config;
     let own = topology::brokers(config).into_iter().map(|broker| DescribeClusterBroker {
         broker_id: broker.node_id,
         host: broker.host,
@@ -49,7 +48,7 @@ fn answer(shell: &Shell, view: &DescribeClusterRequest) -> DescribeClusterRespon
         rack: broker.rack,
         is_fenced: false,
     });
-    let others = shell.image.brokers.values().filter(|broker| broker.id != config.node_id);
+    let others = world.image.brokers.values().filter(|broker| broker.id != config.node_id);
     let fenced = others.filter(|broker| view.include_fenced_brokers && broker.fenced);
     let fenced = fenced.filter_map(|broker| {
         let endpoint = broker.endpoints.first()?;
@@ -62,9 +61,9 @@ fn answer(shell: &Shell, view: &DescribeClusterRequest) -> DescribeClusterRespon
         })
     });
     DescribeClusterResponse {
-        cluster_id: shell.image.cluster_id.to_string(),
+        cluster_id: world.image.cluster_id.to_string(),
         // As in Metadata: requests for the controller are passed on inside.
-        controller_id: shell.broker_of_shard(0),
+        controller_id: world.broker_of_shard(0),
         brokers: own.chain(fenced).collect(),
         cluster_authorized_operations: match view.include_cluster_authorized_operations {
             true => operations::CLUSTER,

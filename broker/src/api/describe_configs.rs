@@ -19,9 +19,7 @@ use ringlog_wire::codec::Writer;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::{Form, Message, Wire};
 
-use super::{ELEMENTS_MAX, Outcome, Request};
-use crate::session::Reply;
-use crate::shell::{ShardCore, Shell, topology};
+use super::{ELEMENTS_MAX, Outcome, Reply, Request, World, topology};
 
 /// Most bytes of an answer: a small request can ask for much, and the shard does nothing else
 /// meanwhile. A topic is 2.2 KB with synonyms, 4.8 KB with documentation too.
@@ -34,7 +32,7 @@ type Refusal = (ErrorCode, String);
 type Statics = HashMap<usize, BTreeMap<String, String>>;
 
 /// Answers a DescribeConfigs request.
-pub fn handle(shell: &mut Shell, _core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match DescribeConfigsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -57,7 +55,7 @@ pub fn handle(shell: &mut Shell, _core: &mut ShardCore, request: &Request<'_>) -
     body.put_i32(0);
     body.put_count(flexible, Some(asked.len()));
     for resource in &asked {
-        let told = describe(shell, &view, resource, &mut statics);
+        let told = describe(world, &view, resource, &mut statics);
         told.visit_errors(&mut |code| errors.push(code));
         Wire::encode(&told, form, &mut body);
         if body.len() > ANSWER_BYTES_MAX {
@@ -76,12 +74,12 @@ pub fn handle(shell: &mut Shell, _core: &mut ShardCore, request: &Request<'_>) -
 }
 
 fn describe(
-    shell: &Shell,
+    world: &World,
     view: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
     statics: &mut Statics,
 ) -> DescribeConfigsResult {
-    let (error_code, error_message, configs) = match entries_of(shell, resource, statics) {
+    let (error_code, error_message, configs) = match entries_of(world, resource, statics) {
         Ok(entries) => (ErrorCode::None, String::new(), entries),
         Err((code, text)) => (code, text, Vec::new()),
     };
@@ -95,7 +93,7 @@ fn describe(
 }
 
 fn entries_of(
-    shell: &Shell,
+    world: &World,
     resource: &DescribeConfigsResource,
     statics: &mut Statics,
 ) -> Result<Vec<Entry>, Refusal> {
@@ -106,29 +104,29 @@ fn entries_of(
         RESOURCE_TOPIC => {
             names::check_topic_name(name)
                 .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
-            if shell.image.topic_named(name).is_none() {
+            if world.image.topic_named(name).is_none() {
                 return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
             }
-            Ok(shell.surroundings().describe_topic(name, &wanted))
+            Ok(world.surroundings().describe_topic(name, &wanted))
         }
-        RESOURCE_BROKER if name.is_empty() => Ok(shell.surroundings().describe_brokers(&wanted)),
+        RESOURCE_BROKER if name.is_empty() => Ok(world.surroundings().describe_brokers(&wanted)),
         RESOURCE_BROKER => {
-            let own = shell.broker_of_shard(shell.shard);
-            let shard = this_node(shell, name, |id| {
+            let own = world.broker_of_shard(world.shard);
+            let shard = this_node(world, name, |id| {
                 format!("Unexpected broker id, expected {own} or empty string, but received {id}")
             })
             .map_err(invalid)?;
-            let made = || topology::statics(&shell.shared.config, shard);
+            let made = || topology::statics(&world.config, shard);
             let statics = statics.entry(shard).or_insert_with(made);
-            let around = Surroundings { statics, ..shell.surroundings() };
+            let around = Surroundings { statics, ..world.surroundings() };
             Ok(around.describe_broker(&wanted))
         }
         RESOURCE_BROKER_LOGGER if name.is_empty() => {
             Err(invalid("Broker id must not be empty".into()))
         }
         RESOURCE_BROKER_LOGGER => {
-            let own = shell.broker_of_shard(shell.shard);
-            this_node(shell, name, |id| {
+            let own = world.broker_of_shard(world.shard);
+            this_node(world, name, |id| {
                 format!("Unexpected broker id, expected {own} but received {id}")
             })
             .map_err(invalid)?;
@@ -138,7 +136,7 @@ fn entries_of(
             Err(invalid("Client metrics subscription name must not be empty".into()))
         }
         RESOURCE_GROUP if name.is_empty() => Err(invalid("Group name must not be empty".into())),
-        RESOURCE_GROUP => Ok(shell.surroundings().describe_group(name, &wanted)),
+        RESOURCE_GROUP => Ok(world.surroundings().describe_group(name, &wanted)),
         RESOURCE_CLIENT_METRICS => Ok(Vec::new()),
         kind => Err(invalid(format!("Unknown resource type {kind}"))),
     }
@@ -146,13 +144,13 @@ fn entries_of(
 
 /// The shard of this node that clients know as broker `name`; the error is for the user.
 fn this_node(
-    shell: &Shell,
+    world: &World,
     name: &str,
     unexpected: impl Fn(i32) -> String,
 ) -> Result<usize, String> {
     let not_a_number = || format!("Broker id must be an integer, but it is: {name}");
     let id = name.parse::<i32>().map_err(|_| not_a_number())?;
-    topology::shard_of_broker(&shell.shared.config, id).ok_or_else(|| unexpected(id))
+    topology::shard_of_broker(&world.config, id).ok_or_else(|| unexpected(id))
 }
 
 fn told(

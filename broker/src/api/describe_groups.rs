@@ -11,11 +11,11 @@ use ringlog_wire::api::describe_groups::{
 use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::{IDS_MAX, each_once};
-use super::{Outcome, Request, operations};
-use crate::shell::{ShardCore, Shell};
+use super::outcome::Weight;
+use super::{Outcome, Request, World, operations};
 
 /// Answers a DescribeGroups request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match DescribeGroupsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -23,7 +23,6 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     if view.groups.len() > IDS_MAX {
         return Outcome::Close(format!("DescribeGroups names more than {IDS_MAX} groups"));
     }
-    let to = request.reply_to();
     let version = request.version;
     let with_operations = view.include_authorized_operations;
     let ids = each_once(view.groups);
@@ -32,8 +31,7 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         let event = move |to| Event::Describe { to, version, group_id: id };
         (asked, Ask::Group(Box::new(event)))
     });
-    let asks = asks.collect();
-    let finish = move |shell: &mut Shell, core: &mut ShardCore, answers: Vec<_>| {
+    let respond = move |answers: Vec<_>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
             Ok(Answer::Group(Response::Describe(told))) => told,
             Ok(_) => unreachable!("a coordinator answers what it is asked"),
@@ -44,10 +42,9 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
             let known = groups.iter_mut().filter(|group| group.error_code.is_none());
             known.for_each(|group| group.authorized_operations = operations::GROUP);
         }
-        to.send(shell, core, &DescribeGroupsResponse { throttle_time_ms: 0, groups });
+        DescribeGroupsResponse { throttle_time_ms: 0, groups }
     };
-    shell.coordinate_large(core, Kind::Groups, asks, Box::new(finish));
-    Outcome::Parked
+    request.ask_coordinators(world, Kind::Groups, asks, Weight::LargeAnswers, respond)
 }
 
 /// One without a coordinator.

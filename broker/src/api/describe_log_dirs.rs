@@ -15,16 +15,15 @@ use ringlog_wire::api::describe_log_dirs::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::asks::{Answer, Answered, Answers, Question};
-use super::{Outcome, PARTITIONS_MAX, Request};
-use crate::message::Message;
-use crate::shell::{ShardCore, Shell};
+use super::outcome::PartitionCall;
+use super::partitions::{Answer, Answers, Question};
+use super::{Outcome, PARTITIONS_MAX, Request, World};
 
 /// A partition that is asked for.
 type Asked = (Arc<TopicName>, i32);
 
 /// Answers a DescribeLogDirs request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match DescribeLogDirsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -38,7 +37,7 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         Some(topics) => {
             // What is not here is not told, so its name need not be kept.
             let here = topics.iter().filter_map(|asked| {
-                Some((&shell.topics.named(&asked.topic)?.name, &asked.partitions))
+                Some((&world.topics.named(&asked.topic)?.name, &asked.partitions))
             });
             let all = here.flat_map(|(name, indexes)| {
                 indexes.iter().map(move |index| (Arc::clone(name), *index))
@@ -46,7 +45,7 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
             all.collect()
         }
         None => {
-            let topics = shell.topics.ids().filter_map(|id| shell.topics.with_id(id));
+            let topics = world.topics.ids().filter_map(|id| world.topics.with_id(id));
             let all = topics.flat_map(|topic| {
                 let indexes = 0..topic.places.len() as i32;
                 indexes.map(|index| (Arc::clone(&topic.name), index))
@@ -55,27 +54,12 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         }
     };
     let questions = asked.iter().map(|(name, index)| {
-        shell.placed(&name.name, *index).map(|(of, place)| (of, place, Question::Size))
+        world.placed(&name.name, *index).map(|(of, place)| (of, place, Question::Size))
     });
     let questions: Vec<_> = questions.collect();
-    let to = request.reply_to();
-    let dir = shell.shared.data.root().display().to_string();
-    let entry = questions.len() as u32;
-    let finish = move |shell: &mut Shell, core: &mut ShardCore, answers| {
-        let response = response(dir, asked, answers);
-        to.send(shell, core, &response);
-    };
-    let key = shell.ask_and_wait(core, questions, Box::new(finish));
-    let data = shell.shared.data.clone();
-    core.blocking(Box::new(move || {
-        let space = data.space().map(|space| Answer::Volume(space.total, space.usable));
-        let result = space.map_err(|error| {
-            tracing::error!(%error, "the data directory's volume does not say its size");
-            ErrorCode::KafkaStorageError
-        });
-        Message::Answers { request: key, answers: vec![Answered { entry, result }] }
-    }));
-    Outcome::Parked
+    let dir = world.config.data_dir.display().to_string();
+    let respond = request.respond(|answers| response(dir, asked, answers));
+    Outcome::AskPartitions(PartitionCall { questions, with_volume: true, respond })
 }
 
 fn response(dir: String, asked: Vec<Asked>, answers: Answers) -> DescribeLogDirsResponse {

@@ -1,8 +1,8 @@
 //! DescribeProducers · key 61 · v0.
 //!
 //! Who has produced idempotently, as the partition's table of producers remembers it (rule 43 of
-//! `wire/PROTOCOL.md`). An owner tells [`super::asks::PRODUCERS_TOLD_MAX`] of them at most: the
-//! partitions beyond that get UNKNOWN_SERVER_ERROR, and are to be asked about apart.
+//! `wire/PROTOCOL.md`). An owner tells [`super::partitions::PRODUCERS_TOLD_MAX`] of them at most:
+//! the partitions beyond that get UNKNOWN_SERVER_ERROR, and are to be asked about apart.
 
 use ringlog_machines::metadata::names::check_topic_name;
 use ringlog_wire::api::describe_producers::{
@@ -10,12 +10,11 @@ use ringlog_wire::api::describe_producers::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::asks::{Answer, Answers, Question};
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::partitions::{Answer, Answers, Question};
+use super::{Outcome, Request, World};
 
 /// Answers a DescribeProducers request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match DescribeProducersRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -25,14 +24,14 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         let is_name = check_topic_name(&topic.name).is_ok();
         for index in &topic.partition_indexes {
             questions.push(match is_name {
-                true => shell
+                true => world
                     .placed(&topic.name, *index)
                     .map(|(of, place)| (of, place, Question::Producers)),
                 false => Err(ErrorCode::InvalidTopicException),
             });
         }
     }
-    shell.ask_for(core, request, questions, move |answers| response(&view, answers))
+    request.ask_partitions(questions, move |answers| response(&view, answers))
 }
 
 fn response(request: &DescribeProducersRequest, answers: Answers) -> DescribeProducersResponse {

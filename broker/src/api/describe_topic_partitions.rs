@@ -16,20 +16,19 @@ use ringlog_wire::api::describe_topic_partitions::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, operations};
-use crate::shell::Shell;
+use super::{Outcome, Request, World, operations};
 
 /// Most partitions of one page (Kafka's `max.request.partition.size.limit`).
 const PARTITIONS_PER_PAGE_MAX: i32 = 2000;
 
 /// Answers a DescribeTopicPartitions request.
-pub fn handle(shell: &Shell, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match DescribeTopicPartitionsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let response = match is_cursor_sound(&view) {
-        true => page(shell, &view),
+        true => page(world, &view),
         false => refused(&view),
     };
     Outcome::Reply(request.reply_to().answer(&response))
@@ -60,12 +59,12 @@ fn page_size(wanted: i32) -> usize {
     wanted.clamp(1, PARTITIONS_PER_PAGE_MAX) as usize
 }
 
-fn page(shell: &Shell, view: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+fn page(world: &World, view: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
     let begin = view.cursor.as_ref().map_or("", |cursor| cursor.topic_name.as_str());
     let asked: BTreeSet<&str> = view.topics.iter().map(|topic| topic.name.as_str()).collect();
     // Of all topics, a page looks at its own alone.
     let from = (Bound::Included(begin), Bound::Unbounded);
-    let all = view.topics.is_empty().then(|| shell.image.topic_ids.range::<str, _>(from));
+    let all = view.topics.is_empty().then(|| world.image.topic_ids.range::<str, _>(from));
     let names = all.into_iter().flatten().map(|(name, _)| &**name);
     let names = names.chain(asked.range(begin..).copied());
     let mut left = page_size(view.response_partition_limit);
@@ -76,7 +75,7 @@ fn page(shell: &Shell, view: &DescribeTopicPartitionsRequest) -> DescribeTopicPa
             response.next_cursor = Some(at(0));
             break;
         }
-        let Some(topic) = shell.image.topic_named(name) else {
+        let Some(topic) = world.image.topic_named(name) else {
             response.topics.push(unknown(name));
             continue;
         };
@@ -85,7 +84,7 @@ fn page(shell: &Shell, view: &DescribeTopicPartitionsRequest) -> DescribeTopicPa
         let mut partitions = topic.partitions.range(first..);
         let told = partitions.by_ref().take(left);
         let told: Vec<_> =
-            told.map(|(index, partition)| describe(shell, topic, *index, partition)).collect();
+            told.map(|(index, partition)| describe(world, topic, *index, partition)).collect();
         left -= told.len();
         response.topics.push(topic_of(topic, told));
         if let Some((next, _)) = partitions.next() {
@@ -124,14 +123,14 @@ fn topic_of(
 }
 
 fn describe(
-    shell: &Shell,
+    world: &World,
     topic: &TopicImage,
     index: i32,
     partition: &PartitionImage,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let home = placement::shard_of(topic.id, index, shell.shared.config.shards);
-    let leader_id = shell.outside_leader(home, partition);
-    let (isr_nodes, offline_replicas) = shell.outside_isr(topic.id, index, partition);
+    let home = placement::shard_of(topic.id, index, world.config.shards);
+    let leader_id = world.outside_leader(home, partition);
+    let (isr_nodes, offline_replicas) = world.outside_isr(topic.id, index, partition);
     DescribeTopicPartitionsResponsePartition {
         error_code: match leader_id {
             -1 => ErrorCode::LeaderNotAvailable,
@@ -140,10 +139,10 @@ fn describe(
         partition_index: index,
         leader_id,
         leader_epoch: partition.leader_epoch,
-        replica_nodes: shell.outside_ids(home, &partition.replicas),
+        replica_nodes: world.outside_ids(home, &partition.replicas),
         isr_nodes,
-        eligible_leader_replicas: Some(shell.outside_ids(home, &partition.elr)),
-        last_known_elr: Some(shell.outside_ids(home, &partition.last_known_elr)),
+        eligible_leader_replicas: Some(world.outside_ids(home, &partition.elr)),
+        last_known_elr: Some(world.outside_ids(home, &partition.last_known_elr)),
         offline_replicas,
     }
 }

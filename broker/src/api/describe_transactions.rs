@@ -10,11 +10,11 @@ use ringlog_wire::api::describe_transactions::{
 use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::{IDS_MAX, each_once};
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::outcome::Weight;
+use super::{Outcome, Request, World};
 
 /// Answers a DescribeTransactions request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match DescribeTransactionsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -24,29 +24,22 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
             "DescribeTransactions names more than {IDS_MAX} transactional ids"
         ));
     }
-    let to = request.reply_to();
     let ids = each_once(view.transactional_ids);
     let asks = ids.clone().into_iter().map(|id| {
         let asked = id.clone();
         let event = move |to| Event::Describe { to, transactional_id: id };
         (asked, Ask::Transaction(Box::new(event)))
     });
-    let asks = asks.collect();
-    let finish = move |shell: &mut Shell, core: &mut ShardCore, answers: Vec<_>| {
+    let respond = move |answers: Vec<_>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
             Ok(Answer::Transaction(Response::Describe(told))) => told,
             Ok(_) => unreachable!("a coordinator answers what it is asked"),
             Err(code) => refused(id, code),
         });
         let transaction_states = each.collect();
-        to.send(
-            shell,
-            core,
-            &DescribeTransactionsResponse { throttle_time_ms: 0, transaction_states },
-        );
+        DescribeTransactionsResponse { throttle_time_ms: 0, transaction_states }
     };
-    shell.coordinate_large(core, Kind::Transactions, asks, Box::new(finish));
-    Outcome::Parked
+    request.ask_coordinators(world, Kind::Transactions, asks, Weight::LargeAnswers, respond)
 }
 
 /// One without a coordinator.

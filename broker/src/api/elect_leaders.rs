@@ -12,11 +12,10 @@ use ringlog_wire::api::elect_leaders::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PARTITIONS_MAX, Request};
-use crate::shell::Shell;
+use super::{Outcome, PARTITIONS_MAX, Request, World};
 
 /// Answers an ElectLeaders request.
-pub fn handle(shell: &Shell, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match ElectLeadersRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -26,7 +25,7 @@ pub fn handle(shell: &Shell, request: &Request<'_>) -> Outcome {
         let why = format!("ElectLeaders names more than {PARTITIONS_MAX} partitions");
         return Outcome::Close(why);
     }
-    let response = answer(&shell.image, &view);
+    let response = answer(&world.image, &view);
     Outcome::Reply(request.reply_to().answer(&response))
 }
 

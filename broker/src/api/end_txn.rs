@@ -7,18 +7,17 @@
 use ringlog_machines::txn::{Event, Response};
 use ringlog_wire::api::end_txn::{EndTxnRequest, EndTxnResponse};
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::{Outcome, Request, World};
 
 /// Answers an EndTxn request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match EndTxnRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let (id, version) = (view.transactional_id.clone(), request.version);
     let event = move |to| Event::EndTxn { to, version, request: view };
-    shell.ask_transaction(core, request, &id, event, |answer| match answer {
+    request.ask_transaction(world, &id, event, |answer| match answer {
         Ok(Response::EndTxn(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => EndTxnResponse { error_code, ..EndTxnResponse::default() },

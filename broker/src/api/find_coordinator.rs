@@ -7,6 +7,7 @@
 
 use ringlog_machines::coordinator::{Kind, partition_of};
 use ringlog_machines::metadata::placement;
+use ringlog_machines::metadata::request::ControlAsk;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use ringlog_wire::api::find_coordinator::{
@@ -16,8 +17,7 @@ use ringlog_wire::api::find_coordinator::{
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PendingControl, ReplyTo, Request};
-use crate::shell::{ControlAsk, ShardCore, Shell, topology};
+use super::{Outcome, Request, World, topology};
 
 /// Most keys of one request: each costs more memory than the bytes that name it.
 const KEYS_MAX: usize = 100_000;
@@ -32,7 +32,7 @@ const NOT_AVAILABLE: &str = "The coordinator is not available.";
 const NO_ERROR: &str = "NONE";
 
 /// Answers a FindCoordinator request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match FindCoordinatorRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -43,27 +43,17 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     let to = request.reply_to();
     let asks = request.version < 4 || !view.coordinator_keys.is_empty();
     if let Some(kind) = kind_of(view.key_type)
-        && shell.topics.named(kind.topic()).is_none()
+        && world.topics.named(kind.topic()).is_none()
         && asks
-        && !shell.stopping
+        && !world.stopping
     {
-        let ask = ControlAsk::CreateTopics(creation(shell, kind));
-        let key = shell.controls.insert(PendingControl::FindCoordinator(to, view));
-        shell.ask_controller(core, key, ask, request.body.len());
-        return Outcome::Parked;
+        let ask = ControlAsk::CreateTopics(creation(world, kind));
+        // If the topic could not be created, there is no coordinator, and the answer says so.
+        return request.ask_controller(ask, request.body.len(), move |world, _| {
+            answer(to.version, view, &mut locator(world))
+        });
     }
-    Outcome::Reply(to.answer(&answer(request.version, view, &mut locator(shell))))
-}
-
-/// The controller has created the coordinators' topic, or not.
-pub fn created(
-    shell: &mut Shell,
-    core: &mut ShardCore,
-    to: ReplyTo,
-    request: FindCoordinatorRequest,
-) {
-    let response = answer(to.version, request, &mut locator(shell));
-    to.send(shell, core, &response);
+    Outcome::Reply(to.answer(&answer(request.version, view, &mut locator(world))))
 }
 
 fn kind_of(key_type: i8) -> Option<Kind> {
@@ -74,13 +64,13 @@ fn kind_of(key_type: i8) -> Option<Kind> {
     }
 }
 
-fn creation(shell: &Shell, kind: Kind) -> CreateTopicsRequest {
-    CreateTopicsRequest { topics: vec![topic_of(shell, kind)], ..CreateTopicsRequest::default() }
+fn creation(world: &World, kind: Kind) -> CreateTopicsRequest {
+    CreateTopicsRequest { topics: vec![topic_of(world, kind)], ..CreateTopicsRequest::default() }
 }
 
 /// The coordinators' topic, as Kafka creates it.
-pub fn topic_of(shell: &Shell, kind: Kind) -> CreatableTopic {
-    let defaults = &shell.shared.config.defaults;
+pub fn topic_of(world: &World, kind: Kind) -> CreatableTopic {
+    let defaults = &world.config.defaults;
     let (partitions, segment_bytes, compression) = match kind {
         Kind::Groups => ("offsets.topic.num.partitions", "offsets.topic.segment.bytes", "producer"),
         Kind::Transactions => (
@@ -110,11 +100,11 @@ pub fn topic_of(shell: &Shell, kind: Kind) -> CreatableTopic {
 }
 
 /// Says where the coordinator of a key is; `None` if there is none now.
-fn locator(shell: &Shell) -> impl FnMut(Kind, &str) -> Option<NodeEndpoint> {
-    let brokers = topology::brokers(&shell.shared.config);
-    let shards = shell.shared.config.shards;
+fn locator(world: &World) -> impl FnMut(Kind, &str) -> Option<NodeEndpoint> {
+    let brokers = topology::brokers(&world.config);
+    let shards = world.config.shards;
     move |kind, key| {
-        let topic = shell.topics.named(kind.topic())?;
+        let topic = world.topics.named(kind.topic())?;
         let index = partition_of(key, i32::try_from(topic.places.len()).ok().filter(|n| *n > 0)?);
         let shard = placement::shard_of(topic.name.id, index, shards);
         // As one broker, the process has one entry.

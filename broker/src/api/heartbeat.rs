@@ -6,18 +6,17 @@ use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::{Outcome, Request, World};
 
 /// Answers a Heartbeat request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match HeartbeatRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let id = view.group_id.clone();
     let event = move |to| Event::Heartbeat { to, request: view };
-    shell.ask_group(core, request, &id, event, |answer| match answer {
+    request.ask_group(world, &id, event, |answer| match answer {
         Ok(Response::Heartbeat(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         // As Kafka: the member is told when there is something to tell.

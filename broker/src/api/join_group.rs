@@ -9,19 +9,18 @@
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupResponse};
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::{Outcome, Request, World};
 
 /// Answers a JoinGroup request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match JoinGroupRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let (id, member_id) = (view.group_id.clone(), view.member_id.clone());
-    let (client, version) = (shell.client_of(request), request.version);
+    let (client, version) = (request.client(), request.version);
     let event = move |to| Event::Join { to, client, version, request: view };
-    shell.ask_group(core, request, &id, event, move |answer| match answer {
+    request.ask_group(world, &id, event, move |answer| match answer {
         Ok(Response::Join(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => JoinGroupResponse { error_code, member_id, ..Default::default() },

@@ -6,11 +6,10 @@
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::{Outcome, Request, World};
 
 /// Answers a LeaveGroup request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match LeaveGroupRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -18,7 +17,7 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     let id = view.group_id.clone();
     let version = request.version;
     let event = move |to| Event::Leave { to, version, request: view };
-    shell.ask_group(core, request, &id, event, |answer| match answer {
+    request.ask_group(world, &id, event, |answer| match answer {
         Ok(Response::Leave(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => LeaveGroupResponse { error_code, ..Default::default() },

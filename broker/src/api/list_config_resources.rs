@@ -11,8 +11,7 @@ use ringlog_wire::api::list_config_resources::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell, topology};
+use super::{Outcome, Request, World, topology};
 
 /// The kinds of resources, in the order in which Kafka tells them.
 const KINDS: [i8; 5] = [
@@ -24,7 +23,7 @@ const KINDS: [i8; 5] = [
 ];
 
 /// Answers a ListConfigResources request.
-pub fn handle(shell: &mut Shell, _core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match ListConfigResourcesRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -38,22 +37,22 @@ pub fn handle(shell: &mut Shell, _core: &mut ShardCore, request: &Request<'_>) -
         response.error_code = ErrorCode::UnsupportedVersion;
     } else {
         let wanted = KINDS.iter().filter(|kind| asked.is_empty() || asked.contains(kind));
-        response.config_resources = wanted.flat_map(|kind| resources(shell, *kind)).collect();
+        response.config_resources = wanted.flat_map(|kind| resources(world, *kind)).collect();
     }
     let to = request.reply_to();
     Outcome::Reply(to.answer(&response))
 }
 
-fn resources(shell: &Shell, kind: i8) -> Vec<ConfigResource> {
+fn resources(world: &World, kind: i8) -> Vec<ConfigResource> {
     let names: Vec<String> = match kind {
         RESOURCE_TOPIC => {
-            shell.image.topics_by_name().map(|topic| topic.name.to_string()).collect()
+            world.image.topics_by_name().map(|topic| topic.name.to_string()).collect()
         }
         RESOURCE_BROKER | RESOURCE_BROKER_LOGGER => {
-            let brokers = topology::brokers(&shell.shared.config);
+            let brokers = topology::brokers(&world.config);
             brokers.into_iter().map(|broker| broker.node_id.to_string()).collect()
         }
-        RESOURCE_GROUP => group_config::configured_groups(&shell.image).map(String::from).collect(),
+        RESOURCE_GROUP => group_config::configured_groups(&world.image).map(String::from).collect(),
         _ => Vec::new(),
     };
     let resource = |resource_name| ConfigResource { resource_name, resource_type: kind };

@@ -9,27 +9,22 @@ use ringlog_machines::group::{Event, Filters, Response};
 use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::{Outcome, Request, World};
 
 /// Answers a ListGroups request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match ListGroupsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let to = request.reply_to();
     // All coordinators share one: a client may name as many states as fit into a request.
     let filters = Arc::new(Filters::of(&view));
     let ask = move || {
         let filters = Arc::clone(&filters);
         Ask::Group(Box::new(move |to| Event::List { to, filters }))
     };
-    let finish = move |shell: &mut Shell, core: &mut ShardCore, answers: Vec<_>| {
-        to.send(shell, core, &together(answers));
-    };
-    shell.coordinate_each(core, Kind::Groups, ask, Box::new(finish));
-    Outcome::Parked
+    let respond = move |answers: Vec<_>| together(answers);
+    request.ask_each_coordinator(world, Kind::Groups, ask, respond)
 }
 
 /// All lists as one; or one's error, for a list that lacks groups without saying so misleads.

@@ -9,58 +9,21 @@
 //! connection.
 
 use std::collections::HashSet;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use ringlog_machines::partition::{Isolation, read_error};
-use ringlog_machines::slab::Key;
-use ringlog_machines::topics::Place;
-use ringlog_storage::{DiskPlan, ReadError, ReadPlan, TimeAnswer, TimePlan, TimeStep};
+use ringlog_machines::partition::{Isolation, TopicPartition};
 use ringlog_wire::api::list_offsets::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED,
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse, MAX_TIMESTAMP,
 };
-use ringlog_wire::batch::BatchError;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PARTITIONS_MAX, ReplyTo, Request};
-use crate::config::Advertise;
-use crate::message::{Message, OffsetAsk, OffsetFound, TopicPartition};
-use crate::shell::{ColdRead, ReadFor, ShardCore, Shell};
-
-/// An answer for an ask: (offset, timestamp, leader epoch); `None` when there is no such record.
-pub type Found = Option<(i64, i64, i32)>;
-
-/// Who asks.
-#[derive(Debug)]
-enum Origin {
-    /// With what is there for as long as the answer is wanted.
-    Client(ReplyTo, Vec<(Arc<str>, Vec<i32>)>, Arc<()>),
-    Shard(usize, Key, Weak<()>),
-}
-
-/// A ListOffsets request, or another shard's part of one.
-#[derive(Debug)]
-pub struct PendingOffsets {
-    origin: Origin,
-    asks: Vec<OffsetAsk>,
-    results: Vec<OffsetFound>,
-    outstanding: usize,
-}
-
-impl OffsetFound {
-    fn error(ask: &OffsetAsk, error: ErrorCode) -> OffsetFound {
-        OffsetFound { entry: ask.entry, error, offset: -1, timestamp: -1, leader_epoch: -1 }
-    }
-
-    fn of(ask: &OffsetAsk, found: Found) -> OffsetFound {
-        let (offset, timestamp, leader_epoch) = found.unwrap_or((-1, -1, -1));
-        OffsetFound { entry: ask.entry, error: ErrorCode::None, offset, timestamp, leader_epoch }
-    }
-}
+use super::partitions::{OffsetAsk, OffsetFound};
+use super::{Outcome, PARTITIONS_MAX, Request, World};
 
 /// Answers a ListOffsets request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match ListOffsetsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -75,7 +38,7 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     let twice = named_twice(&view);
     let mut told = HashSet::new();
     for topic in &view.topics {
-        let known = shell.topics.named(&topic.name);
+        let known = world.topics.named(&topic.name);
         let name: Arc<str> = topic.name.as_str().into();
         let mut indexes = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
@@ -109,9 +72,8 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         }
         topics.push((name, indexes));
     }
-    let origin = Origin::Client(request.reply_to(), topics, Arc::new(()));
-    shell.look_up_offsets(core, origin, asks, places);
-    Outcome::Parked
+    let respond = request.respond(move |found: Vec<_>| response(&topics, &found));
+    Outcome::FindOffsets(asks.into_iter().zip(places).collect(), respond)
 }
 
 /// Partitions that a request names more than once: none of these is answered (rule 57 of
@@ -139,260 +101,6 @@ fn speaks(version: i16, timestamp: i64) -> bool {
         LATEST_TIERED => version >= 9,
         EARLIEST_PENDING_UPLOAD => version >= 11,
         _ => false,
-    }
-}
-
-impl Shell {
-    fn look_up_offsets(
-        &mut self,
-        core: &mut ShardCore,
-        origin: Origin,
-        asks: Vec<OffsetAsk>,
-        places: Vec<Result<Place, ErrorCode>>,
-    ) {
-        let mut results: Vec<_> =
-            asks.iter().map(|ask| OffsetFound::error(ask, ErrorCode::None)).collect();
-        let mut remote: Vec<(usize, Vec<OffsetAsk>)> = Vec::new();
-        let mut searches = Vec::new();
-        for (at, (ask, place)) in asks.iter().zip(&places).enumerate() {
-            match *place {
-                Err(code) => results[at] = OffsetFound::error(ask, code),
-                Ok(Place::Open(slot)) => match self.offset_here(ask, slot) {
-                    Ok(Ok(found)) => results[at] = OffsetFound::of(ask, found),
-                    Ok(Err(search)) => searches.push((at, slot, search)),
-                    Err(code) => results[at] = OffsetFound::error(ask, code),
-                },
-                Ok(Place::Remote(shard)) if self.shared.config.advertise == Advertise::Node => {
-                    match remote.iter_mut().find(|(other, _)| *other == shard) {
-                        Some((_, asks)) => asks.push(*ask),
-                        None => remote.push((shard, vec![*ask])),
-                    }
-                }
-                Ok(Place::Remote(_) | Place::Opening) => {
-                    results[at] = OffsetFound::error(ask, ErrorCode::NotLeaderOrFollower);
-                }
-                Ok(Place::Failed) => {
-                    results[at] = OffsetFound::error(ask, ErrorCode::KafkaStorageError);
-                }
-            }
-        }
-        // One more than there is, so that nothing that ends at once answers too early.
-        let outstanding = remote.len() + searches.len() + 1;
-        let (conn, wanted) = match &origin {
-            Origin::Client(to, _, wanted) => (Some(to.conn), Arc::downgrade(wanted)),
-            Origin::Shard(_, _, wanted) => (None, Weak::clone(wanted)),
-        };
-        let key = self.offsets.insert(PendingOffsets { origin, asks, results, outstanding });
-        if let Some(session) = conn.and_then(|conn| self.sessions.get_mut(&conn)) {
-            session.searches.push(key);
-        }
-        for (shard, asks) in remote {
-            let wanted = Weak::clone(&wanted);
-            self.post(core, shard, Message::Offsets { request: key, asks, wanted });
-        }
-        for (at, slot, (target, from, upto)) in searches {
-            let purpose = ReadFor::Offsets { request: key, at, target, from, upto };
-            self.time_read_again(core, ColdRead { slot, purpose, plan: ReadPlan::Empty });
-        }
-        self.offset_part_done(core, key);
-    }
-
-    /// An offset that memory knows, or a search: (target, from, upto).
-    #[allow(clippy::type_complexity)]
-    fn offset_here(
-        &self,
-        ask: &OffsetAsk,
-        slot: Key,
-    ) -> Result<Result<Found, (i64, i64, i64)>, ErrorCode> {
-        let hosted = self.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
-        let partition = &hosted.partition;
-        partition.check_epoch(ask.leader_epoch)?;
-        let start = partition.log.log_start_offset();
-        let high = partition.readable_offset(ask.isolation);
-        let high_watermark = partition.readable_offset(Isolation::Uncommitted);
-        // The present epoch begins at the end of the log, with or without a record.
-        let epoch_at = |offset| match partition.log.epochs().epoch_for_offset(offset) {
-            None if offset == partition.log.end_offset() => partition.leader_epoch,
-            epoch => epoch.unwrap_or(-1),
-        };
-        Ok(match ask.timestamp {
-            LATEST => Ok(Some((high, -1, partition.leader_epoch))),
-            EARLIEST | EARLIEST_LOCAL => Ok(Some((start, -1, epoch_at(start)))),
-            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
-            // The largest of all replicated records, whatever the isolation. If an open transaction
-            // hides its record, the search below `high` finds nothing, which is Kafka's answer.
-            MAX_TIMESTAMP => match partition.log.max_timestamp(start, high_watermark) {
-                Some(largest) => Err((largest, start, high)),
-                None => Ok(None),
-            },
-            target => Err((target, start, high)),
-        })
-    }
-
-    /// Asks the log where to look next for a time.
-    pub(crate) fn time_read_again(&mut self, core: &mut ShardCore, mut read: ColdRead) {
-        let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
-        if !self.is_wanted(request) {
-            return self.offset_search_done(core, request, at, Err(ErrorCode::NetworkException));
-        }
-        let Some(hosted) = self.logs.get(read.slot) else {
-            return self.end_read(core, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
-        };
-        let found = match hosted.partition.log.offset_for_timestamp(target, from, upto) {
-            TimePlan::Found(answer) => Some((answer.offset, answer.timestamp, answer.leader_epoch)),
-            TimePlan::NotFound => None,
-            TimePlan::Open(batch) => return self.search_batch(core, read, batch),
-            TimePlan::Disk(plan) => {
-                read.plan = ReadPlan::Disk(plan);
-                return self.start_read(core, read);
-            }
-            TimePlan::Index(plan, from) => {
-                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
-                read.plan = ReadPlan::Index(plan);
-                return self.start_read(core, read);
-            }
-        };
-        self.offset_search_done(core, request, at, Ok(found));
-    }
-
-    /// Whether the client that asked is still there.
-    fn is_wanted(&self, request: Key) -> bool {
-        match self.offsets.get(request).map(|pending| &pending.origin) {
-            Some(Origin::Client(..)) => true,
-            Some(Origin::Shard(_, _, wanted)) => wanted.strong_count() > 0,
-            None => false,
-        }
-    }
-
-    /// Bytes for a search by time came.
-    pub(crate) fn time_read_came(
-        &mut self,
-        core: &mut ShardCore,
-        mut read: ColdRead,
-        plan: &DiskPlan,
-        raw: &[u8],
-    ) {
-        let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
-        let Some(hosted) = self.logs.get(read.slot) else {
-            return self.end_read(core, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
-        };
-        let log = &hosted.partition.log;
-        match log.finish_offset_for_timestamp(plan, target, from, upto, raw) {
-            Ok(TimeStep::Found(answer)) => {
-                let found = Some((answer.offset, answer.timestamp, answer.leader_epoch));
-                self.offset_search_done(core, request, at, Ok(found));
-            }
-            Ok(TimeStep::Open(batch)) => self.search_batch(core, read, batch),
-            Ok(TimeStep::NotFound) => self.offset_search_done(core, request, at, Ok(None)),
-            Ok(TimeStep::Continue { from }) => {
-                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
-                self.time_read_again(core, read);
-            }
-            Err(ReadError::NeedMore(plan)) => {
-                read.plan = ReadPlan::Disk(plan);
-                self.start_read(core, read);
-            }
-            Err(ReadError::Continue { from }) => {
-                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
-                self.time_read_again(core, read);
-            }
-            Err(ReadError::Stale) => self.time_read_again(core, read),
-            Err(error) => self.end_read(core, read.purpose, Err(read_error(error))),
-        }
-    }
-
-    /// A compressed batch was opened for a search by time.
-    pub(crate) fn batch_searched(
-        &mut self,
-        core: &mut ShardCore,
-        mut read: ColdRead,
-        found: Result<Result<TimeAnswer, i64>, BatchError>,
-    ) {
-        let ReadFor::Offsets { request, at, target, upto, .. } = read.purpose else { return };
-        match found {
-            Ok(Ok(answer)) => {
-                let found = (answer.offset, answer.timestamp, answer.leader_epoch);
-                let found = Some(found).filter(|_| answer.offset < upto);
-                self.offset_search_done(core, request, at, Ok(found));
-            }
-            Ok(Err(from)) => {
-                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
-                self.time_read_again(core, read);
-            }
-            // Stored unopened, by a topic whose rules ask for no more than its header.
-            Err(_) => self.end_read(core, read.purpose, Err(ErrorCode::CorruptMessage)),
-        }
-    }
-
-    /// A search by time has ended.
-    pub(crate) fn offset_search_done(
-        &mut self,
-        core: &mut ShardCore,
-        request: Key,
-        at: usize,
-        found: Result<Found, ErrorCode>,
-    ) {
-        let Some(pending) = self.offsets.get_mut(request) else { return };
-        let ask = &pending.asks[at];
-        pending.results[at] = match found {
-            Ok(found) => OffsetFound::of(ask, found),
-            Err(code) => OffsetFound::error(ask, code),
-        };
-        self.offset_part_done(core, request);
-    }
-
-    fn offset_part_done(&mut self, core: &mut ShardCore, request: Key) {
-        let Some(pending) = self.offsets.get_mut(request) else { return };
-        pending.outstanding -= 1;
-        if pending.outstanding > 0 {
-            return;
-        }
-        let Some(PendingOffsets { origin, results, .. }) = self.offsets.remove(request) else {
-            return;
-        };
-        match origin {
-            Origin::Shard(shard, request, _) => {
-                self.post(core, shard, Message::OffsetsFound { request, results });
-            }
-            Origin::Client(to, topics, _) => {
-                if let Some(session) = self.sessions.get_mut(&to.conn) {
-                    session.searches.retain(|other| *other != request);
-                }
-                let response = response(&topics, &results);
-                to.send(self, core, &response);
-            }
-        }
-    }
-
-    /// Another shard asks for offsets of partitions of this one.
-    pub(crate) fn offsets_for(
-        &mut self,
-        core: &mut ShardCore,
-        from: usize,
-        (request, wanted): (Key, Weak<()>),
-        asks: Vec<OffsetAsk>,
-    ) {
-        let place = |ask: &OffsetAsk| {
-            let place = self.topics.with_id(ask.of.topic).and_then(|t| t.place(ask.of.index));
-            place.ok_or(ErrorCode::UnknownTopicOrPartition)
-        };
-        let places = asks.iter().map(place).collect();
-        self.look_up_offsets(core, Origin::Shard(from, request, wanted), asks, places);
-    }
-
-    /// Another shard has found its part.
-    pub(crate) fn offsets_found(
-        &mut self,
-        core: &mut ShardCore,
-        request: Key,
-        results: Vec<OffsetFound>,
-    ) {
-        let Some(pending) = self.offsets.get_mut(request) else { return };
-        for result in results {
-            let entry = result.entry as usize;
-            pending.results[entry] = result;
-        }
-        self.offset_part_done(core, request);
     }
 }
 

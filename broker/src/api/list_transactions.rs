@@ -12,14 +12,13 @@ use ringlog_machines::txn::{self, Event, Filters, IdFilter, Response};
 use ringlog_wire::api::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::{Outcome, Request, World};
 
 /// A pattern may take as much memory, bytes.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a ListTransactions request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match ListTransactionsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -37,11 +36,8 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         let filters = Arc::clone(&filters);
         Ask::Transaction(Box::new(move |to| Event::List { to, filters }))
     };
-    let finish = move |shell: &mut Shell, core: &mut ShardCore, answers: Vec<_>| {
-        to.send(shell, core, &together(answers, unknown));
-    };
-    shell.coordinate_each(core, Kind::Transactions, ask, Box::new(finish));
-    Outcome::Parked
+    let respond = move |answers: Vec<_>| together(answers, unknown);
+    request.ask_each_coordinator(world, Kind::Transactions, ask, respond)
 }
 
 /// What is asked for, and the names of states that there are not.

@@ -9,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use ringlog_machines::coordinator::Kind;
+use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
 use ringlog_machines::metadata::{Reply as ControlReply, TopicImage, names, placement};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
@@ -18,15 +19,14 @@ use ringlog_wire::api::metadata::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, PendingControl, Request, find_coordinator, operations};
-use crate::shell::{ControlAnswer, ControlAsk, ShardCore, Shell, topology};
+use super::{Outcome, Request, World, find_coordinator, operations, topology};
 
 /// Most topics that one request may create by asking for them; the rest are unknown until it asks
 /// again.
 const CREATED_PER_REQUEST_MAX: usize = 1000;
 
 /// Answers a Metadata request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match MetadataRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -36,13 +36,13 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         let response = refused(request.version, &view);
         return Outcome::Reply(to.answer(&response));
     }
-    let missing = to_create(shell, request.version, &view);
+    let missing = to_create(world, request.version, &view);
     if missing.is_empty() {
-        let response = answer(shell, request.version, &view, &HashMap::new());
+        let response = answer(world, request.version, &view, &HashMap::new());
         return Outcome::Reply(to.answer(&response));
     }
     let topics = missing.into_iter().map(|name| match Kind::of_topic(&name) {
-        Some(kind) => find_coordinator::topic_of(shell, kind),
+        Some(kind) => find_coordinator::topic_of(world, kind),
         None => CreatableTopic {
             name,
             num_partitions: -1,
@@ -51,9 +51,10 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         },
     });
     let create = CreateTopicsRequest { topics: topics.collect(), ..CreateTopicsRequest::default() };
-    let key = shell.controls.insert(PendingControl::Metadata(to, view));
-    shell.ask_controller(core, key, ControlAsk::CreateTopics(create), request.body.len());
-    Outcome::Parked
+    let ask = ControlAsk::CreateTopics(create);
+    request.ask_controller(ask, request.body.len(), move |world, answer| {
+        created(world, to.version, &view, answer)
+    })
 }
 
 /// True when fields say what the version does not allow (rule 59 of `wire/PROTOCOL.md`): v10 and
@@ -82,10 +83,10 @@ fn refused(version: i16, view: &MetadataRequest) -> MetadataResponse {
 }
 
 /// Names that are asked for, unknown, and may be created.
-fn to_create(shell: &Shell, version: i16, view: &MetadataRequest) -> Vec<String> {
+fn to_create(world: &World, version: i16, view: &MetadataRequest) -> Vec<String> {
     let allowed = (version < 4 || view.allow_auto_topic_creation)
-        && shell.shared.config.defaults.auto_create_topics_enable
-        && !shell.stopping;
+        && world.config.defaults.auto_create_topics_enable
+        && !world.stopping;
     if !allowed {
         return Vec::new();
     }
@@ -95,7 +96,7 @@ fn to_create(shell: &Shell, version: i16, view: &MetadataRequest) -> Vec<String>
         .flatten()
         .filter(|topic| topic.topic_id.is_zero())
         .filter_map(|topic| topic.name.clone())
-        .filter(|name| shell.image.topic_named(name).is_none())
+        .filter(|name| world.image.topic_named(name).is_none())
         .filter(|name| names::check_topic_name(name).is_ok())
         // Nobody here would know what to do with it.
         .filter(|name| name != names::SHARE_STATE_TOPIC)
@@ -107,13 +108,12 @@ fn to_create(shell: &Shell, version: i16, view: &MetadataRequest) -> Vec<String>
 }
 
 /// The controller has created what a request asked for, or refused to.
-pub fn created(
-    shell: &mut Shell,
-    core: &mut ShardCore,
-    to: super::ReplyTo,
+fn created(
+    world: &World,
+    version: i16,
     view: &MetadataRequest,
     answered: ControlAnswer,
-) {
+) -> MetadataResponse {
     // What could not be created is unknown, with the controller's reason where it is the client's
     // to know.
     let mut refused = HashMap::new();
@@ -127,17 +127,16 @@ pub fn created(
             }
         }
     }
-    let response = answer(shell, to.version, view, &refused);
-    to.send(shell, core, &response);
+    answer(world, version, view, &refused)
 }
 
 fn answer(
-    shell: &Shell,
+    world: &World,
     version: i16,
     view: &MetadataRequest,
     refused: &HashMap<String, ErrorCode>,
 ) -> MetadataResponse {
-    let brokers: Vec<_> = topology::brokers(&shell.shared.config)
+    let brokers: Vec<_> = topology::brokers(&world.config)
         .into_iter()
         .map(|broker| MetadataResponseBroker {
             node_id: broker.node_id,
@@ -155,9 +154,9 @@ fn answer(
             // Each topic once, however often it is asked for: a small request gets no huge answer.
             let mut seen = HashSet::new();
             let fresh = topics.iter().filter(|asked| seen.insert((&asked.name, asked.topic_id)));
-            fresh.map(|asked| one(shell, asked, refused)).collect()
+            fresh.map(|asked| one(world, asked, refused)).collect()
         }
-        _ => shell.image.topics_by_name().map(|topic| describe(shell, topic)).collect(),
+        _ => world.image.topics_by_name().map(|topic| describe(world, topic)).collect(),
     };
     if view.include_topic_authorized_operations {
         // Of a name that is not there too, as in Kafka: it may be created.
@@ -166,10 +165,10 @@ fn answer(
         }
     }
     // Any broker will do: requests for the controller are passed on inside.
-    let controller_id = shell.broker_of_shard(0);
+    let controller_id = world.broker_of_shard(0);
     MetadataResponse {
         brokers,
-        cluster_id: Some(shell.image.cluster_id.to_string()),
+        cluster_id: Some(world.image.cluster_id.to_string()),
         controller_id,
         topics,
         cluster_authorized_operations: match view.include_cluster_authorized_operations {
@@ -181,7 +180,7 @@ fn answer(
 }
 
 fn one(
-    shell: &Shell,
+    world: &World,
     asked: &MetadataRequestTopic,
     refused: &HashMap<String, ErrorCode>,
 ) -> MetadataResponseTopic {
@@ -193,25 +192,25 @@ fn one(
         ..MetadataResponseTopic::default()
     };
     if !asked.topic_id.is_zero() {
-        return match shell.image.topic(asked.topic_id) {
-            Some(topic) => describe(shell, topic),
+        return match world.image.topic(asked.topic_id) {
+            Some(topic) => describe(world, topic),
             None => MetadataResponseTopic { name: None, ..unknown(ErrorCode::UnknownTopicId) },
         };
     }
     let name = asked.name.as_deref().unwrap_or_default();
-    match shell.image.topic_named(name) {
-        Some(topic) => describe(shell, topic),
+    match world.image.topic_named(name) {
+        Some(topic) => describe(world, topic),
         None if names::check_topic_name(name).is_err() => unknown(ErrorCode::InvalidTopicException),
         None => unknown(refused.get(name).copied().unwrap_or(ErrorCode::UnknownTopicOrPartition)),
     }
 }
 
-fn describe(shell: &Shell, topic: &Arc<TopicImage>) -> MetadataResponseTopic {
-    let shards = shell.shared.config.shards;
+fn describe(world: &World, topic: &Arc<TopicImage>) -> MetadataResponseTopic {
+    let shards = world.config.shards;
     let partitions = topic.partitions.iter().map(|(index, partition)| {
         let home = placement::shard_of(topic.id, *index, shards);
-        let leader_id = shell.outside_leader(home, partition);
-        let (isr_nodes, offline_replicas) = shell.outside_isr(topic.id, *index, partition);
+        let leader_id = world.outside_leader(home, partition);
+        let (isr_nodes, offline_replicas) = world.outside_isr(topic.id, *index, partition);
         MetadataResponsePartition {
             error_code: match leader_id {
                 -1 => ErrorCode::LeaderNotAvailable,
@@ -220,7 +219,7 @@ fn describe(shell: &Shell, topic: &Arc<TopicImage>) -> MetadataResponseTopic {
             partition_index: *index,
             leader_id,
             leader_epoch: partition.leader_epoch,
-            replica_nodes: shell.outside_ids(home, &partition.replicas),
+            replica_nodes: world.outside_ids(home, &partition.replicas),
             isr_nodes,
             offline_replicas,
         }

@@ -12,11 +12,10 @@ use ringlog_wire::api::offset_commit::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::{Outcome, Request, World};
 
 /// Answers a request of this kind.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match OffsetCommitRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -24,7 +23,7 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     let version = request.version;
     let (id, unheard) = (view.group_id.clone(), view.clone());
     let event = move |to| Event::Commit { to, version, request: view };
-    shell.ask_for_offsets(core, request, &id, event, move |answer| match answer {
+    request.commit_offsets(world, &id, event, move |answer| match answer {
         Ok(Response::Commit(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(code) => refused(unheard, code),

@@ -5,18 +5,17 @@
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::{Outcome, Request, World};
 
 /// Answers an OffsetDelete request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match OffsetDeleteRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let id = view.group_id.clone();
     let event = move |to| Event::DeleteOffsets { to, request: view };
-    shell.ask_group(core, request, &id, event, |answer| match answer {
+    request.ask_group(world, &id, event, |answer| match answer {
         Ok(Response::DeleteOffsets(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => OffsetDeleteResponse { error_code, ..Default::default() },

@@ -14,11 +14,11 @@ use ringlog_wire::api::offset_fetch::{
 use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::IDS_MAX;
-use super::{Outcome, PARTITIONS_MAX, Request};
-use crate::shell::{ShardCore, Shell};
+use super::outcome::Weight;
+use super::{Outcome, PARTITIONS_MAX, Request, World};
 
 /// Answers an OffsetFetch request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match OffsetFetchRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -26,7 +26,7 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     if view.groups.len() > IDS_MAX {
         return Outcome::Close(format!("OffsetFetch names more than {IDS_MAX} groups"));
     }
-    let (to, version, require_stable) = (request.reply_to(), request.version, view.require_stable);
+    let (version, require_stable) = (request.version, view.require_stable);
     let groups = match version {
         ..8 => vec![only_group(view)],
         _ => view.groups,
@@ -41,7 +41,7 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         let event = move |to| Event::Fetch { to, version, require_stable, group };
         (id, Ask::Group(Box::new(event)))
     });
-    let finish = move |shell: &mut Shell, core: &mut ShardCore, answers: Vec<_>| {
+    let respond = move |answers: Vec<_>| {
         let groups = unheard.into_iter().zip(answers).map(|(group, answer)| match answer {
             // Without a code for the group, each partition has it.
             Ok(Answer::Group(Response::Fetch(told))) if version == 1 => match told.error_code {
@@ -52,11 +52,9 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
             Ok(_) => unreachable!("a coordinator answers what it is asked"),
             Err(code) => refused(version, group, code),
         });
-        to.send(shell, core, &response(version, groups.collect()));
+        response(version, groups.collect())
     };
-    let asks = asks.collect();
-    shell.coordinate_large(core, Kind::Groups, asks, Box::new(finish));
-    Outcome::Parked
+    request.ask_coordinators(world, Kind::Groups, asks, Weight::LargeAnswers, respond)
 }
 
 /// Up to version 7 a request has one group, in fields of its own.

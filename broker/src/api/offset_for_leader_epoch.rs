@@ -11,12 +11,11 @@ use ringlog_wire::api::offset_for_leader_epoch::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::asks::{Answer, Answers, Question};
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::partitions::{Answer, Answers, Question};
+use super::{Outcome, Request, World};
 
 /// Answers an OffsetForLeaderEpoch request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match OffsetForLeaderEpochRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -28,11 +27,11 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
                 current_epoch: partition.current_leader_epoch,
                 epoch: partition.leader_epoch,
             };
-            let placed = shell.placed(&topic.topic, partition.partition);
+            let placed = world.placed(&topic.topic, partition.partition);
             questions.push(placed.map(|(of, place)| (of, place, question)));
         }
     }
-    shell.ask_for(core, request, questions, move |answers| response(&view, answers))
+    request.ask_partitions(questions, move |answers| response(&view, answers))
 }
 
 fn response(

@@ -9,11 +9,10 @@ use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::{Outcome, Request, World};
 
 /// Answers a SyncGroup request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match SyncGroupRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -25,7 +24,7 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     }
     let id = view.group_id.clone();
     let event = move |to| Event::Sync { to, request: view };
-    shell.ask_group(core, request, &id, event, |answer| match answer {
+    request.ask_group(world, &id, event, |answer| match answer {
         Ok(Response::Sync(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         // Java's consumers know no other code for "later" here.

@@ -3,7 +3,7 @@
 //! v6: topic ids.
 //!
 //! The group's shard asks the transaction's coordinator first whether the transaction has the
-//! group's partition (`shell/coordinators/offsets.rs`), then the group's coordinator takes the
+//! group's partition (`world/coordinators/offsets.rs`), then the group's coordinator takes the
 //! offsets. They count when the transaction's marker says so (rules 40, 41 of `wire/PROTOCOL.md`).
 
 use ringlog_machines::group::{Event, Response};
@@ -13,11 +13,10 @@ use ringlog_wire::api::txn_offset_commit::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::{Outcome, Request, World};
 
 /// Answers a TxnOffsetCommit request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match TxnOffsetCommitRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -25,7 +24,7 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
     let version = request.version;
     let (id, unheard) = (view.group_id.clone(), view.clone());
     let event = move |to| Event::TxnCommit { to, version, request: view };
-    shell.ask_for_offsets(core, request, &id, event, move |answer| match answer {
+    request.commit_offsets(world, &id, event, move |answer| match answer {
         Ok(Response::TxnCommit(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(code) => refused(unheard, version, code),

@@ -12,12 +12,11 @@ use ringlog_wire::api::write_txn_markers::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::asks::{Answers, Question};
-use super::{Outcome, Request};
-use crate::shell::{ShardCore, Shell};
+use super::partitions::{Answers, Question};
+use super::{Outcome, Request, World};
 
 /// Answers a WriteTxnMarkers request.
-pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) -> Outcome {
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match WriteTxnMarkersRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -34,11 +33,11 @@ pub fn handle(shell: &mut Shell, core: &mut ShardCore, request: &Request<'_>) ->
         let question = Question::WriteMarker { marker, version, is_own: false };
         for topic in &ending.topics {
             questions.extend(topic.partition_indexes.iter().map(|index| {
-                shell.placed(&topic.name, *index).map(|(of, place)| (of, place, question))
+                world.placed(&topic.name, *index).map(|(of, place)| (of, place, question))
             }));
         }
     }
-    shell.ask_for(core, request, questions, move |answers| response(&view, answers))
+    request.ask_partitions(questions, move |answers| response(&view, answers))
 }
 
 fn response(request: &WriteTxnMarkersRequest, answers: Answers) -> WriteTxnMarkersResponse {

@@ -24,7 +24,7 @@ use ringlog_shard::{Remote, net};
 use shards::Shards;
 
 use crate::config::Config;
-use crate::message::Message;
+use crate::node::Message;
 use crate::serve::Clocks;
 
 /// Connections at once.

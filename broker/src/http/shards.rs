@@ -9,9 +9,9 @@ use ringlog_shard::{Remote, ShardId, process};
 use super::SNAPSHOT_KEPT;
 use super::health::{self, Verdict};
 use super::request::Response;
-use crate::message::Message;
 use crate::metrics::report::{self, PARTITIONS_MAX, Surroundings};
 use crate::metrics::{Detail, Snapshot};
+use crate::node::Message;
 use crate::serve::Clocks;
 
 /// Longest that a shard may take to answer: it looks at its messages in every turn.

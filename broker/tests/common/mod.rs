@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use ringlog_broker::config::{Advertise, Config, Executor, Flags, Io, Machine};
-use ringlog_broker::message::Message;
+use ringlog_broker::node::Message;
 use ringlog_broker::serve::{self, Clocks, Server};
 use ringlog_shard::ShardId;
 

@@ -37,6 +37,7 @@ pub mod no_effect;
 pub mod placement;
 mod quorum;
 pub mod reassign;
+pub mod request;
 pub mod topic_config;
 pub mod unused_config;
 mod upgrade;

@@ -1,0 +1,69 @@
+//! What a broker asks of the controller.
+
+use ringlog_wire::api::create_partitions::CreatePartitionsRequest;
+use ringlog_wire::api::create_topics::CreateTopicsRequest;
+use ringlog_wire::api::delete_topics::DeleteTopicsRequest;
+use ringlog_wire::api::describe_quorum::DescribeQuorumRequest;
+use ringlog_wire::api::update_features::UpdateFeaturesRequest;
+use ringlog_wire::{ErrorCode, Uuid};
+
+use super::alter::AlterAsk;
+use super::command::{Command, Reply};
+use super::controller::Controller;
+use crate::partition::TopicPartition;
+
+/// What a shard asks of the controller.
+#[derive(Debug)]
+pub enum ControlAsk {
+    /// Create topics.
+    CreateTopics(CreateTopicsRequest),
+    /// Add partitions to topics.
+    CreatePartitions(CreatePartitionsRequest),
+    /// Delete topics.
+    DeleteTopics(DeleteTopicsRequest),
+    /// Change settings.
+    AlterConfigs(AlterAsk),
+    /// Say how the quorum stands.
+    DescribeQuorum(DescribeQuorumRequest),
+    /// Set feature levels, as a request of that version says it.
+    UpdateFeatures(i16, UpdateFeaturesRequest),
+    /// Producer ids that nobody has.
+    ProducerIds,
+    /// A new epoch for that partition.
+    LeadAgain(TopicPartition),
+}
+
+/// The controller's answer, or Kafka's code for a controller that takes no requests.
+pub type ControlAnswer = Result<Reply, ErrorCode>;
+
+impl ControlAsk {
+    /// Hands the request to the controller, whose [`Command::Reply`] will carry `token`.
+    pub fn submit(
+        self,
+        controller: &mut Controller,
+        now_ms: i64,
+        token: u64,
+        new_uuid: &mut impl FnMut() -> Uuid,
+    ) -> Vec<Command> {
+        match self {
+            ControlAsk::CreateTopics(create) => {
+                controller.create_topics(now_ms, token, &create, new_uuid)
+            }
+            ControlAsk::CreatePartitions(create) => {
+                controller.create_partitions(now_ms, token, &create)
+            }
+            ControlAsk::DeleteTopics(delete) => controller.delete_topics(now_ms, token, &delete),
+            ControlAsk::AlterConfigs(alter) => controller.alter_configs(now_ms, token, &alter),
+            ControlAsk::DescribeQuorum(describe) => {
+                controller.describe_quorum(now_ms, token, &describe)
+            }
+            ControlAsk::UpdateFeatures(version, update) => {
+                controller.update_features(now_ms, token, version, &update)
+            }
+            ControlAsk::ProducerIds => controller.allocate_producer_ids(now_ms, token),
+            ControlAsk::LeadAgain(TopicPartition { topic, index }) => {
+                controller.lead_again(now_ms, token, topic, index)
+            }
+        }
+    }
+}

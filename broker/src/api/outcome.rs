@@ -1,0 +1,158 @@
+//! What a handler wants done with its request.
+
+use ringlog_machines::coordinator;
+use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
+use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::topics::Place;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::Api;
+use ringlog_wire::codec::DecodeError;
+use ringlog_wire::message::Message;
+
+use super::partitions::{Answers, OffsetAsk, OffsetFound, Questions};
+use super::request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, Request};
+use super::world::World;
+
+/// Makes the reply from the answers, in the world as it is when they have come.
+pub type Respond<A> = Box<dyn FnOnce(&World, A) -> Reply<Slice>>;
+
+/// Coordinators' answers, or why there is none, in the order of the questions.
+pub type CoordinatorAnswers = Vec<Result<coordinator::Answer, ErrorCode>>;
+
+/// The result of a handler.
+pub enum Outcome {
+    /// Send this reply.
+    Reply(Reply<Slice>),
+    /// Close the connection, and log this reason.
+    Close(String),
+    /// Ask coordinators of groups or transactions.
+    AskCoordinators(CoordinatorCall),
+    /// Ask partitions, on whichever shards they are.
+    AskPartitions(PartitionCall),
+    /// Look up offsets in partitions, which may take reads from the disk.
+    FindOffsets(Vec<(OffsetAsk, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
+    /// Ask the controller.
+    AskController(ControllerCall),
+    /// Take an unused producer id.
+    TakeProducerId(Respond<Result<i64, ErrorCode>>),
+}
+
+/// Questions to coordinators.
+pub struct CoordinatorCall {
+    /// Each with its coordinator's partition, or with the error that answers it.
+    pub questions: Vec<(Result<TopicPartition, ErrorCode>, coordinator::Ask)>,
+    /// How the call's memory is bounded.
+    pub weight: Weight,
+    /// Makes the reply.
+    pub respond: Respond<CoordinatorAnswers>,
+}
+
+/// What takes memory in a [`CoordinatorCall`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Weight {
+    /// Nothing much.
+    Light,
+    /// Each answer tells all that is known of an id.
+    LargeAnswers,
+    /// A commit holds this many bytes while its offsets wait for the disk.
+    Commit(usize),
+}
+
+/// Questions to partitions.
+pub struct PartitionCall {
+    /// The questions.
+    pub questions: Questions,
+    /// Whether the size of the volume is to follow the last answer.
+    pub with_volume: bool,
+    /// Makes the reply.
+    pub respond: Respond<Answers>,
+}
+
+/// A request to the controller.
+pub struct ControllerCall {
+    /// The request.
+    pub ask: ControlAsk,
+    /// About how much memory it holds while it waits, bytes.
+    pub bytes: usize,
+    /// Makes the reply.
+    pub respond: Respond<ControlAnswer>,
+}
+
+impl Outcome {
+    /// A request whose body cannot be read ends its connection, as in Kafka.
+    pub fn malformed(api: &Api, error: DecodeError) -> Outcome {
+        Outcome::Close(format!("malformed {} request: {error}", api.name))
+    }
+
+    /// A request with more than [`ELEMENTS_MAX`] elements ends its connection.
+    pub fn too_many_elements(api: &Api) -> Outcome {
+        Outcome::Close(format!("{} names more than {ELEMENTS_MAX} things", api.name))
+    }
+
+    /// A request with more than [`PARTITIONS_MAX`] partitions ends its connection.
+    pub fn too_many_partitions(api: &Api) -> Outcome {
+        Outcome::Close(format!("{} names more than {PARTITIONS_MAX} partitions", api.name))
+    }
+}
+
+impl Request<'_> {
+    /// Decodes the body and replies at once with what `respond` makes of it.
+    pub fn answer<Q: Message, R: Message>(&self, respond: impl FnOnce(Q) -> R) -> Outcome {
+        self.answer_bounded(|_| 0, respond)
+    }
+
+    /// Like [`Request::answer`], for a response that has a result for each of the request's
+    /// `elements`. More than [`ELEMENTS_MAX`] of them close the connection.
+    pub fn answer_bounded<Q: Message, R: Message>(
+        &self,
+        elements: impl FnOnce(&Q) -> usize,
+        respond: impl FnOnce(Q) -> R,
+    ) -> Outcome {
+        let body = match Q::read(self.version, self.body) {
+            Ok(body) => body,
+            Err(error) => return Outcome::malformed(self.api, error),
+        };
+        if elements(&body) > ELEMENTS_MAX {
+            return Outcome::too_many_elements(self.api);
+        }
+        Outcome::Reply(self.reply_to().answer(&respond(body)))
+    }
+
+    /// Frames what `respond` makes of some answers as the reply to this request.
+    pub fn respond<A, R: Message>(&self, respond: impl FnOnce(A) -> R + 'static) -> Respond<A> {
+        let to = self.reply_to();
+        Box::new(move |_, answers| to.answer(&respond(answers)))
+    }
+
+    /// Asks partitions, and replies with what `respond` makes of their answers.
+    pub fn ask_partitions<R: Message>(
+        &self,
+        questions: Questions,
+        respond: impl FnOnce(Answers) -> R + 'static,
+    ) -> Outcome {
+        if questions.len() > PARTITIONS_MAX {
+            return Outcome::too_many_partitions(self.api);
+        }
+        let respond = self.respond(respond);
+        Outcome::AskPartitions(PartitionCall { questions, with_volume: false, respond })
+    }
+
+    /// Sends the controller a request of about `bytes`, and replies with what `respond` makes of
+    /// its answer.
+    pub fn ask_controller<R: Message>(
+        &self,
+        ask: ControlAsk,
+        bytes: usize,
+        respond: impl FnOnce(&World, ControlAnswer) -> R + 'static,
+    ) -> Outcome {
+        let to = self.reply_to();
+        let respond = Box::new(move |world: &World, answer| to.answer(&respond(world, answer)));
+        Outcome::AskController(ControllerCall { ask, bytes, respond })
+    }
+}
+
+/// The error of a controller's answer that is not the expected reply.
+pub fn error_of(answer: ControlAnswer) -> ErrorCode {
+    answer.err().unwrap_or(ErrorCode::UnknownServerError)
+}

@@ -1,0 +1,149 @@
+//! A request with its header read, and the framing of its reply.
+
+use std::net::IpAddr;
+use std::ops::Deref;
+
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::api::Api;
+use ringlog_wire::message::Message;
+use ringlog_wire::{ErrorCode, frame, header};
+
+/// Most partitions of one request: each costs more memory than the bytes that name it.
+pub const PARTITIONS_MAX: usize = 100_000;
+
+/// Most topics, settings, partitions and replicas together of a request to the controller.
+pub const ELEMENTS_MAX: usize = 100_000;
+/// About how many bytes an element of a request needs beside those that came.
+const ELEMENT_BYTES: usize = 64;
+
+/// One request, its header read.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    /// The connection it came on.
+    pub conn: ConnId,
+    /// Its place among that connection's requests.
+    pub sequence: u64,
+    /// Its API.
+    pub api: &'static Api,
+    /// A version that the API serves.
+    pub version: i16,
+    /// To be repeated in the reply.
+    pub correlation_id: i32,
+    /// The client's address.
+    pub peer: IpAddr,
+    /// Who asks, as it calls itself.
+    pub client_id: Option<&'a str>,
+    /// What follows the header.
+    pub body: &'a [u8],
+}
+
+/// Where a reply that is made later goes, and how it is framed.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplyTo {
+    /// The connection.
+    pub conn: ConnId,
+    /// The request's place there.
+    pub sequence: u64,
+    /// The API.
+    pub api: &'static Api,
+    /// Its version.
+    pub version: i16,
+    /// To be repeated.
+    pub correlation_id: i32,
+}
+
+/// A whole reply of `api` in `version`, whose body `body` writes. No bytes if it is larger than a
+/// frame can be: the connection is closed for it.
+pub fn frame_reply(
+    api: &Api,
+    version: i16,
+    correlation_id: i32,
+    body: impl FnOnce(&mut Vec<u8>),
+) -> Vec<u8> {
+    let mut out = Vec::with_capacity(128);
+    let start = header::begin_response(api, version, correlation_id, &mut out);
+    body(&mut out);
+    finished(out, start, frame::SIZE_MAX)
+}
+
+fn finished(mut out: Vec<u8>, start: usize, size_max: usize) -> Vec<u8> {
+    if out.len() - start - frame::SIZE_BYTES > size_max {
+        return Vec::new();
+    }
+    frame::end(&mut out, start, 0);
+    out
+}
+
+impl Request<'_> {
+    /// About how many bytes it holds, read, with so many elements; `None` for more than
+    /// [`ELEMENTS_MAX`].
+    pub fn bytes_with(&self, elements: usize) -> Option<usize> {
+        (elements <= ELEMENTS_MAX).then_some(self.body.len() + elements * ELEMENT_BYTES)
+    }
+
+    /// Where the reply goes.
+    pub fn reply_to(&self) -> ReplyTo {
+        ReplyTo {
+            conn: self.conn,
+            sequence: self.sequence,
+            api: self.api,
+            version: self.version,
+            correlation_id: self.correlation_id,
+        }
+    }
+}
+
+impl ReplyTo {
+    /// A whole reply whose body `body` writes.
+    pub fn frame(&self, body: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+        frame_reply(self.api, self.version, self.correlation_id, body)
+    }
+
+    /// The reply that says `response`.
+    pub fn answer(&self, response: &impl Message) -> Reply<Slice> {
+        let bytes = self.frame(|out| response.write(self.version, out));
+        Reply { errors: response.errors(), ..Reply::from(bytes) }
+    }
+}
+
+/// A reply: header bytes with slices of a log between them.
+#[derive(Debug)]
+pub struct Reply<S> {
+    /// The bytes that are not records, size prefix included.
+    pub bytes: Vec<u8>,
+    /// Records: each goes out before `bytes[at]`, ascending.
+    pub splices: Vec<(usize, S)>,
+    /// The error codes that it says, for the counters; Produce and Fetch count their own.
+    pub errors: Vec<ErrorCode>,
+}
+
+impl<S> From<Vec<u8>> for Reply<S> {
+    fn from(bytes: Vec<u8>) -> Reply<S> {
+        Reply { bytes, splices: Vec::new(), errors: Vec::new() }
+    }
+}
+
+impl<S: Deref<Target = [u8]>> Reply<S> {
+    /// All its bytes, records included.
+    pub fn size(&self) -> usize {
+        self.bytes.len() + self.splices.iter().map(|(_, slice)| slice.len()).sum::<usize>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_larger_than_a_frame_is_none() {
+        let framed = |bytes: usize| {
+            let mut out = Vec::new();
+            let start = frame::begin(&mut out);
+            out.resize(frame::SIZE_BYTES + bytes, 7);
+            finished(out, start, 3)
+        };
+        assert_eq!(framed(3), [0, 0, 0, 3, 7, 7, 7]);
+        assert_eq!(framed(4), Vec::<u8>::new());
+    }
+}

@@ -1,0 +1,448 @@
+//! From bytes to requests: a connection's input is cut into frames, each frame goes to its API, and
+//! what cannot go on now is held back and tried again in turn.
+//!
+//! Invariants: a frame that is whole in the receive buffer is handled there, without a copy; a
+//! connection that is held back keeps at most what had already arrived (receiving is paused), and
+//! gets its turn after those before it; one that has had its share of a turn ([`super::fair`])
+//! is held back until the others have had theirs.
+
+use std::sync::atomic::Ordering;
+
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::frame::{SIZE_BYTES, frame_size};
+use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
+
+use crate::api;
+use crate::api::dispatch::may_answer_much;
+use crate::api::{Reply, Request};
+use crate::metrics::Refused;
+use crate::node::clients::Clients;
+use crate::node::clients::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall, Started};
+use crate::node::context::{Context, MEMORY_RESERVE};
+use crate::node::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
+use crate::node::parts::Parts;
+
+/// What became of a frame.
+enum Frame {
+    Handled,
+    /// Not looked at; try again later.
+    Held(Stall),
+    /// The connection is finished.
+    Closed,
+}
+
+/// Replies behind an unanswered request that do not make their reader a stuck one, bytes.
+const READY_SMALL: usize = 64 << 10;
+/// Ticks without progress after which a reader counts as stuck.
+const STUCK_TICKS: u32 = 5;
+
+impl Clients {
+    /// Bytes arrived on `conn`.
+    pub fn on_bytes(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        bytes: &[u8],
+    ) {
+        let frame_max = self.frame_bytes_max(cx);
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        session.active_ms = cx.core.steady_ms();
+        if session.closing || cx.world.stopping {
+            return;
+        }
+        if session.stalled.is_some() {
+            return session.keep(bytes);
+        }
+        let mut rest = bytes;
+        if session.input_bytes() > 0 {
+            match session.complete(rest, frame_max) {
+                Err(error) => return self.refuse(cx, conn, &error.to_string()),
+                Ok((_, false)) => return,
+                Ok((moved, true)) => rest = &rest[moved..],
+            }
+            if !self.handle_input(cx, parts, conn) {
+                if let Some(session) = self.sessions.get_mut(&conn) {
+                    session.keep(rest);
+                }
+                return;
+            }
+        }
+        let used = self.handle_frames(cx, parts, conn, rest);
+        let rest = &rest[used..];
+        if rest.is_empty() {
+            return;
+        }
+        let Some(session) = self.sessions.get(&conn) else { return };
+        let goes_on = session.stalled.is_none() && !session.closing;
+        if goes_on && self.land(cx, conn, rest) {
+            return;
+        }
+        if let Some(session) = self.sessions.get_mut(&conn) {
+            session.keep(rest);
+        }
+    }
+
+    /// Handles the frames that are whole in the held input. Says whether the connection may go on
+    /// reading.
+    fn handle_input(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) -> bool {
+        let Some(session) = self.sessions.get_mut(&conn) else { return false };
+        let (input, from) = session.take_input();
+        let used = self.handle_frames(cx, parts, conn, &input[from..]);
+        match self.sessions.get_mut(&conn) {
+            Some(session) => {
+                session.restore(input, from + used);
+                session.stalled.is_none() && !session.closing
+            }
+            None => false,
+        }
+    }
+
+    /// Handles whole frames from the front of `bytes`; says how many bytes they were.
+    fn handle_frames(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        bytes: &[u8],
+    ) -> usize {
+        let frame_max = self.frame_bytes_max(cx);
+        let mut used = 0;
+        loop {
+            let rest = &bytes[used..];
+            let size = match frame_size(rest, frame_max) {
+                Ok(Some(size)) if size <= rest.len() => size,
+                Ok(_) => return used,
+                Err(error) => {
+                    self.refuse(cx, conn, &error.to_string());
+                    return bytes.len();
+                }
+            };
+            match self.handle_frame(cx, parts, conn, &rest[SIZE_BYTES..size]) {
+                Frame::Handled => {
+                    used += size;
+                    self.input_handled(conn);
+                }
+                Frame::Closed => return bytes.len(),
+                Frame::Held(why) => {
+                    self.stall(cx, conn, why);
+                    return used;
+                }
+            }
+        }
+    }
+
+    /// One request: header, version, then its API.
+    fn handle_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        frame: &[u8],
+    ) -> Frame {
+        let prefix = match header::parse_prefix(frame) {
+            Ok(prefix) => prefix,
+            Err(_) => return self.close_frame(cx, conn, "a frame too short for a header"),
+        };
+        if self.sessions.get(&conn).is_none_or(|session| session.closing) {
+            return Frame::Closed;
+        }
+        if let Some(why) = self.must_wait(cx, parts, conn, prefix.key, frame.len()) {
+            return Frame::Held(why);
+        }
+        let Some(api) = ringlog_wire::api::find(prefix.key) else {
+            let why = format!("unknown API key {}", prefix.key);
+            return self.close_frame(cx, conn, &why);
+        };
+        if !api.serves(prefix.version) {
+            return self.unserved_version(cx, conn, prefix, api.name);
+        }
+        let (header, body) = match RequestHeader::parse(api, frame) {
+            Ok(parsed) => parsed,
+            Err(error) => {
+                let why = format!("malformed {} header: {error}", api.name);
+                return self.close_frame(cx, conn, &why);
+            }
+        };
+        let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
+        let sequence = session.begin(Started { key: api.key, at: cx.core.now() });
+        cx.counters.request(api.key, header.version);
+        let request = Request {
+            conn,
+            sequence,
+            api,
+            version: header.version,
+            correlation_id: header.correlation_id,
+            peer: session.peer.ip(),
+            client_id: header.client_id,
+            body,
+        };
+        if may_answer_much(api.key) {
+            session.hold_behind(sequence);
+        }
+        let landed = self.take_landed(conn);
+        let decompressed = parts.request(cx, &request, landed);
+        if decompressed > 0
+            && let Some(session) = self.sessions.get_mut(&conn)
+        {
+            session.share.charge(decompressed);
+        }
+        self.send_replies(cx);
+        Frame::Handled
+    }
+
+    /// Rules 1 and 8 of `wire/PROTOCOL.md`: ApiVersions of any version is answered, anything else
+    /// closes the connection.
+    fn unserved_version(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        prefix: RequestPrefix,
+        name: &str,
+    ) -> Frame {
+        if prefix.key != ringlog_wire::api::api_versions::API.key {
+            let why = format!("{name} v{} is not served", prefix.version);
+            return self.close_frame(cx, conn, &why);
+        }
+        let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
+        let sequence = session.begin(Started { key: prefix.key, at: cx.core.now() });
+        cx.counters.request(prefix.key, prefix.version);
+        let reply = api::api_versions::unsupported_version(prefix.correlation_id);
+        self.reply(cx, conn, sequence, Some(reply.into()));
+        Frame::Handled
+    }
+
+    /// Whether the next request of `conn`, of `bytes`, has to wait, and for what.
+    fn must_wait(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        key: i16,
+        bytes: usize,
+    ) -> Option<Stall> {
+        let session = self.sessions.get_mut(&conn)?;
+        let bytes = bytes + session.apart_bytes();
+        if session.inflight() >= INFLIGHT_PER_CONNECTION_MAX
+            || session.is_held()
+            || cx.core.queued_bytes(conn) + session.ready_bytes() >= OUTPUT_PER_CONNECTION_MAX
+        {
+            return Some(Stall::Replies);
+        }
+        if !session.share.take(self.turn, bytes) {
+            return Some(Stall::Turn);
+        }
+        // Only records need memory: everything else is answered however short it is.
+        if key != ringlog_wire::api::produce::API.key {
+            return None;
+        }
+        let bus = parts.produces.bus_memory(&cx.shared.config);
+        if bus.used > bus.budget {
+            return Some(Stall::Memory);
+        }
+        // Whoever waits already comes first: others have to leave something.
+        let is_next = self.stalled.front().is_none_or(|next| *next == conn);
+        let left = if is_next { 0 } else { MEMORY_RESERVE };
+        (!cx.make_room_for_records(bytes + left)).then_some(Stall::Memory)
+    }
+
+    /// Holds `conn` back: nothing more is received until its turn comes.
+    pub fn stall(&mut self, cx: &mut Context<'_>, conn: ConnId, why: Stall) {
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        if session.stalled.replace(why).is_none() {
+            cx.core.pause(conn);
+            match why {
+                Stall::Replies => {}
+                Stall::Memory => self.stalled.push_back(conn),
+                Stall::Turn => self.rotation.push(conn),
+                Stall::Input => self.input.waiting.push_back(conn),
+            }
+        }
+    }
+
+    /// Lets `conn` go on, if what it waited for is there.
+    pub fn unstall(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) {
+        if cx.world.stopping {
+            return;
+        }
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        if session.stalled.take().is_none() {
+            return;
+        }
+        let before = self.input_of(conn);
+        if self.handle_input(cx, parts, conn) {
+            cx.core.resume(conn);
+        }
+        self.input_changed(cx, conn, before);
+    }
+
+    /// Gives connections that have more than their share of this turn further ones, in rotation,
+    /// and ends the turn.
+    pub fn rotate(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+        self.rotation.begin();
+        while !cx.world.stopping
+            && let Some(conn) = self.rotation.next_turn()
+        {
+            if let Some(session) = self.sessions.get_mut(&conn) {
+                session.share.renew();
+            }
+            self.unstall(cx, parts, conn);
+            let had = self.sessions.get_mut(&conn).map(|session| session.share.renew());
+            self.rotation.spend(had.unwrap_or_default());
+        }
+        self.turn += 1;
+    }
+
+    /// Gives connections that wait for memory their turn, first come first served. Requests of many
+    /// megabytes may wait as long as small ones keep coming.
+    pub fn resume_stalled(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+        for _ in 0..self.stalled.len() {
+            let Some(&conn) = self.stalled.front() else { return };
+            if cx.world.stopping || !cx.make_room(MEMORY_RESERVE) {
+                return;
+            }
+            let waiting = self.stalled.len();
+            self.unstall(cx, parts, conn);
+            self.stalled.pop_front();
+            // What it needs now is not there, and it is the last again: the next one's turn comes.
+            if self.stalled.len() == waiting {
+                return;
+            }
+        }
+    }
+
+    /// All output of `conn` is out.
+    pub fn on_drained(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) {
+        match self.sessions.get(&conn) {
+            Some(session) if session.stalled == Some(Stall::Replies) => {
+                self.unstall(cx, parts, conn)
+            }
+            _ => {}
+        }
+    }
+
+    /// Hands what the other parts have for clients to their connections.
+    pub fn send_replies(&mut self, cx: &mut Context<'_>) {
+        while let Some((conn, what)) = cx.outbox.to_clients.pop_front() {
+            match what {
+                ToClient::Reply(sequence, reply) => self.reply(cx, conn, sequence, reply),
+                ToClient::Close(why) => self.refuse(cx, conn, &why),
+            }
+        }
+    }
+
+    /// Answers request `sequence` of `conn`, and sends whatever is now in turn.
+    fn reply(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        sequence: u64,
+        mut reply: Option<Reply<Slice>>,
+    ) {
+        if reply.as_ref().is_some_and(|reply| reply.bytes.is_empty()) {
+            return self.refuse(cx, conn, "the answer is larger than a frame can be");
+        }
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        let errors =
+            reply.as_mut().map_or_else(Vec::new, |reply| std::mem::take(&mut reply.errors));
+        let started = session.answer(sequence, reply);
+        errors.into_iter().for_each(|code| cx.counters.error(started.key, code));
+        cx.counters.answered(started.key, cx.core.now().saturating_duration_since(started.at));
+        while let Some(reply) = session.next_reply() {
+            send(cx, conn, reply);
+        }
+        let below = session.inflight() < INFLIGHT_PER_CONNECTION_MAX / 2;
+        let quiet = session.inflight() == 0;
+        if session.closing && quiet {
+            cx.core.close(conn);
+        } else if session.stalled == Some(Stall::Replies)
+            && below
+            && !session.is_held()
+            && cx.core.queued_bytes(conn) + session.ready_bytes() < OUTPUT_PER_CONNECTION_MAX
+        {
+            // Not at once: this may be called from within the handling of another frame.
+            session.stalled = Some(Stall::Turn);
+            self.rotation.push(conn);
+        }
+    }
+
+    fn close_frame(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) -> Frame {
+        self.refuse(cx, conn, why);
+        Frame::Closed
+    }
+
+    /// Closes a connection whose client broke the protocol, with one line that says how.
+    pub fn refuse(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) {
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        if std::mem::replace(&mut session.closing, true) {
+            return;
+        }
+        cx.counters.refused(Refused::Protocol);
+        if cx.lines.allow() {
+            tracing::warn!(peer = %session.peer, why, "connection refused");
+        }
+        cx.core.abort(conn);
+    }
+
+    /// Closes connections whose clients take nothing of what is queued for them while a shard is
+    /// short of memory, or let it wait behind an earlier request: what they hold on to is missed by
+    /// everyone else. It may be another shard's: its records are sent from where they are.
+    pub fn close_stuck_readers(&mut self, cx: &mut Context<'_>) {
+        let has_refused = std::mem::take(&mut cx.disk.has_refused_reads);
+        let is_short = has_refused || cx.core.pool().free_bytes() < 2 * MEMORY_RESERVE;
+        if std::mem::replace(&mut self.is_short, is_short) != is_short {
+            match is_short {
+                true => cx.shared.short_shards.fetch_add(1, Ordering::Relaxed),
+                false => cx.shared.short_shards.fetch_sub(1, Ordering::Relaxed),
+            };
+        }
+        let short = cx.shared.short_shards.load(Ordering::Relaxed) > 0;
+        let mut stuck = Vec::new();
+        for (conn, session) in &mut self.sessions {
+            // A few short answers behind a slow write are not what is missed.
+            let ready = Some(session.ready_bytes()).filter(|bytes| *bytes > READY_SMALL);
+            let held = cx.core.queued_bytes(*conn) + ready.unwrap_or(0);
+            let (seen, ticks) = session.output_seen;
+            let ticks = if held > 0 && held == seen { ticks + 1 } else { 0 };
+            session.output_seen = (held, ticks);
+            if short && ticks >= STUCK_TICKS {
+                stuck.push(*conn);
+            }
+        }
+        for conn in stuck {
+            self.refuse(cx, conn, "it reads nothing while memory is short");
+        }
+    }
+
+    pub fn frame_bytes_max(&self, cx: &Context<'_>) -> u32 {
+        cx.shared.config.defaults.socket_request_max_bytes as u32
+    }
+
+    /// Closes connections that have been silent for `connections.max.idle.ms`.
+    pub fn close_idle_connections(&mut self, cx: &mut Context<'_>) {
+        let idle_ms = cx.shared.config.defaults.connections_max_idle_ms;
+        if idle_ms < 0 {
+            return;
+        }
+        let before = cx.core.steady_ms() - idle_ms;
+        let is_idle =
+            |session: &Session<Slice>| session.active_ms < before && session.inflight() == 0;
+        let idle: Vec<ConnId> =
+            self.sessions.iter().filter(|(_, s)| is_idle(s)).map(|(conn, _)| *conn).collect();
+        cx.counters.connections_closed.idle += idle.len() as u64;
+        for conn in idle {
+            cx.core.abort(conn);
+        }
+    }
+}
+
+fn send(cx: &mut Context<'_>, conn: ConnId, reply: Reply<Slice>) {
+    let mut sent = 0;
+    for (at, slice) in reply.splices {
+        cx.core.send(conn, &reply.bytes[sent..at]);
+        cx.core.send_slice(conn, slice);
+        sent = at;
+    }
+    cx.core.send(conn, &reply.bytes[sent..]);
+}

@@ -1,0 +1,137 @@
+//! Large produce requests with one partition: their records are received straight into memory that
+//! the partition's log can keep ([`ringlog_storage::Log::append_landed`]), without a copy.
+//!
+//! The request's first bytes say where its records belong. They stay in the session, changed to say
+//! that there are no records; [`Clients::take_landed`] has these when the request is handled.
+//!
+//! Invariants: what is received apart takes a sixteenth of the chunk memory at most, however slowly
+//! it comes; a request without a place there goes the usual way.
+
+use ringlog_machines::topics::Place;
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::{CHUNK_BYTES_MAX, CHUNK_SIZES, Landing};
+use ringlog_wire::api::produce::{self, Opening};
+use ringlog_wire::frame::{self, frame_size};
+use ringlog_wire::header::{self, RequestHeader};
+
+use crate::node::clients::Clients;
+use crate::node::clients::session::Apart;
+use crate::node::context::Context;
+use crate::node::parts::Parts;
+
+/// A request that lacks less than this is received as others are, bytes.
+const MISSING_BYTES_MIN: usize = 64 << 10;
+/// What may stand before the records (names), and after them (tagged fields), bytes.
+const AROUND_BYTES_MAX: usize = 4 << 10;
+
+/// Where a request's records are in its frame, and where they go.
+struct Plan<'a> {
+    /// The frame up to the records' length.
+    head: &'a [u8],
+    version: i16,
+    /// What has come of the records.
+    begun: &'a [u8],
+    records_bytes: usize,
+    after_bytes: usize,
+    place: Place,
+}
+
+impl Clients {
+    /// Has the rest of the frame that begins with `bytes` received apart, if that is worth it. Says
+    /// whether it was: `bytes` are taken then.
+    pub fn land(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) -> bool {
+        let Some(plan) = self.plan_landing(cx, bytes) else { return false };
+        let Some(landing) = self.landing_for(cx, &plan) else { return false };
+        let Some(session) = self.sessions.get_mut(&conn) else { return false };
+        let mut head = plan.head.to_vec();
+        head.extend_from_slice(Opening::no_records(plan.version));
+        frame::end(&mut head, 0, plan.after_bytes);
+        session.keep(&head);
+        session.apart = Some(Apart::Coming(plan.records_bytes));
+        self.input.landings += 1;
+        cx.core.land(conn, landing);
+        true
+    }
+
+    fn plan_landing<'a>(&self, cx: &Context<'_>, bytes: &'a [u8]) -> Option<Plan<'a>> {
+        let size = frame_size(bytes, self.frame_bytes_max(cx)).ok()??;
+        if size < bytes.len() + MISSING_BYTES_MIN {
+            return None;
+        }
+        let frame = &bytes[frame::SIZE_BYTES..];
+        let prefix = header::parse_prefix(frame).ok()?;
+        if prefix.key != produce::API.key || !produce::API.serves(prefix.version) {
+            return None;
+        }
+        let (_, body) = RequestHeader::parse(&produce::API, frame).ok()?;
+        let opening = Opening::parse(prefix.version, body).ok()??;
+        let Opening { index, length, records_bytes, .. } = opening;
+        let topic = match prefix.version {
+            13.. => cx.world.topics.with_id(opening.topic_id),
+            _ => cx.world.topics.named(opening.topic_name),
+        };
+        let body_at = bytes.len() - body.len();
+        let records_at = body_at + length.end;
+        Some(Plan {
+            head: &bytes[..body_at + length.start],
+            version: prefix.version,
+            begun: &bytes[records_at..],
+            records_bytes,
+            after_bytes: size.checked_sub(records_at + records_bytes)?,
+            place: topic?.place(index)?,
+        })
+    }
+
+    /// Memory for the records, in which they lie as the log is to have them if nobody else appends
+    /// before they have come.
+    fn landing_for(&mut self, cx: &mut Context<'_>, plan: &Plan<'_>) -> Option<Landing> {
+        let Place::Open(slot) = plan.place else { return None };
+        let start = cx.logs.get(slot)?.partition.log.last_block_bytes();
+        let end = start + plan.records_bytes + plan.after_bytes;
+        // Chunks are cached whole: one that is mostly empty is a waste.
+        let size = CHUNK_SIZES.into_iter().find(|size| *size >= end)?;
+        let is_full = end >= size / 2 && plan.head.len().max(plan.after_bytes) <= AROUND_BYTES_MAX;
+        let budget = cx.core.pool().budget_bytes();
+        let has_room = (self.input.landings + 1) * CHUNK_BYTES_MAX <= budget / 16
+            && cx.core.pool().free_bytes() >= budget / 4;
+        if !is_full || !has_room {
+            return None;
+        }
+        let mut landing = cx.core.pool().landing(start..end)?;
+        landing.fill(plan.begun);
+        Some(landing)
+    }
+
+    /// More of the records of `conn`'s next request has come, and of what follows them.
+    pub fn on_landed(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        mut landing: Landing,
+    ) {
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        let Some(Apart::Coming(records_bytes)) = session.apart else { return };
+        if landing.missing() > 0 {
+            session.active_ms = cx.core.steady_ms();
+            return cx.core.land(conn, landing);
+        }
+        let after = landing[records_bytes..].to_vec();
+        landing.truncate(records_bytes);
+        session.apart = Some(Apart::Here(landing));
+        self.on_bytes(cx, parts, conn, &after);
+    }
+
+    /// The records of the request that is being handled, if they came apart from it.
+    pub fn take_landed(&mut self, conn: ConnId) -> Option<Landing> {
+        if self.input.landings == 0 {
+            return None; // as for most requests: without a look for the session
+        }
+        let apart = self.sessions.get_mut(&conn)?.apart.take()?;
+        self.input.landings -= 1;
+        match apart {
+            Apart::Here(landing) => Some(landing),
+            Apart::Coming(_) => None,
+        }
+    }
+}

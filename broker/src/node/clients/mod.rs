@@ -1,0 +1,145 @@
+//! The connections of a shard: bytes become requests ([`frames`]), replies leave in request order
+//! ([`session`]), and backpressure holds back whoever sends too much ([`input`], [`fair`]).
+
+mod fair;
+mod frames;
+mod input;
+mod landing;
+mod session;
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use ringlog_shard::buf::{Landing, Slice};
+use ringlog_shard::{CloseReason, ConnId};
+use rustc_hash::FxHashMap;
+
+use self::fair::Rotation;
+use self::input::Input;
+use crate::metrics::Refused;
+use crate::node::clients::session::{Session, Stall};
+use crate::node::context::Context;
+use crate::node::parts::Parts;
+
+/// The connections of one shard.
+#[derive(Default)]
+pub struct Clients {
+    sessions: FxHashMap<ConnId, Session<Slice>>,
+    /// Connections that wait for memory, first come first served.
+    stalled: VecDeque<ConnId>,
+    /// Connections that have more to handle than their share of a turn.
+    rotation: Rotation<ConnId>,
+    /// The number of the shard's turn.
+    turn: u64,
+    input: Input,
+    /// This shard is counted in `Shared::short_shards`.
+    is_short: bool,
+}
+
+impl Clients {
+    /// Takes a new connection in, unless a limit is reached; says whether it did.
+    pub fn accepted(&mut self, cx: &mut Context<'_>, conn: ConnId, peer: SocketAddr) -> bool {
+        let entered = match cx.world.stopping {
+            true => Err(Refused::Stopping),
+            false => cx.shared.connections.enter(peer.ip()),
+        };
+        if let Err(why) = entered {
+            self.turned_away(cx, peer, why);
+            return false;
+        }
+        cx.counters.connections_opened += 1;
+        self.sessions.insert(conn, Session::new(peer, cx.core.steady_ms()));
+        true
+    }
+
+    /// A connection was not taken in.
+    fn turned_away(&mut self, cx: &mut Context<'_>, peer: SocketAddr, why: Refused) {
+        cx.counters.refused(why);
+        if cx.lines.allow() {
+            let why = match why {
+                Refused::Stopping => "the broker is stopping".to_string(),
+                limit => format!("{} is reached", limit.name()),
+            };
+            tracing::warn!(%peer, why, "connection refused");
+        }
+    }
+
+    /// Bytes have arrived.
+    pub fn received(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        bytes: &[u8],
+    ) {
+        let before = self.input_of(conn);
+        self.on_bytes(cx, parts, conn, bytes);
+        self.input_changed(cx, conn, before);
+    }
+
+    /// Records have arrived in memory that their log can keep.
+    pub fn landed(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        landing: Landing,
+    ) {
+        let before = self.input_of(conn);
+        self.on_landed(cx, parts, conn, landing);
+        self.input_changed(cx, conn, before);
+    }
+
+    /// A connection has ended.
+    pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
+        if let Some(session) = self.sessions.remove(&conn) {
+            cx.shared.connections.leave(session.peer.ip());
+            cx.counters.connections_closed.all += 1;
+            self.input_left(&session);
+            tracing::debug!(peer = %session.peer, ?why, "connection closed");
+        }
+    }
+
+    /// Once a tick: closes connections that are idle, or that hold memory which others need.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.close_idle_connections(cx);
+        self.close_stuck_readers(cx);
+        self.close_slow_writers(cx);
+    }
+
+    /// Whether [`Clients::tick`] may have something to do.
+    pub fn needs_tick(&self) -> bool {
+        self.is_short || !self.sessions.is_empty()
+    }
+
+    /// Whether a connection waits for memory; nothing signals when some is free.
+    pub fn waits_for_memory(&self) -> bool {
+        !self.stalled.is_empty()
+    }
+
+    /// Whether a connection has requests for the next turn.
+    pub fn has_backlog(&self) -> bool {
+        !self.rotation.is_empty()
+    }
+
+    /// How many chunks of the pool are being received into.
+    pub fn landings(&self) -> usize {
+        self.input.landings
+    }
+
+    /// All connections.
+    pub fn connections(&self) -> impl Iterator<Item = ConnId> {
+        self.sessions.keys().copied()
+    }
+
+    /// How many connections are held back by backpressure.
+    pub fn stalled_count(&self) -> usize {
+        let stalls = self.sessions.values().filter_map(|session| session.stalled);
+        stalls.filter(|why| *why != Stall::Turn).count()
+    }
+
+    /// How many requests wait for their replies.
+    pub fn requests_in_flight(&self) -> usize {
+        self.sessions.values().map(Session::inflight).sum()
+    }
+}

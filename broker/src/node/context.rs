@@ -1,0 +1,198 @@
+//! What every part of a shard works with. A part owns its own state and gets the rest through a
+//! [`Context`]; it reaches the parts that it does not import through the [`Outbox`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringlog_machines::coordinator::Ask;
+use ringlog_machines::metadata::Image;
+use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::topics::{Place, Topics};
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::{ErrorCode, Uuid};
+
+use crate::api::outcome::Respond;
+use crate::api::{Reply, ReplyTo, World};
+use crate::metrics::{Counters, TopicCounters};
+use crate::node::disk::state::DiskState;
+use crate::node::event::Event;
+use crate::node::limiter::LogLimiter;
+use crate::node::logs::table::Logs;
+use crate::node::message::{Completion, ControllerCaller, CoordinatorCaller, Message, ShardCore};
+use crate::node::outbox::{Outbox, ToClient};
+use crate::node::shared::Shared;
+
+/// Memory that a request may need beyond its own size: a fresh chunk of the largest size for a few
+/// partitions.
+pub const MEMORY_RESERVE: usize = 4 << 20;
+
+/// How often produce timeouts, idle connections and checkpoints are looked at.
+pub const TICK: Duration = Duration::from_secs(1);
+
+/// The state behind a [`Context`], between two calls from the shard's loop.
+pub struct Common {
+    shared: Arc<Shared>,
+    world: World,
+    logs: Logs,
+    disk: DiskState,
+    outbox: Outbox,
+    counters: Counters,
+    lines: LogLimiter,
+}
+
+impl Common {
+    /// The state of a shard that knows `image` and has no log yet.
+    pub fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>) -> Common {
+        let (config, offline) = (shared.config.clone(), Arc::clone(&shared.offline));
+        Common {
+            outbox: Outbox::new(config.shards),
+            world: World {
+                config,
+                shard,
+                image,
+                topics: Topics::default(),
+                offline,
+                stopping: false,
+            },
+            shared,
+            logs: Logs::default(),
+            disk: DiskState::default(),
+            counters: Counters::default(),
+            lines: LogLimiter::default(),
+        }
+    }
+
+    /// Lends it out, together with the shard's ring.
+    pub fn context<'a>(&'a mut self, core: &'a mut ShardCore) -> Context<'a> {
+        let Common { shared, world, logs, disk, outbox, counters, lines } = self;
+        Context { core, shared, world, logs, disk, outbox, counters, lines }
+    }
+}
+
+/// The surroundings of a part during one call.
+pub struct Context<'a> {
+    /// The ring, the clocks and the memory pool.
+    pub core: &'a mut ShardCore,
+    /// The state of the process.
+    pub shared: &'a Shared,
+    /// Metadata, and where partitions are.
+    pub world: &'a mut World,
+    /// This shard's open logs.
+    pub logs: &'a mut Logs,
+    /// What reads and writes know of each other.
+    pub disk: &'a mut DiskState,
+    /// Replies, messages and events on their way.
+    pub outbox: &'a mut Outbox,
+    /// Metrics.
+    pub counters: &'a mut Counters,
+    /// Limits the log lines that clients can cause.
+    pub lines: &'a mut LogLimiter,
+}
+
+impl Context<'_> {
+    /// Sends a message to a shard, which may be this one.
+    pub fn post(&mut self, to: usize, message: Message) {
+        self.outbox.post(self.core, to, message);
+    }
+
+    /// Tells another part of this shard.
+    pub fn emit(&mut self, event: Event) {
+        self.outbox.events.push_back(event);
+    }
+
+    /// Answers a client's request.
+    pub fn reply(&mut self, to: ReplyTo, reply: Reply<Slice>) {
+        self.outbox.to_clients.push_back((to.conn, ToClient::Reply(to.sequence, Some(reply))));
+    }
+
+    /// Answers a client's request with what its handler makes of `answers`.
+    pub fn respond<A>(&mut self, (to, respond): (ReplyTo, Respond<A>), answers: A) {
+        self.reply(to, respond(self.world, answers));
+    }
+
+    /// Closes a client's connection, and logs why.
+    pub fn close(&mut self, conn: ConnId, why: String) {
+        self.outbox.to_clients.push_back((conn, ToClient::Close(why)));
+    }
+
+    /// Runs `job` on this shard's helper thread, after those before it.
+    pub fn spawn(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
+        self.core.blocking(Box::new(|| Message::Completed(Box::new(job()))));
+    }
+
+    /// Runs `job` on any of the process's helper threads.
+    pub fn spawn_unordered(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
+        self.core.blocking_unordered(Box::new(|| Message::Completed(Box::new(job()))));
+    }
+
+    /// Sends the controller a request that holds about `bytes`; `caller` gets the answer.
+    pub fn ask_controller(&mut self, caller: ControllerCaller, ask: ControlAsk, bytes: usize) {
+        self.post(0, Message::Control { caller, ask, bytes });
+    }
+
+    /// Asks the coordinator of a partition, on whichever shard it is. `caller` gets the answer, or
+    /// the error that stands for the partition.
+    pub fn ask_coordinator(
+        &mut self,
+        caller: CoordinatorCaller,
+        of: Result<TopicPartition, ErrorCode>,
+        ask: Ask,
+    ) {
+        let shard = match of.ok().and_then(|of| self.world.place(of)) {
+            Some(Place::Remote(shard)) => shard,
+            _ => self.world.shard,
+        };
+        let message = match of {
+            Ok(of) => Message::Coordinate { caller, of, ask },
+            Err(code) => Message::Coordinated { caller, answer: Err(code) },
+        };
+        self.post(shard, message);
+    }
+
+    /// Makes at least `bytes` of chunk memory free, giving up cached chunks, oldest partitions
+    /// first. Says whether there is enough now.
+    pub fn make_room(&mut self, bytes: usize) -> bool {
+        if self.core.pool().free_bytes() >= bytes {
+            return true;
+        }
+        self.disk.read_ahead.give_up();
+        let free = self.core.pool().free_bytes();
+        if free >= bytes {
+            return true;
+        }
+        // Free more than is asked for, so that the next requests need not come here.
+        let some = self.core.pool().budget_bytes() / 16;
+        self.logs.evict(self.core, (bytes - free).max(some));
+        self.core.pool().free_bytes() >= bytes
+    }
+
+    /// Makes room for a request with so many bytes of records; says whether there is enough now.
+    pub fn make_room_for_records(&mut self, bytes: usize) -> bool {
+        // A request larger than all memory must not wait for ever: what does not fit is refused by
+        // its log.
+        let wanted = (bytes + MEMORY_RESERVE).min(self.core.pool().budget_bytes() / 2);
+        self.make_room(wanted)
+    }
+
+    /// The counts of a topic, where it is best to add to them.
+    pub fn topic_counts(&mut self, place: Place, topic: Uuid) -> &mut TopicCounters {
+        if let Place::Open(slot) = place
+            && let Some(hosted) = self.logs.get_mut(slot)
+        {
+            return &mut hosted.counts;
+        }
+        match self.world.topics.with_id(topic).is_some() {
+            true => self.counters.apart.entry(topic).or_default(),
+            false => &mut self.counters.gone,
+        }
+    }
+}
+
+/// A random id that is none of Kafka's reserved ones (the controller draws again if it is).
+pub fn random_uuid() -> Uuid {
+    let mut bytes = [0; 16];
+    ringlog_shard::fs::random(&mut bytes).expect("the kernel's random source works");
+    Uuid(bytes)
+}

@@ -1,0 +1,247 @@
+//! The controller on shard 0: requests queue here, go to the state machine one at a time,
+//! its records go to the metadata log, and an answer leaves when its records are durable *and*
+//! every shard works by the image they made.
+//!
+//! Invariants: a change of topics begins only when the one before it is applied everywhere, so a
+//! partition's directory is never opened on one shard while another still removes its predecessor;
+//! after an answer, every shard knows what it says.
+
+pub mod producer_ids;
+mod queue;
+
+use std::sync::Arc;
+
+use ringlog_machines::datadir::PartitionEnd;
+use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::{Append, Command, Controller, Image, Reply, names};
+use ringlog_machines::partition::{Partition, TopicName, TopicPartition};
+use ringlog_machines::rules::TopicRules;
+use ringlog_machines::slab::Key;
+use ringlog_shard::buf::Pool;
+use ringlog_storage::Log;
+use ringlog_wire::batch::Batch;
+use ringlog_wire::{ErrorCode, Uuid};
+
+use self::queue::{Asked, Queue};
+use crate::metrics::snapshot::ControllerFigures;
+use crate::node::context::{Context, random_uuid};
+use crate::node::logs::table::Hosted;
+use crate::node::memory::{LogMemory, PoolMemory};
+use crate::node::message::{ControllerCaller, Message};
+
+/// The metadata topic's own id (`broker/KRAFT.md` A6).
+pub const METADATA_TOPIC_ID: Uuid = Uuid(1u128.to_be_bytes());
+
+/// What shard 0 is started with.
+pub struct ControllerStart {
+    /// The controller.
+    pub controller: Controller,
+    /// The metadata log.
+    pub log: Log<LogMemory>,
+    /// Memory for its records.
+    pub pool: Pool,
+    /// What the checkpoint files say.
+    pub ends: Vec<(TopicPartition, PartitionEnd)>,
+}
+
+/// The controller that runs in this process.
+pub struct LocalController {
+    machine: Controller,
+    /// Where the metadata log is in the shard's table of logs.
+    slot: Key,
+    /// Memory for its records: a shard whose own is used up must not stop the controller.
+    pool: Pool,
+    queue: Queue,
+    /// Whom the machine works for now.
+    current: Option<(usize, ControllerCaller)>,
+    /// The machine's answer, while shards still take up the image.
+    held: Option<Reply>,
+    /// Offset of the last image that was given to the shards.
+    published: i64,
+    /// Offset of the image that each shard works by.
+    applied: Vec<i64>,
+    failed: bool,
+}
+
+impl LocalController {
+    /// Runs a controller that serves; its log joins the shard's logs.
+    pub fn start(
+        cx: &mut Context<'_>,
+        machine: Controller,
+        log: Log<LogMemory>,
+        pool: Pool,
+    ) -> LocalController {
+        let name = TopicName { name: names::METADATA_TOPIC.into(), id: METADATA_TOPIC_ID };
+        let of = TopicPartition { topic: METADATA_TOPIC_ID, index: 0 };
+        let epoch = machine.epoch();
+        let partition = Partition::new(Arc::new(name), 0, epoch, TopicRules::default(), log);
+        let slot = cx.logs.insert(Hosted::new(of, partition));
+        let published = cx.world.image.applied.offset;
+        cx.logs.metadata = Some(slot);
+        LocalController {
+            machine,
+            slot,
+            pool,
+            queue: Queue::default(),
+            current: None,
+            held: None,
+            published,
+            applied: vec![published; cx.shared.config.shards],
+            failed: false,
+        }
+    }
+
+    /// How the controller is.
+    pub fn figures(&self, image: &Image) -> ControllerFigures {
+        ControllerFigures {
+            is_serving: self.machine.is_serving(),
+            is_failed: self.failed,
+            topics: image.topics.len(),
+            partitions: image.topics.values().map(|topic| topic.partitions.len()).sum(),
+        }
+    }
+
+    /// Memory for the metadata log's records: bytes in use, bytes that there are.
+    pub fn memory(&mut self) -> (u64, u64) {
+        (self.pool.used_bytes() as u64, self.pool.budget_bytes() as u64)
+    }
+
+    /// Gives the state machine back, for the stop.
+    pub fn into_machine(self) -> Controller {
+        self.machine
+    }
+
+    /// A shard asks the controller, which is here.
+    pub fn asked(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: usize,
+        caller: ControllerCaller,
+        ask: ControlAsk,
+        bytes: usize,
+    ) {
+        let asked = Asked { from, caller, ask, bytes };
+        let refusal = match () {
+            () if self.failed => Some(ErrorCode::KafkaStorageError),
+            () if cx.world.stopping => Some(ErrorCode::NotController),
+            () if !self.queue.push(asked) => Some(ErrorCode::RequestTimedOut),
+            () => None,
+        };
+        if let Some(code) = refusal {
+            return cx.post(from, Message::Controlled { caller, answer: Err(code) });
+        }
+        self.run_queued(cx);
+    }
+
+    /// Gives the machine its next requests, until one has to wait for its records.
+    fn run_queued(&mut self, cx: &mut Context<'_>) {
+        // A loop: thousands of requests that are answered at once must not need a stack each.
+        while self.current.is_none()
+            && let Some(Asked { from, caller, ask, .. }) = self.queue.pop()
+        {
+            self.current = Some((from, caller));
+            // One request is in progress at a time, so its token says nothing.
+            let commands = ask.submit(&mut self.machine, cx.core.wall_ms(), 0, &mut random_uuid);
+            self.run_commands(cx, commands);
+            self.release_held(cx);
+        }
+    }
+
+    fn run_commands(&mut self, cx: &mut Context<'_>, commands: Vec<Command>) {
+        for command in commands {
+            match command {
+                Command::Append(append) => self.append_metadata(cx, &append),
+                Command::Publish(image) => {
+                    self.published = image.applied.offset;
+                    for shard in 0..cx.shared.config.shards {
+                        cx.post(shard, Message::Image(Arc::clone(&image)));
+                    }
+                }
+                Command::Reply(_, reply) => self.held = Some(reply),
+                Command::Stopped(_) => {}
+            }
+        }
+    }
+
+    fn append_metadata(&mut self, cx: &mut Context<'_>, append: &Append) {
+        let now_ms = cx.core.wall_ms();
+
+        let slot = self.slot;
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let log = &mut hosted.partition.log;
+        // What is written already is read by nobody.
+        log.evict(u64::MAX);
+        match append_batch(log, now_ms, &mut PoolMemory(&mut self.pool), append) {
+            Ok(()) => cx.logs.touch(slot),
+            Err(why) => self.fail(cx, &why),
+        }
+    }
+
+    /// The metadata log has moved: what is durable now is told to the machine.
+    pub fn progress(&mut self, cx: &mut Context<'_>) {
+        let Some(hosted) = cx.logs.get(self.slot) else { return };
+        if let Some(failure) = hosted.partition.log.failure() {
+            let why = failure.to_string();
+            return self.fail(cx, &why);
+        }
+        let durable = hosted.partition.log.durable_offset();
+        let commands = self.machine.committed(durable);
+        self.run_commands(cx, commands);
+        self.release_held(cx);
+        self.run_queued(cx);
+    }
+
+    /// The metadata log cannot be written: topics stay as they are until the process starts anew.
+    fn fail(&mut self, cx: &mut Context<'_>, why: &str) {
+        if std::mem::replace(&mut self.failed, true) {
+            return;
+        }
+        tracing::error!(
+            why,
+            "the metadata log failed: no topic changes until the broker is restarted"
+        );
+        self.machine.failed();
+        let current = self.current.take();
+        let waiting = std::iter::from_fn(|| self.queue.pop());
+        let waiting: Vec<_> = waiting.map(|asked| (asked.from, asked.caller)).collect();
+        for (from, caller) in current.into_iter().chain(waiting) {
+            let answer = Err(ErrorCode::KafkaStorageError);
+            cx.post(from, Message::Controlled { caller, answer });
+        }
+    }
+
+    /// A shard works by the image of `offset` now.
+    pub fn image_applied(&mut self, cx: &mut Context<'_>, from: usize, offset: i64) {
+        self.applied[from] = self.applied[from].max(offset);
+        self.release_held(cx);
+        self.run_queued(cx);
+    }
+
+    /// Sends the machine's answer, if every shard works by what it says.
+    fn release_held(&mut self, cx: &mut Context<'_>) {
+        if self.applied.iter().any(|applied| *applied < self.published) {
+            return;
+        }
+        let Some(reply) = self.held.take() else { return };
+        let Some((from, caller)) = self.current.take() else { return };
+        cx.post(from, Message::Controlled { caller, answer: Ok(reply) });
+    }
+}
+
+/// Appends one of the controller's batches, whose place it has chosen.
+///
+/// # Errors
+/// Says why the log did not take it.
+pub fn append_batch(
+    log: &mut Log<LogMemory>,
+    now_ms: i64,
+    memory: &mut PoolMemory<'_>,
+    append: &Append,
+) -> Result<(), String> {
+    assert!(log.end_offset() == append.base_offset, "the controller is the log's only writer");
+    let (batch, _) = Batch::parse(&append.batch).map_err(|error| error.to_string())?;
+    let appended =
+        log.append(now_ms, memory, &batch, append.epoch).map_err(|error| error.to_string())?;
+    assert!(appended.last_offset + 1 == append.next_offset, "as many records as were staged");
+    Ok(())
+}

@@ -1,0 +1,68 @@
+//! Each shard gives out producer ids from a block that the controller has reserved for it, so no
+//! id is given out twice, even after a crash.
+
+use std::ops::Range;
+
+use ringlog_machines::metadata::Reply;
+use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
+use ringlog_wire::ErrorCode;
+
+use crate::api::ReplyTo;
+use crate::api::outcome::{Respond, error_of};
+use crate::node::context::Context;
+use crate::node::message::ControllerCaller;
+
+type Waiting = (ReplyTo, Respond<Result<i64, ErrorCode>>);
+
+/// The unused producer ids of one shard.
+#[derive(Default)]
+pub struct ProducerIdPool {
+    block: Range<i64>,
+    /// InitProducerId requests that wait for the next block.
+    waiting: Vec<Waiting>,
+    /// The controller has been asked for it.
+    is_refilling: bool,
+}
+
+impl ProducerIdPool {
+    /// The next id, if the block has one left.
+    pub fn take(&mut self) -> Option<i64> {
+        self.block.next()
+    }
+
+    /// Answers a client with an id, at once or when the next block has come.
+    pub fn serve(&mut self, cx: &mut Context<'_>, client: Waiting) {
+        match self.take() {
+            Some(id) => cx.respond(client, Ok(id)),
+            None => {
+                self.waiting.push(client);
+                self.refill(cx);
+            }
+        }
+    }
+
+    /// Asks for the next block if this one is used up.
+    pub fn refill(&mut self, cx: &mut Context<'_>) {
+        if self.block.is_empty() && !std::mem::replace(&mut self.is_refilling, true) {
+            cx.ask_controller(ControllerCaller::ProducerIds, ControlAsk::ProducerIds, 0);
+        }
+    }
+
+    /// The controller has answered with a block, or with an error.
+    pub fn refilled(&mut self, cx: &mut Context<'_>, answer: ControlAnswer) {
+        self.is_refilling = false;
+        let block = match answer {
+            Ok(Reply::ProducerIds(block)) => block,
+            other => Err(error_of(other)),
+        };
+        if let Ok(block) = block {
+            self.block = block.first..block.first + block.count;
+        }
+        for client in std::mem::take(&mut self.waiting) {
+            match block {
+                Ok(_) => self.serve(cx, client),
+                Err(code) => cx.respond(client, Err(code)),
+            }
+        }
+    }
+}

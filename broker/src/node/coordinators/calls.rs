@@ -1,0 +1,215 @@
+//! One request's questions to several coordinators, and the answers, in the order of the questions.
+//!
+//! A request names an id in a few bytes, and all that is known of it is copied for the answer; a
+//! group that OffsetFetch names twice is answered twice, as Kafka does. So questions with
+//! large answers are asked a few at a time, and no more are asked when their answers have taken
+//! [`GATHERED_BYTES_MAX`]. What has no answer then is UNKNOWN_SERVER_ERROR, which no client takes
+//! for a reason to ask the same again.
+
+use std::collections::VecDeque;
+
+use ringlog_machines::coordinator::{ANSWER_BYTES_MAX, Answer, Ask};
+use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::slab::{Key, Slab};
+use ringlog_wire::error::ErrorCode;
+
+use crate::api::ReplyTo;
+use crate::api::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
+use crate::config::Config;
+use crate::metrics::snapshot::MemoryUse;
+use crate::node::context::Context;
+use crate::node::message::CoordinatorCaller;
+
+/// Bytes of memory that one request's answers may take, beside those that come last.
+const GATHERED_BYTES_MAX: usize = ANSWER_BYTES_MAX;
+/// How many questions with large answers are under way for one request.
+const LARGE_AT_ONCE: usize = 4;
+
+/// A question, with its coordinator's partition or the error that answers it.
+type Question = (Result<TopicPartition, ErrorCode>, Ask);
+
+/// The questions and answers of one request.
+struct Gathering {
+    questions: VecDeque<Question>,
+    answers: Vec<Result<Answer, ErrorCode>>,
+    /// Asked, and not answered.
+    outstanding: usize,
+    at_once: usize,
+    /// Bytes that answers may still take.
+    room: usize,
+}
+
+impl Gathering {
+    fn new(questions: VecDeque<Question>, at_once: usize, room: usize) -> Self {
+        let answers = vec![Err(ErrorCode::UnknownServerError); questions.len()];
+        Gathering { questions, answers, outstanding: 0, at_once, room }
+    }
+
+    /// The next question, and whose answer it brings; `None` if nothing is to be asked now.
+    fn next(&mut self) -> Option<(usize, Question)> {
+        if self.outstanding >= self.at_once {
+            return None;
+        }
+        let entry = self.answers.len() - self.questions.len();
+        let question = self.questions.pop_front()?;
+        self.outstanding += 1;
+        Some((entry, question))
+    }
+
+    fn take(&mut self, entry: usize, answer: Result<Answer, ErrorCode>) {
+        self.outstanding -= 1;
+        if self.room == 0 {
+            return;
+        }
+        self.room = self.room.saturating_sub(answer.as_ref().map_or(0, Answer::bytes));
+        self.answers[entry] = answer;
+        if self.room == 0 && !self.is_done() {
+            let (all, unasked) = (self.answers.len(), self.questions.len());
+            tracing::warn!(all, unasked, "a request asks for more than an answer may have");
+            self.questions.clear();
+        }
+    }
+
+    fn is_done(&self) -> bool {
+        self.outstanding == 0 && self.questions.is_empty()
+    }
+}
+
+struct Call {
+    gathering: Gathering,
+    /// Its part of [`CoordinatorCalls::commit_bytes`].
+    commit_bytes: usize,
+    client: (ReplyTo, Respond<CoordinatorAnswers>),
+}
+
+/// The requests of one shard's clients that wait for coordinators.
+#[derive(Default)]
+pub struct CoordinatorCalls {
+    calls: Slab<Call>,
+    /// Memory of commits whose offsets wait for the disk, bytes.
+    commit_bytes: usize,
+}
+
+impl CoordinatorCalls {
+    /// The memory of commits in flight. Beyond its budget, clients are told to try again.
+    pub fn memory(&self, config: &Config) -> MemoryUse {
+        let (used, budget) = (self.commit_bytes as u64, config.memory_per_shard / 16);
+        MemoryUse { name: "offsets", used, budget }
+    }
+
+    /// Asks a client's questions.
+    pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, call: CoordinatorCall) {
+        let (at_once, room, commit_bytes) = match call.weight {
+            Weight::Light => (usize::MAX, usize::MAX, 0),
+            Weight::LargeAnswers => (LARGE_AT_ONCE, GATHERED_BYTES_MAX, 0),
+            Weight::Commit(bytes) => (usize::MAX, usize::MAX, bytes),
+        };
+        let MemoryUse { used, budget, .. } = self.memory(&cx.shared.config);
+        // A commit that is alone may be larger than the budget.
+        if commit_bytes > 0 && used > 0 && used + commit_bytes as u64 > budget {
+            let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.questions.len()];
+            return cx.respond((to, call.respond), refused);
+        }
+        self.commit_bytes += commit_bytes;
+        let gathering = Gathering::new(call.questions.into(), at_once, room);
+        let key = self.calls.insert(Call { gathering, commit_bytes, client: (to, call.respond) });
+        self.proceed(cx, key);
+    }
+
+    /// A coordinator has answered question `entry` of that call.
+    pub fn answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        entry: usize,
+        answer: Result<Answer, ErrorCode>,
+    ) {
+        let Some(call) = self.calls.get_mut(key) else { return };
+        call.gathering.take(entry, answer);
+        self.proceed(cx, key);
+    }
+
+    /// Asks what may be asked now, and replies when nothing is left.
+    fn proceed(&mut self, cx: &mut Context<'_>, key: Key) {
+        let Some(call) = self.calls.get_mut(key) else { return };
+        while let Some((entry, (of, ask))) = call.gathering.next() {
+            cx.ask_coordinator(CoordinatorCaller::Client(key, entry), of, ask);
+        }
+        if call.gathering.is_done()
+            && let Some(call) = self.calls.remove(key)
+        {
+            self.commit_bytes -= call.commit_bytes;
+            cx.respond(call.client, call.gathering.answers);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlog_machines::group::{Event, Response};
+    use ringlog_wire::api::offset_fetch::{
+        OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
+    };
+
+    use super::*;
+
+    fn gathering(count: usize, room: usize) -> Gathering {
+        let question = |to| Event::Describe { to, version: 0, group_id: String::new() };
+        let ask = || (Err(ErrorCode::NotCoordinator), Ask::Group(Box::new(question)));
+        let questions = (0..count).map(|_| ask()).collect();
+        Gathering::new(questions, 4, room)
+    }
+
+    fn of_bytes(bytes: usize) -> Result<Answer, ErrorCode> {
+        let metadata = Some("m".repeat(bytes));
+        let partition = OffsetFetchResponsePartitions { metadata, ..Default::default() };
+        let topic = OffsetFetchResponseTopics { partitions: vec![partition], ..Default::default() };
+        let group = OffsetFetchResponseGroup { topics: vec![topic], ..Default::default() };
+        Ok(Answer::Group(Response::Fetch(group)))
+    }
+
+    #[test]
+    fn the_same_group_named_ten_thousand_times_is_asked_until_the_answers_are_full() {
+        let mut gathering = gathering(10_000, 1 << 20);
+        let mut asked = VecDeque::new();
+        let (mut most, mut told) = (0, 0);
+        loop {
+            while let Some((entry, _)) = gathering.next() {
+                asked.push_back(entry);
+            }
+            most = most.max(asked.len());
+            let Some(entry) = asked.pop_front() else { break };
+            gathering.take(entry, of_bytes(64 << 10));
+            told += 1;
+        }
+        assert!(gathering.is_done());
+        assert_eq!(most, 4);
+        assert!(told <= 16 + 4, "{told} were asked");
+        let full = gathering.answers.iter().take_while(|answer| answer.is_ok()).count();
+        assert!((10..=16).contains(&full), "{full} have answers");
+        assert!(
+            gathering.answers[full..]
+                .iter()
+                .all(|a| { a.as_ref().is_err_and(|code| *code == ErrorCode::UnknownServerError) })
+        );
+    }
+
+    #[test]
+    fn one_answer_has_room_however_large_it_is() {
+        let mut gathering = gathering(1, 1 << 10);
+        let (entry, _) = gathering.next().expect("a question");
+        gathering.take(entry, of_bytes(1 << 20));
+        assert!(gathering.is_done() && gathering.answers[0].is_ok());
+    }
+
+    #[test]
+    fn all_small_answers_come_in_their_order() {
+        let mut gathering = gathering(10, 1 << 20);
+        while let Some((entry, _)) = gathering.next() {
+            gathering.take(entry, Err(ErrorCode::NotCoordinator));
+        }
+        assert!(gathering.is_done());
+        let told = |a: &Result<Answer, ErrorCode>| matches!(a, Err(ErrorCode::NotCoordinator));
+        assert!(gathering.answers.iter().all(told));
+    }
+}

@@ -1,0 +1,465 @@
+//! The coordinators of one shard: questions reach them here, their decisions go to their logs, and
+//! what they decided is done when it is durable.
+//!
+//! Invariants: a coordinator serves only when its log has been read to the end; a decision's
+//! records are one batch; its commands are carried out in the order of decisions, when everything
+//! up to that batch is durable; everyone who asks is answered exactly once, with NOT_COORDINATOR if
+//! the coordinator is lost meanwhile.
+
+pub mod calls;
+mod loading;
+mod offsets;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_machines::coordinator::{
+    Answer, Around, Ask, Clock, Command, Decision, Event, ImageView, Kind, Live, Machine, Markers,
+    Ticket,
+};
+use ringlog_machines::metadata::{Image, TopicImage};
+use ringlog_machines::partition::{TopicName, TopicPartition};
+use ringlog_machines::slab::{Key, Slab};
+use ringlog_machines::topics::Place;
+use ringlog_machines::{group, txn};
+use ringlog_storage::transaction::Marker;
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
+use ringlog_wire::error::ErrorCode;
+
+use crate::api::partitions::Answers;
+use crate::api::topology;
+use crate::config::Config;
+use crate::node::context::{Context, random_uuid};
+use crate::node::controller::producer_ids::ProducerIdPool;
+use crate::node::event;
+use crate::node::memory::PoolMemory;
+use crate::node::message::{CoordinatorCaller, Message};
+
+/// Memory for records that must be free before a coordinator is asked anything: a decision of a
+/// full batch (`max.message.bytes`), and some more.
+const ROOM_BYTES: usize = (1 << 20) + (256 << 10);
+/// What a coordinator decides at once must fit one batch, bytes.
+const BATCH_BYTES_MAX: usize = 64 << 20;
+
+/// One coordinator.
+struct Coordinator {
+    of: TopicPartition,
+    /// How many there were on this shard before it.
+    incarnation: u64,
+    machine: Machine,
+    /// The clocks by which the timestamps in its log were read.
+    loaded_at: Clock,
+    /// Bytes of the machine when it was last looked at.
+    bytes: usize,
+    reader: Option<Reader>,
+    /// What is done when everything below the offset is durable; ascending.
+    held: VecDeque<(i64, Vec<Command>)>,
+
+    /// All that still holds of what lies before the first offset was written again, before the
+    /// second. The old goes when the new is flushed: it may have survived a loss of power for long.
+    rewritten: Option<(i64, i64)>,
+    /// Bytes of the log that came since it was last written again, and with how many of them it is
+    /// looked at for what can be left out.
+    fresh_bytes: u64,
+    rewrite_at_bytes: u64,
+    /// Its place in the order of deadlines, on the steady clock, milliseconds.
+    deadline_ms: Option<i64>,
+}
+
+/// How far its log has been read.
+struct Reader {
+    next: i64,
+    /// A read is under way.
+    reading: bool,
+    /// What is read goes there, while the coordinator serves; else into the machine itself, which
+    /// does not serve before the end.
+    live: Option<Live>,
+}
+
+impl Coordinator {
+    fn is_serving(&self) -> bool {
+        self.reader.as_ref().is_none_or(|reader| reader.live.is_some())
+    }
+}
+
+/// Who waits for an answer.
+struct Asker {
+    shard: usize,
+    caller: CoordinatorCaller,
+    /// The coordinator's log.
+    slot: Key,
+}
+
+/// The coordinators whose partitions are on this shard.
+#[derive(Default)]
+pub struct Coordinators {
+    by_log: BTreeMap<Key, Coordinator>,
+    /// The sum of their machines' bytes.
+    bytes: usize,
+    deadlines: BTreeSet<(i64, Key)>,
+    askers: Slab<Asker>,
+    /// Transactional commits that wait for their transaction's coordinator.
+    verifying: Slab<offsets::Verification>,
+    /// Producer ids for transactional and idempotent producers.
+    pub producer_ids: ProducerIdPool,
+    /// The metadata offset at which topics last changed.
+    topics_version: i64,
+    /// The metadata offset at which a topic was last created.
+    topics_created_version: i64,
+    /// The name of this node's rack.
+    rack: String,
+    /// Decompresses batches of logs that Apache Kafka wrote.
+    codecs: Codecs,
+    /// Logs whose coordinators are to be rebuilt.
+    opened: Vec<Key>,
+    /// Logs that could not be read, and when that is tried again, on the steady clock,
+    /// milliseconds.
+    unread: Vec<(i64, Key)>,
+    incarnations: u64,
+}
+
+impl Coordinators {
+    /// No coordinator yet, on a shard that starts with the metadata up to `offset`.
+    pub fn new(config: &Config, offset: i64) -> Coordinators {
+        Coordinators {
+            topics_version: offset,
+            topics_created_version: offset,
+            rack: topology::rack(config),
+            ..Coordinators::default()
+        }
+    }
+
+    /// A log serves: if it is a coordinator's, that is loaded at the end of the turn.
+    pub fn log_opened(&mut self, slot: Key) {
+        self.opened.push(slot);
+    }
+
+    /// What coordinators go by to see that topics have changed.
+    pub fn note_topics_version(&mut self, old: &Image, new: &Image) {
+        let offset = new.applied.offset;
+        let is_new = |topic: &&Arc<TopicImage>| old.topic(topic.id).is_none();
+        let partitions = |image: &Image| -> usize {
+            image.topics.values().map(|topic| topic.partitions.len()).sum()
+        };
+        if new.topics.values().any(|topic| is_new(&topic)) {
+            (self.topics_version, self.topics_created_version) = (offset, offset);
+        } else if old.topics.len() != new.topics.len() || partitions(old) != partitions(new) {
+            self.topics_version = offset;
+        }
+    }
+
+    /// Tells a coordinator from one that had the same log before; `None` while there is none.
+    pub fn incarnation_of(&self, slot: Key) -> Option<u64> {
+        self.by_log.get(&slot).map(|coordinator| coordinator.incarnation)
+    }
+
+    /// What the coordinator with that log coordinates; `None` while there is none.
+    fn kind_of(&self, slot: Key) -> Option<Kind> {
+        self.by_log.get(&slot).map(|coordinator| coordinator.machine.kind())
+    }
+
+    /// Looks at how much a machine takes now.
+    fn weigh(&mut self, slot: Key) {
+        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+        let bytes = coordinator.machine.bytes();
+        self.bytes = self.bytes - coordinator.bytes + bytes;
+        coordinator.bytes = bytes;
+    }
+
+    /// Takes a coordinator out; says whether there was one.
+    fn remove(&mut self, slot: Key) -> bool {
+        self.set_deadline(slot, None);
+        let removed = self.by_log.remove(&slot);
+        self.bytes -= removed.as_ref().map_or(0, |coordinator| coordinator.bytes);
+        removed.is_some()
+    }
+
+    fn set_deadline(&mut self, slot: Key, at: Option<i64>) {
+        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+        let before = std::mem::replace(&mut coordinator.deadline_ms, at);
+        if before != at {
+            if let Some(before) = before {
+                self.deadlines.remove(&(before, slot));
+            }
+            if let Some(at) = at {
+                self.deadlines.insert((at, slot));
+            }
+        }
+    }
+}
+
+fn clock(cx: &Context<'_>) -> Clock {
+    Clock { now_ms: cx.core.steady_ms(), wall_ms: cx.core.wall_ms() }
+}
+
+impl Coordinators {
+    /// A shard asks a coordinator of this one.
+    pub fn asked(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: usize,
+        caller: CoordinatorCaller,
+        of: TopicPartition,
+        ask: Ask,
+    ) {
+        let refusal = match self.serving(cx, of) {
+            _ if cx.world.stopping => Err(ErrorCode::NotCoordinator),
+            Ok(_) if !cx.make_room(ROOM_BYTES) => Err(ErrorCode::CoordinatorLoadInProgress),
+            served => served,
+        };
+        let slot = match refusal {
+            Ok(slot) => slot,
+            Err(code) => {
+                let answer = Err(code);
+                return cx.post(from, Message::Coordinated { caller, answer });
+            }
+        };
+        let asker = Asker { shard: from, caller, slot };
+        let ticket = Ticket(self.askers.insert(asker).to_u64());
+        match ask.event(ticket) {
+            Event::Group(event @ group::Event::TxnCommit { .. }) => {
+                self.verify_offsets(cx, slot, ticket, event);
+            }
+            event => self.decide(cx, slot, |machine, around| machine.step(event, around)),
+        }
+    }
+
+    /// The log of a coordinator that serves.
+    fn serving(&self, cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
+        let place = cx.world.place(of);
+        match place {
+            Some(Place::Open(slot)) => match self.by_log.get(&slot) {
+                Some(coordinator) if coordinator.is_serving() => Ok(slot),
+                Some(_) => Err(ErrorCode::CoordinatorLoadInProgress),
+                None => Err(ErrorCode::NotCoordinator),
+            },
+            Some(Place::Opening) => Err(ErrorCode::CoordinatorLoadInProgress),
+            Some(Place::Failed) => Err(ErrorCode::CoordinatorNotAvailable),
+            Some(Place::Remote(_)) | None => Err(ErrorCode::NotCoordinator),
+        }
+    }
+
+    /// Lets a coordinator decide, and sees to what it decides.
+    fn decide(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        event: impl FnOnce(&mut Machine, Around<'_>) -> Decision,
+    ) {
+        let coordinator = self.by_log.get_mut(&slot);
+        let serving = coordinator.filter(|coordinator| coordinator.is_serving());
+        let Some(coordinator) = serving else { return };
+        let producer_ids = &mut self.producer_ids;
+        let around = Around {
+            clock: clock(cx),
+            topics: ImageView {
+                metadata: cx.world.surroundings(),
+                version: self.topics_version,
+                created_version: self.topics_created_version,
+                rack: &self.rack,
+            },
+            new_uuid: &mut random_uuid,
+            next_producer_id: &mut || producer_ids.take(),
+        };
+        let is_of_transactions = coordinator.machine.kind() == Kind::Transactions;
+        let others = self.bytes - coordinator.bytes;
+        let bytes_max = cx.shared.config.coordinator_memory_per_shard().saturating_sub(others);
+        coordinator.machine.limit_bytes(bytes_max);
+        let decision = event(&mut coordinator.machine, around);
+        let deadline = coordinator.machine.next_deadline_ms();
+        // What is overdue has its turn again, but not in this one.
+        let deadline = deadline.map(|at| at.max(cx.core.steady_ms() + 1));
+        self.set_deadline(slot, deadline);
+        self.weigh(slot);
+        if is_of_transactions {
+            self.producer_ids.refill(cx);
+        }
+        self.carry_out(cx, slot, decision);
+    }
+
+    fn carry_out(&mut self, cx: &mut Context<'_>, slot: Key, decision: Decision) {
+        let Decision { records, transactional, commands } = decision;
+        let end = match records.is_empty() {
+            true => cx.logs.get(slot).map(|hosted| hosted.partition.log.end_offset()),
+            false => self.append_decision(cx, slot, &records, transactional),
+        };
+        let Some(end) = end else {
+            self.unload(cx, slot);
+            return self.log_opened(slot);
+        };
+        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+        coordinator.held.push_back((end, commands));
+        self.progress(cx, slot);
+    }
+
+    /// Appends a decision's records as one batch; says where the log ends then. `None` if the log
+    /// did not take it.
+    fn append_decision(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        records: &[(Vec<u8>, Option<Vec<u8>>)],
+        transactional: Option<(i64, i16)>,
+    ) -> Option<i64> {
+        let now_ms = cx.core.wall_ms();
+        let mut options = BatchOptions::default();
+        if let Some((producer_id, producer_epoch)) = transactional {
+            options = BatchOptions { producer_id, producer_epoch, transactional: true, ..options };
+        }
+        let mut builder = BatchBuilder::new(options);
+        for (key, value) in records {
+            builder.push(now_ms, Some(key), value.as_deref(), &[]);
+        }
+        if builder.size() > BATCH_BYTES_MAX {
+            return None;
+        }
+        let bytes = builder.finish();
+        cx.make_room(bytes.len() + ROOM_BYTES);
+        let (batch, _) = Batch::parse(&bytes).expect("it was just built");
+        let partition = &mut cx.logs.get_mut(slot)?.partition;
+        let mut memory = PoolMemory(cx.core.pool());
+        match partition.append_own(now_ms, &mut memory, &batch) {
+            Ok(appended) => {
+                cx.logs.touch(slot);
+                if let Some(coordinator) = self.by_log.get_mut(&slot) {
+                    coordinator.fresh_bytes += bytes.len() as u64;
+                }
+                Some(appended.last_offset + 1)
+            }
+            Err(code) => {
+                let dir = partition.log.dir().display();
+                tracing::error!(partition = %dir, ?code, "the log did not take what was decided");
+                None
+            }
+        }
+    }
+
+    /// The log of a coordinator has moved: what waits for that is done.
+    pub fn progress(&mut self, cx: &mut Context<'_>, slot: Key) {
+        loop {
+            let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+
+            if !coordinator.is_serving() {
+                return self.read_on(cx, slot);
+            }
+            let Some(hosted) = cx.logs.get(slot) else { return };
+            let (log, durable) = (&hosted.partition.log, hosted.partition.high_watermark());
+            let is_flushed = |(_, end): &mut (i64, i64)| *end <= log.flushed_offset().min(durable);
+            if let Some((from, _)) = coordinator.rewritten.take_if(is_flushed) {
+                self.drop_before(cx, slot, from);
+                continue;
+            }
+            if coordinator.held.front().is_none_or(|(end, _)| *end > durable) {
+                return;
+            }
+            let Some((_, commands)) = coordinator.held.pop_front() else { return };
+
+            for command in commands {
+                self.run_command(cx, slot, command);
+            }
+        }
+    }
+
+    fn run_command(&mut self, cx: &mut Context<'_>, slot: Key, command: Command) {
+        match command {
+            Command::Reply { to, answer } => self.answer_asker(cx, to, Ok(answer)),
+            Command::WriteMarkers(markers) => {
+                let Some(incarnation) = self.incarnation_of(slot) else { return };
+                cx.emit(event::Event::WriteMarkers((slot, incarnation), markers));
+            }
+        }
+    }
+
+    fn answer_asker(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: Ticket,
+        answer: Result<Answer, ErrorCode>,
+    ) {
+        let asker = self.askers.remove(Key::from_u64(to.0));
+        let Some(Asker { shard, caller, .. }) = asker else {
+            return tracing::error!(?to, "a coordinator answered somebody twice");
+        };
+        cx.post(shard, Message::Coordinated { caller, answer });
+    }
+
+    /// A transaction has ended in the log of a coordinator: of groups, whose offsets were in it.
+    pub fn marker_appended(&mut self, cx: &mut Context<'_>, slot: Key, marker: &Marker) {
+        let Some(kind) = self.kind_of(slot) else { return };
+        if kind == Kind::Groups {
+            let Marker { producer_id, producer_epoch, committed, .. } = *marker;
+            let event = group::Event::EndTransaction { producer_id, producer_epoch, committed };
+            let event = Event::Group(event);
+            self.decide(cx, slot, |machine, around| machine.step(event, around));
+        }
+    }
+
+    /// The partitions have answered for a transaction's markers.
+    pub fn markers_written(
+        &mut self,
+        cx: &mut Context<'_>,
+        (slot, incarnation): (Key, u64),
+        markers: Markers,
+        answers: Answers,
+    ) {
+        let Markers { producer_id, producer_epoch, coordinator_epoch, .. } = markers;
+        if self.incarnation_of(slot) != Some(incarnation) {
+            // It was rebuilt meanwhile, and has its markers written anew.
+            return;
+        }
+        for ((topic, partition), answer) in markers.partitions.into_iter().zip(answers) {
+            let event = txn::Event::MarkerWritten {
+                transactional_id: markers.transactional_id.clone(),
+                producer_id,
+                producer_epoch,
+                coordinator_epoch,
+                topic,
+                partition,
+                result: answer.err().unwrap_or(ErrorCode::None),
+            };
+            let event = Event::Transaction(event);
+            self.decide(cx, slot, |machine, around| machine.step(event, around));
+        }
+    }
+
+    /// The deadlines that have passed.
+    pub fn timer(&mut self, cx: &mut Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        while let Some(&(at, slot)) = self.deadlines.first() {
+            if at > now_ms {
+                return;
+            }
+            if !cx.make_room(ROOM_BYTES) {
+                self.set_deadline(slot, Some(now_ms + 100));
+                continue;
+            }
+            self.decide(cx, slot, |machine, around| machine.timer(around));
+        }
+    }
+
+    /// When the shard must look at them, if nothing else happens.
+    pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        let (at, _) = self.deadlines.first()?;
+        let wait = u64::try_from(at - cx.core.steady_ms()).unwrap_or(0);
+        Some(cx.core.now() + Duration::from_millis(wait))
+    }
+
+    /// Topics are gone: so is what coordinators know of them.
+    pub fn topics_deleted(&mut self, cx: &mut Context<'_>, topics: &[Arc<TopicName>]) {
+        let serving = self.by_log.iter().filter(|(_, it)| it.is_serving());
+        let slots: Vec<_> = serving.map(|(slot, it)| (*slot, it.machine.kind())).collect();
+        for (slot, kind) in slots {
+            let names = topics.iter().map(|topic| (topic.name.to_string(), topic.id));
+            let event = match kind {
+                Kind::Groups => Event::Group(group::Event::TopicsDeleted(
+                    names.map(|(name, id)| group::DeletedTopic { name, id }).collect(),
+                )),
+                Kind::Transactions => Event::Transaction(txn::Event::TopicsDeleted {
+                    topics: names.map(|(name, _)| name).collect(),
+                }),
+            };
+            self.decide(cx, slot, |machine, around| machine.step(event, around));
+        }
+    }
+}

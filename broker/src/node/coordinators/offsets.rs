@@ -1,0 +1,151 @@
+//! Offsets in a transaction: they are the producer's records in the log of the group's coordinator,
+//! and wait as any other record of a transaction does until the transaction's coordinator has said
+//! that it will end it here (rules 33, 34 of `wire/PROTOCOL.md`).
+//!
+//! Invariant: they are appended in the very turn in which the answer is found to be still true.
+
+use ringlog_machines::coordinator::{Answer, Ask, Event, Kind, Ticket};
+use ringlog_machines::partition::Guard;
+use ringlog_machines::slab::Key;
+use ringlog_machines::{group, txn};
+use ringlog_wire::error::ErrorCode;
+
+use super::Coordinators;
+use crate::node::context::Context;
+use crate::node::message::CoordinatorCaller;
+
+/// From this version of TxnOffsetCommit on the group's partition joins the transaction by itself.
+const ADDS_SINCE: i16 = 5;
+/// From this one on clients know TRANSACTION_ABORTABLE.
+const ABORTABLE_SINCE: i16 = 4;
+
+/// A commit that waits for its transaction's coordinator.
+pub(super) struct Verification {
+    slot: Key,
+    ticket: Ticket,
+    event: group::Event,
+    version: i16,
+    producer: (i64, i16),
+    guard: Guard,
+}
+
+impl Coordinators {
+    /// Has a commit decided on when its transaction is known to be open here.
+    pub fn verify_offsets(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        ticket: Ticket,
+        event: group::Event,
+    ) {
+        let group::Event::TxnCommit { request, version, .. } = &event else {
+            unreachable!("only these are verified")
+        };
+        let (version, producer) = (*version, (request.producer_id, request.producer_epoch));
+        let begun = cx.logs.get_mut(slot).map(|it| it.partition.begin_own(producer.0, producer.1));
+        let must_settle = self.by_log.get(&slot).is_some_and(|it| it.must_settle());
+        let guard = match begun.unwrap_or(Err(ErrorCode::NotCoordinator)) {
+            Ok(Some(_)) if must_settle => {
+                let code = ErrorCode::CoordinatorLoadInProgress;
+                return self.answer_asker(cx, ticket, Err(code));
+            }
+            Ok(Some(guard)) => guard,
+            Ok(None) => return self.decide_offsets(cx, slot, event),
+            Err(code) => return self.answer_asker(cx, ticket, Err(code)),
+        };
+        let id = request.transactional_id.clone();
+        let partition = cx.world.offsets_partition_of(&request.group_id);
+        let transactional_id = id.clone();
+        let verify = move |to| txn::Event::Verify {
+            to,
+            transactional_id,
+            producer_id: producer.0,
+            producer_epoch: producer.1,
+            partitions: vec![(Kind::Groups.topic().to_string(), partition)],
+            add: version >= ADDS_SINCE,
+        };
+        let waiting = Verification { slot, ticket, event, version, producer, guard };
+        let caller = CoordinatorCaller::OffsetCommit(self.verifying.insert(waiting));
+        let coordinator = cx.world.coordinator_of(Kind::Transactions, &id);
+        cx.ask_coordinator(caller, coordinator, Ask::Transaction(Box::new(verify)));
+    }
+
+    /// The transaction's coordinator has answered.
+    pub fn offsets_verified(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        answer: Result<Answer, ErrorCode>,
+    ) {
+        let Some(waiting) = self.verifying.remove(key) else { return };
+        let Verification { slot, ticket, event, version, producer, guard } = waiting;
+        if self.askers.get(Key::from_u64(ticket.0)).is_none() {
+            // The coordinator was lost meanwhile, and whoever asked was told so.
+            return;
+        }
+        match verified(answer, version).and_then(|()| self.check_own(cx, slot, producer, guard)) {
+            Ok(()) => self.decide_offsets(cx, slot, event),
+            Err(code) => self.answer_asker(cx, ticket, Err(code)),
+        }
+    }
+
+    fn decide_offsets(&mut self, cx: &mut Context<'_>, slot: Key, event: group::Event) {
+        let event = Event::Group(event);
+        self.decide(cx, slot, |machine, around| machine.step(event, around));
+    }
+
+    fn check_own(
+        &self,
+        cx: &Context<'_>,
+        slot: Key,
+        producer: (i64, i16),
+        guard: Guard,
+    ) -> Result<(), ErrorCode> {
+        let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotCoordinator)?;
+        hosted.partition.check_own(producer.0, producer.1, guard)
+    }
+}
+
+/// What the transaction's coordinator says, in codes that clients of groups know.
+fn verified(answer: Result<Answer, ErrorCode>, version: i16) -> Result<(), ErrorCode> {
+    let code = match answer.map(Answer::into_transaction) {
+        Ok(txn::Response::Verify(partitions)) => {
+            partitions.first().map_or(ErrorCode::None, |(_, _, code)| *code)
+        }
+        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        Err(code) => code,
+    };
+    match code {
+        ErrorCode::None => Ok(()),
+        // This one is of transactions: the client would look for the group's anew.
+        ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => {
+            Err(ErrorCode::CoordinatorLoadInProgress)
+        }
+        ErrorCode::TransactionAbortable if version < ABORTABLE_SINCE => {
+            Err(ErrorCode::InvalidTxnState)
+        }
+        code => Err(code),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_the_other_coordinator_says_is_told_in_words_that_clients_of_groups_know() {
+        use ErrorCode::*;
+        let cases = [
+            (NotCoordinator, 5, CoordinatorLoadInProgress),
+            (CoordinatorNotAvailable, 5, CoordinatorLoadInProgress),
+            (TransactionAbortable, 3, InvalidTxnState),
+            (TransactionAbortable, 4, TransactionAbortable),
+            (ConcurrentTransactions, 5, ConcurrentTransactions),
+        ];
+        for (said, version, told) in cases {
+            let answer = txn::Response::Verify(vec![(String::new(), 0, said)]);
+            assert_eq!(verified(Ok(Answer::Transaction(answer)), version), Err(told), "{said}");
+            assert_eq!(verified(Err(said), version), Err(told), "{said}");
+        }
+    }
+}

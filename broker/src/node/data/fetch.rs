@@ -1,0 +1,726 @@
+//! Runs Fetch requests.
+//!
+//! The path: one *pass* reads what there is, from each partition's memory, from its files, or from
+//! the owner's shard; if that is not enough yet, the fetch watches its partitions and another pass
+//! runs when a high watermark moves (rule 45 of `wire/PROTOCOL.md`). Nothing polls. A connection
+//! has one fetch in progress at a time, and one of many partitions rests
+//! between passes. A fetch that another shard asks for is the same thing with another [`Origin`];
+//! one that goes on with a session (KIP-227) looks at less ([`sessions`]).
+
+mod aborted;
+mod enough;
+mod sessions;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_machines::fetch_session::{EPOCH_FIRST, EPOCH_LAST, Sessions};
+use ringlog_machines::metadata::names::TOPIC_NAME_BYTES_MAX;
+use ringlog_machines::partition::{Advanced, Isolation, SessionWatcher, TopicName, Watcher};
+use ringlog_machines::slab::{Key, Slab};
+use ringlog_machines::topics::Place;
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use ringlog_storage::ReadPlan;
+use ringlog_wire::api::fetch::RequestView;
+use ringlog_wire::error::ErrorCode;
+use rustc_hash::FxHashMap;
+
+use crate::api::fetch::{FetchAsk, Fetched, Groups};
+use crate::api::{ReplyTo, fetch};
+use crate::node::context::Context;
+use crate::node::disk::read::{ColdRead, ReadFor, within_a_read};
+use crate::node::event::Event;
+use crate::node::message::{FetchPart, Message};
+use crate::node::outbox::OUTPUT_PER_CONNECTION_MAX;
+
+/// Longest wait that a client may ask for; more is cut to it.
+const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);
+/// A fetch of more partitions than this rests after a pass, [`REST_PER_PARTITION`] for each, rather
+/// than looking at all of them whenever one moves.
+const PARTITIONS_AT_ONCE: usize = 1000;
+/// Several times what a pass takes.
+const REST_PER_PARTITION: Duration = Duration::from_micros(1);
+
+/// How long a fetch waits for memory to read into, before it looks again.
+const SHORT_REST: Duration = Duration::from_millis(20);
+
+/// Who wants the records.
+#[derive(Clone, Copy, Debug)]
+enum Origin {
+    Client(ReplyTo),
+    /// Another shard's fetch, which wants to know once when there is more.
+    Shard {
+        shard: usize,
+        request: Key,
+        pass: u32,
+        session: Option<Key>,
+    },
+}
+
+/// How much of what it asks for the reader wants to be told (rule 49 of `wire/PROTOCOL.md`).
+#[derive(Clone, Copy, Debug)]
+enum Reader {
+    /// All of it.
+    Sessionless,
+    /// All of it, and it would have a session from then on.
+    New { by_id: bool },
+    /// What is news to this session.
+    Session(Key),
+}
+
+/// What is left to be read from files for an entry of a pass.
+enum Cold {
+    Records(ReadPlan<Slice>),
+    /// The records are there: which of them are of aborted transactions.
+    Aborted(aborted::Next),
+}
+
+/// What one pass over a fetch's entries has found.
+struct Pass {
+    /// Of each entry, as far as memory goes.
+    results: Vec<Fetched>,
+    /// The entry, its most bytes, and what is left to be read.
+    colds: Vec<(usize, usize, Cold)>,
+    /// Entries that other shards own.
+    remote: Vec<(usize, Vec<FetchAsk>)>,
+}
+
+/// A fetch in progress.
+#[derive(Debug)]
+pub struct PendingFetch {
+    origin: Origin,
+    reader: Reader,
+    /// Each topic and how many of the asks are its.
+    topics: Groups,
+    asks: Vec<(FetchAsk, Result<Place, ErrorCode>)>,
+    results: Vec<Fetched>,
+    /// Reads and other shards that have not answered in this pass.
+    outstanding: usize,
+    pass: u32,
+    bytes_min: usize,
+    bytes_max: usize,
+    /// Which records it wants to see; one of committed records is told of aborted transactions.
+    isolation: Isolation,
+    deadline: Instant,
+    /// No pass begins before, but for the deadline's.
+    rests_until: Instant,
+    /// There is more since this pass began.
+    woken: bool,
+    /// Something was not read in this pass, for readers hold all the memory that they may have.
+    is_short: bool,
+}
+
+impl PendingFetch {
+    /// Whether it need not wait for more (rules 45 and 46 of `wire/PROTOCOL.md`). What costs more
+    /// is asked later.
+    fn is_enough(&self, now: Instant) -> bool {
+        let told = |r: &Fetched| !r.error.is_none() || r.diverging.is_some();
+        let bytes: usize = self.results.iter().map(Fetched::bytes).sum();
+        if bytes >= self.bytes_min || self.deadline <= now || self.results.iter().any(told) {
+            return true;
+        }
+        let counted = self.asks.iter().zip(&self.results);
+        let bytes: usize =
+            counted.map(|((ask, _), it)| enough::bytes_available(ask, it, self.isolation)).sum();
+        bytes >= self.bytes_min
+    }
+}
+
+fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -> PendingFetch {
+    let at_least_0 = |n: i32| usize::try_from(n).unwrap_or(0);
+    let wait = Duration::from_millis(at_least_0(view.max_wait_ms()) as u64).min(FETCH_WAIT_MAX);
+    let bytes_max =
+        at_least_0(view.max_bytes()).min(cx.shared.config.defaults.fetch_max_bytes as usize);
+    let mut pending = PendingFetch {
+        origin: Origin::Client(to),
+        reader,
+        topics: Vec::new(),
+        asks: Vec::new(),
+        results: Vec::new(),
+        outstanding: 0,
+        pass: 0,
+        bytes_min: at_least_0(view.min_bytes()).min(bytes_max),
+        bytes_max,
+        isolation: Isolation::of(view.isolation_level()),
+        deadline: cx.core.now() + wait,
+        rests_until: cx.core.now(),
+        woken: false,
+        is_short: false,
+    };
+    // With a session, each pass asks that what it wants.
+    if !matches!(reader, Reader::Session(_)) {
+        (pending.topics, pending.asks) = fetch::plan(cx.world, view);
+    }
+    pending
+}
+
+/// How long a fetch rests after a pass over so many. A session's passes look at what has moved.
+fn rest_after(count: usize, reader: Reader) -> Duration {
+    match reader {
+        Reader::Sessionless | Reader::New { .. } if count > PARTITIONS_AT_ONCE => {
+            REST_PER_PARTITION * count as u32
+        }
+        _ => Duration::ZERO,
+    }
+}
+
+/// Bytes that a read from files, of `bytes_max` at most, may bring.
+fn bytes_at_most(plan: &ReadPlan<Slice>, bytes_max: usize) -> usize {
+    match plan {
+        ReadPlan::Disk(plan) => plan.bytes.min(bytes_max),
+        _ => bytes_max,
+    }
+}
+
+/// Neighbours of the same topic go together.
+fn group(names: impl Iterator<Item = Arc<TopicName>>) -> Groups {
+    let mut groups: Groups = Vec::new();
+    for name in names {
+        match groups.last_mut() {
+            Some((last, count)) if Arc::ptr_eq(last, &name) => *count += 1,
+            _ => groups.push((name, 1)),
+        }
+    }
+    groups
+}
+
+/// The fetches in progress on one shard.
+#[derive(Default)]
+pub struct Fetches {
+    pending: Slab<PendingFetch>,
+    /// The fetch of each connection that has one.
+    by_connection: FxHashMap<ConnId, Key>,
+    /// When fetches make their next pass at the latest.
+    deadlines: BTreeSet<(Instant, Key)>,
+    sessions: Sessions,
+}
+
+impl Fetches {
+    /// Begins a client's fetch.
+    pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, view: &RequestView<'_>) {
+        // No topic is called so, and no session remembers it.
+        let is_odd = view.topics().any(|topic| topic.name.len() > TOPIC_NAME_BYTES_MAX);
+        let reader = match view.session_epoch() {
+            epoch if is_odd || matches!(epoch, EPOCH_FIRST | EPOCH_LAST) => {
+                // Whatever session it had ends.
+                self.sessions.close(view.session_id());
+                match epoch {
+                    EPOCH_FIRST if !is_odd => Reader::New { by_id: to.version >= 13 },
+                    _ => Reader::Sessionless,
+                }
+            }
+            _ => match self.go_on_with_session(cx, view) {
+                Ok(Some(session)) => Reader::Session(session),
+                Ok(None) => Reader::Sessionless,
+                Err(code) => {
+                    let isolation = Isolation::Uncommitted;
+                    let reply = fetch::reply(to, (code, 0), isolation, &[], Vec::new(), cx.world);
+                    return cx.reply(to, reply);
+                }
+            },
+        };
+        let pending = plan(cx, to, view, reader);
+        let key = self.pending.insert(pending);
+        if let Reader::Session(session) = reader
+            && let Some(session) = self.sessions.get_mut(session)
+        {
+            session.waiting = Some(key);
+        }
+        self.by_connection.insert(to.conn, key);
+        self.fetch_pass(cx, key);
+    }
+
+    /// Whether that fetch is still in progress.
+    pub fn contains(&self, key: Key) -> bool {
+        self.pending.get(key).is_some()
+    }
+
+    /// When [`Fetches::timer`] has something to do.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    /// Runs the passes that are due.
+    pub fn timer(&mut self, cx: &mut Context<'_>) {
+        while let Some(&(at, key)) = self.deadlines.first()
+            && at <= cx.core.now()
+        {
+            self.deadlines.pop_first();
+            self.expire_fetch(cx, key);
+        }
+    }
+
+    /// The broker stops: every fetch gets what there is.
+    pub fn stop(&mut self, cx: &mut Context<'_>) {
+        for key in self.pending.keys().collect::<Vec<_>>() {
+            self.expire_fetch(cx, key);
+        }
+    }
+
+    /// A partition has more: wakes the fetches and sessions that watch it, on any shard.
+    pub fn notify(&mut self, cx: &mut Context<'_>, advanced: &mut Advanced) {
+        for Watcher { shard, request } in advanced.woken.drain(..) {
+            match shard == cx.world.shard {
+                true => self.wake_fetch(cx, request),
+                false => cx.post(shard, Message::Wake { request }),
+            }
+        }
+        for SessionWatcher { shard, session, place } in advanced.moved.drain(..) {
+            match shard == cx.world.shard {
+                true => self.session_moved(cx, session, &[place]),
+                false => {
+                    let places = vec![place];
+                    cx.post(shard, Message::Moved { session, places });
+                }
+            }
+        }
+    }
+
+    /// Reads everything the fetch asks for, once.
+    fn fetch_pass(&mut self, cx: &mut Context<'_>, key: Key) {
+        let Some(reader) = self.pending.get(key).map(|pending| pending.reader) else { return };
+        let asks = match reader {
+            Reader::Session(session) => Some(self.session_asks(cx, session).unwrap_or_default()),
+            _ => None,
+        };
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        if let Some(asks) = asks {
+            (pending.topics, pending.asks) = asks;
+        }
+        pending.pass = pending.pass.wrapping_add(1);
+        (pending.woken, pending.is_short) = (false, false);
+        let pass = pending.pass;
+        let asks = std::mem::take(&mut pending.asks);
+        let (bytes_max, isolation) = (pending.bytes_max, pending.isolation);
+        let Pass { results, colds, remote } = self.read_asks(cx, &asks, bytes_max, isolation);
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        pending.rests_until = cx.core.now() + rest_after(asks.len(), reader);
+        pending.asks = asks;
+        pending.results = results;
+        pending.outstanding = colds.len() + remote.len();
+        if pending.outstanding == 0 {
+            return self.fetch_pass_done(cx, key);
+        }
+        let session = match reader {
+            Reader::Session(session) => Some(session),
+            _ => None,
+        };
+        for (shard, asks) in remote {
+            // Each owner reads within the whole answer's limit; what is too much is dropped later.
+            let part = FetchPart { request: key, pass, bytes_max, isolation, session, asks };
+            cx.post(shard, Message::Fetch(part));
+        }
+        for (at, bytes_max, cold) in colds {
+            self.begin_cold(cx, (key, pass, at), bytes_max, cold);
+        }
+    }
+
+    /// What memory holds of each entry, and where to get the rest.
+    fn read_asks(
+        &mut self,
+        cx: &mut Context<'_>,
+        asks: &[(FetchAsk, Result<Place, ErrorCode>)],
+        bytes_max: usize,
+        isolation: Isolation,
+    ) -> Pass {
+        let mut left = bytes_max;
+        let mut results = Vec::with_capacity(asks.len());
+        let (mut colds, mut remote) = (Vec::new(), Vec::<(_, Vec<FetchAsk>)>::new());
+        let mut found = false;
+        for (at, (ask, place)) in asks.iter().enumerate() {
+            let result = match *place {
+                Ok(Place::Remote(shard)) if cx.world.forwards() => {
+                    let ask = FetchAsk { bytes_max: ask.bytes_max.min(left), ..*ask };
+                    let result = Fetched::error(&ask, ErrorCode::None);
+                    match remote.iter_mut().find(|(other, _)| *other == shard) {
+                        Some((_, asks)) => asks.push(ask),
+                        None => remote.push((shard, vec![ask])),
+                    }
+                    result
+                }
+                place => {
+                    let bytes_max = ask.bytes_max.min(left);
+                    let (result, cold) =
+                        self.fetch_partition(cx, ask, place, isolation, bytes_max, !found);
+                    // The answer is full: what the disk would bring had to be dropped.
+                    let cold = cold.filter(|_| bytes_max > 0 || !found);
+                    left = left.saturating_sub(result.bytes());
+                    found |= result.bytes() > 0 || cold.is_some();
+                    if let Some(Cold::Records(plan)) = &cold {
+                        left = left.saturating_sub(bytes_at_most(plan, bytes_max));
+                    }
+                    colds.extend(cold.map(|cold| (at, bytes_max, cold)));
+                    result
+                }
+            };
+            results.push(result);
+        }
+        Pass { results, colds, remote }
+    }
+
+    /// Reads what an entry of a pass wants from files.
+    fn begin_cold(
+        &mut self,
+        cx: &mut Context<'_>,
+        (request, pass, at): (Key, u32, usize),
+        bytes_max: usize,
+        cold: Cold,
+    ) {
+        let Some(pending) = self.pending.get(request).filter(|p| p.pass == pass) else { return };
+        let (ask, place) = pending.asks[at];
+        let (from, upto) = (ask.offset, pending.results[at].readable(pending.isolation));
+        let Ok(Place::Open(slot)) = place else { return };
+        match cold {
+            Cold::Records(plan) => {
+                let purpose = ReadFor::Fetch { request, pass, at, from, upto, bytes_max };
+                cx.emit(Event::Read(ColdRead { slot, purpose, plan }));
+            }
+            Cold::Aborted(next) => {
+                aborted::read_index(cx, (request, pass, at), slot, next);
+            }
+        }
+    }
+
+    /// One partition, as far as memory goes; what must be read from files comes as a plan.
+    fn fetch_partition(
+        &self,
+        cx: &Context<'_>,
+        ask: &FetchAsk,
+        place: Result<Place, ErrorCode>,
+        isolation: Isolation,
+        bytes_max: usize,
+        min_one: bool,
+    ) -> (Fetched, Option<Cold>) {
+        let error = |code| (Fetched::error(ask, code), None);
+        let slot = match place {
+            Ok(Place::Open(slot)) => slot,
+            Ok(Place::Failed) => return error(ErrorCode::KafkaStorageError),
+            Ok(Place::Opening | Place::Remote(_)) => return error(ErrorCode::NotLeaderOrFollower),
+            Err(code) => return error(code),
+        };
+        let Some(hosted) = cx.logs.get(slot).filter(|hosted| !hosted.deleted) else {
+            return error(ErrorCode::NotLeaderOrFollower);
+        };
+        let partition = &hosted.partition;
+        if let Err(code) = partition.check_epoch(ask.leader_epoch) {
+            return error(code);
+        }
+        let mut result = Fetched {
+            high_watermark: partition.high_watermark(),
+            last_stable: partition.last_stable_offset(),
+            log_start: partition.log.log_start_offset(),
+            ..Fetched::error(ask, ErrorCode::None)
+        };
+        result.diverging = partition.diverging(ask.last_fetched_epoch, ask.offset);
+        if result.diverging.is_some() {
+            return (result, None);
+        }
+        match partition.read(ask.offset, isolation, bytes_max, min_one) {
+            Ok(ReadPlan::Empty) => (result, None),
+            Ok(ReadPlan::Memory { slices, .. }) => {
+                result.slices = slices;
+                let next = self.add_aborted(cx, ask, place, isolation, &mut result);
+                (result, next.map(Cold::Aborted))
+            }
+            Ok(plan) => (result, Some(Cold::Records(within_a_read(plan)))),
+            Err(code) => error(code),
+        }
+    }
+
+    /// A read from files, for a fetch, has ended.
+    pub fn fetch_read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        (request, pass, at): (Key, u32, usize),
+        slices: Result<Vec<Slice>, ErrorCode>,
+    ) {
+        let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
+            return;
+        };
+        match slices {
+            Ok(slices) => {
+                // No memory to read into, or the log has changed.
+                pending.is_short |= slices.is_empty();
+                pending.results[at].slices = slices;
+                return self.search_aborted(cx, (request, pass, at));
+            }
+            Err(code) => pending.results[at] = Fetched::error(&pending.asks[at].0, code),
+        }
+        self.fetch_part_done(cx, request);
+    }
+
+    fn fetch_part_done(&mut self, cx: &mut Context<'_>, request: Key) {
+        let Some(pending) = self.pending.get_mut(request) else { return };
+        pending.outstanding -= 1;
+        if pending.outstanding == 0 {
+            self.fetch_pass_done(cx, request);
+        }
+    }
+
+    /// Everything was read once: answer, or wait for more.
+    fn fetch_pass_done(&mut self, cx: &mut Context<'_>, key: Key) {
+        let Some(pending) = self.pending.get(key) else { return };
+        let now = cx.core.now();
+        if pending.is_short
+            && pending.deadline > now
+            && !cx.world.stopping
+            && pending.results.iter().all(|result| result.error.is_none() && result.bytes() == 0)
+        {
+            // Answered with nothing, the client would only ask again, at once.
+            let again = pending.rests_until.max(now + SHORT_REST);
+            self.deadlines.insert((pending.deadline.min(again), key));
+            return;
+        }
+        if let Origin::Shard { shard, request, pass, session } = pending.origin {
+            return self.answer_shard(cx, key, (shard, request, pass), session);
+        }
+        let has_session = match pending.reader {
+            Reader::Session(session) => self.sessions.get(session).is_some(),
+            _ => false,
+        };
+        let is_empty = pending.asks.is_empty() && !has_session;
+        if is_empty || cx.world.stopping || pending.is_enough(cx.core.now()) {
+            return self.answer_fetch(cx, key);
+        }
+        let (deadline, rests_until) = (pending.deadline, pending.rests_until);
+        // What is not enough yet is read again when there is more: memory is not held meanwhile.
+        let moved = pending.woken
+            || pending
+                .asks
+                .iter()
+                .zip(&pending.results)
+                .any(|((_, place), result)| !self.is_as_seen(cx, *place, result));
+        if moved && rests_until <= cx.core.now() {
+            return self.fetch_pass(cx, key);
+        }
+        if moved {
+            self.deadlines.insert((rests_until, key));
+        }
+        match pending.reader {
+            Reader::Session(session) => self.watch_session(cx, key, session),
+            _ => self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, true),
+        }
+        self.deadlines.insert((deadline, key));
+        if let Some(pending) = self.pending.get_mut(key) {
+            pending.results.iter_mut().for_each(|result| result.clear());
+        }
+    }
+
+    /// (high watermark, log start) as they are.
+    fn marks(&self, cx: &Context<'_>, slot: Key) -> Option<(i64, i64)> {
+        let partition = &cx.logs.get(slot)?.partition;
+        Some((partition.high_watermark(), partition.log.log_start_offset()))
+    }
+
+    /// Begins or ends watching the partitions of fetch `key` that are here.
+    fn watch_all(&mut self, cx: &mut Context<'_>, key: Key, watcher: Watcher, begin: bool) {
+        let Some(pending) = self.pending.get(key) else { return };
+        for (_, place) in &pending.asks {
+            let Ok(Place::Open(slot)) = *place else { continue };
+            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            match begin {
+                true => hosted.partition.watch(watcher),
+                false => hosted.partition.unwatch(watcher),
+            }
+        }
+    }
+
+    /// A watched partition has more.
+    pub fn wake_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        match pending.outstanding {
+            // Once rested, or woken no more, nobody misses the entry.
+            0 if pending.rests_until > cx.core.now() => {
+                self.deadlines.insert((pending.rests_until, key));
+            }
+            0 => self.fetch_pass(cx, key),
+            _ => pending.woken = true,
+        }
+    }
+
+    /// The fetch has waited long enough: it gets what one more pass finds.
+    fn expire_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
+        if self.pending.get(key).is_some_and(|pending| pending.outstanding == 0) {
+            self.fetch_pass(cx, key);
+        }
+    }
+
+    /// The client asks for something else already: it gets what there is.
+    fn hurry_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
+        let now = cx.core.now();
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        self.deadlines.remove(&(pending.deadline, key));
+        pending.deadline = now;
+        self.expire_fetch(cx, key);
+    }
+
+    /// A connection has ended: nobody waits for its fetch any more.
+    pub fn disconnected(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+        let Some(key) = self.by_connection.remove(&conn) else { return };
+        self.leave_session(key);
+        self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, false);
+        if let Some(pending) = self.pending.remove(key) {
+            self.deadlines.remove(&(pending.deadline, key));
+        }
+    }
+
+    fn answer_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
+        self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, false);
+        let Some(mut pending) = self.pending.remove(key) else { return };
+        self.deadlines.remove(&(pending.deadline, key));
+        let Origin::Client(to) = pending.origin else { return };
+        let results = std::mem::take(&mut pending.results);
+        let mut results = within(results, &pending.asks, pending.bytes_max);
+        self.by_connection.remove(&to.conn);
+        // A client that does not read gets no more memory to hold on to: an empty answer is legal.
+        if cx.core.queued_bytes(to.conn) >= OUTPUT_PER_CONNECTION_MAX {
+            results.iter_mut().for_each(|result| result.clear());
+        }
+        count_fetched(cx, &pending.asks, &results);
+        let (topics, results, session) = match pending.reader {
+            Reader::Sessionless => (pending.topics, results, 0),
+            Reader::New { by_id } => {
+                let session = self.begin_session(cx, &pending, &results, by_id);
+                (pending.topics, results, session)
+            }
+            Reader::Session(session) => self.tell_session(cx, (session, key), &pending, results),
+        };
+        let gone = session == 0 && matches!(pending.reader, Reader::Session(_));
+        let error = if gone { ErrorCode::FetchSessionIdNotFound } else { ErrorCode::None };
+        let reply =
+            fetch::reply(to, (error, session), pending.isolation, &topics, results, cx.world);
+        cx.reply(to, reply);
+    }
+
+    /// Another shard's fetch wants these partitions of this shard.
+    pub fn serve_shard(&mut self, cx: &mut Context<'_>, shard: usize, part: FetchPart) {
+        let FetchPart { request, pass, bytes_max, isolation, session, asks } = part;
+        let place = |ask: &FetchAsk| {
+            let topic = cx.world.topics.with_id(ask.from.topic).ok_or(ErrorCode::UnknownTopicId)?;
+            topic.place(ask.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)
+        };
+        let places: Vec<_> = asks.iter().map(place).collect();
+        let pending = PendingFetch {
+            origin: Origin::Shard { shard, request, pass, session },
+            reader: Reader::Sessionless,
+            topics: Vec::new(),
+            bytes_max,
+            isolation,
+            asks: asks.into_iter().zip(places).collect(),
+            results: Vec::new(),
+            outstanding: 0,
+            pass: 0,
+            bytes_min: 0,
+            deadline: cx.core.now() + SHORT_REST,
+            rests_until: cx.core.now(),
+            woken: false,
+            is_short: false,
+        };
+        let key = self.pending.insert(pending);
+        self.fetch_pass(cx, key);
+    }
+
+    fn answer_shard(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        (shard, request, pass): (usize, Key, u32),
+        session: Option<Key>,
+    ) {
+        let Some(pending) = self.pending.get(key) else { return };
+        let moved: Vec<u32> = pending
+            .asks
+            .iter()
+            .zip(&pending.results)
+            .filter(|((_, place), result)| {
+                matches!(*place, Ok(Place::Open(slot))
+                    if result.high_watermark >= 0 && self.marks(cx, slot) != Some(result.marks()))
+            })
+            .map(|((ask, _), _)| ask.place)
+            .collect();
+        match session {
+            None => self.watch_all(cx, key, Watcher { shard, request }, true),
+            Some(session) => self.watch_places(cx, key, shard, session),
+        }
+        let Some(pending) = self.pending.remove(key) else { return };
+        let results = pending.results;
+        cx.post(shard, Message::Fetched { request, pass, results });
+        match session {
+            _ if moved.is_empty() => {}
+            None => cx.post(shard, Message::Wake { request }),
+            Some(session) => cx.post(shard, Message::Moved { session, places: moved }),
+        }
+    }
+
+    /// Another shard's session watches what fetch `key` has looked at here for it.
+    fn watch_places(&mut self, cx: &mut Context<'_>, key: Key, shard: usize, session: Key) {
+        let Some(pending) = self.pending.get(key) else { return };
+        for (ask, place) in &pending.asks {
+            let Ok(Place::Open(slot)) = *place else { continue };
+            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            let watcher = SessionWatcher { shard, session, place: ask.place };
+            hosted.partition.watch_session(watcher);
+        }
+    }
+
+    /// Another shard has read its part of a fetch of this one.
+    pub fn fetched(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: Key,
+        pass: u32,
+        results: Vec<Fetched>,
+    ) {
+        let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
+            return;
+        };
+        for result in results {
+            let entry = result.entry as usize;
+            pending.results[entry] = result;
+        }
+        self.fetch_part_done(cx, request);
+    }
+}
+
+/// Keeps the answer within `bytes_max`, in request order; the first partition that has anything
+/// gives at least what it has (rule 47 of `wire/PROTOCOL.md`). Only partitions read side by side on
+/// several shards can go beyond.
+fn within(
+    mut results: Vec<Fetched>,
+    asks: &[(FetchAsk, Result<Place, ErrorCode>)],
+    bytes_max: usize,
+) -> Vec<Fetched> {
+    let mut left = bytes_max;
+    let mut found = false;
+    for (result, (ask, _)) in results.iter_mut().zip(asks) {
+        let bytes = result.bytes();
+        if found && bytes > left.min(ask.bytes_max) {
+            result.clear();
+            continue;
+        }
+        found |= bytes > 0;
+        left = left.saturating_sub(bytes);
+    }
+    results
+}
+
+/// Adds the answer to a fetch to the metrics.
+fn count_fetched(
+    cx: &mut Context<'_>,
+    asks: &[(FetchAsk, Result<Place, ErrorCode>)],
+    results: &[Fetched],
+) {
+    for ((ask, place), result) in asks.iter().zip(results) {
+        let is_error = !result.error.is_none();
+        let bytes = result.bytes() as u64;
+        let counts = cx.topic_counts(place.unwrap_or(Place::Failed), ask.from.topic);
+        counts.fetch_requests += 1;
+        counts.fetch_failed += u64::from(is_error);
+        counts.bytes_out += bytes;
+        if is_error {
+            cx.counters.error(ringlog_wire::api::fetch::API.key, result.error);
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! What readers of committed records are told beside them: the aborted transactions that these
+//! records meet (rule 39 of `wire/PROTOCOL.md`). They lie in memory, or in the index of the segment
+//! that holds their markers, which is read on the helper thread.
+//!
+//! Invariant: records leave only with all that was aborted among them, or not at all.
+
+use std::io;
+
+use ringlog_machines::partition::{Isolation, read_error};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
+use ringlog_storage::{AbortedPlan, AbortedSearch};
+use ringlog_wire::error::ErrorCode;
+
+use super::Fetches;
+use super::enough::end_of;
+use crate::api::fetch::{FetchAsk, Fetched};
+use crate::node::context::Context;
+use crate::node::message::Completion;
+
+/// The next step of a search.
+pub type Next = (AbortedSearch, AbortedPlan);
+/// Whose: (fetch, pass, entry).
+type Whose = (Key, u32, usize);
+
+impl Fetches {
+    /// Adds what was aborted among records that were just read. Gives back the next step when
+    /// memory does not know it.
+    pub fn add_aborted(
+        &self,
+        cx: &Context<'_>,
+        ask: &FetchAsk,
+        place: Result<Place, ErrorCode>,
+        isolation: Isolation,
+        fetched: &mut Fetched,
+    ) -> Option<Next> {
+        if isolation == Isolation::Uncommitted || fetched.bytes() == 0 {
+            return None;
+        }
+        let upto = end_of(fetched).expect("records have an end");
+        let mut search = AbortedSearch::new(ask.offset, upto);
+        let found = match place {
+            Ok(Place::Open(slot)) => self.find_aborted(cx, slot, &mut search),
+            _ => Err(ErrorCode::NotLeaderOrFollower),
+        };
+        match found {
+            Ok(Some(plan)) => return Some((search, plan)),
+            Ok(None) => fetched.aborted = search.found(),
+            Err(code) => *fetched = Fetched::error(ask, code),
+        }
+        None
+    }
+
+    fn find_aborted(
+        &self,
+        cx: &Context<'_>,
+        slot: Key,
+        search: &mut AbortedSearch,
+    ) -> Result<Option<AbortedPlan>, ErrorCode> {
+        let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        hosted.partition.log.find_aborted(search).map_err(read_error)
+    }
+
+    /// The same for records that were read from files.
+    pub fn search_aborted(&mut self, cx: &mut Context<'_>, (request, pass, at): Whose) {
+        let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
+            return;
+        };
+        let ((ask, place), isolation) = (pending.asks[at], pending.isolation);
+        let mut fetched = pending.results[at].clone();
+        let next = self.add_aborted(cx, &ask, place, isolation, &mut fetched);
+        if let Some(pending) = self.pending.get_mut(request) {
+            pending.results[at] = fetched;
+        }
+        match (next, place) {
+            (Some(next), Ok(Place::Open(slot))) => {
+                read_index(cx, (request, pass, at), slot, next);
+            }
+            _ => self.fetch_part_done(cx, request),
+        }
+    }
+
+    /// An index that a search wants has been read.
+    pub fn aborted_came(
+        &mut self,
+        cx: &mut Context<'_>,
+        (request, pass, at): Whose,
+        slot: Key,
+        (mut search, plan): (AbortedSearch, AbortedPlan),
+        bytes: io::Result<Vec<u8>>,
+    ) {
+        let taken = match (cx.logs.get_mut(slot), bytes) {
+            (None, _) => Err(ErrorCode::NotLeaderOrFollower),
+            // Deleted after the search was planned, and the records with it.
+            (Some(hosted), _) if hosted.partition.log.is_retired(plan.file) => {
+                Err(ErrorCode::OffsetOutOfRange)
+            }
+            (Some(hosted), Ok(bytes)) => {
+                let log = &mut hosted.partition.log;
+                log.load_aborted(&mut search, &plan, &bytes).map_err(read_error)
+            }
+            (Some(_), Err(_)) => Err(ErrorCode::KafkaStorageError),
+        };
+        let found = match taken {
+            Ok(false) => match self.find_aborted(cx, slot, &mut search) {
+                Ok(Some(plan)) => {
+                    let next = (search, plan);
+                    return read_index(cx, (request, pass, at), slot, next);
+                }
+                ended => ended.map(|_| search.found()),
+            },
+            Ok(true) => Ok(search.found()),
+            Err(code) => {
+                if code == ErrorCode::KafkaStorageError && cx.lines.allow() {
+                    let path = plan.path.display();
+                    tracing::error!(index = %path, %code, "no index of aborted transactions");
+                }
+                Err(code)
+            }
+        };
+        let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
+            return;
+        };
+        match found {
+            Ok(aborted) => pending.results[at].aborted = aborted,
+            Err(code) => pending.results[at] = Fetched::error(&pending.asks[at].0, code),
+        }
+        self.fetch_part_done(cx, request);
+    }
+}
+
+/// Reads the index that a search wants next, on the helper thread.
+pub(super) fn read_index(cx: &mut Context<'_>, whose: Whose, slot: Key, step: Next) {
+    let path = cx.logs.get(slot).map(|it| it.partition.log.dir().join(&step.1.path));
+    let data = cx.shared.data.clone();
+    cx.spawn(move || {
+        let bytes = path.map_or(Err(io::ErrorKind::NotFound.into()), |path| data.read_file(path));
+        Completion::AbortedIndex { whose, slot, step, bytes }
+    });
+}

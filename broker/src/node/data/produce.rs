@@ -1,0 +1,541 @@
+//! Runs Produce requests.
+//!
+//! The path: walk the request in place → for each partition, check the batch, append it to its log
+//! (here, or on the owner's shard over the bus) → wait until each is durable → answer in one piece.
+//! acks = 0 is answered by silence, and by closing the connection when anything went wrong (rule 11
+//! of `wire/PROTOCOL.md`). What all batches of a request open to is bounded on each shard by
+//! [`INFLATED_BYTES_MAX`], and counts as the connection's share of the turn. A batch that begins a
+//! transaction in its partition waits for the transaction's coordinator first ([`verify`]).
+
+mod verify;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use ringlog_machines::metadata::names;
+use ringlog_machines::partition::early::EarlyProducers;
+use ringlog_machines::partition::{
+    Acks, Guard, Partition, TopicName, TopicPartition, Waiter, WaitsFor,
+};
+use ringlog_machines::slab::{Key, Slab};
+use ringlog_machines::topics::Place;
+use ringlog_machines::validate::{self, Around, Refusal};
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Landing;
+use ringlog_storage::producer::Origin;
+use ringlog_wire::api::produce::{RequestView, TopicView};
+use ringlog_wire::batch::{Batch, BatchHeader, Codecs, HEADER_BYTES, INFLATED_BYTES_MAX};
+use ringlog_wire::error::ErrorCode;
+use smallvec::SmallVec;
+
+use self::verify::{PendingVerification, Unverified, VERSION_2_FROM};
+use crate::api::produce::{
+    self, Entry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction,
+};
+use crate::api::{ReplyTo, Request};
+use crate::config::Config;
+use crate::metrics::snapshot::MemoryUse;
+use crate::node::context::Context;
+use crate::node::memory::{LogChunk, LogMemory, PoolMemory};
+use crate::node::message::{Message, OnBus, ProduceFor, ProducePart, Produced};
+use crate::node::outbox::ToClient;
+
+/// A produce request that waits for its partitions. Most have one, and need no memory besides.
+#[derive(Debug)]
+struct PendingProduce {
+    to: ReplyTo,
+    acks: Acks,
+    /// Each topic and how many of the entries are its.
+    topics: SmallVec<[(Arc<TopicName>, usize); 1]>,
+    entries: SmallVec<[Entry; 1]>,
+    /// Entries that are neither acknowledged nor refused yet.
+    waiting: usize,
+    /// When the client gives up.
+    deadline: Instant,
+}
+
+/// On which terms a request's partitions are appended.
+struct Terms {
+    acks: Acks,
+    version: i16,
+    /// Records that its refusals may still name.
+    problems_left: usize,
+    transactional_id: Option<Arc<str>>,
+    /// What waits for the transaction's coordinator.
+    unverified: Vec<Unverified>,
+    /// The records of the only partition, if they came apart from the request.
+    landed: Option<Landing>,
+}
+
+impl Terms {
+    fn new(acks: Acks, version: i16, transactional_id: Option<Arc<str>>) -> Terms {
+        let (problems_left, unverified) = (RECORD_ERRORS_MAX, Vec::new());
+        Terms { acks, version, problems_left, transactional_id, unverified, landed: None }
+    }
+
+    /// A partition's records: those in the request, or apart from it.
+    fn records<'a>(&'a self, of_request: Option<&'a [u8]>) -> Option<&'a [u8]> {
+        of_request.or(self.landed.as_deref())
+    }
+}
+
+/// A request as it is taken apart.
+struct Plan {
+    pending: PendingProduce,
+    /// The key under which the request will wait.
+    key: Key,
+    terms: Terms,
+    refusal: Option<Refusal>,
+    /// The reason, if it goes before whether a partition is there.
+    refused_first: bool,
+    /// Kafka's own tools may write to the coordinators' topics (rule 24 of `wire/PROTOCOL.md`).
+    is_admin: bool,
+    /// Parts for other shards, by shard.
+    remote: Vec<(usize, Vec<ProducePart>)>,
+}
+
+/// A produce with acks = 0 has failed: the client learns of it only by the end of its connection.
+pub fn fail_unacked(cx: &mut Context<'_>, conn: ConnId, error: ErrorCode) {
+    cx.close(conn, format!("a produce with acks = 0 failed: {}", error.name()));
+}
+
+fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
+    for entry in pending.entries.iter().filter(|entry| !entry.error.is_none()) {
+        cx.counters.error(pending.to.api.key, entry.error);
+    }
+    let bytes = produce::reply(cx.world, pending.to, &pending.topics, &pending.entries);
+    cx.reply(pending.to, bytes.into());
+}
+
+/// Whether a batch fills its landing as it came, and where its log would have it.
+fn lies_in_place(
+    partition: &Partition<LogMemory>,
+    now_ms: i64,
+    batch: &Batch<'_>,
+    landed: Option<&Landing>,
+) -> bool {
+    landed.is_some_and(|landing| {
+        std::ptr::eq(batch.body(), &landing[HEADER_BYTES..])
+            && partition.log.lands_at(now_ms, batch.header()) == Some(landing.start())
+    })
+}
+
+/// The produce requests in flight on one shard.
+#[derive(Default)]
+pub struct Produces {
+    pending: Slab<PendingProduce>,
+    /// Questions to transaction coordinators, with the records that wait for them.
+    verifications: Slab<PendingVerification>,
+    /// Bytes of those records.
+    verifying_bytes: usize,
+    /// Bytes of records that were sent to other shards and are not in their logs yet.
+    bus_bytes: Arc<AtomicUsize>,
+    /// Producers whose batches were refused while their log was not open.
+    early: EarlyProducers,
+    /// Decompresses batches, one at a time.
+    codecs: Codecs,
+}
+
+impl Produces {
+    /// Appends the batches of a client's request. `landed` has its records if they were received
+    /// apart. Returns how many bytes were decompressed.
+    pub fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &Request<'_>,
+        view: &RequestView<'_>,
+        landed: Option<Landing>,
+    ) -> usize {
+        let timeout_ms = u64::try_from(view.timeout_ms()).unwrap_or(0);
+        let pending = PendingProduce {
+            to: request.reply_to(),
+            acks: acks_of(view.acks()).unwrap_or(Acks::Leader),
+            topics: SmallVec::with_capacity(view.topics().len()),
+            entries: SmallVec::new(),
+            waiting: 0,
+            deadline: cx.core.now() + Duration::from_millis(timeout_ms),
+        };
+
+        let refused_first = refuse_transaction(view, landed.as_deref());
+        let transactional_id = view.transactional_id().map(Arc::from);
+        let mut plan = Plan {
+            terms: Terms { landed, ..Terms::new(pending.acks, request.version, transactional_id) },
+            pending,
+            key: self.pending.next_key(),
+            is_admin: request.client_id == Some("__admin_client"),
+            refused_first: refused_first.is_some(),
+            refusal: refused_first.or_else(|| refuse_all(view)),
+            remote: Vec::new(),
+        };
+        self.codecs.allow(INFLATED_BYTES_MAX);
+        for topic in view.topics() {
+            self.produce_topic(cx, &mut plan, &topic);
+        }
+        let decompressed = (INFLATED_BYTES_MAX - self.codecs.left()) as usize;
+        let Plan { pending, key, remote, mut terms, .. } = plan;
+        let on_behalf = match pending.acks {
+            Acks::None => ProduceFor::Nobody(request.conn),
+            acks => ProduceFor::Request(key, acks),
+        };
+        self.park(cx, pending, key);
+        for (shard, parts) in remote {
+            let transactional_id = terms.transactional_id.clone();
+            let version = terms.version;
+            cx.post(shard, Message::Produce { on_behalf, version, transactional_id, parts });
+        }
+        self.verify(cx, on_behalf, &mut terms);
+        decompressed
+    }
+
+    /// Lets the request wait, or answers it when nothing is left to wait for.
+    fn park(&mut self, cx: &mut Context<'_>, pending: PendingProduce, key: Key) {
+        let ReplyTo { conn, sequence, .. } = pending.to;
+        if pending.acks == Acks::None {
+            match pending.entries.iter().find(|entry| !entry.error.is_none()) {
+                Some(entry) => fail_unacked(cx, conn, entry.error),
+                None => cx.outbox.to_clients.push_back((conn, ToClient::Reply(sequence, None))),
+            }
+        } else if pending.waiting == 0 {
+            reply(cx, &pending);
+        } else {
+            let inserted = self.pending.insert(pending);
+            assert!(inserted == key, "nothing was parked while the request was taken apart");
+        }
+    }
+
+    /// Whether no request of this shard's clients waits.
+    pub fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// The memory of records on their way to other shards. Beyond its budget, producers wait.
+    pub fn bus_memory(&self, config: &Config) -> MemoryUse {
+        let used = self.bus_bytes.load(Ordering::Relaxed) as u64;
+        MemoryUse { name: "bus", used, budget: config.memory_per_shard / 16 }
+    }
+
+    fn produce_topic(&mut self, cx: &mut Context<'_>, plan: &mut Plan, view: &TopicView<'_>) {
+        let by_id = plan.terms.version >= 13;
+        let topic = match by_id {
+            true => cx.world.topics.with_id(view.topic_id).cloned(),
+            false => cx.world.topics.named(view.name).cloned(),
+        };
+        let name = match &topic {
+            Some(topic) => Arc::clone(&topic.name),
+            None => Arc::new(TopicName { name: view.name.into(), id: view.topic_id }),
+        };
+        let to = |index| TopicPartition { topic: name.id, index };
+        let mut refusal = plan.refusal.clone();
+        if refusal.is_none() && !plan.is_admin && names::is_internal(&name.name) {
+            let why = "Clients may not write to this topic.";
+            refusal = Some((ErrorCode::InvalidTopicException, why).into());
+        }
+        plan.pending.topics.push((Arc::clone(&name), view.partitions().len()));
+        plan.pending.entries.reserve(view.partitions().len());
+        for partition in view.partitions() {
+            let index = partition.index;
+            let place = topic.as_ref().and_then(|topic| topic.place(index));
+            // What is not there is not there, whatever else is wrong.
+            let entry = match (place, &refusal) {
+                (_, Some(refusal)) if plan.refused_first => {
+                    Entry::refused_for(index, refusal.clone())
+                }
+                (None, _) if by_id && topic.is_none() => {
+                    Entry::refused(index, ErrorCode::UnknownTopicId)
+                }
+                (None, _) => Entry::refused(index, ErrorCode::UnknownTopicOrPartition),
+                (Some(_), Some(refusal)) => Entry::refused_for(index, refusal.clone()),
+                (Some(place), None) => {
+                    self.produce_partition(cx, plan, place, to(index), partition.records)
+                }
+            };
+            plan.pending.waiting += usize::from(!entry.done);
+            plan.pending.entries.push(entry);
+        }
+    }
+
+    /// One partition of a request: to its log, to its owner, or refused.
+    fn produce_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        plan: &mut Plan,
+        place: Place,
+        to: TopicPartition,
+        records: Option<&[u8]>,
+    ) -> Entry {
+        let entry = plan.pending.entries.len() as u32;
+        let acks = plan.pending.acks;
+        match place {
+            Place::Open(slot) => {
+                let waiter = Waiter {
+                    what: WaitsFor::Produce,
+                    shard: cx.world.shard,
+                    request: plan.key,
+                    entry,
+                    base_offset: -1,
+                    log_append_time: -1,
+                };
+                match self.append(cx, slot, &mut plan.terms, records, waiter, None) {
+                    Ok(()) if acks == Acks::None => Entry::done(to.index),
+                    Ok(()) => Entry::waiting(to.index),
+                    Err(refusal) => {
+                        cx.topic_counts(place, to.topic).refused();
+                        Entry::refused_for(to.index, refusal)
+                    }
+                }
+            }
+            Place::Remote(shard) if cx.world.forwards() => {
+                let records = plan.terms.records(records).unwrap_or_default();
+                let records = OnBus::new(records, &self.bus_bytes);
+                let part = ProducePart { entry, to, records };
+                match plan.remote.iter_mut().find(|(other, _)| *other == shard) {
+                    Some((_, parts)) => parts.push(part),
+                    None => plan.remote.push((shard, vec![part])),
+                }
+                match acks {
+                    Acks::None => Entry::done(to.index),
+                    _ => Entry::waiting(to.index),
+                }
+            }
+            Place::Remote(shard) => Entry {
+                leader: Some(shard),
+                ..Entry::refused(to.index, ErrorCode::NotLeaderOrFollower)
+            },
+            Place::Opening | Place::Failed => {
+                let records = plan.terms.records(records);
+                Entry::refused(to.index, self.refuse_early(cx, to, Some(place), records))
+            }
+        }
+    }
+
+    /// The log of `to` is not open: notes whose records that keeps out, and says why.
+    fn refuse_early(
+        &mut self,
+        cx: &Context<'_>,
+        to: TopicPartition,
+        place: Option<Place>,
+        records: Option<&[u8]>,
+    ) -> ErrorCode {
+        if let Some(Ok(header)) = records.map(BatchHeader::parse) {
+            self.early.refused(to, &header, cx.core.steady_ms());
+        }
+        match place {
+            Some(Place::Failed) => ErrorCode::KafkaStorageError,
+            _ => ErrorCode::NotLeaderOrFollower,
+        }
+    }
+
+    /// Checks one partition's records and appends them; `waiter` hears of it when they are durable.
+    /// Those that wait for a coordinator first are left in `terms`, but for those that come with
+    /// its answer under the guard `verified`.
+    fn append(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        terms: &mut Terms,
+        records: Option<&[u8]>,
+        waiter: Waiter,
+        verified: Option<Guard>,
+    ) -> Result<(), Refusal> {
+        let left = self.codecs.left();
+        let appended = self.check_and_append(cx, slot, terms, records, waiter, verified);
+        if self.codecs.left() != left || appended.is_err() {
+            // The log has taken the batch: what it was opened in may go.
+            self.codecs.trim();
+        }
+        if let Err(refusal) = &appended {
+            terms.problems_left -= refusal.records.len();
+        }
+        appended
+    }
+
+    fn check_and_append(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        terms: &mut Terms,
+        records: Option<&[u8]>,
+        waiter: Waiter,
+        verified: Option<Guard>,
+    ) -> Result<(), Refusal> {
+        let Terms { acks, version: produce_version, problems_left: problems_max, .. } = *terms;
+        let landed = terms.landed.take();
+        let records = records.or(landed.as_deref());
+        let gone = (ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
+        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or(gone)?;
+        let partition = &mut hosted.partition;
+        let now_ms = cx.core.wall_ms();
+        let rules = &partition.rules;
+        let around = Around { rules, produce_version, now_ms, problems_max };
+        let batch = validate::check(records, around, &mut self.codecs)?;
+        let header = *batch.header();
+        // A log that knows the producer sees for itself what is missing.
+        if self.early.must_wait(hosted.of, &header)
+            && partition.log.producers().get(header.producer_id).is_none()
+        {
+            let why = "One before it came when the log could not take it.";
+            return Err((ErrorCode::OutOfOrderSequenceNumber, why).into());
+        }
+        let origin = match produce_version >= VERSION_2_FROM {
+            true => Origin::ClientOfVersion2,
+            false => Origin::Client,
+        };
+        let memory = &mut PoolMemory(cx.core.pool());
+        let appended = match verified {
+            None if !partition.transaction_is_verified(&header, origin) => {
+                let why = "Too many transactions are being verified.";
+                let guard = partition.begin_verification(&header).map_err(|code| (code, why))?;
+                let producer = (header.producer_id, header.producer_epoch);
+                let (of, records) = (hosted.of, records.unwrap_or_default().to_vec());
+                let batch = Unverified { slot, of, waiter, guard, producer, records };
+                return self.park_unverified(terms, batch);
+            }
+            None if lies_in_place(partition, now_ms, &batch, landed.as_ref()) => partition
+                .append_landed(now_ms, &header, |before, head| {
+                    LogChunk::landed(landed.expect("it lies there"), before, head)
+                }),
+            None => partition.append(now_ms, memory, &batch),
+            Some(guard) => partition.append_verified((guard, origin), now_ms, memory, &batch),
+        };
+        let appended = appended.map_err(|error| {
+            if error == ErrorCode::RequestTimedOut {
+                self.early.refused(hosted.of, &header, cx.core.steady_ms());
+            }
+            (error, "The log did not take the batch.")
+        })?;
+        let records = (appended.last_offset + 1 - appended.base_offset) as u64;
+        hosted.counts.appended(records, header.size());
+        cx.disk.rates.appended(&mut hosted.write_rate, header.size(), cx.core.now());
+        let waiter = Waiter {
+            base_offset: appended.base_offset,
+            log_append_time: appended.log_append_time,
+            ..waiter
+        };
+        partition.wait(acks, appended.last_offset + 1, waiter);
+        cx.logs.touch(slot);
+        Ok(())
+    }
+
+    /// Another shard's parts of a produce request, for partitions of this one.
+    pub fn serve_shard(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: usize,
+        on_behalf: ProduceFor,
+        (version, transactional_id): (i16, Option<Arc<str>>),
+        parts: Vec<ProducePart>,
+    ) {
+        let (request, acks) = match on_behalf {
+            ProduceFor::Request(request, acks) => (request, acks),
+            ProduceFor::Nobody(_) => (Key::from_u64(0), Acks::None),
+        };
+        let mut results = Vec::new();
+        let mut terms = Terms::new(acks, version, transactional_id);
+        self.codecs.allow(INFLATED_BYTES_MAX);
+        // They were taken in where they came; here they need room once more.
+        let bytes: usize = parts.iter().map(|part| part.records.len()).sum();
+        cx.make_room_for_records(bytes);
+        for ProducePart { entry, to, records } in parts {
+            let place = cx.world.place(to);
+            let waiter = Waiter {
+                what: WaitsFor::Produce,
+                shard: from,
+                request,
+                entry,
+                base_offset: -1,
+                log_append_time: -1,
+            };
+            let appended = match place {
+                Some(Place::Open(slot)) => {
+                    self.append(cx, slot, &mut terms, Some(&records), waiter, None)
+                }
+                _ => Err((self.refuse_early(cx, to, place, Some(&records)), "").into()),
+            };
+            if let Err(refusal) = appended {
+                let place = place.unwrap_or(Place::Failed);
+                cx.topic_counts(place, to.topic).refused();
+                results.push(Produced::failed(entry, refusal.code, Some(Box::new(refusal))));
+            }
+        }
+        self.verify(cx, on_behalf, &mut terms);
+        let Some(first) = results.first() else { return };
+        let message = match on_behalf {
+            ProduceFor::Request(request, _) => Message::Produced { request, results },
+            ProduceFor::Nobody(conn) => Message::UnackedFailed { conn, error: first.error },
+        };
+        cx.post(from, message);
+    }
+
+    /// The partition in `slot` has acknowledged a batch, or has failed with `error`.
+    pub fn acknowledged(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        waiter: Waiter,
+        error: ErrorCode,
+    ) {
+        let Waiter { shard, request, entry, base_offset, log_append_time, .. } = waiter;
+        let log_start = cx.logs.get(slot).map_or(-1, |it| it.partition.log.log_start_offset());
+        let result = match error.is_none() {
+            true => {
+                Produced { entry, error, refusal: None, base_offset, log_append_time, log_start }
+            }
+            false => Produced::failed(entry, error, None),
+        };
+        match shard == cx.world.shard {
+            true => self.produced(cx, request, [result]),
+            false => cx.post(shard, Message::Produced { request, results: vec![result] }),
+        }
+    }
+
+    /// Partitions of a parked request are acknowledged or refused; when none is left, it is
+    /// answered.
+    pub fn produced(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: Key,
+        results: impl IntoIterator<Item = Produced>,
+    ) {
+        let Some(pending) = self.pending.get_mut(request) else { return };
+        for result in results {
+            let entry = &mut pending.entries[result.entry as usize];
+            assert!(!entry.done, "a partition is acknowledged once");
+            entry.done = true;
+            entry.error = result.error;
+            entry.refusal = result.refusal;
+            entry.base_offset = result.base_offset;
+            entry.log_append_time = result.log_append_time;
+            entry.log_start = result.log_start;
+            pending.waiting -= 1;
+        }
+        if pending.waiting == 0 {
+            self.answer_produce(cx, request);
+        }
+    }
+
+    fn answer_produce(&mut self, cx: &mut Context<'_>, request: Key) {
+        let Some(pending) = self.pending.remove(request) else { return };
+        reply(cx, &pending);
+    }
+
+    /// Answers requests whose clients have given up: what is not acknowledged by now may still
+    /// become durable.
+    pub fn expire(&mut self, cx: &mut Context<'_>) {
+        self.early.expire(cx.core.steady_ms());
+        let now = cx.core.now();
+        let late: Vec<Key> = self
+            .pending
+            .keys()
+            .filter(|key| self.pending.get(*key).is_some_and(|p| p.deadline <= now))
+            .collect();
+        for key in late {
+            let Some(pending) = self.pending.get_mut(key) else { continue };
+            for entry in pending.entries.iter_mut().filter(|entry| !entry.done) {
+                entry.error = ErrorCode::RequestTimedOut;
+                entry.done = true;
+            }
+            self.answer_produce(cx, key);
+        }
+    }
+}

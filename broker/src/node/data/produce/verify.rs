@@ -1,0 +1,250 @@
+//! Transactional batches that begin something in their partition: they wait until the transaction's
+//! coordinator has said that the partition is part of it (rules 33 and 34 of `wire/PROTOCOL.md`).
+//!
+//! Invariants: batches of one producer for one partition are appended in the order in which they
+//! came, for those that come later wait for the same answer; what waits is bounded by
+//! [`VERIFYING_BYTES_MAX`]; every batch that waits is answered once.
+
+use std::sync::Arc;
+
+use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::partition::{Acks, Guard, TopicPartition, Waiter};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
+use ringlog_machines::txn;
+use ringlog_machines::validate::Refusal;
+use ringlog_wire::batch::INFLATED_BYTES_MAX;
+use ringlog_wire::error::ErrorCode;
+
+use super::{Produces, Terms, fail_unacked};
+use crate::node::context::Context;
+use crate::node::message::{CoordinatorCaller, Message, ProduceFor, Produced};
+
+/// Most bytes of records of one shard that wait for coordinators.
+pub const VERIFYING_BYTES_MAX: usize = 32 << 20;
+/// The first Produce version whose transactions are of version 2 (KIP-890).
+pub const VERSION_2_FROM: i16 = 12;
+/// The first Produce version whose clients know TRANSACTION_ABORTABLE.
+const ABORTABLE_FROM: i16 = 11;
+
+/// A batch that waits.
+#[derive(Debug)]
+pub struct Unverified {
+    pub slot: Key,
+    pub of: TopicPartition,
+    pub waiter: Waiter,
+    pub guard: Guard,
+    pub producer: (i64, i16),
+    pub records: Vec<u8>,
+}
+
+/// A question on its way, and what waits for its answer.
+#[derive(Debug)]
+pub struct PendingVerification {
+    transactional_id: Arc<str>,
+    asked: Vec<TopicPartition>,
+    waiting: Vec<(Unverified, Owner)>,
+}
+
+/// Of which request a batch that waits is.
+#[derive(Clone, Copy, Debug)]
+struct Owner {
+    on_behalf: ProduceFor,
+    version: i16,
+}
+
+/// What a producer is told when its transaction was not verified. Clients of before KIP-890 know
+/// few codes; of these NOT_ENOUGH_REPLICAS makes them try again, without asking who leads.
+fn refusal_of(code: ErrorCode, version: i16) -> Refusal {
+    use ErrorCode::*;
+    match code {
+        NetworkException | CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator => {
+            (NotEnoughReplicas, "The transaction could not be verified yet.").into()
+        }
+        // Clients of version 2 meet it often, while the transaction before is being ended.
+        ConcurrentTransactions if version < VERSION_2_FROM => {
+            (NotEnoughReplicas, "The transaction before is being ended.").into()
+        }
+        ProducerFenced => (InvalidProducerEpoch, "The producer is fenced.").into(),
+        TransactionAbortable if version < ABORTABLE_FROM => {
+            (InvalidTxnState, "The transaction must be aborted.").into()
+        }
+        InvalidTxnState => {
+            (InvalidTxnState, "The partition is not part of the transaction.").into()
+        }
+        code => (code, "The transaction was not verified.").into(),
+    }
+}
+
+impl Produces {
+    /// A batch waits for its coordinator, if there is room for it.
+    pub(super) fn park_unverified(
+        &mut self,
+        terms: &mut Terms,
+        batch: Unverified,
+    ) -> Result<(), Refusal> {
+        if self.verifying_bytes + batch.records.len() > VERIFYING_BYTES_MAX {
+            let why = "Too much waits for transactions' coordinators.";
+            return Err((ErrorCode::NotEnoughReplicas, why).into());
+        }
+        self.verifying_bytes += batch.records.len();
+        terms.unverified.push(batch);
+        Ok(())
+    }
+
+    /// Asks the coordinator of those batches of a request that wait for it. Which of their
+    /// partitions it is being asked about already are not asked about again.
+    pub(super) fn verify(
+        &mut self,
+        cx: &mut Context<'_>,
+        on_behalf: ProduceFor,
+        terms: &mut Terms,
+    ) {
+        let owner = Owner { on_behalf, version: terms.version };
+        let Some(transactional_id) = terms.transactional_id.clone() else { return };
+        let key = self.verifications.next_key();
+        let (mut asked, mut waiting) = (Vec::new(), Vec::new());
+        let mut producer = None;
+        for batch in terms.unverified.drain(..) {
+            let (id, epoch) = batch.producer;
+            let known = cx.logs.get(batch.slot).and_then(|it| it.partition.verifying(id, epoch));
+            if let Some(earlier) = known.filter(|other| *other != key)
+                && let Some(pending) = self.verifications.get_mut(earlier)
+                && pending.transactional_id == transactional_id
+            {
+                pending.waiting.push((batch, owner));
+                continue;
+            }
+            if let Some(hosted) = cx.logs.get_mut(batch.slot) {
+                hosted.partition.set_verifying(batch.producer, batch.guard, Some(key));
+            }
+            if !asked.contains(&batch.of) {
+                asked.push(batch.of);
+            }
+            producer = Some(batch.producer);
+            waiting.push((batch, owner));
+        }
+        let Some((producer_id, producer_epoch)) = producer else { return };
+        let named = |of: &TopicPartition| {
+            let topic = cx.world.topics.with_id(of.topic);
+            (topic.map_or_else(String::new, |topic| topic.name.name.to_string()), of.index)
+        };
+        let (id, partitions) = (transactional_id.to_string(), asked.iter().map(named).collect());
+        let coordinator = cx.world.coordinator_of(Kind::Transactions, &id);
+        let event = move |to| txn::Event::Verify {
+            to,
+            transactional_id: id,
+            producer_id,
+            producer_epoch,
+            partitions,
+            add: owner.version >= VERSION_2_FROM,
+        };
+        let inserted =
+            self.verifications.insert(PendingVerification { transactional_id, asked, waiting });
+        assert!(inserted == key, "nothing else was asked meanwhile");
+        let ask = Ask::Transaction(Box::new(event));
+        cx.ask_coordinator(CoordinatorCaller::Produce(key), coordinator, ask);
+    }
+
+    /// A coordinator has answered, partition by partition: what waits is appended or refused.
+    pub fn transaction_verified(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        answer: Result<Answer, ErrorCode>,
+    ) {
+        let Some(pending) = self.verifications.remove(key) else { return };
+        let answers = match answer.map(Answer::into_transaction) {
+            Ok(txn::Response::Verify(codes)) => {
+                codes.into_iter().map(|(_, _, code)| code).collect()
+            }
+            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            Err(code) => vec![code; pending.asked.len()],
+        };
+        assert!(answers.len() == pending.asked.len(), "a code for each partition");
+        for (batch, owner) in pending.waiting {
+            self.verifying_bytes -= batch.records.len();
+            let place = pending.asked.iter().position(|of| *of == batch.of);
+            let code = answers[place.expect("it was asked about")];
+            if let Some(hosted) = cx.logs.get_mut(batch.slot) {
+                hosted.partition.set_verifying(batch.producer, batch.guard, None);
+            }
+            let appended = match code {
+                ErrorCode::None => {
+                    let id = Some(Arc::clone(&pending.transactional_id));
+                    let acks = acks_of(owner.on_behalf);
+                    let mut terms = Terms::new(acks, owner.version, id);
+                    self.codecs.allow(INFLATED_BYTES_MAX);
+                    let records = Some(&batch.records[..]);
+                    let verified = Some(batch.guard);
+                    cx.make_room_for_records(batch.records.len());
+                    self.append(cx, batch.slot, &mut terms, records, batch.waiter, verified)
+                }
+                code => Err(refusal_of(code, owner.version)),
+            };
+            if let Err(refusal) = appended {
+                self.refuse_unverified(cx, &batch, owner, refusal);
+            }
+        }
+    }
+
+    fn refuse_unverified(
+        &mut self,
+        cx: &mut Context<'_>,
+        batch: &Unverified,
+        owner: Owner,
+        refusal: Refusal,
+    ) {
+        cx.topic_counts(Place::Open(batch.slot), batch.of.topic).refused();
+        let Waiter { shard, entry, .. } = batch.waiter;
+        let error = refusal.code;
+        let is_here = shard == cx.world.shard;
+        match owner.on_behalf {
+            ProduceFor::Request(request, _) => {
+                let results = vec![Produced::failed(entry, error, Some(Box::new(refusal)))];
+                match is_here {
+                    true => self.produced(cx, request, results),
+                    false => cx.post(shard, Message::Produced { request, results }),
+                }
+            }
+            ProduceFor::Nobody(conn) if is_here => fail_unacked(cx, conn, error),
+            ProduceFor::Nobody(conn) => cx.post(shard, Message::UnackedFailed { conn, error }),
+        }
+    }
+}
+
+fn acks_of(on_behalf: ProduceFor) -> Acks {
+    match on_behalf {
+        ProduceFor::Request(_, acks) => acks,
+        ProduceFor::Nobody(_) => Acks::None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlog_wire::batch::{BatchBuilder, BatchOptions};
+
+    use super::*;
+
+    #[test]
+    fn rule_33_what_a_coordinator_says_is_told_in_words_that_clients_know() {
+        use ErrorCode::*;
+        let cases = [
+            (InvalidTxnState, 11, InvalidTxnState),
+            (ConcurrentTransactions, 11, NotEnoughReplicas),
+            (ConcurrentTransactions, 12, ConcurrentTransactions),
+            (NetworkException, 12, NotEnoughReplicas),
+            (CoordinatorLoadInProgress, 9, NotEnoughReplicas),
+            (CoordinatorNotAvailable, 9, NotEnoughReplicas),
+            (NotCoordinator, 9, NotEnoughReplicas),
+            (ProducerFenced, 12, InvalidProducerEpoch),
+            (InvalidProducerEpoch, 12, InvalidProducerEpoch),
+            (TransactionAbortable, 10, InvalidTxnState),
+            (TransactionAbortable, 11, TransactionAbortable),
+            (InvalidProducerIdMapping, 12, InvalidProducerIdMapping),
+        ];
+        for (code, version, told) in cases {
+            assert_eq!(refusal_of(code, version).code, told, "{code} to v{version}");
+        }
+    }
+}

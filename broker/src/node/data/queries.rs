@@ -1,0 +1,291 @@
+//! Questions about many partitions: each goes to the shard that owns its partition, the answers are
+//! gathered, and when the last has come they are handed on in the order of the questions.
+//!
+//! Invariants: every question gets one answer; an owner answers at once, from memory, but for
+//! markers, which are answered when every replica has them; one message per owner and request,
+//! whatever the number of partitions.
+
+use ringlog_machines::coordinator::Markers;
+use ringlog_machines::partition::{Acks, Advanced, Waiter, WaitsFor};
+use ringlog_machines::slab::{Key, Slab};
+use ringlog_machines::topics::Place;
+use ringlog_storage::producer::ProducerEntry;
+use ringlog_storage::transaction::Marker;
+use ringlog_wire::api::describe_producers::ProducerState;
+use ringlog_wire::error::ErrorCode;
+
+use crate::api::ReplyTo;
+use crate::api::outcome::{PartitionCall, Respond};
+use crate::api::partitions::{Answer, Answers, Question, Questions};
+use crate::node::context::Context;
+use crate::node::coordinators::Coordinators;
+use crate::node::event::Event;
+use crate::node::memory::PoolMemory;
+use crate::node::message::{Answered, Completion, Message, Query};
+
+/// Most producers that one owner tells in one answer: about 10 MiB.
+const PRODUCERS_TOLD_MAX: usize = 1 << 18;
+
+/// Who gets the answers.
+enum Origin {
+    Client(ReplyTo, Respond<Answers>),
+    /// Another shard's query, and the place of each question there.
+    Shard(usize, Key, Vec<u32>),
+    /// The transaction coordinator of (slot, incarnation), whose markers these are.
+    Coordinator((Key, u64), Markers),
+}
+
+/// A query whose answers are being gathered.
+struct Pending {
+    answers: Answers,
+    outstanding: usize,
+    origin: Origin,
+}
+
+/// The queries in progress on one shard.
+#[derive(Default)]
+pub struct Queries {
+    pending: Slab<Pending>,
+}
+
+impl Queries {
+    /// Asks a client's questions.
+    pub fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        to: ReplyTo,
+        call: PartitionCall,
+    ) {
+        let entry = call.questions.len() as u32;
+        let origin = Origin::Client(to, call.respond);
+        let key = self.begin_asking(cx, coordinators, origin, call.questions);
+        let Some(pending) = self.pending.get_mut(key).filter(|_| call.with_volume) else {
+            return self.answered(cx, coordinators, key, []);
+        };
+        pending.answers.push(Err(ErrorCode::UnknownServerError));
+        let data = cx.shared.data.clone();
+        cx.spawn(move || {
+            let space = data.space().map(|space| Answer::Volume(space.total, space.usable));
+            let result = space.map_err(|error| {
+                tracing::error!(%error, "the data directory's volume does not say its size");
+                ErrorCode::KafkaStorageError
+            });
+            Completion::VolumeMeasured(key, Answered { entry, result })
+        });
+    }
+
+    /// Writes a transaction's markers, and tells its coordinator of each.
+    pub fn write_markers(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        coordinator: (Key, u64),
+        markers: Markers,
+    ) {
+        let Markers { producer_id, producer_epoch, coordinator_epoch, committed, .. } = markers;
+        let marker = Marker { producer_id, producer_epoch, coordinator_epoch, committed };
+        let version = markers.transaction_version;
+        let question = |(topic, index): &(String, i32)| {
+            let (of, place) = cx.world.placed(topic, *index)?;
+            Ok((of, place, Question::WriteMarker { marker, version, is_own: true }))
+        };
+        let questions = markers.partitions.iter().map(question).collect();
+        let origin = Origin::Coordinator(coordinator, markers);
+        let key = self.begin_asking(cx, coordinators, origin, questions);
+        self.answered(cx, coordinators, key, []);
+    }
+
+    /// Shard `from` asks about partitions of this one.
+    pub fn serve_shard(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        from: usize,
+        request: Key,
+        asks: &[Query],
+    ) {
+        let question = |query: &Query| match cx.world.place(query.of) {
+            None => Err(ErrorCode::UnknownTopicOrPartition),
+            Some(Place::Remote(_)) => Err(ErrorCode::NotLeaderOrFollower),
+            Some(place) => Ok((query.of, place, query.question)),
+        };
+        let questions = asks.iter().map(question).collect();
+        let origin = Origin::Shard(from, request, asks.iter().map(|ask| ask.entry).collect());
+        let key = self.begin_asking(cx, coordinators, origin, questions);
+        self.answered(cx, coordinators, key, []);
+    }
+
+    /// One outstanding part of a query has ended, with these answers.
+    pub fn answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        key: Key,
+        answers: impl IntoIterator<Item = Answered>,
+    ) {
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        for Answered { entry, result } in answers {
+            pending.answers[entry as usize] = result;
+        }
+        pending.outstanding -= 1;
+        if pending.outstanding > 0 {
+            return;
+        }
+        let Some(Pending { answers, origin, .. }) = self.pending.remove(key) else { return };
+        match origin {
+            Origin::Client(to, respond) => cx.respond((to, respond), answers),
+            Origin::Shard(shard, request, entries) => {
+                let answers = entries.into_iter().zip(answers);
+                let answers = answers.map(|(entry, result)| Answered { entry, result }).collect();
+                cx.post(shard, Message::Answers { request, answers });
+            }
+            Origin::Coordinator(which, markers) => {
+                coordinators.markers_written(cx, which, markers, answers);
+            }
+        }
+    }
+
+    /// One part more is outstanding than was sent, so that nothing ends too early.
+    fn begin_asking(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        origin: Origin,
+        questions: Questions,
+    ) -> Key {
+        let answers = vec![Err(ErrorCode::UnknownServerError); questions.len()];
+        // This node's own questions reach every shard, however shards are advertised.
+        let is_inside = matches!(origin, Origin::Coordinator(..));
+        let key = self.pending.insert(Pending { answers, outstanding: 1, origin });
+        let mut remote: Vec<Vec<Query>> = vec![Vec::new(); cx.shared.config.shards];
+        let mut told = 0;
+        for (entry, question) in (0..).zip(questions) {
+            let answer = match question {
+                Err(code) => Some(Err(code)),
+                Ok((of, Place::Remote(shard), question)) if is_inside || cx.world.forwards() => {
+                    remote[shard].push(Query { entry, of, question });
+                    None
+                }
+                Ok((_, place, question @ Question::WriteMarker { .. })) => self
+                    .write_marker(cx, coordinators, (key, entry), place, question)
+                    .err()
+                    .map(Err),
+                Ok((_, place, question)) => Some(self.answer_here(cx, place, question, &mut told)),
+            };
+            if let (Some(answer), Some(pending)) = (answer, self.pending.get_mut(key)) {
+                pending.answers[entry as usize] = answer;
+            }
+        }
+        if let Some(pending) = self.pending.get_mut(key) {
+            pending.outstanding += remote.iter().filter(|asks| !asks.is_empty()).count();
+        }
+        for (shard, asks) in remote.into_iter().enumerate() {
+            if !asks.is_empty() {
+                cx.post(shard, Message::Ask { request: key, asks });
+            }
+        }
+        key
+    }
+
+    /// Writes a marker, and answers the question `entry` of `key` when every replica has it.
+    fn write_marker(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        (key, entry): (Key, u32),
+        place: Place,
+        question: Question,
+    ) -> Result<(), ErrorCode> {
+        let Question::WriteMarker { mut marker, version, is_own } = question else {
+            unreachable!("only this is answered later")
+        };
+        let slot = match place {
+            Place::Open(slot) => slot,
+            Place::Failed => return Err(ErrorCode::KafkaStorageError),
+            Place::Opening | Place::Remote(_) => return Err(ErrorCode::NotLeaderOrFollower),
+        };
+        let now_ms = cx.core.wall_ms();
+        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
+        let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+        if is_own && let Some(known) = partition.log.producers().get(marker.producer_id) {
+            // On a single node there is no other coordinator: whatever epoch a client's marker has
+            // claimed (WriteTxnMarkers), this one's are written, or its transaction never ends.
+            marker.coordinator_epoch = marker.coordinator_epoch.max(known.coordinator_epoch);
+        }
+        let (memory, mut advanced) = (&mut PoolMemory(cx.core.pool()), Advanced::default());
+        let appended = partition.append_marker(now_ms, memory, &marker, version, &mut advanced)?;
+        let waiter = Waiter {
+            what: WaitsFor::Marker,
+            shard: cx.world.shard,
+            request: key,
+            entry,
+            base_offset: appended.base_offset,
+            log_append_time: -1,
+        };
+        partition.wait(Acks::All, appended.last_offset + 1, waiter);
+        if let Some(pending) = self.pending.get_mut(key) {
+            pending.outstanding += 1;
+        }
+        // A group coordinator learns of a marker in its log before it can append anything else.
+        for (marker, _) in &advanced.ended {
+            coordinators.marker_appended(cx, slot, marker);
+        }
+        cx.logs.touch(slot);
+        Ok(())
+    }
+
+    /// `told` counts the producers told so far.
+    fn answer_here(
+        &mut self,
+        cx: &mut Context<'_>,
+        place: Place,
+        question: Question,
+        told: &mut usize,
+    ) -> Result<Answer, ErrorCode> {
+        let slot = match place {
+            Place::Open(slot) => slot,
+            Place::Failed => return Err(ErrorCode::KafkaStorageError),
+            Place::Opening | Place::Remote(_) => return Err(ErrorCode::NotLeaderOrFollower),
+        };
+        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
+        let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+        match question {
+            Question::EpochEnd { current_epoch, epoch } => {
+                partition.check_epoch(current_epoch)?;
+                Ok(Answer::EpochEnd(partition.end_of_epoch(epoch)))
+            }
+            Question::DeleteRecords { before } => {
+                let mut advanced = Advanced::default();
+                let low = partition.delete_records(before, &mut advanced)?;
+                cx.emit(Event::Advanced(slot, advanced));
+                cx.logs.touch(slot);
+                Ok(Answer::LowWatermark(low))
+            }
+            Question::Producers => {
+                let producers = partition.log.producers();
+                *told += producers.count();
+                if *told > PRODUCERS_TOLD_MAX {
+                    return Err(ErrorCode::UnknownServerError);
+                }
+                let mut found: Vec<_> =
+                    producers.iter().map(|(id, entry)| producer_state(id, entry)).collect();
+                found.sort_unstable_by_key(|state| state.producer_id);
+                Ok(Answer::Producers(found))
+            }
+            Question::Size => Ok(Answer::Size(partition.log.size_bytes())),
+            Question::WriteMarker { .. } => unreachable!("a marker is answered later"),
+        }
+    }
+}
+
+fn producer_state(producer_id: i64, entry: &ProducerEntry) -> ProducerState {
+    ProducerState {
+        producer_id,
+        producer_epoch: i32::from(entry.epoch),
+        last_sequence: entry.last().map_or(-1, |batch| batch.last_sequence),
+        last_timestamp: entry.timestamp,
+        coordinator_epoch: entry.coordinator_epoch,
+        current_txn_start_offset: entry.transaction_first_offset.unwrap_or(-1),
+    }
+}

@@ -1,0 +1,99 @@
+//! Reading ahead: while a part of a log's files is sent to a reader who catches up, the disk reads
+//! the next one.
+//!
+//! A reader catches up when a cold read begins where another one ended. Each has one part
+//! ahead, which is what hides the disk behind the network, or the other way round.
+//!
+//! Invariants: what was read ahead is given back within two seconds if nobody comes for it, and at
+//! once if anybody else lacks memory; it never takes more than a share of the pool.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use ringlog_machines::slab::{Key, Slab};
+use ringlog_shard::buf::Slice;
+use ringlog_storage::DiskPlan;
+
+use crate::node::disk::read::ColdRead;
+
+/// The part of the pool that may hold what nobody asked for yet: one in this many.
+pub const AHEAD_SHARE: usize = 8;
+/// Ends of cold reads that are remembered: as many readers can catch up at the same time.
+const ENDS_MAX: usize = 64;
+/// How long a part waits for its reader.
+const UNCLAIMED_MAX: Duration = Duration::from_secs(1);
+
+/// What a shard has read ahead.
+#[derive(Debug, Default)]
+pub struct ReadAhead {
+    /// Where the latest cold reads ended: log and next offset.
+    ends: VecDeque<(Key, i64)>,
+    pub prefetches: Slab<Prefetch>,
+}
+
+/// One read that was issued ahead.
+#[derive(Debug)]
+pub struct Prefetch {
+    pub slot: Key,
+    pub plan: DiskPlan,
+    /// What it takes of the pool.
+    pub memory_bytes: usize,
+    pub state: State,
+}
+
+#[derive(Debug)]
+pub enum State {
+    /// The disk is at it; perhaps somebody waits for it already.
+    Reading(Option<ColdRead>),
+    Read(Slice, Instant),
+}
+
+impl ReadAhead {
+    /// A cold read of a log from `from` on ended at `next`. Says whether it began where another
+    /// one had ended.
+    pub fn note_end(&mut self, slot: Key, from: i64, next: i64) -> bool {
+        let before = self.ends.iter().position(|end| *end == (slot, from));
+        if let Some(at) = before {
+            self.ends.remove(at);
+        }
+        if self.ends.len() == ENDS_MAX {
+            self.ends.pop_front();
+        }
+        self.ends.push_back((slot, next));
+        before.is_some()
+    }
+
+    pub fn find(&self, slot: Key, plan: &DiskPlan) -> Option<Key> {
+        self.prefetches.keys().find(|key| {
+            let part = self.prefetches.get(*key).expect("it is listed");
+            let (ours, theirs) = (&part.plan, plan);
+            part.slot == slot
+                && (ours.file, ours.at, ours.skip) == (theirs.file, theirs.at, theirs.skip)
+        })
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        let bytes = |key| self.prefetches.get(key).map_or(0, |part| part.memory_bytes);
+        self.prefetches.keys().map(bytes).sum()
+    }
+
+    fn drop_read(&mut self, is_dropped: impl Fn(Instant) -> bool) {
+        let keys: Vec<Key> = self.prefetches.keys().collect();
+        for key in keys {
+            let part = self.prefetches.get(key).expect("it is listed");
+            if matches!(part.state, State::Read(_, since) if is_dropped(since)) {
+                self.prefetches.remove(key);
+            }
+        }
+    }
+
+    /// Gives back what nobody came for. To be called once a second.
+    pub fn expire(&mut self, now: Instant) {
+        self.drop_read(|since| now >= since + UNCLAIMED_MAX);
+    }
+
+    /// Gives back all that nobody waits for.
+    pub fn give_up(&mut self) {
+        self.drop_read(|_| true);
+    }
+}

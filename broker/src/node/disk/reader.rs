@@ -1,0 +1,341 @@
+//! Cold reads: what is not in a log's memory is read from its files, on the ring, in as many steps
+//! as the log's plans say, and ends in a fetch or in a search by time.
+//!
+//! Invariant: a read that was begun ends exactly once, with slices or with Kafka's code.
+
+mod ahead;
+mod search;
+
+use std::collections::VecDeque;
+use std::io;
+
+use ringlog_machines::partition::read_error;
+use ringlog_machines::slab::Key;
+use ringlog_shard::buf::{Pool, ReadBuf, Slice};
+use ringlog_shard::fs::{self, File, OpenMode};
+use ringlog_storage::{DiskPlan, FileId, IndexPlan, ReadError, ReadPlan};
+use ringlog_wire::error::ErrorCode;
+
+use crate::metrics::DiskKindOf;
+use crate::node::context::Context;
+use crate::node::disk::read::{
+    BlockingRead, ColdRead, READ_BYTES_MAX, READING_SHARE, ReadFor, ReadOwner, within_a_read,
+};
+use crate::node::disk::segment_file::open_segment;
+use crate::node::disk::state::DiskWork;
+use crate::node::event::Event;
+use crate::node::message::Completion;
+
+/// The read path of one shard.
+#[derive(Debug, Default)]
+pub struct DiskReader {
+    /// Searches by time that are decompressing a batch.
+    searches_running: usize,
+    /// Searches that wait for their turn. Bounded by the partitions of the requests in flight.
+    searches_waiting: VecDeque<ColdRead>,
+}
+
+impl DiskReader {
+    /// Whether readers may have so many bytes more. One that is alone may have any number: the
+    /// largest batch must get through.
+    fn may_read(&mut self, cx: &mut Context<'_>, bytes: usize) -> bool {
+        let is_allowed = |pool: &mut Pool| {
+            let reading = pool.reading_bytes();
+            reading == 0 || reading + bytes <= pool.budget_bytes() / READING_SHARE
+        };
+        let may_read = is_allowed(cx.core.pool()) || {
+            cx.disk.read_ahead.give_up();
+            is_allowed(cx.core.pool())
+        };
+        cx.disk.has_refused_reads |= !may_read;
+        may_read
+    }
+
+    /// Takes the next step of a read.
+    pub fn start_read(&mut self, cx: &mut Context<'_>, read: ColdRead) {
+        match &read.plan {
+            ReadPlan::Disk(plan) if plan.bytes > READ_BYTES_MAX => {
+                let plan = plan.clone();
+                self.read_large(cx, read, plan);
+            }
+            ReadPlan::Disk(plan) => {
+                let plan = plan.clone();
+                self.read_on_ring(cx, read, &plan);
+            }
+            ReadPlan::Index(plan) => {
+                let plan = plan.clone();
+                self.read_index(cx, read, plan);
+            }
+            ReadPlan::Memory { slices, .. } => {
+                let slices = slices.clone();
+                end_read(cx, read.purpose, Ok(slices));
+            }
+            ReadPlan::Empty => end_read(cx, read.purpose, Ok(Vec::new())),
+        }
+    }
+
+    fn read_on_ring(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: &DiskPlan) {
+        let Some(read) = self.find_ahead(cx, read, plan) else { return };
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let Some(file) = read_handle(cx, read.slot, plan.file) else {
+            let path = hosted.partition.log.dir().join(&plan.path);
+            let (data, io, id) = (cx.shared.data.clone(), cx.shared.config.io, plan.file);
+            let job =
+                move || BlockingRead::File(id, open_segment(&data, &path, io, OpenMode::Read));
+            return read_blocking(cx, read, job);
+        };
+        let Some(read) = cx.disk.read_throttle.take(cx.core.now(), read, plan) else { return };
+        cx.make_room(plan.bytes);
+        let may_read = self.may_read(cx, plan.bytes);
+        let Some(buffer) = may_read.then(|| cx.core.pool().read_buf(plan.bytes)).flatten() else {
+            // All that readers may have is waiting to be sent: the client asks again, a reader as
+            // it does anyway, a search because it is told so.
+            return end_read(cx, read.purpose, Ok(Vec::new()));
+        };
+        self.read_file(cx, ReadOwner::Asking(read), &file, plan, buffer);
+    }
+
+    /// Hands a read to the ring.
+    pub fn read_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        by: ReadOwner,
+        file: &File,
+        plan: &DiskPlan,
+        buffer: ReadBuf,
+    ) {
+        let begun = cx.counters.disk_begun(DiskKindOf::Read, cx.core.now());
+        let bytes = plan.bytes;
+        cx.disk.read_throttle.begun(bytes);
+        let token = cx.disk.in_flight.insert(DiskWork::Read { by, bytes, begun }).to_u64();
+        cx.core.read(file, plan.at, buffer, bytes, token);
+    }
+
+    fn read_index(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: IndexPlan) {
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let dir = hosted.partition.log.dir().to_path_buf();
+        let data = cx.shared.data.clone();
+        let job = move || {
+            // A file that is missing or unreadable counts as empty: the log then scans instead.
+            let read = |name| match data.read_file(dir.join(name)) {
+                Err(error) if fs::is_out_of_descriptors(&error) => Err(error),
+                bytes => Ok(bytes.unwrap_or_default()),
+            };
+            let both = read(&plan.index).and_then(|index| Ok((index, read(&plan.timeindex)?)));
+            BlockingRead::Index(plan.file, both)
+        };
+        read_blocking(cx, read, job);
+    }
+
+    /// A batch larger than a read buffer: rare enough for the helper thread.
+    fn read_large(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: DiskPlan) {
+        if !self.may_read(cx, plan.bytes) {
+            return end_read(cx, read.purpose, Ok(Vec::new()));
+        }
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let path = hosted.partition.log.dir().join(&plan.path);
+        let data = cx.shared.data.clone();
+        let job = move || {
+            let mut bytes = vec![0; plan.bytes];
+            let result = data.read_at(&path, plan.at, &mut bytes).map(|count| {
+                bytes.truncate(count);
+                bytes
+            });
+            BlockingRead::Large(plan, result)
+        };
+        read_blocking(cx, read, job);
+    }
+
+    /// A step on the helper thread has ended.
+    pub fn blocking_read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        read: ColdRead,
+        result: BlockingRead,
+    ) {
+        if let BlockingRead::Searched(found) = result {
+            return self.batch_searched(cx, read, found);
+        }
+        let Some(hosted) = cx.logs.get_mut(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        match result {
+            BlockingRead::Searched(_) => {
+                unreachable!("it was just handled")
+            }
+            // Its space would not be free before this handle goes.
+            BlockingRead::File(id, Ok(_)) if hosted.partition.log.is_retired(id) => {
+                self.read_again(cx, read);
+            }
+            BlockingRead::File(id, Ok(file)) => {
+                cx.disk.handles.keep_reader(cx.core.now(), (read.slot, id), file);
+                self.start_read(cx, read);
+            }
+            BlockingRead::Index(id, Ok((index, timeindex))) => {
+                hosted.partition.log.load_index(id, &index, &timeindex);
+                self.read_again(cx, read);
+            }
+            BlockingRead::Large(plan, Ok(bytes)) => self.read_came(cx, read, &plan, &bytes, None),
+            BlockingRead::File(_, Err(error))
+            | BlockingRead::Index(_, Err(error))
+            | BlockingRead::Large(_, Err(error)) => {
+                self.read_failed(cx, &read, &error);
+            }
+        }
+    }
+
+    /// A read on the ring has ended.
+    pub fn read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        read: ColdRead,
+        result: io::Result<u32>,
+        buffer: Option<ReadBuf>,
+    ) {
+        match (result, buffer, &read.plan) {
+            (Ok(_), Some(buffer), ReadPlan::Disk(plan)) => {
+                let (plan, whole) = (plan.clone(), buffer.freeze());
+                self.read_came(cx, read, &plan, &whole, Some(&whole));
+            }
+            (Err(error), ..) => self.read_failed(cx, &read, &error),
+            _ => panic!("a read on the ring has a plan and a buffer"),
+        }
+    }
+
+    pub fn read_failed(&mut self, cx: &mut Context<'_>, read: &ColdRead, error: &io::Error) {
+        if error.kind() == io::ErrorKind::NotFound && self.is_retired(cx, read) {
+            // Deleted between the plan and the read: the log says so itself.
+            return self.read_again(cx, read.clone());
+        }
+        if cx.lines.allow() {
+            let dir = cx.logs.get(read.slot).map(|h| h.partition.log.dir().to_path_buf());
+            tracing::error!(partition = ?dir, %error, "a read failed");
+        }
+        end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
+    }
+
+    /// Whether the log has moved on behind the segment that was to be read.
+    fn is_retired(&self, cx: &Context<'_>, read: &ColdRead) -> bool {
+        let Some(hosted) = cx.logs.get(read.slot) else { return false };
+        let file = match &read.plan {
+            ReadPlan::Disk(plan) => plan.file,
+            ReadPlan::Index(plan) => plan.file,
+            ReadPlan::Memory { .. } | ReadPlan::Empty => return false,
+        };
+        hosted.partition.log.is_retired(file)
+    }
+
+    /// Bytes of a plan came: what they hold is found, or more is read.
+    pub fn read_came(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut read: ColdRead,
+        plan: &DiskPlan,
+        raw: &[u8],
+        whole: Option<&Slice>,
+    ) {
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let log = &hosted.partition.log;
+        let Some((from, upto, bytes_max)) = read.purpose.range() else {
+            return self.time_read_came(cx, read, plan, raw);
+        };
+        match log.finish_read(plan, from, upto, bytes_max, true, raw) {
+            Ok(found) => {
+                let slices = match whole {
+                    Some(whole) => {
+                        self.read_ahead(cx, &read, found.next_offset);
+                        Ok(vec![whole.slice(found.range)])
+                    }
+                    None => self.copied(cx, &raw[found.range]),
+                };
+                end_read(cx, read.purpose, slices);
+            }
+            Err(ReadError::NeedMore(plan)) => {
+                read.plan = ReadPlan::Disk(plan);
+                self.start_read(cx, read);
+            }
+            Err(ReadError::Continue { from: next }) => {
+                if let ReadFor::Fetch { from, .. } | ReadFor::Load { from, .. } = &mut read.purpose
+                {
+                    *from = next;
+                }
+                self.read_again(cx, read);
+            }
+            Err(ReadError::Stale) => self.read_again(cx, read),
+            Err(error) => {
+                if matches!(error, ReadError::Corrupt { .. }) {
+                    tracing::error!(partition = %log.dir().display(), ?error, "unreadable records");
+                }
+                end_read(cx, read.purpose, Err(read_error(error)));
+            }
+        }
+    }
+
+    /// Slices with a copy of `bytes`, for what did not fit a read buffer.
+    fn copied(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Result<Vec<Slice>, ErrorCode> {
+        cx.make_room(bytes.len() + READ_BYTES_MAX);
+        let mut slices = Vec::new();
+        if !self.may_read(cx, bytes.len()) {
+            return Ok(slices);
+        }
+        for piece in bytes.chunks(READ_BYTES_MAX) {
+            let Some(mut chunk) = cx.core.pool().take_for_reading(READ_BYTES_MAX) else {
+                return Ok(Vec::new());
+            };
+            chunk.append(piece);
+            slices.push(chunk.slice(0..piece.len()));
+        }
+        Ok(slices)
+    }
+
+    /// Asks the log for a new plan.
+    pub fn read_again(&mut self, cx: &mut Context<'_>, mut read: ColdRead) {
+        let Some((from, upto, bytes_max)) = read.purpose.range() else {
+            return cx.emit(Event::Search(read));
+        };
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        match hosted.partition.log.read(from, upto, bytes_max, true) {
+            Ok(plan) => {
+                read.plan = within_a_read(plan);
+                self.start_read(cx, read);
+            }
+            Err(error) => end_read(cx, read.purpose, Err(read_error(error))),
+        }
+    }
+
+    /// Starts the throttled reads whose turn has come, and drops those that nobody wants any more.
+    pub fn resume(&mut self, cx: &mut Context<'_>, is_wanted: impl Fn(&ReadFor) -> bool) {
+        while let Some(read) = cx.disk.read_throttle.next(cx.core.now(), &is_wanted) {
+            self.start_read(cx, read);
+            cx.disk.read_throttle.started();
+        }
+    }
+}
+
+/// A handle to read that segment with, if one is open.
+fn read_handle(cx: &Context<'_>, slot: Key, id: FileId) -> Option<File> {
+    let writing = cx.logs.get(slot)?.file(id).map(|file| &file.main);
+    writing.or(cx.disk.handles.reader((slot, id))).cloned()
+}
+
+fn read_blocking(
+    cx: &mut Context<'_>,
+    read: ColdRead,
+    job: impl FnOnce() -> BlockingRead + Send + 'static,
+) {
+    cx.spawn(move || Completion::Read(read, job()));
+}
+
+fn end_read(cx: &mut Context<'_>, purpose: ReadFor, slices: Result<Vec<Slice>, ErrorCode>) {
+    cx.emit(Event::ReadDone(purpose, slices));
+}

@@ -1,0 +1,90 @@
+//! Issues reads ahead of consumers that catch up, and serves their fetches from them.
+
+use std::io;
+
+use ringlog_machines::slab::Key;
+use ringlog_shard::buf::ReadBuf;
+use ringlog_storage::{DiskPlan, ReadPlan};
+
+use super::{DiskReader, read_handle};
+use crate::node::context::Context;
+use crate::node::disk::read::{ColdRead, ReadFor, ReadOwner, within_a_read};
+use crate::node::disk::read_ahead::{AHEAD_SHARE, Prefetch, State};
+
+impl DiskReader {
+    /// Answers a read with what was read ahead, now or when it comes; returns it if there is
+    /// nothing for it.
+    pub fn find_ahead(
+        &mut self,
+        cx: &mut Context<'_>,
+        read: ColdRead,
+        plan: &DiskPlan,
+    ) -> Option<ColdRead> {
+        let Some(key) = cx.disk.read_ahead.find(read.slot, plan) else { return Some(read) };
+        let part = cx.disk.read_ahead.prefetches.get_mut(key).expect("it was just found");
+        match &mut part.state {
+            State::Reading(Some(_)) => return Some(read),
+            State::Reading(nobody) => *nobody = Some(read),
+            State::Read(whole, _) => {
+                let (plan, whole) = (part.plan.clone(), whole.clone());
+                cx.disk.read_ahead.prefetches.remove(key);
+                self.read_came(cx, read, &plan, &whole, Some(&whole));
+            }
+        }
+        None
+    }
+
+    /// A read is about to be answered with records up to `next`: if its reader catches up, what it
+    /// will ask for next is read.
+    pub fn read_ahead(&mut self, cx: &mut Context<'_>, read: &ColdRead, next: i64) {
+        let ReadFor::Fetch { from, upto, bytes_max, .. } = read.purpose else { return };
+        if !cx.disk.read_ahead.note_end(read.slot, from, next) || cx.world.stopping {
+            return;
+        }
+        let Some(hosted) = cx.logs.get(read.slot) else { return };
+        let plan = hosted.partition.log.read(next, upto, bytes_max, true).map(within_a_read);
+        // The first read of another segment opens it.
+        let Ok(ReadPlan::Disk(plan)) = plan else { return };
+        let Some(file) = read_handle(cx, read.slot, plan.file) else { return };
+        let is_idle = cx.disk.read_throttle.is_idle(cx.core.now(), plan.bytes);
+        if !is_idle || cx.disk.read_ahead.find(read.slot, &plan).is_some() {
+            return;
+        }
+        let Some(buffer) = cx.core.pool().read_buf(plan.bytes) else { return };
+        let memory_bytes = buffer.capacity();
+        let allowed = cx.core.pool().budget_bytes() / AHEAD_SHARE;
+        if cx.disk.read_ahead.memory_bytes() + memory_bytes > allowed {
+            return;
+        }
+        let (slot, state) = (read.slot, State::Reading(None));
+        let part = Prefetch { slot, plan: plan.clone(), memory_bytes, state };
+        let by = ReadOwner::Ahead(cx.disk.read_ahead.prefetches.insert(part));
+        self.read_file(cx, by, &file, &plan, buffer);
+    }
+
+    /// The disk has read a part, or has failed to.
+    pub fn ahead_came(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        result: io::Result<u32>,
+        buffer: Option<ReadBuf>,
+    ) {
+        let part =
+            cx.disk.read_ahead.prefetches.remove(key).expect("prefetches stay while they are read");
+        let State::Reading(waits) = part.state else { panic!("a part is read once") };
+        let whole = result.map(|_| buffer.expect("a read on the ring has a buffer").freeze());
+        match (whole, waits) {
+            (Ok(whole), Some(read)) => {
+                self.read_came(cx, read, &part.plan, &whole, Some(&whole));
+            }
+            (Ok(whole), None) => {
+                let state = State::Read(whole, cx.core.now());
+                cx.disk.read_ahead.prefetches.insert(Prefetch { state, ..part });
+            }
+            (Err(error), Some(read)) => self.read_failed(cx, &read, &error),
+            // Whoever comes for it reads for itself, and is told what is wrong.
+            (Err(_), None) => {}
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Finds the first record at or after a time, step by step: index, segment, compressed batch.
+
+use ringlog_machines::partition::read_error;
+use ringlog_storage::{DiskPlan, OpenBatch, ReadError, ReadPlan, TimeAnswer, TimePlan, TimeStep};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::batch::{BatchError, Codecs};
+
+use super::{DiskReader, end_read, read_blocking};
+use crate::node::context::Context;
+use crate::node::disk::read::{BlockingRead, ColdRead, ReadFor};
+use crate::node::event::Event;
+
+/// Compressed batches that one shard opens at the same time for searches by time.
+const SEARCHES_MAX: usize = 2;
+
+impl DiskReader {
+    /// Asks the log where to look next for a time.
+    pub fn search(&mut self, cx: &mut Context<'_>, mut read: ColdRead) {
+        let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
+
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let found = match hosted.partition.log.offset_for_timestamp(target, from, upto) {
+            TimePlan::Found(answer) => Some((answer.offset, answer.timestamp, answer.leader_epoch)),
+            TimePlan::NotFound => None,
+            TimePlan::Open(batch) => return self.search_batch(cx, read, batch),
+            TimePlan::Disk(plan) => {
+                read.plan = ReadPlan::Disk(plan);
+                return self.start_read(cx, read);
+            }
+            TimePlan::Index(plan, from) => {
+                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+                read.plan = ReadPlan::Index(plan);
+                return self.start_read(cx, read);
+            }
+        };
+        cx.emit(Event::SearchDone { request, at, found });
+    }
+
+    /// Bytes for a search by time came.
+    pub fn time_read_came(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut read: ColdRead,
+        plan: &DiskPlan,
+        raw: &[u8],
+    ) {
+        let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let log = &hosted.partition.log;
+        match log.finish_offset_for_timestamp(plan, target, from, upto, raw) {
+            Ok(TimeStep::Found(answer)) => {
+                let found = Some((answer.offset, answer.timestamp, answer.leader_epoch));
+                cx.emit(Event::SearchDone { request, at, found });
+            }
+            Ok(TimeStep::Open(batch)) => self.search_batch(cx, read, batch),
+            Ok(TimeStep::NotFound) => cx.emit(Event::SearchDone { request, at, found: None }),
+            Ok(TimeStep::Continue { from }) => {
+                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+                cx.emit(Event::Search(read));
+            }
+            Err(ReadError::NeedMore(plan)) => {
+                read.plan = ReadPlan::Disk(plan);
+                self.start_read(cx, read);
+            }
+            Err(ReadError::Continue { from }) => {
+                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+                cx.emit(Event::Search(read));
+            }
+            Err(ReadError::Stale) => cx.emit(Event::Search(read)),
+            Err(error) => end_read(cx, read.purpose, Err(read_error(error))),
+        }
+    }
+
+    /// Opens a compressed batch for a search by time: on the helper thread, so that it delays
+    /// nobody's records, and few at a time, so that they delay no new segment for long.
+    pub fn search_batch(&mut self, cx: &mut Context<'_>, read: ColdRead, batch: OpenBatch) {
+        if self.searches_running == SEARCHES_MAX {
+            // The bytes are found again when it has its turn.
+            self.searches_waiting.push_back(read);
+            return;
+        }
+        self.searches_running += 1;
+        let job = move || BlockingRead::Searched(batch.search(&mut Codecs::new()));
+        read_blocking(cx, read, job);
+    }
+
+    /// A compressed batch was opened for a search by time.
+    pub fn batch_searched(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut read: ColdRead,
+        found: Result<Result<TimeAnswer, i64>, BatchError>,
+    ) {
+        self.searches_running -= 1;
+        let ReadFor::Offsets { request, at, target, upto, .. } = read.purpose else { return };
+        match found {
+            Ok(Ok(answer)) => {
+                let found = (answer.offset, answer.timestamp, answer.leader_epoch);
+                let found = Some(found).filter(|_| answer.offset < upto);
+                cx.emit(Event::SearchDone { request, at, found });
+            }
+            Ok(Err(from)) => {
+                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+                cx.emit(Event::Search(read));
+            }
+            // Stored unopened, by a topic whose rules ask for no more than its header.
+            Err(_) => end_read(cx, read.purpose, Err(ErrorCode::CorruptMessage)),
+        }
+    }
+
+    /// The next search that has waited to decompress a batch, if it may now.
+    pub fn next_search(&mut self) -> Option<ColdRead> {
+        (self.searches_running < SEARCHES_MAX).then(|| self.searches_waiting.pop_front())?
+    }
+}

@@ -1,0 +1,432 @@
+//! Submits what logs ask of the disk (writes, flushes, new files), and tells them how it ended.
+//!
+//! Invariant: every operation that a log hands out is answered exactly once. One that waits here
+//! is in flight as far as its log knows.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ringlog_machines::slab::Key;
+use ringlog_shard::fs::{self, DataDir};
+use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, FileId};
+
+use super::state::LogOp;
+use crate::config::Io;
+use crate::metrics::DiskKindOf;
+use crate::node::context::Context;
+use crate::node::disk::blocking::{disk_error, ignore_no_space};
+use crate::node::disk::flush_gate::{OpClass, skip_preallocation};
+use crate::node::disk::handles::FileJob;
+use crate::node::disk::segment_file::{InlineWrites, Lease, SegmentFile, WritePath};
+use crate::node::disk::state::DiskWork;
+use crate::node::disk::write_throttle::WriteThrottle;
+use crate::node::event::Event;
+use crate::node::memory::LogWrite;
+use crate::node::message::Completion;
+
+/// Logs that are asked for their handle in one turn: bounds the turn while none is idle.
+const EVICTIONS_PER_TURN: usize = 64;
+
+/// The write path of one shard.
+#[derive(Default)]
+pub struct DiskWriter {
+    /// Which log writes next.
+    pub throttle: WriteThrottle,
+    inline: InlineWrites,
+    /// A buffer for one log's operations; only its capacity is kept.
+    ops: Vec<DiskOp<LogWrite>>,
+    /// Flushes that wait for direct writes to end.
+    flushes: Vec<(Key, DiskOp<LogWrite>)>,
+    /// Requests to open a segment that wait for a descriptor, oldest first.
+    opens: VecDeque<(Key, DiskOp<LogWrite>)>,
+    /// Logs that are asked for their handle next.
+    candidates: Vec<Key>,
+    /// Jobs that found no descriptor, by token: they are repeated at the next tick.
+    retries: Vec<(u64, FileJob)>,
+}
+
+impl DiskWriter {
+    /// Submits what the log asks of the disk.
+    pub fn submit(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        hosted.waits_to_write = false;
+        let log = &mut hosted.partition.log;
+        let in_flight = log.ops_in_flight();
+        let mut ops = std::mem::take(&mut self.ops);
+        log.take_ops(&mut ops);
+        let durability = log.config().durability;
+        let way = match cx.shared.config.io {
+            Io::Auto => {
+                let paces = (&mut cx.disk.rates, &mut hosted.write_rate);
+                WritePath::of(&ops, in_flight, durability, paces, cx.core.now())
+            }
+            Io::Direct | Io::Buffered => WritePath::Main,
+        };
+        for op in ops.drain(..) {
+            let may_open = || self.opens.is_empty() && cx.disk.handles.has_room();
+            if matches!(op.kind, DiskKind::Create { .. }) && !may_open() {
+                self.opens.push_back((slot, op));
+                continue;
+            }
+            match OpClass::of(&op.kind, cx.shared.config.io, durability) {
+                OpClass::Flush => {
+                    cx.shared.flush_gate.enter(OpClass::Flush);
+                    self.flushes.push((slot, op));
+                }
+                class @ OpClass::DirectWrite
+                    if way == WritePath::Main && cx.shared.flush_gate.is_flushing() =>
+                {
+                    self.submit_op(cx, slot, op, WritePath::Cached, class, false);
+                }
+                class => self.submit_op(cx, slot, op, way, class, in_flight == 0),
+            }
+        }
+        self.ops = ops;
+    }
+
+    /// Submits one operation of a log.
+    fn submit_op(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        mut op: DiskOp<LogWrite>,
+        way: WritePath,
+        class: OpClass,
+        was_idle: bool,
+    ) {
+        let file = cx.logs.get(slot).and_then(|hosted| hosted.file(op.file));
+        let way = file.map_or(way, |file| file.way(way));
+        if let Some(result) = self.write_now(cx, slot, &op, way) {
+            return self.log_done(cx, slot, op.id, result);
+        }
+        if cx.shared.flush_gate.is_flushing() && !skip_preallocation(&mut op.kind) {
+            return self.log_done(cx, slot, op.id, Ok(0));
+        }
+        let class = if class == OpClass::DirectWrite && way != WritePath::Main {
+            OpClass::Exempt
+        } else {
+            class
+        };
+        if class == OpClass::DirectWrite {
+            cx.shared.flush_gate.enter(class);
+        }
+        let begun = cx.counters.disk_begun(kind_of(&op.kind, way), cx.core.now());
+        let is_throttled = was_idle && begun.kind == DiskKindOf::Write;
+        if is_throttled {
+            self.throttle.begun();
+        }
+        let work =
+            DiskWork::Log(LogOp { slot, id: op.id, file: op.file, begun, is_throttled, class });
+        let token = cx.disk.in_flight.insert(work).to_u64();
+        self.start_op(cx, slot, op, way, token);
+    }
+
+    /// Has the ring or a helper thread do it. Its end bears the token.
+    fn start_op(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        op: DiskOp<LogWrite>,
+        way: WritePath,
+        token: u64,
+    ) {
+        let logs = cx.logs.len();
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let file = hosted.file_mut(op.file);
+        match (op.kind, file) {
+            (DiskKind::Write { at, data }, Some(file)) => {
+                cx.core.write(file.cached(way).unwrap_or(&file.main), at, data.0, token);
+                self.written(cx, slot, op.file, at, way);
+            }
+            (DiskKind::Sync { entry: false }, Some(file)) => cx.core.sync(&file.main, token),
+            (DiskKind::Sync { entry: true }, Some(file)) => {
+                let (file, data) = (file.main.clone(), cx.shared.data.clone());
+                let dir = hosted.partition.log.dir().to_path_buf();
+                let flush = move || file.sync_data().and_then(|()| data.sync_dir(&dir));
+                spawn_job(cx, token, Box::new(move || flush().map(|()| None)));
+            }
+            (DiskKind::Allocate { from, to }, Some(file)) if cx.shared.allocates => {
+                cx.core.allocate(&file.main, from, to, token);
+            }
+            (DiskKind::Allocate { from, to }, Some(file)) => {
+                // A file system without fallocate gets its sizes set instead.
+                let file = file.main.clone();
+                spawn_job(cx, token, Box::new(move || file.allocate(from, to).map(|()| None)));
+            }
+            (
+                DiskKind::Write { .. }
+                | DiskKind::Sync { .. }
+                | DiskKind::Allocate { .. }
+                | DiskKind::Truncate { .. },
+                None,
+            ) => {
+                panic!("the log asks for work on a segment that is not open");
+            }
+            (DiskKind::Truncate { size }, Some(file)) => {
+                let file = file.main.clone();
+                spawn_job(cx, token, Box::new(move || file.set_size(size).map(|()| None)));
+            }
+            (kind, _) => {
+                match kind {
+                    DiskKind::Close => hosted.files.retain(|(other, _)| *other != op.file),
+                    DiskKind::Retire { .. } => cx.disk.handles.close_readers(slot),
+                    _ => {}
+                }
+                let dir = hosted.partition.log.dir().to_path_buf();
+                let data = cx.shared.data.clone();
+                let opens = matches!(kind, DiskKind::Create { .. });
+                let lease = opens.then(|| cx.disk.handles.lease(cx.shared.config.io, logs));
+                let job = move || run_blocking(&data, &dir, lease.clone(), &kind);
+                spawn_job(cx, token, Box::new(job));
+            }
+        }
+    }
+
+    /// Writes through the page cache without the ring, if that is the way and the shard can wait.
+    fn write_now(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        op: &DiskOp<LogWrite>,
+        way: WritePath,
+    ) -> Option<io::Result<u32>> {
+        let DiskKind::Write { at, data } = &op.kind else { return None };
+        let file = cx.logs.get(slot)?.file(op.file)?.cached(way)?;
+        if way != WritePath::CachedNow || !self.inline.is_allowed(cx.core.now()) {
+            return None;
+        }
+        let begun = cx.counters.disk_begun(DiskKindOf::WriteCached, cx.core.now());
+        let (result, took) = cx.core.write_now(file, *at, &data.0);
+        let (now, result) = (cx.core.now() + took, result.map(|()| data.0.len() as u32));
+        self.inline.waited(now, took);
+        cx.counters.disk_ended(begun, now, result.as_ref().ok().copied().map(u64::from));
+        self.written(cx, slot, op.file, *at, way);
+        Some(result)
+    }
+
+    /// After a write was begun: readers hold back, and the kernel writes back when it is time.
+    fn written(&mut self, cx: &mut Context<'_>, slot: Key, id: FileId, at: u64, way: WritePath) {
+        cx.disk.read_throttle.written(cx.core.now());
+        let (logs, is_flushing) = (cx.logs.len(), cx.shared.flush_gate.is_flushing());
+        let Some(file) = cx.logs.get_mut(slot).and_then(|hosted| hosted.file_mut(id)) else {
+            return;
+        };
+        if is_flushing {
+            return file.leave_cached(way);
+        }
+        if let Some(range) = file.take_write_back(way, at, logs) {
+            let token = cx.disk.in_flight.insert(DiskWork::WriteBack { slot, file: id }).to_u64();
+            cx.core.write_back(&file.main, range, token);
+        }
+    }
+
+    /// An operation on the ring has ended.
+    pub fn ring_done(&mut self, cx: &mut Context<'_>, op: LogOp, result: io::Result<u32>) {
+        let LogOp { slot, id, begun, is_throttled, class, .. } = op;
+        let (now, bytes) = (cx.core.now(), result.as_ref().ok().copied());
+        cx.shared.flush_gate.leave(class);
+        cx.counters.disk_ended(begun, now, bytes.map(u64::from));
+        if is_throttled {
+            self.throttle.ended();
+        }
+        if begun.kind == DiskKindOf::Write {
+            cx.disk.rates.disk_took(now - begun.at, now);
+            cx.disk.read_throttle.write_ended(now - begun.at, bytes.unwrap_or(0) as usize);
+        }
+        // Only a write can find the disk full; preallocation is best effort.
+        let is_preallocation = begun.kind == DiskKindOf::Other;
+        self.log_done(
+            cx,
+            slot,
+            id,
+            if is_preallocation { ignore_no_space(result) } else { result },
+        );
+    }
+
+    fn log_done(&mut self, cx: &mut Context<'_>, slot: Key, id: u64, result: io::Result<u32>) {
+        let result = result.map(|_| ()).map_err(|error| disk_error(&error));
+        self.log_settled(cx, slot, DiskDone { id, result });
+    }
+
+    /// An operation on a helper thread has ended.
+    pub fn blocking_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: u64,
+        job: FileJob,
+        result: Result<Option<SegmentFile>, DiskError>,
+    ) {
+        let may_retry = matches!(result, Err(error) if error.kind == DiskErrorKind::NoDescriptors);
+        if may_retry
+            && !cx.world.stopping
+            && let Some(DiskWork::Log(LogOp { class, .. })) =
+                cx.disk.in_flight.get_mut(Key::from_u64(token))
+        {
+            let class = std::mem::replace(class, OpClass::Exempt);
+            cx.shared.flush_gate.leave(class);
+            cx.emit(Event::OutOfDescriptors);
+            return self.retries.push((token, job));
+        }
+        let work = cx.disk.in_flight.remove(Key::from_u64(token));
+        let Some(DiskWork::Log(LogOp { slot, id, file: segment, begun, class, .. })) = work else {
+            return tracing::error!(token, "a blocking operation ended that nobody began");
+        };
+        cx.shared.flush_gate.leave(class);
+        cx.counters.disk_ended(begun, cx.core.now(), result.as_ref().ok().map(|_| 0));
+        if let (Ok(Some(file)), Some(hosted)) = (&result, cx.logs.get_mut(slot)) {
+            hosted.files.push((segment, file.clone()));
+        }
+        self.log_settled(cx, slot, DiskDone { id, result: result.map(|_| ()) });
+    }
+
+    /// The kernel has begun to write back, or says that it cannot.
+    pub fn write_back_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        file: FileId,
+        result: io::Result<u32>,
+    ) {
+        if let Err(error) = result
+            && fs::is_lost_write(&error)
+            && let Some(hosted) = cx.logs.get_mut(slot)
+        {
+            hosted.partition.log.write_back_failed(file, disk_error(&error));
+            cx.logs.touch(slot);
+        }
+    }
+
+    fn log_settled(&mut self, cx: &mut Context<'_>, slot: Key, done: DiskDone) {
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let log = &mut hosted.partition.log;
+        let error = done.result.err();
+        log.done(done);
+        if let (Some(error), false) = (error, log.is_failed())
+            && error.kind != DiskErrorKind::NotFound
+            && cx.lines.allow()
+        {
+            let dir = log.dir().display();
+            tracing::warn!(partition = %dir, %error, "no recovery point: it is tried again");
+        }
+        cx.logs.touch(slot);
+    }
+
+    /// Opens the segments that wait, as far as idle logs give up their handles.
+    pub fn open_waiting_segments(&mut self, cx: &mut Context<'_>) {
+        let mut evictions = 0..EVICTIONS_PER_TURN;
+        while !self.opens.is_empty() {
+            if cx.disk.handles.has_room() {
+                let (slot, op) = self.opens.pop_front().expect("one waits");
+                self.submit_op(cx, slot, op, WritePath::Main, OpClass::Exempt, false);
+            } else if evictions.next().is_some() {
+                self.evict_write_handle(cx);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn evict_write_handle(&mut self, cx: &mut Context<'_>) {
+        if self.candidates.is_empty() {
+            let is_open = |slot: &Key| cx.logs.get(*slot).is_some_and(|it| !it.files.is_empty());
+            self.candidates = cx.logs.keys().filter(is_open).collect();
+        }
+        let Some(slot) = self.candidates.pop() else { return };
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let log = &mut hosted.partition.log;
+        // Only an open handle is sure to learn that the kernel's write-back has failed.
+        let is_buffered = hosted.files.iter().any(|(_, file)| file.is_buffered());
+        if is_buffered && log.flushed_offset() < log.written_offset() {
+            log.checkpoint();
+            cx.logs.touch(slot);
+        } else if let Some(id) = log.release_file() {
+            hosted.files.retain(|(other, _)| *other != id);
+        }
+    }
+
+    /// Whether a segment waits for a descriptor; nothing signals when one is free.
+    pub fn has_waiting_segments(&self) -> bool {
+        !self.opens.is_empty()
+    }
+
+    /// Starts the flushes that wait.
+    pub fn start_flushes(&mut self, cx: &mut Context<'_>) {
+        for (slot, op) in std::mem::take(&mut self.flushes) {
+            self.submit_op(cx, slot, op, WritePath::Main, OpClass::Flush, false);
+        }
+    }
+
+    /// Once a tick: starts flushes whatever is in flight, and repeats what found no descriptor.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.start_flushes(cx);
+        cx.disk.handles.reserve(cx.shared, cx.logs.len());
+        cx.disk.handles.expire_readers(cx.core.now(), !self.retries.is_empty());
+        for (token, job) in self.retries.drain(..) {
+            spawn_job(cx, token, job);
+        }
+    }
+}
+
+fn kind_of(kind: &DiskKind<LogWrite>, way: WritePath) -> DiskKindOf {
+    match kind {
+        DiskKind::Write { .. } if way != WritePath::Main => DiskKindOf::WriteCached,
+        DiskKind::Write { .. } => DiskKindOf::Write,
+        DiskKind::Sync { .. } => DiskKindOf::Flush,
+        _ => DiskKindOf::Other,
+    }
+}
+
+/// Has a helper thread do what the ring has no operation for. The order is free: a log asks only
+/// for operations at once that may end in any order (its simulator ends them so).
+fn spawn_job(cx: &mut Context<'_>, token: u64, job: FileJob) {
+    cx.spawn_unordered(move || {
+        let result = job().map_err(|error| disk_error(&error));
+        Completion::LogOp { token, job, result }
+    });
+}
+
+/// Runs on a helper thread. `lease` says how a segment is opened.
+fn run_blocking(
+    data: &DataDir,
+    dir: &Path,
+    lease: Option<(Io, Arc<Lease>)>,
+    kind: &DiskKind<LogWrite>,
+) -> io::Result<Option<SegmentFile>> {
+    let path = |name: &PathBuf| dir.join(name);
+    match kind {
+        DiskKind::Create { path: name, size, durable } => {
+            let (io, lease) = lease.expect("a segment is opened with a lease");
+            let file = SegmentFile::create(data, &path(name), io, lease)?;
+            let now = file.main.size()?;
+            if now < *size {
+                ignore_no_space(file.main.allocate(now, *size))?;
+            }
+            if *durable {
+                data.sync_dir(dir)?;
+            }
+            Ok(Some(file))
+        }
+        DiskKind::Replace { path: name, bytes } => data.replace(path(name), bytes).map(|()| None),
+        DiskKind::Remove { path: name } => remove_if_there(data, &path(name)).map(|()| None),
+        DiskKind::Retire { paths } => {
+            for name in paths {
+                remove_if_there(data, &path(name))?;
+            }
+            data.sync_dir(dir).map(|()| None)
+        }
+        DiskKind::Close => Ok(None),
+        DiskKind::Write { .. }
+        | DiskKind::Sync { .. }
+        | DiskKind::Allocate { .. }
+        | DiskKind::Truncate { .. } => unreachable!("these have the segment's own handle"),
+    }
+}
+
+fn remove_if_there(data: &DataDir, path: &Path) -> io::Result<()> {
+    match data.remove(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}

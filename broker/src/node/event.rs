@@ -1,0 +1,33 @@
+//! What one part of a shard tells another without knowing it. `parts.rs` delivers all events
+//! before the shard takes its next request, message or completion.
+
+use ringlog_machines::coordinator::Markers;
+use ringlog_machines::partition::Advanced;
+use ringlog_machines::slab::Key;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::ErrorCode;
+
+use crate::api::partitions::Found;
+use crate::node::disk::read::{ColdRead, ReadFor};
+
+/// Something that another part of the same shard has to act on.
+pub enum Event {
+    /// A partition has waiters or watchers to notify, outside of a commit.
+    Advanced(Key, Advanced),
+    /// The log in this slot is open and serves.
+    LogOpened(Key),
+    /// The log in this slot has failed or is being deleted.
+    LogLost(Key),
+    /// Batches are wanted from the disk.
+    Read(ColdRead),
+    /// A read from the disk has ended. No slices mean that there was no memory for them.
+    ReadDone(ReadFor, Result<Vec<Slice>, ErrorCode>),
+    /// A search by time is to take its next step, if its client is still there.
+    Search(ColdRead),
+    /// A search by time has ended, for entry `at` of that lookup.
+    SearchDone { request: Key, at: usize, found: Found },
+    /// The coordinator of (slot, incarnation) has decided a transaction.
+    WriteMarkers((Key, u64), Markers),
+    /// A file could not be opened for lack of descriptors.
+    OutOfDescriptors,
+}

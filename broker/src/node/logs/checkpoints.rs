@@ -1,0 +1,125 @@
+//! Recovery points and log starts, on their way to the checkpoint files at the root of the data
+//! directory.
+//!
+//! Each shard tells shard 0 when those of its logs have moved; shard 0 writes the files,
+//! at most once a second, on its helper thread. A checkpoint that is late costs a longer scan after
+//! a crash, no more.
+//!
+//! Invariant: the files name partitions by topic and index, so a line outlives its topic unless it
+//! is taken out: a change that deletes topics is not applied before the files are without them.
+//! A topic of the same name would begin where the old one's log did.
+
+use std::collections::HashMap;
+use std::io;
+
+use ringlog_machines::datadir::{self, PartitionEnd};
+use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::slab::Key;
+
+use crate::node::context::Context;
+use crate::node::disk::blocking::carry_out;
+use crate::node::message::{Completion, Message};
+
+/// What shard 0 knows of every partition's recovery point.
+#[derive(Debug, Default)]
+pub struct Checkpoints {
+    ends: HashMap<TopicPartition, PartitionEnd>,
+    dirty: bool,
+    writing: bool,
+    /// The last attempt failed, and that was logged.
+    is_failing: bool,
+    /// Topics were deleted since the last write began.
+    has_deletions: bool,
+    /// The write in flight removes deleted topics.
+    writes_deletions: bool,
+}
+
+impl Checkpoints {
+    /// The files say this already. Whatever is written has all of it: a log that nobody has told of
+    /// yet would begin at 0 after a crash, with what was deleted of it.
+    pub fn begin(&mut self, ends: Vec<(TopicPartition, PartitionEnd)>) {
+        self.ends = ends.into_iter().collect();
+    }
+
+    /// Tells shard 0 of recovery points and log starts that have moved since it was last told.
+    pub fn report(cx: &mut Context<'_>, unopened: Vec<(TopicPartition, PartitionEnd)>) {
+        let metadata = cx.logs.metadata;
+        let mut ends = unopened;
+        for slot in cx.logs.keys().collect::<Vec<Key>>() {
+            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            let log = &hosted.partition.log;
+            let (flushed, log_start) = (log.recovery_point(), log.log_start_offset());
+            let told = (hosted.reported_recovery_point, hosted.reported_log_start);
+            if Some(slot) == metadata || hosted.deleted || told == (flushed, log_start) {
+                continue;
+            }
+            (hosted.reported_recovery_point, hosted.reported_log_start) = (flushed, log_start);
+            let first_segment = hosted.partition.log.first_segment_offset();
+            let end = PartitionEnd {
+                topic: hosted.partition.topic.name.to_string(),
+                partition: hosted.of.index,
+                high_watermark: hosted.partition.high_watermark(),
+                flushed,
+                log_start,
+                first_segment,
+            };
+            ends.push((hosted.of, end));
+        }
+
+        if !ends.is_empty() {
+            cx.post(0, Message::RecoveryPoints(ends));
+        }
+    }
+
+    /// A shard has reported.
+    pub fn reported(&mut self, ends: Vec<(TopicPartition, PartitionEnd)>) {
+        self.dirty = true;
+        self.ends.extend(ends);
+    }
+
+    /// Writes the checkpoint files, if something has moved.
+    pub fn write(&mut self, cx: &mut Context<'_>) {
+        if self.writing || !self.dirty {
+            return;
+        }
+        self.dirty = false;
+        self.writes_deletions = std::mem::take(&mut self.has_deletions);
+        self.writing = true;
+        // A shard may have told of a topic before it knew of its end.
+        let image = &cx.world.image;
+        self.ends.retain(|of, _| image.topic(of.topic).is_some());
+        let ends: Vec<_> = self.ends.values().cloned().collect();
+        let data = cx.shared.data.clone();
+        cx.spawn(move || {
+            let mut steps = datadir::checkpoint_steps(&ends).into_iter();
+            Completion::CheckpointsWritten(steps.try_for_each(|step| carry_out(&data, &step)))
+        });
+    }
+
+    /// Topics were deleted: their lines have to go before their names are used again.
+    pub fn forget_deleted(&mut self, cx: &mut Context<'_>) {
+        (self.dirty, self.has_deletions) = (true, true);
+        self.write(cx);
+    }
+
+    /// Whether the files may still name a deleted topic.
+    pub fn names_deleted(&self) -> bool {
+        self.has_deletions || self.writes_deletions
+    }
+
+    /// A write has ended. One that failed is repeated at the next tick.
+    pub fn written(&mut self, cx: &mut Context<'_>, result: io::Result<()>) {
+        self.writing = false;
+        let had_deletions = std::mem::take(&mut self.writes_deletions);
+        let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());
+        if let Err(error) = result {
+            if !was_failing {
+                tracing::warn!(%error, "the checkpoint files cannot be written: retrying");
+            }
+            self.dirty = true;
+            self.has_deletions |= had_deletions;
+        } else if self.has_deletions {
+            self.write(cx);
+        }
+    }
+}

@@ -1,0 +1,460 @@
+//! Opens and removes logs while the shard runs, and reopens those that have failed.
+//!
+//! Invariant: a failed or deleted log is left alone until all its operations have ended; other
+//! logs never notice.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ringlog_machines::datadir;
+use ringlog_machines::datadir::PartitionEnd;
+use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
+use ringlog_machines::partition::{Advanced, Partition, TopicName, TopicPartition};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
+use ringlog_storage::{Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport};
+use ringlog_wire::Uuid;
+use ringlog_wire::error::ErrorCode;
+use rustc_hash::FxHashMap;
+
+use crate::node::context::{Context, random_uuid};
+use crate::node::disk::blocking::{BlockingDisk, partition_dir, warn_if_left};
+use crate::node::event::Event;
+use crate::node::logs::outages::Outages;
+use crate::node::logs::table::Hosted;
+use crate::node::memory::LogMemory;
+use crate::node::message::{Completion, ControllerCaller, Opened};
+use crate::node::shared::ClosedLog;
+use crate::offline::Cause;
+
+/// Logs that a shard has opened at once: what others want of the same helper threads, a new segment
+/// for one, waits behind these.
+const OPENS_MAX: usize = 4;
+
+/// How long a failed log rests before it is opened anew.
+const REOPEN_AFTER_MS: i64 = 1000;
+
+/// A log that was opened before its shard started.
+pub struct OpenedLog {
+    /// Whose log it is.
+    pub of: TopicPartition,
+    /// What was known of it: what the disk refused is tried again.
+    pub hint: RecoveryHint,
+    /// The log, or why there is none.
+    pub opened: Opened,
+}
+
+/// A log that is being opened on a helper thread, or is to be once more.
+struct OpeningLog {
+    hint: RecoveryHint,
+    /// An image counts as applied only after it.
+    of_image: bool,
+    /// It could not be opened; the shard's clock, milliseconds, from which it is tried again.
+    failed_ms: Option<i64>,
+    /// Shard 0 knows the hint.
+    told: bool,
+}
+
+/// The logs of a shard that are on their way in or out.
+#[derive(Default)]
+pub struct Lifecycle {
+    /// Logs that are being opened, or that the disk refused to open.
+    opening: FxHashMap<TopicPartition, OpeningLog>,
+    /// Those that wait for a helper thread.
+    to_open: VecDeque<TopicPartition>,
+    /// How many the helper threads have.
+    opens: usize,
+    /// Logs that a change of metadata has added or dropped, and that are not open or gone yet.
+    changing: usize,
+    /// The partitions that take no writes.
+    pub outages: Outages,
+}
+
+impl Lifecycle {
+    /// Takes in a log that was opened before the shard started.
+    pub fn adopt(&mut self, cx: &mut Context<'_>, OpenedLog { of, hint, opened }: OpenedLog) {
+        if let Err(error) = &opened {
+            let failed_ms = Some(tried_again_from(error, cx.core.steady_ms()));
+            let opening = OpeningLog { hint, of_image: false, failed_ms, told: false };
+            self.opening.insert(of, opening);
+        }
+        self.place_opened(cx, of, opened);
+    }
+
+    /// Creates the log of a new partition.
+    pub fn create(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
+        self.changing += 1;
+        self.open_log(cx, of, RecoveryHint::default(), true);
+    }
+
+    /// Whether every new log is open or known to be unusable, and every deleted log's name is free.
+    pub fn is_settled(&self) -> bool {
+        self.changing == 0
+    }
+
+    /// Whether a log is being opened, or is to be tried again.
+    pub fn has_unopened(&self) -> bool {
+        !self.opening.is_empty()
+    }
+
+    /// Puts a log that is open into the table of logs, and into its topic's place.
+    fn host(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        log: Log<LogMemory>,
+        name: Arc<TopicName>,
+    ) -> Key {
+        let epoch = cx.world.leader_epoch(of.topic, of.index);
+        // The log may have been opened by settings that have changed since.
+        let (rules, config) = cx.world.settings_of(&name.name);
+        let mut partition = Partition::new(name, of.index, epoch, rules, log);
+        partition.log.reconfigure(config);
+
+        let slot = cx.logs.insert(Hosted::new(of, partition));
+        cx.disk.handles.reserve(cx.shared, cx.logs.len());
+        cx.emit(Event::LogOpened(slot));
+        cx.logs.touch(slot);
+        slot
+    }
+
+    fn place_opened(&mut self, cx: &mut Context<'_>, of: TopicPartition, opened: Opened) {
+        let Some(topic) = cx.world.topics.with_id(of.topic) else { return };
+        let name = Arc::clone(&topic.name);
+        let dir = partition_dir(&name.name, of.index);
+        match opened {
+            Ok((log, report)) => {
+                log_recovery(&dir, &report, self.outages.contains(of));
+                let slot = self.host(cx, of, log, name);
+                cx.world.set_place(of, Place::Open(slot));
+            }
+            Err(error) => {
+                self.outages.went_offline(cx, of, Cause::of_open_error(&error), &error);
+                cx.world.set_place(of, Place::Failed);
+            }
+        }
+    }
+
+    /// Opens a log on a helper thread, in its turn; `of_image` says that an image waits for it.
+    fn open_log(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        hint: RecoveryHint,
+        of_image: bool,
+    ) {
+        let opening = OpeningLog { hint, of_image, failed_ms: None, told: false };
+        self.opening.insert(of, opening);
+        self.to_open.push_back(of);
+        self.open_next(cx);
+    }
+
+    /// Gives the helper threads the next logs to open.
+    fn open_next(&mut self, cx: &mut Context<'_>) {
+        while self.opens < OPENS_MAX
+            && let Some(of) = self.to_open.pop_front()
+        {
+            let Some(topic) = cx.world.topics.with_id(of.topic) else {
+                // Its topic was deleted meanwhile.
+                if self.opening.remove(&of).is_some_and(|opening| opening.of_image) {
+                    self.changing -= 1;
+                }
+                continue;
+            };
+            let Some(&OpeningLog { hint, of_image, .. }) = self.opening.get(&of) else { continue };
+            self.opens += 1;
+            let name = Arc::clone(&topic.name);
+            let (_, config) = cx.world.settings_of(&topic.name.name);
+            let data = cx.shared.data.clone();
+            let open = move || {
+                let opened = open_or_replace(BlockingDisk(data), &name, of.index, config, hint);
+                Completion::LogOpened(of, Box::new(opened))
+            };
+            // No topic is deleted before the image that made it is applied. Later one may be, while
+            // a log that failed is opened again: its directory has to be removed after that.
+            match of_image {
+                true => cx.spawn_unordered(open),
+                false => cx.spawn(open),
+            }
+        }
+    }
+
+    /// An attempt to open a log has ended.
+    pub fn log_opened(&mut self, cx: &mut Context<'_>, of: TopicPartition, opened: Opened) {
+        self.opens -= 1;
+        self.open_next(cx);
+        let failed_ms =
+            opened.as_ref().err().map(|error| tried_again_from(error, cx.core.steady_ms()));
+        self.place_opened(cx, of, opened);
+        let Some(mut opening) = self.opening.remove(&of) else { return };
+        if std::mem::take(&mut opening.of_image) {
+            self.changing -= 1;
+        }
+        if failed_ms.is_some() && cx.world.topics.with_id(of.topic).is_some() {
+            opening.failed_ms = failed_ms;
+            self.opening.insert(of, opening);
+        }
+    }
+
+    /// Tries logs again that could not be opened before `before_ms`.
+    fn open_failed_again(&mut self, cx: &mut Context<'_>, before_ms: i64) {
+        let topics = &cx.world.topics;
+        // One that is being opened is waited for, whatever became of its topic.
+        self.opening.retain(|of, opening| {
+            opening.failed_ms.is_none() || topics.with_id(of.topic).is_some()
+        });
+        let is_due = |opening: &OpeningLog| opening.failed_ms.is_some_and(|at| at <= before_ms);
+        let due: Vec<_> = self
+            .opening
+            .iter()
+            .filter(|(_, opening)| is_due(opening))
+            .map(|(of, opening)| (*of, opening.hint))
+            .collect();
+        for (of, hint) in due {
+            self.open_log(cx, of, hint, false);
+        }
+    }
+
+    /// What to do with a log beside its work: say that it failed, remove it.
+    pub fn after_commit(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let now_ms = cx.core.steady_ms();
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let quiet = hosted.partition.log.ops_in_flight() == 0;
+        if quiet && hosted.partition.log.is_failed() {
+            hosted.files.clear();
+        }
+        if let (Some(&failure), None) = (hosted.partition.log.failure(), hosted.failed_ms) {
+            hosted.failed_ms = Some(now_ms);
+            let of = hosted.of;
+            let known = cx.world.image.partition(of.topic, of.index);
+            hosted.failed_epoch = known.map_or(0, |partition| partition.leader_epoch);
+            self.outages.went_offline(cx, of, Cause::of_failure(&failure), &failure);
+            cx.emit(Event::LogLost(slot));
+        }
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        if hosted.deleted && quiet {
+            self.remove_log(cx, slot);
+        }
+    }
+
+    /// Whether a failed log has lost what readers may have seen (`durability=memory`) and is still
+    /// led in the epoch in which they saw it. What comes in its place would bear the same offsets:
+    /// the controller is asked for another epoch first.
+    fn must_lead_again(&mut self, cx: &mut Context<'_>, slot: Key) -> bool {
+        let Some(hosted) = cx.logs.get(slot) else { return false };
+        let (partition, of) = (&hosted.partition, hosted.of);
+        let has_lost = partition.log.written_offset() < partition.high_watermark();
+        if !has_lost || cx.world.leader_epoch(of.topic, of.index) > hosted.failed_epoch {
+            return false;
+        }
+        // The controller writes to the same disk, and stops for good if it finds it full.
+        if !hosted.awaits_epoch && self.outages.has_space(cx) {
+            self.set_awaits_epoch(cx, slot, true);
+            cx.ask_controller(ControllerCaller::FailedLog(slot), ControlAsk::LeadAgain(of), 0);
+        }
+        true
+    }
+
+    fn set_awaits_epoch(&mut self, cx: &mut Context<'_>, slot: Key, awaits: bool) {
+        if let Some(hosted) = cx.logs.get_mut(slot) {
+            hosted.awaits_epoch = awaits;
+        }
+    }
+
+    /// The controller has begun another epoch, or cannot.
+    pub fn led_again(&mut self, cx: &mut Context<'_>, slot: Key, answer: ControlAnswer) {
+        self.set_awaits_epoch(cx, slot, false);
+        if let (Err(code), Some(hosted)) = (answer, cx.logs.get(slot))
+            && cx.lines.allow()
+        {
+            let dir = hosted.partition.log.dir().display();
+            tracing::error!(
+                partition = %dir,
+                ?code,
+                "records that were read are lost, and the log stays closed until the controller \
+                 begins another epoch; if it has failed, restart the broker"
+            );
+        }
+    }
+
+    /// Opens logs anew that failed a while ago, once nothing of theirs is in flight.
+    pub fn reopen_failed_logs(&mut self, cx: &mut Context<'_>) {
+        let before = cx.core.steady_ms() - REOPEN_AFTER_MS;
+        let controller = cx.logs.metadata;
+        let due = |hosted: &Hosted| {
+            hosted.failed_ms.is_some_and(|at| at <= before)
+                && hosted.partition.log.ops_in_flight() == 0
+                && !hosted.deleted
+                // A flush that failed is not tried again as if it could succeed: the kernel may
+                // have dropped what it could not write. Only a new process looks again.
+                && !hosted.partition.log.failure().is_some_and(|failure| failure.is_flush())
+        };
+        let slots: Vec<Key> = cx.logs.keys().collect();
+        for slot in slots {
+            // The metadata log is not reopened under a running controller: its memory and the disk
+            // could differ.
+            if Some(slot) == controller || !cx.logs.get(slot).is_some_and(due) {
+                continue;
+            }
+            if self.must_lead_again(cx, slot) {
+                continue;
+            }
+            let Some(mut hosted) = cx.logs.remove(slot) else { continue };
+
+            let mut advanced = Advanced::default();
+            hosted.partition.fail(ErrorCode::KafkaStorageError, &mut advanced);
+            cx.counters.apart.entry(hosted.of.topic).or_default().add(&hosted.counts);
+            cx.emit(Event::Advanced(slot, advanced));
+            cx.world.set_place(hosted.of, Place::Opening);
+            let log = &hosted.partition.log;
+            let hint = RecoveryHint {
+                clean: false,
+                recovery_point: log.recovery_point(),
+                log_start: log.log_start_offset(),
+            };
+            self.open_log(cx, hosted.of, hint, false);
+        }
+        self.open_failed_again(cx, before);
+    }
+
+    /// A topic was deleted: its logs are removed as soon as nothing of theirs is in flight.
+    pub fn drop_topic(&mut self, cx: &mut Context<'_>, id: Uuid) {
+        let Some(topic) = cx.world.topics.remove(id) else { return };
+        if let Some(counts) = cx.counters.apart.remove(&id) {
+            cx.counters.gone.add(&counts);
+        }
+        let name = &topic.name;
+        for (index, place) in (0..).zip(&topic.places) {
+            let slot = match *place {
+                Place::Remote(_) => continue,
+                Place::Open(slot) => slot,
+                Place::Opening | Place::Failed => {
+                    self.changing += 1;
+                    // Whoever opens it again is done before the helper comes to this.
+                    self.remove_dir(cx, name, index);
+                    continue;
+                }
+            };
+            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            hosted.deleted = true;
+            self.changing += 1;
+            let mut advanced = Advanced::default();
+            hosted.partition.fail(ErrorCode::UnknownTopicOrPartition, &mut advanced);
+            cx.emit(Event::Advanced(slot, advanced));
+            cx.emit(Event::LogLost(slot));
+            cx.logs.touch(slot);
+        }
+    }
+
+    /// Removes a deleted log that is quiet: renamed first, as Kafka does, so that a crash leaves no
+    /// half of it. Its name may be used then; how long its files take holds nobody up.
+    fn remove_log(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.remove(slot) else { return };
+
+        cx.disk.handles.close_readers(slot);
+        cx.counters.gone.add(&hosted.counts);
+        self.remove_dir(cx, &hosted.partition.topic, hosted.of.index);
+    }
+
+    fn remove_dir(&self, cx: &mut Context<'_>, topic: &TopicName, index: i32) {
+        let dir = partition_dir(&topic.name, index);
+        let marked = datadir::delete_dir(&topic.name, index, topic.id);
+        let data = cx.shared.data.clone();
+        cx.spawn(move || {
+            warn_if_left(&dir, data.rename(&dir, &marked).and_then(|()| data.sync_dir("")));
+            Completion::LogRemoved(marked)
+        });
+    }
+
+    /// A deleted partition's directory has been renamed to `marked`.
+    pub fn log_removed(&mut self, cx: &mut Context<'_>, marked: String) {
+        self.changing -= 1;
+        // What is left at the end of the process, the next start removes.
+        let _ = cx.shared.sweeper.send(marked);
+    }
+
+    /// Partitions of this shard without an open log: the directory is not clean with them.
+    pub fn unopened_logs(&self, cx: &Context<'_>) -> Vec<ClosedLog> {
+        let topics = cx.world.topics.ids().filter_map(|id| cx.world.topics.with_id(id));
+        let unopened = topics.flat_map(|topic| {
+            let places = topic.places.iter().zip(0..);
+            let unopened =
+                places.filter(|(place, _)| matches!(place, Place::Opening | Place::Failed));
+            unopened.map(|(_, index)| {
+                let of = TopicPartition { topic: topic.name.id, index };
+                let hint = self.opening.get(&of).map(|opening| opening.hint);
+                let hint = hint.unwrap_or_default();
+                let end = PartitionEnd::unopened(&topic.name.name, index, hint);
+                ClosedLog { end, clean: false, history: None }
+            })
+        });
+        unopened.collect()
+    }
+
+    /// What is known of logs that could not be opened, as far as it is not reported yet.
+    pub fn take_unreported(&mut self, cx: &Context<'_>) -> Vec<(TopicPartition, PartitionEnd)> {
+        let mut ends = Vec::new();
+        let untold = self.opening.iter_mut().filter(|(_, it)| it.failed_ms.is_some() && !it.told);
+        for (of, opening) in untold {
+            let Some(topic) = cx.world.topics.with_id(of.topic) else { continue };
+            opening.told = true;
+            ends.push((*of, PartitionEnd::unopened(&topic.name.name, of.index, opening.hint)));
+        }
+        ends
+    }
+}
+
+/// When a log that could not be opened is tried again: what the disk refused, it may grant later;
+/// nothing else mends itself.
+fn tried_again_from(error: &OpenError, now_ms: i64) -> i64 {
+    match error {
+        OpenError::Disk { .. } => now_ms,
+        _ => i64::MAX,
+    }
+}
+
+/// Opens a partition's log. A directory that a deleted topic of the same name left behind, because
+/// the disk refused to rename it, is set aside first, as it would be at a start.
+fn open_or_replace(
+    mut disk: BlockingDisk,
+    topic: &TopicName,
+    index: i32,
+    config: LogConfig,
+    hint: RecoveryHint,
+) -> Opened {
+    let dir = partition_dir(&topic.name, index);
+    match Log::open(&mut disk, &dir, config.clone(), hint, topic.id) {
+        Err(OpenError::TopicId { found, .. }) => {
+            let stray = datadir::stray_dir(&topic.name, index, random_uuid());
+            tracing::warn!(dir, found, stray, "a directory of another topic is set aside");
+            let renamed = disk.rename(dir.as_ref(), stray.as_ref());
+            renamed.map_err(|error| OpenError::Disk { path: dir.clone().into(), error })?;
+            Log::open(&mut disk, &dir, config, hint, topic.id)
+        }
+        opened => opened,
+    }
+}
+
+/// `is_offline`: the log is reopened after a failed write, which is expected to be cut off.
+fn log_recovery(dir: &str, report: &RecoveryReport, is_offline: bool) {
+    if let Some(cut) = report.cut.filter(|_| !is_offline) {
+        let (offset, bytes, reason) = (cut.offset, cut.bytes, cut.reason);
+        match report.is_loss() {
+            true => tracing::warn!(
+                partition = dir,
+                offset,
+                bytes,
+                ?reason,
+                "cut behind the last whole batch"
+            ),
+            false => tracing::info!(partition = dir, offset, bytes, ?reason, "cut unwritten space"),
+        }
+    }
+    if report.lost_below_recovery_point {
+        tracing::error!(partition = dir, "flushed records are gone: check the disk");
+    }
+    if !report.removed_segments.is_empty() {
+        let segments = &report.removed_segments;
+        tracing::error!(partition = dir, ?segments, "removed segments behind a corrupt batch");
+    }
+}

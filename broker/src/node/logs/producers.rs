@@ -1,0 +1,157 @@
+//! What the logs of a shard know of idempotent producers has a budget, and what they do about it
+//! once a minute is spread over time: expiry, and the snapshots that go with recovery points.
+//!
+//! Invariant: after each turn the tables of all logs together are within the budget. Only producers
+//! with an open transaction may go beyond it, and these are bounded by their coordinators' memory.
+
+use std::collections::VecDeque;
+
+use ringlog_machines::slab::Key;
+use ringlog_storage::producer::PRODUCER_BYTES;
+
+use crate::metrics::snapshot::MemoryUse;
+use crate::node::context::{Context, TICK};
+
+/// Producers that are looked at in one turn, so that none takes much longer than another.
+const LOOKS_PER_TURN: usize = 1024;
+/// Snapshots that are being taken at a time: each is a copy of its log's producers.
+const SNAPSHOTS_MAX: usize = 4;
+/// The share of its producers that a log gives up at a time, so that making room costs little for
+/// each.
+const EVICTED_SHARE: usize = 16;
+
+/// The state of eviction, expiry and snapshots.
+#[derive(Debug, Default)]
+pub struct ProducerUpkeep {
+    /// When the last round of checkpoints began, on the steady clock, milliseconds.
+    pub round_ms: i64,
+    /// How many forgotten ones the log has told.
+    evicted_told: u64,
+    /// Logs to make room next, in rotation.
+    to_evict: VecDeque<Key>,
+    /// Logs whose recovery point moves in this interval.
+    due: VecDeque<Key>,
+    /// How many of them may begin before the next tick.
+    due_now: usize,
+    /// Logs that are taking a snapshot of many producers.
+    encoding: Vec<Key>,
+}
+
+impl ProducerUpkeep {
+    /// What they take of the shard's memory.
+    pub fn memory(cx: &Context<'_>) -> MemoryUse {
+        let bytes = |count: usize| (count * PRODUCER_BYTES) as u64;
+        let (used, budget) =
+            (bytes(cx.logs.producers_count), bytes(cx.shared.config.producers_per_shard()));
+        MemoryUse { name: "producers", used, budget }
+    }
+
+    /// Whether the next turn has something to do here.
+    pub fn is_busy(&self) -> bool {
+        !self.encoding.is_empty() || (self.due_now > 0 && !self.due.is_empty())
+    }
+
+    /// Counts a log's producers after something was done with it.
+    pub fn count_producers(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let log = &mut hosted.partition.log;
+        cx.counters.producers_evicted += log.take_evicted_producers();
+        let count = log.producers().count();
+        let before = std::mem::replace(&mut hosted.producers_counted, count);
+        cx.logs.producers_count = cx.logs.producers_count + count - before;
+    }
+
+    /// A log that takes a snapshot goes on with it in the next turn.
+    pub fn note_encoding(&mut self, cx: &Context<'_>, slot: Key) {
+        let is_encoding =
+            cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot());
+        if is_encoding && !self.encoding.contains(&slot) {
+            self.encoding.push(slot);
+        }
+    }
+
+    /// Evicts the longest silent producers of the largest tables until the budget holds.
+    pub fn evict_producers(&mut self, cx: &mut Context<'_>) {
+        let budget = cx.shared.config.producers_per_shard();
+        let mut before_round = usize::MAX;
+        while cx.logs.producers_count > budget {
+            let Some(slot) = self.to_evict.pop_front() else {
+                if cx.logs.producers_count >= before_round {
+                    return;
+                }
+                before_round = cx.logs.producers_count;
+                let known = cx.logs.keys().filter(|slot| {
+                    cx.logs.get(*slot).is_some_and(|hosted| hosted.producers_counted > 0)
+                });
+                self.to_evict = known.collect();
+                continue;
+            };
+            let mean = cx.logs.producers_count / cx.logs.len().max(1);
+            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            let count = hosted.producers_counted;
+            if count >= mean {
+                hosted.partition.log.evict_producers(count.div_ceil(EVICTED_SHARE));
+            }
+            self.count_producers(cx, slot);
+        }
+    }
+
+    /// Every log's recovery point is to move up, one after the other during half of the interval:
+    /// each costs a flush, and all at once would hold up whoever writes.
+    fn begin_checkpoints(&mut self, cx: &Context<'_>) {
+        let evicted = cx.counters.producers_evicted;
+        let forgotten = evicted - std::mem::replace(&mut self.evicted_told, evicted);
+        if forgotten > 0 {
+            tracing::warn!(
+                forgotten,
+                "there is no memory for so many idempotent producers: the longest silent ones are \
+                 forgotten, and a batch that one of them sends again is appended twice; raise \
+                 --memory"
+            );
+        }
+        self.due = cx.logs.keys().collect();
+    }
+
+    /// Once a tick: begins a round of checkpoints when it is due, and lets the next logs begin.
+    pub fn tick(&mut self, cx: &Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        let interval_ms = cx.shared.config.defaults.log_flush_offset_checkpoint_interval_ms;
+        if now_ms - self.round_ms >= interval_ms {
+            self.round_ms = now_ms;
+            self.begin_checkpoints(cx);
+        }
+        let ticks = (interval_ms / 2 / TICK.as_millis() as i64).max(1) as usize;
+        self.due_now = cx.logs.len().div_ceil(ticks);
+    }
+
+    /// Once a turn: goes on with what is spread over turns.
+    pub fn step(&mut self, cx: &mut Context<'_>) {
+        let logs = &cx.logs;
+        let is_encoding = |slot: &Key| {
+            logs.get(*slot).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot())
+        };
+        self.encoding.retain(is_encoding);
+        for at in 0..self.encoding.len() {
+            cx.logs.touch(self.encoding[at]);
+        }
+        let now_ms = cx.core.wall_ms();
+        let mut looks = LOOKS_PER_TURN;
+        while looks > 0
+            && self.due_now > 0
+            && self.encoding.len() < SNAPSHOTS_MAX
+            && let Some(slot) = self.due.pop_front()
+        {
+            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            let log = &mut hosted.partition.log;
+            let is_through = log.expire_producers(now_ms, looks);
+            looks = looks.saturating_sub(1 + log.producers().count());
+            if !is_through {
+                self.due.push_front(slot);
+                break;
+            }
+            log.checkpoint();
+            self.due_now -= 1;
+            cx.logs.touch(slot);
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! One shard of the broker: the parts that run the state machines on a ring. This file wires them
+//! to the shard's loop.
+//!
+//! | part | owns |
+//! |--|--|
+//! | `clients` | connections, frames, backpressure |
+//! | `data` | produces, fetches and other requests for partitions, across shards |
+//! | `coordinators` | the group and transaction coordinators of this shard's partitions |
+//! | `controller` | the controller, on shard 0 |
+//! | `publish` | changes of metadata, applied to this shard |
+//! | `logs` | opening, checkpointing and closing logs |
+//! | `disk` | their reads and writes |
+//!
+//! `context.rs` is what they all work with; `parts.rs` routes between them.
+//!
+//! A produce request: `clients/frames.rs` → `Parts::request` → `data/produce.rs` (check, append) →
+//! `Parts::commit` at the end of the turn → `disk/writer.rs` → `Parts::commit` (acknowledge).
+
+mod clients;
+mod context;
+mod controller;
+mod coordinators;
+mod data;
+mod disk;
+mod event;
+mod limiter;
+mod logs;
+mod memory;
+mod message;
+mod outbox;
+mod parts;
+mod publish;
+mod shared;
+mod shutdown;
+mod snapshot;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_machines::metadata::Image;
+use ringlog_shard::buf::{Landing, ReadBuf};
+use ringlog_shard::{CloseReason, ConnId, Service, ShardId};
+
+use self::context::TICK;
+pub(crate) use self::context::random_uuid;
+pub(crate) use self::controller::{ControllerStart, METADATA_TOPIC_ID, append_batch};
+pub(crate) use self::disk::blocking::{BlockingDisk, carry_out, warn_if_left};
+pub(crate) use self::logs::lifecycle::OpenedLog;
+pub(crate) use self::memory::{LogMemory, PoolMemory};
+pub use self::message::Message;
+pub(crate) use self::shared::{ClosedShard, Shared};
+use self::shutdown::Shutdown;
+use crate::node::clients::Clients;
+use crate::node::context::{Common, Context};
+use crate::node::controller::LocalController;
+use crate::node::coordinators::Coordinators;
+use crate::node::message::ShardCore;
+use crate::node::parts::Parts;
+use crate::node::publish::Publisher;
+
+/// How soon the shard polls for what nobody signals: room on the bus, memory, file descriptors.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// What was opened for a shard before it runs.
+#[derive(Default)]
+pub(crate) struct Startup {
+    pub logs: Vec<OpenedLog>,
+    /// For shard 0.
+    pub controller: Option<ControllerStart>,
+}
+
+/// One shard of the broker.
+pub(crate) struct NodeShard {
+    common: Common,
+    clients: Clients,
+    parts: Parts,
+    startup: Startup,
+    shutdown: Shutdown,
+    next_tick: Option<Instant>,
+}
+
+impl NodeShard {
+    pub fn new(
+        shared: Arc<Shared>,
+        shard: usize,
+        image: Arc<Image>,
+        startup: Startup,
+    ) -> NodeShard {
+        let coordinators = Coordinators::new(&shared.config, image.applied.offset);
+        NodeShard {
+            common: Common::new(shared, shard, image),
+            clients: Clients::default(),
+            parts: Parts { coordinators, ..Parts::default() },
+            startup,
+            shutdown: Shutdown::default(),
+            next_tick: None,
+        }
+    }
+
+    /// Runs `step`, then delivers the events and replies that it has caused.
+    fn run(
+        &mut self,
+        core: &mut ShardCore,
+        step: impl FnOnce(&mut Context<'_>, &mut Clients, &mut Parts),
+    ) {
+        let cx = &mut self.common.context(core);
+        step(cx, &mut self.clients, &mut self.parts);
+        self.parts.deliver_events(cx);
+        self.clients.send_replies(cx);
+    }
+
+    /// Tells the loop when this shard has something to do even if nothing arrives.
+    fn schedule(&mut self, core: &mut ShardCore) {
+        let (cx, clients, parts) = (self.common.context(core), &self.clients, &self.parts);
+        let (now, is_serving) = (cx.core.now(), !cx.world.stopping);
+        let needs_tick = !is_serving
+            || clients.needs_tick()
+            || !cx.logs.is_empty()
+            || !parts.produces.is_empty()
+            || parts.lifecycle.has_unopened()
+            || cx.lines.is_withholding();
+        if self.next_tick.is_none() && needs_tick {
+            self.next_tick = Some(now + TICK);
+        }
+        let polls = cx.outbox.messages_held() > 0
+            || parts.writer.has_waiting_segments()
+            || (is_serving && clients.waits_for_memory());
+        let is_busy = is_serving && (clients.has_backlog() || parts.producers.is_busy());
+        let soon = [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL)];
+        let later = [parts.deadline(&cx), self.next_tick];
+        cx.core.wake_at(soon.into_iter().chain(later).flatten().min());
+    }
+}
+
+impl Service for NodeShard {
+    type Message = Message;
+
+    fn start(&mut self, core: &mut ShardCore) {
+        let Startup { logs, controller } = std::mem::take(&mut self.startup);
+        self.run(core, |cx, _, parts| {
+            cx.disk.handles.reserve(cx.shared, logs.len());
+            parts.producers.round_ms = cx.core.steady_ms();
+            Publisher::start(cx);
+            logs.into_iter().for_each(|log| parts.lifecycle.adopt(cx, log));
+            if let Some(ControllerStart { controller, log, pool, ends }) = controller {
+                parts.checkpoints.begin(ends);
+                parts.controller = Some(LocalController::start(cx, controller, log, pool));
+            }
+            parts.deliver_events(cx);
+            parts.coordinators.load_opened(cx);
+        });
+    }
+
+    fn accepted(&mut self, core: &mut ShardCore, conn: ConnId, _: usize, peer: SocketAddr) -> bool {
+        self.clients.accepted(&mut self.common.context(core), conn, peer)
+    }
+
+    fn received(&mut self, core: &mut ShardCore, conn: ConnId, bytes: &[u8]) {
+        self.run(core, |cx, clients, parts| clients.received(cx, parts, conn, bytes));
+    }
+
+    fn landed(&mut self, core: &mut ShardCore, conn: ConnId, landing: Landing) {
+        self.run(core, |cx, clients, parts| clients.landed(cx, parts, conn, landing));
+    }
+
+    fn drained(&mut self, core: &mut ShardCore, conn: ConnId) {
+        self.run(core, |cx, clients, parts| clients.on_drained(cx, parts, conn));
+    }
+
+    fn closed(&mut self, core: &mut ShardCore, conn: ConnId, why: CloseReason) {
+        self.run(core, |cx, clients, parts| {
+            clients.closed(cx, conn, why);
+            parts.fetches.disconnected(cx, conn);
+            parts.offsets.disconnected(conn);
+        });
+    }
+
+    fn disk_done(
+        &mut self,
+        core: &mut ShardCore,
+        token: u64,
+        result: io::Result<u32>,
+        buffer: Option<ReadBuf>,
+    ) {
+        self.run(core, |cx, _, parts| parts.disk_done(cx, token, result, buffer));
+    }
+
+    fn message(&mut self, core: &mut ShardCore, from: ShardId, message: Message) {
+        self.run(core, |cx, clients, parts| match message {
+            Message::Stop => Shutdown::begin(cx, clients, parts),
+            Message::Snapshot { detail, to } => {
+                // The HTTP thread may have given up waiting.
+                let _ = to.send(snapshot::snapshot(cx, clients, parts, detail));
+            }
+            message => parts.message(cx, from.index(), message),
+        });
+    }
+
+    fn timer(&mut self, core: &mut ShardCore) {
+        self.run(core, |cx, _, parts| parts.timer(cx));
+        if self.next_tick.take_if(|at| *at <= core.now()).is_some() {
+            self.run(core, |cx, clients, parts| {
+                clients.tick(cx);
+                parts.tick(cx);
+            });
+        }
+    }
+
+    fn turn_end(&mut self, core: &mut ShardCore) {
+        self.run(core, |cx, clients, parts| {
+            clients.rotate(cx, parts);
+            parts.coordinators.load_opened(cx);
+            parts.producers.step(cx);
+            parts.commit(cx);
+            clients.send_replies(cx);
+            // The commit may have freed memory and descriptors that others wait for.
+            parts.writer.open_waiting_segments(cx);
+            clients.resume_stalled(cx, parts);
+            clients.resume_inputs(cx, parts);
+            parts.commit(cx);
+            parts.producers.evict_producers(cx);
+            cx.outbox.flush(cx.core);
+            cx.logs.trim_cache(cx.core, clients.landings());
+        });
+        let cx = &mut self.common.context(core);
+        if cx.world.stopping {
+            self.shutdown.try_to_finish(cx, &self.clients, &mut self.parts);
+        }
+        self.schedule(core);
+    }
+}

@@ -1,0 +1,381 @@
+//! Routes requests, messages, completions and events to the parts that own them. It decides
+//! nothing itself.
+
+use std::io;
+use std::time::Instant;
+
+use ringlog_machines::metadata::request::ControlAnswer;
+use ringlog_machines::partition::{Advanced, WaitsFor};
+use ringlog_machines::slab::{Key, Slab};
+use ringlog_shard::buf::{Landing, ReadBuf, Slice};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::{fetch, produce};
+
+use crate::api;
+use crate::api::dispatch::dispatch;
+use crate::api::outcome::{ControllerCall, Respond};
+use crate::api::partitions::Answer;
+use crate::api::{Outcome, ReplyTo, Request};
+use crate::node::context::Context;
+use crate::node::controller::LocalController;
+use crate::node::coordinators::Coordinators;
+use crate::node::coordinators::calls::CoordinatorCalls;
+use crate::node::data::fetch::Fetches;
+use crate::node::data::offsets::OffsetLookups;
+use crate::node::data::produce::{Produces, fail_unacked};
+use crate::node::data::queries::Queries;
+use crate::node::disk::read::{ColdRead, ReadFor, ReadOwner};
+use crate::node::disk::reader::DiskReader;
+use crate::node::disk::state::DiskWork;
+use crate::node::disk::writer::DiskWriter;
+use crate::node::event::Event;
+use crate::node::logs::checkpoints::Checkpoints;
+use crate::node::logs::lifecycle::Lifecycle;
+use crate::node::logs::producers::ProducerUpkeep;
+use crate::node::message::{Answered, Completion, ControllerCaller, CoordinatorCaller, Message};
+use crate::node::publish::Publisher;
+
+/// The parts of a shard behind its connections.
+#[derive(Default)]
+pub struct Parts {
+    pub produces: Produces,
+    pub fetches: Fetches,
+    pub offsets: OffsetLookups,
+    pub queries: Queries,
+    pub coordinators: Coordinators,
+    pub coordinator_calls: CoordinatorCalls,
+    /// On shard 0 only.
+    pub controller: Option<LocalController>,
+    /// Clients' requests that wait for the controller.
+    pub controller_calls: Slab<(ReplyTo, Respond<ControlAnswer>)>,
+    pub publisher: Publisher,
+    pub lifecycle: Lifecycle,
+    pub checkpoints: Checkpoints,
+    pub producers: ProducerUpkeep,
+    pub writer: DiskWriter,
+    pub reader: DiskReader,
+    /// A buffer for one log's commit; only its capacity is kept.
+    pub advanced: Advanced,
+}
+
+impl Parts {
+    /// Handles a client's request; its reply comes through the outbox, now or later. `landed` has
+    /// the records of a produce that were received apart. Returns how many bytes were decompressed.
+    pub fn request(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &Request<'_>,
+        landed: Option<Landing>,
+    ) -> usize {
+        const PRODUCE: i16 = produce::API.key;
+        const FETCH: i16 = fetch::API.key;
+        let (to, mut decompressed) = (request.reply_to(), 0);
+        match request.api.key {
+            PRODUCE => match api::produce::parse(request) {
+                Ok(view) => decompressed = self.produces.begin(cx, request, &view, landed),
+                Err(outcome) => self.carry_out(cx, to, outcome),
+            },
+            FETCH => match api::fetch::parse(request) {
+                Ok(view) => self.fetches.begin(cx, to, &view),
+                Err(outcome) => self.carry_out(cx, to, outcome),
+            },
+            _ => self.carry_out(cx, to, dispatch(cx.world, request)),
+        }
+        self.deliver_events(cx);
+        decompressed
+    }
+
+    fn carry_out(&mut self, cx: &mut Context<'_>, to: ReplyTo, outcome: Outcome) {
+        match outcome {
+            Outcome::Reply(reply) => cx.reply(to, reply),
+            Outcome::Close(why) => cx.close(to.conn, why),
+            Outcome::AskCoordinators(call) => self.coordinator_calls.begin(cx, to, call),
+            Outcome::AskPartitions(call) => {
+                self.queries.begin(cx, &mut self.coordinators, to, call)
+            }
+            Outcome::FindOffsets(asks, respond) => self.offsets.begin(cx, to, asks, respond),
+            Outcome::AskController(ControllerCall { ask, bytes, respond }) => {
+                let key = self.controller_calls.insert((to, respond));
+                cx.ask_controller(ControllerCaller::Client(key), ask, bytes);
+            }
+            Outcome::TakeProducerId(respond) => {
+                self.coordinators.producer_ids.serve(cx, (to, respond))
+            }
+        }
+    }
+
+    /// Group commit, at the end of a turn: every log that was touched acknowledges what has become
+    /// durable and submits what is new. Messages of this shard to itself are delivered on the way.
+    pub fn commit(&mut self, cx: &mut Context<'_>) {
+        loop {
+            self.deliver_events(cx);
+            self.publisher.report(cx, &self.lifecycle, &self.checkpoints);
+            if let Some(message) = cx.outbox.local.pop_front() {
+                self.message(cx, cx.world.shard, message);
+            } else if let Some(slot) = cx.logs.next_dirty() {
+                self.commit_log(cx, slot);
+            } else if let Some(slot) = self.writer.throttle.next(cx.core.now()) {
+                self.writer.submit(cx, slot);
+            } else {
+                break;
+            }
+        }
+        if !cx.shared.flush_gate.is_writing() {
+            self.writer.start_flushes(cx);
+        }
+    }
+
+    fn commit_log(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let mut advanced = std::mem::take(&mut self.advanced);
+        hosted.partition.advance(&mut advanced);
+        self.notify(cx, slot, &mut advanced);
+        self.advanced = advanced;
+        match &mut self.controller {
+            Some(controller) if cx.logs.metadata == Some(slot) => controller.progress(cx),
+            _ => self.coordinators.progress(cx, slot),
+        }
+        if !self.writer.throttle.must_wait(cx, slot) {
+            self.writer.submit(cx, slot);
+        }
+        self.producers.count_producers(cx, slot);
+        self.producers.note_encoding(cx, slot);
+        self.lifecycle.after_commit(cx, slot);
+    }
+
+    /// Tells those who wait for the partition in `slot`.
+    fn notify(&mut self, cx: &mut Context<'_>, slot: Key, advanced: &mut Advanced) {
+        // Consumers first: a record that is acknowledged can be read, on any connection.
+        self.fetches.notify(cx, advanced);
+        for (waiter, error) in advanced.acknowledged.drain(..) {
+            match waiter.what {
+                WaitsFor::Produce => self.produces.acknowledged(cx, slot, waiter, error),
+                WaitsFor::Marker => {
+                    let result = if error.is_none() { Ok(Answer::Written) } else { Err(error) };
+                    let answer = Answered { entry: waiter.entry, result };
+                    self.queries.answered(cx, &mut self.coordinators, waiter.request, [answer]);
+                }
+            }
+        }
+    }
+
+    /// A message from shard `from`, or from a helper thread.
+    pub fn message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
+        let Parts { produces, fetches, offsets, queries, coordinators, lifecycle, .. } = self;
+        match message {
+            Message::Produce { on_behalf, version, transactional_id, parts } => {
+                produces.serve_shard(cx, from, on_behalf, (version, transactional_id), parts);
+            }
+            Message::Produced { request, results } => produces.produced(cx, request, results),
+            Message::UnackedFailed { conn, error } => fail_unacked(cx, conn, error),
+            Message::Fetch(part) => fetches.serve_shard(cx, from, part),
+            Message::Fetched { request, pass, results } => {
+                fetches.fetched(cx, request, pass, results);
+            }
+            Message::Wake { request } => fetches.wake_fetch(cx, request),
+            Message::Moved { session, places } => fetches.session_moved(cx, session, &places),
+            Message::Offsets { request, asks, wanted } => {
+                offsets.serve_shard(cx, from, (request, wanted), asks);
+            }
+            Message::OffsetsFound { request, results } => {
+                offsets.offsets_found(cx, request, results);
+            }
+            Message::Ask { request, asks } => {
+                queries.serve_shard(cx, coordinators, from, request, &asks);
+            }
+            Message::Answers { request, answers } => {
+                queries.answered(cx, coordinators, request, answers);
+            }
+            Message::Coordinate { caller, of, ask } => {
+                coordinators.asked(cx, from, caller, of, ask);
+            }
+            Message::Coordinated { caller, answer } => match caller {
+                CoordinatorCaller::Client(key, entry) => {
+                    self.coordinator_calls.answered(cx, key, entry, answer);
+                }
+                CoordinatorCaller::Produce(key) => produces.transaction_verified(cx, key, answer),
+                CoordinatorCaller::OffsetCommit(key) => {
+                    coordinators.offsets_verified(cx, key, answer);
+                }
+            },
+            Message::Control { caller, ask, bytes } => {
+                if let Some(controller) = &mut self.controller {
+                    controller.asked(cx, from, caller, ask, bytes);
+                }
+            }
+            Message::Controlled { caller, answer } => self.controlled(cx, caller, answer),
+            Message::Image(image) => {
+                self.publisher.apply(cx, image, lifecycle, &mut self.checkpoints, coordinators);
+            }
+            Message::Applied { offset } => {
+                if let Some(controller) = &mut self.controller {
+                    controller.image_applied(cx, from, offset);
+                }
+            }
+            Message::RecoveryPoints(ends) => self.checkpoints.reported(ends),
+            Message::Completed(completion) => self.completed(cx, *completion),
+            Message::Snapshot { .. } | Message::Stop => {
+                unreachable!("these are for the whole node")
+            }
+        }
+    }
+
+    fn controlled(
+        &mut self,
+        cx: &mut Context<'_>,
+        caller: ControllerCaller,
+        answer: ControlAnswer,
+    ) {
+        match caller {
+            ControllerCaller::Client(key) => {
+                if let Some(client) = self.controller_calls.remove(key) {
+                    cx.respond(client, answer);
+                }
+            }
+            ControllerCaller::ProducerIds => self.coordinators.producer_ids.refilled(cx, answer),
+            ControllerCaller::FailedLog(slot) => self.lifecycle.led_again(cx, slot, answer),
+        }
+    }
+
+    fn completed(&mut self, cx: &mut Context<'_>, completion: Completion) {
+        match completion {
+            Completion::LogOp { token, job, result } => {
+                self.writer.blocking_done(cx, token, job, result);
+            }
+            Completion::Read(read, result) => {
+                self.reader.blocking_read_done(cx, read, result);
+                while let Some(read) = self.reader.next_search() {
+                    self.search(cx, read);
+                }
+            }
+            Completion::AbortedIndex { whose, slot, step, bytes } => {
+                self.fetches.aborted_came(cx, whose, slot, step, bytes);
+            }
+            Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
+            Completion::LogRemoved(marked) => self.lifecycle.log_removed(cx, marked),
+            Completion::CheckpointsWritten(result) => self.checkpoints.written(cx, result),
+            Completion::VolumeMeasured(key, answer) => {
+                self.queries.answered(cx, &mut self.coordinators, key, [answer]);
+            }
+        }
+    }
+
+    /// An operation on the ring has ended.
+    pub fn disk_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: u64,
+        result: io::Result<u32>,
+        buffer: Option<ReadBuf>,
+    ) {
+        match cx.disk.in_flight.remove(Key::from_u64(token)) {
+            Some(DiskWork::Log(op)) => self.writer.ring_done(cx, op, result),
+            Some(DiskWork::WriteBack { slot, file }) => {
+                self.writer.write_back_done(cx, slot, file, result);
+            }
+            Some(DiskWork::Read { by, bytes, begun }) => {
+                let now = cx.core.now();
+                cx.counters.disk_ended(begun, now, result.as_ref().ok().copied().map(u64::from));
+                cx.disk.read_throttle.ended(now, now - begun.at, bytes);
+                self.resume_reads(cx);
+                match by {
+                    ReadOwner::Asking(read) => self.reader.read_done(cx, read, result, buffer),
+                    ReadOwner::Ahead(key) => self.reader.ahead_came(cx, key, result, buffer),
+                }
+            }
+            None => tracing::error!(token, "a disk operation ended that nobody began"),
+        }
+    }
+
+    /// Delivers the parts' events to each other until none is left.
+    pub fn deliver_events(&mut self, cx: &mut Context<'_>) {
+        while let Some(event) = cx.outbox.events.pop_front() {
+            match event {
+                Event::Advanced(slot, mut advanced) => self.notify(cx, slot, &mut advanced),
+                Event::LogOpened(slot) => self.coordinators.log_opened(slot),
+                Event::LogLost(slot) => self.coordinators.unload(cx, slot),
+                Event::Read(read) => self.reader.start_read(cx, read),
+                Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
+                Event::Search(read) => self.search(cx, read),
+                Event::SearchDone { request, at, found } => {
+                    self.offsets.offset_search_done(cx, request, at, Ok(found));
+                }
+                Event::WriteMarkers(coordinator, markers) => {
+                    self.queries.write_markers(cx, &mut self.coordinators, coordinator, markers);
+                }
+                Event::OutOfDescriptors => self.lifecycle.outages.out_of_descriptors(cx.core.now()),
+            }
+        }
+    }
+
+    fn read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        purpose: ReadFor,
+        slices: Result<Vec<Slice>, ErrorCode>,
+    ) {
+        match purpose {
+            ReadFor::Fetch { request, pass, at, .. } => {
+                self.fetches.fetch_read_done(cx, (request, pass, at), slices);
+            }
+            ReadFor::Load { slot, incarnation, from, .. } => {
+                self.coordinators.load_read_done(cx, (slot, incarnation), from, slices);
+            }
+            ReadFor::Offsets { request, at, .. } => {
+                // What it looks for is not told in slices: none means that there was no memory.
+                // Clients of every version ask again for this code.
+                let found = slices.and(Err(ErrorCode::LeaderNotAvailable));
+                self.offsets.offset_search_done(cx, request, at, found);
+            }
+        }
+    }
+
+    fn search(&mut self, cx: &mut Context<'_>, read: ColdRead) {
+        match read.purpose {
+            ReadFor::Offsets { request, .. } if self.offsets.is_wanted(request) => {
+                self.reader.search(cx, read);
+            }
+            purpose => self.read_done(cx, purpose, Err(ErrorCode::NetworkException)),
+        }
+    }
+
+    fn resume_reads(&mut self, cx: &mut Context<'_>) {
+        self.reader.resume(cx, |purpose| match *purpose {
+            ReadFor::Fetch { request, .. } => self.fetches.contains(request),
+            ReadFor::Offsets { request, .. } => self.offsets.contains(request),
+            ReadFor::Load { slot, incarnation, .. } => {
+                self.coordinators.incarnation_of(slot) == Some(incarnation)
+            }
+        });
+    }
+
+    /// When [`Parts::timer`] or [`Parts::commit`] has something to do.
+    pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        let requests = [self.fetches.deadline(), self.coordinators.deadline(cx)];
+        let disk = [cx.disk.read_throttle.resumes_at(), self.writer.throttle.resumes_at()];
+        requests.into_iter().chain(disk).flatten().min()
+    }
+
+    /// Does what is due.
+    pub fn timer(&mut self, cx: &mut Context<'_>) {
+        self.fetches.timer(cx);
+        self.coordinators.timer(cx);
+        if cx.disk.read_throttle.end_pause(cx.core.now()) {
+            self.resume_reads(cx);
+        }
+    }
+
+    /// Housekeeping, once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.produces.expire(cx);
+        self.writer.tick(cx);
+        self.producers.tick(cx);
+        Checkpoints::report(cx, self.lifecycle.take_unreported(cx));
+        self.checkpoints.write(cx);
+        self.coordinators.tick(cx);
+        self.lifecycle.reopen_failed_logs(cx);
+        self.lifecycle.outages.tick(cx);
+        cx.disk.read_ahead.expire(cx.core.now());
+        cx.lines.report();
+    }
+}

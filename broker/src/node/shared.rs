@@ -1,0 +1,63 @@
+//! What all shards of a process share. Nothing in it is locked on the data path.
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex};
+
+use ringlog_machines::datadir::PartitionEnd;
+use ringlog_machines::metadata::Controller;
+use ringlog_machines::partition::TopicPartition;
+use ringlog_shard::fs::{DataDir, Volume};
+use ringlog_storage::Log;
+use ringlog_storage::producer::ProducerHistory;
+
+use crate::config::Config;
+use crate::connections::Connections;
+use crate::node::disk::flush_gate::FlushGate;
+use crate::node::memory::LogMemory;
+use crate::offline::Offline;
+
+/// The state of the process.
+pub struct Shared {
+    /// The configuration.
+    pub config: Config,
+    /// The data directory.
+    pub data: DataDir,
+    /// What it is on, from before the first write: it tells of all that failed since.
+    pub volume: Arc<Volume>,
+    /// Whether its file system allocates space ahead (fallocate).
+    pub allocates: bool,
+    /// The connections of all shards, and their limits.
+    pub connections: Connections,
+    /// How many shards are short of memory.
+    pub short_shards: AtomicUsize,
+    /// Keeps direct writes and flushes apart.
+    pub flush_gate: FlushGate,
+    /// The partitions that take no writes.
+    pub offline: Arc<Offline>,
+    /// How many shards may still have records for others: none is through with a stop before that.
+    pub answering: AtomicUsize,
+    /// Directories that nobody uses any more go to a thread that removes them.
+    pub sweeper: Sender<String>,
+    /// Each shard adds what it leaves behind.
+    pub closed: Mutex<Vec<ClosedShard>>,
+}
+
+/// What a shard leaves behind when it stops.
+pub struct ClosedShard {
+    /// Its partitions.
+    pub logs: Vec<ClosedLog>,
+    /// The controller and its log, from shard 0.
+    pub controller: Option<(Controller, Log<LogMemory>)>,
+}
+
+/// One log that was closed, or could not be.
+#[derive(Clone, Debug)]
+pub struct ClosedLog {
+    /// What the checkpoints shall say of it.
+    pub end: PartitionEnd,
+    /// Whether everything is on disk as a clean stop leaves it.
+    pub clean: bool,
+    /// What its producer snapshot leaves out.
+    pub history: Option<(TopicPartition, ProducerHistory)>,
+}

@@ -1,0 +1,98 @@
+//! The clean stop of a shard: no new requests, replies to those in flight, then closed logs.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use ringlog_machines::slab::Key;
+
+use crate::node::clients::Clients;
+use crate::node::context::Context;
+use crate::node::controller::LocalController;
+use crate::node::logs::closing::close_logs;
+use crate::node::logs::table::Hosted;
+use crate::node::message::Message;
+use crate::node::parts::Parts;
+use crate::node::shared::ClosedShard;
+
+/// How long a stop waits for clients to take their answers.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// How far a shard is that stops.
+#[derive(Debug, Default)]
+pub struct Shutdown {
+    /// None of its clients waits for a produce any more, and none will.
+    has_answered: bool,
+    waits_until: Option<Instant>,
+    is_done: bool,
+}
+
+impl Shutdown {
+    /// The process is to end: nothing new is begun.
+    pub fn begin(cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
+        if std::mem::replace(&mut cx.world.stopping, true) {
+            return;
+        }
+        parts.fetches.stop(cx);
+        parts.coordinators.unload_all(cx);
+        clients.connections().for_each(|conn| cx.core.pause(conn));
+        for slot in cx.logs.keys().collect::<Vec<_>>() {
+            cx.logs.touch(slot);
+        }
+    }
+
+    /// Once its clients have their answers, no other shard hears of records from this one. The last
+    /// one to get there tells the others, who may wait for nothing else.
+    fn note_answered(&mut self, cx: &mut Context<'_>) {
+        if std::mem::replace(&mut self.has_answered, true) {
+            return;
+        }
+        if cx.shared.answering.fetch_sub(1, Ordering::AcqRel) == 1 {
+            let shard = cx.world.shard;
+            for other in (0..cx.shared.config.shards).filter(|&it| it != shard) {
+                cx.post(other, Message::Stop);
+            }
+        }
+    }
+
+    /// Once nothing is in flight: closes every log, leaves word of it, and ends the shard.
+    pub fn try_to_finish(&mut self, cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
+        let busy = |slot: Key| {
+            let writes = |it: &Hosted| it.waits_to_write || it.partition.log.ops_in_flight() > 0;
+            cx.logs.get(slot).is_some_and(writes)
+        };
+        let idle =
+            !cx.logs.has_dirty() && !parts.publisher.is_applying() && !cx.logs.keys().any(busy);
+        if parts.produces.is_empty() {
+            self.note_answered(cx);
+        }
+        // Clients that wait for an answer get it: an acknowledgement that is lost costs them a
+        // retry. One that does not read is waited for no longer than this.
+        let deadline = *self.waits_until.get_or_insert(cx.core.now() + STOP_WAIT_MAX);
+        let unsent = cx.shared.answering.load(Ordering::Acquire) > 0
+            || cx.outbox.messages_held() > 0
+            || clients.connections().any(|conn| cx.core.queued_bytes(conn) > 0);
+        let unsent = unsent && cx.core.now() < deadline;
+        if !idle || unsent || self.is_done {
+            return;
+        }
+        self.is_done = true;
+        let mut closed = ClosedShard { logs: Vec::new(), controller: None };
+
+        let mut metadata_log = None;
+        let mut logs = Vec::new();
+        for slot in cx.logs.keys().collect::<Vec<_>>() {
+            let Some(hosted) = cx.logs.remove(slot) else { continue };
+            if Some(slot) == cx.logs.metadata {
+                metadata_log = Some(hosted.partition.log);
+            } else {
+                logs.push(hosted);
+            }
+        }
+        closed.logs = close_logs(cx.shared, logs);
+        closed.logs.extend(parts.lifecycle.unopened_logs(cx));
+        closed.controller =
+            parts.controller.take().map(LocalController::into_machine).zip(metadata_log);
+        cx.shared.closed.lock().expect("no shard panics while it holds this").push(closed);
+        cx.core.stop();
+    }
+}

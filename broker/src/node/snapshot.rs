@@ -1,0 +1,179 @@
+//! Collects the figures of all parts of a shard for `/metrics` and `/health`.
+//!
+//! Invariant: a topic's counts stand with the partition where that is open here, so that the hot
+//! path adds to what it has in hand; what cannot stand there is kept apart until the topic goes.
+
+use std::collections::HashMap;
+
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
+use ringlog_wire::Uuid;
+
+use crate::metrics::snapshot::{Figures, MemoryUse};
+use crate::metrics::{Detail, PartitionFigures, Snapshot, TopicCounters, TopicFigures};
+use crate::node::clients::Clients;
+use crate::node::context::Context;
+use crate::node::disk::read::READING_SHARE;
+use crate::node::logs::outages::Outages;
+use crate::node::logs::producers::ProducerUpkeep;
+use crate::node::logs::table::cache_bytes_max;
+use crate::node::parts::Parts;
+
+/// The health of this shard, and its figures if `detail` asks for them.
+pub fn snapshot(
+    cx: &mut Context<'_>,
+    clients: &Clients,
+    parts: &mut Parts,
+    detail: Detail,
+) -> Snapshot {
+    let (mut logs_opening, mut logs_failed) = (0, 0);
+    let (mut logs_lost, mut logs_open) = (0, 0);
+    for id in cx.world.topics.ids() {
+        let Some(topic) = cx.world.topics.with_id(id) else { continue };
+        for place in &topic.places {
+            match place {
+                Place::Opening => logs_opening += 1,
+                Place::Failed => logs_failed += 1,
+                // It is opened anew in a moment; until then it serves nobody.
+                Place::Open(slot) if is_failed(cx, *slot) => {
+                    logs_failed += 1;
+                    let log = cx.logs.get(*slot).map(|hosted| &hosted.partition.log);
+                    let failure = log.and_then(|log| log.failure());
+                    let is_lost = failure.is_some_and(|failure| failure.is_flush());
+                    *(if is_lost { &mut logs_lost } else { &mut logs_open }) += 1;
+                }
+                Place::Open(_) => logs_open += 1,
+                Place::Remote(_) => {}
+            }
+        }
+    }
+    let image = &cx.world.image;
+    let controller = parts.controller.as_ref().map(|controller| controller.figures(image));
+    let figures = match detail {
+        Detail::Health => None,
+        Detail::All { partitions_max } => {
+            let mut figures = figures(cx, clients, parts, partitions_max);
+            figures.partitions_offline += logs_opening + logs_failed;
+            Some(Box::new(figures))
+        }
+    };
+    let (shard, stopping) = (cx.world.shard, cx.world.stopping);
+    Snapshot {
+        shard,
+        stopping,
+        logs_opening,
+        logs_failed,
+        logs_lost,
+        logs_open,
+        offline: parts.lifecycle.outages.offline_partitions(cx),
+        controller,
+        figures,
+    }
+}
+
+fn is_failed(cx: &Context<'_>, slot: Key) -> bool {
+    cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_failed())
+}
+
+fn figures(
+    cx: &mut Context<'_>,
+    clients: &Clients,
+    parts: &mut Parts,
+    partitions_max: usize,
+) -> Figures {
+    let counters = &cx.counters;
+    let mut figures = Figures {
+        core: cx.core.stats(),
+        apis: counters.apis.clone(),
+        errors: counters.errors.clone(),
+        disk: counters.disk.to_vec(),
+        connections_opened: counters.connections_opened,
+        connections_closed: counters.connections_closed,
+        connections_refused: counters.connections_refused.to_vec(),
+        connections_stalled: clients.stalled_count(),
+        requests_waiting: clients.requests_in_flight(),
+        messages_held: cx.outbox.messages_held(),
+        memory: Vec::new(),
+        log_failures: counters.log_failures,
+        producers_evicted: counters.producers_evicted,
+        partitions_online: 0,
+        partitions_offline: 0,
+        topics: Vec::new(),
+        gone: counters.gone,
+        partitions: Vec::new(),
+    };
+    let cached = walk_logs(cx, &parts.lifecycle.outages, &mut figures, partitions_max);
+    figures.memory = memory(cx, clients, parts, cached);
+    figures
+}
+
+/// Adds the figures of every log; says how many bytes of chunks are cache.
+fn walk_logs(
+    cx: &Context<'_>,
+    outages: &Outages,
+    figures: &mut Figures,
+    partitions_max: usize,
+) -> u64 {
+    let metadata = cx.logs.metadata;
+    let mut cached = 0;
+    let mut by_topic: HashMap<Uuid, TopicCounters> = cx.counters.apart.clone();
+    for slot in cx.logs.keys().filter(|slot| Some(*slot) != metadata) {
+        let Some(hosted) = cx.logs.get(slot) else { continue };
+        let partition = &hosted.partition;
+        cached += partition.log.clean_bytes();
+        if hosted.deleted {
+            figures.gone.add(&hosted.counts);
+            continue;
+        }
+        by_topic.entry(hosted.of.topic).or_default().add(&hosted.counts);
+        if partition.log.is_failed() || outages.contains(hosted.of) {
+            figures.partitions_offline += usize::from(!partition.log.is_failed());
+            continue;
+        }
+        figures.partitions_online += 1;
+        if figures.partitions.len() < partitions_max {
+            figures.partitions.push(PartitionFigures {
+                topic: partition.topic.clone(),
+                index: partition.index,
+                end_offset: partition.log.end_offset(),
+                start_offset: partition.log.log_start_offset(),
+                size_bytes: partition.log.size_bytes(),
+                segments: partition.log.segments_count(),
+            });
+        }
+    }
+    for (id, counters) in by_topic {
+        match cx.world.topics.with_id(id) {
+            Some(topic) => {
+                figures.topics.push(TopicFigures { name: topic.name.clone(), counters });
+            }
+            None => figures.gone.add(&counters),
+        }
+    }
+    cached
+}
+
+fn memory(
+    cx: &mut Context<'_>,
+    clients: &Clients,
+    parts: &mut Parts,
+    cached: u64,
+) -> Vec<MemoryUse> {
+    let share = |name, used, budget| MemoryUse { name, used, budget };
+    let (used, budget) = (cx.core.pool().used_bytes() as u64, cx.core.pool().budget_bytes() as u64);
+    let reading = cx.core.pool().reading_bytes() as u64;
+    let mut memory = vec![
+        share("frames", clients.input_held(cx) as u64, clients.input_budget(cx) as u64),
+        share("chunks", used, budget),
+        share("tail_cache", cached, cache_bytes_max(cx.core.pool()) as u64),
+        share("reads", reading, budget / READING_SHARE as u64),
+        parts.produces.bus_memory(&cx.shared.config),
+        ProducerUpkeep::memory(cx),
+        parts.coordinator_calls.memory(&cx.shared.config),
+    ];
+    if let Some(controller) = parts.controller.as_mut() {
+        let (used, budget) = controller.memory();
+        memory.push(share("metadata_log", used, budget));
+    }
+    memory
+}
