@@ -499,7 +499,8 @@ fn rule_29_a_producer_that_is_silent_for_long_is_forgotten() {
     client.append(&topic, 0, idempotent(31, 2, 0, 1));
     let gap = client.produce(&topic, 0, idempotent(31, 2, 9, 1));
     assert_eq!(gap.error_code, ErrorCode::OutOfOrderSequenceNumber);
-    std::thread::sleep(Duration::from_millis(300));
+    // A producer is kept for ten checks, which are a second apart at least.
+    std::thread::sleep(Duration::from_secs(8));
     // Rule 26 of `wire/PROTOCOL.md`: nothing is known of it, so any sequence and any epoch is its
     // first.
     eventually("it is forgotten", || {

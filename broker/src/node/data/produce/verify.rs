@@ -222,8 +222,6 @@ fn acks_of(on_behalf: ProduceFor) -> Acks {
 
 #[cfg(test)]
 mod tests {
-    use ringlog_wire::batch::{BatchBuilder, BatchOptions};
-
     use super::*;
 
     #[test]
