@@ -179,10 +179,10 @@ fn rule_73_version_10_names_topics_by_their_ids() {
     bench.topics.0.insert("a".to_owned(), (uuid(3), 4));
     assert_eq!(fetch(&mut bench, uuid(3)), (-1, None));
     assert_eq!(bench.fetch("a", &[0], true), [(-1, None)], "nor does it show by name");
-    // By ids, topics that are no more cannot be told of.
+    // Topics that were deleted are left out, by id and by name.
     bench.topics.0.remove("a");
     assert_eq!(fetch_all(&mut bench, 10).topics, []);
-    assert_eq!(fetch_all(&mut bench, 9).topics.len(), 1);
+    assert_eq!(fetch_all(&mut bench, 9).topics, []);
 }
 
 #[test]
