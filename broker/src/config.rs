@@ -15,7 +15,7 @@ use clap::{Args, ValueEnum};
 pub use origin::Origins;
 use ringlog_machines::defaults::BrokerDefaults;
 use ringlog_machines::metadata::no_effect;
-use ringlog_machines::metadata::topic_config::{DURABILITY, Surroundings};
+use ringlog_machines::metadata::topic_config::{ConfigSources, DURABILITY};
 use ringlog_machines::rules;
 use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
@@ -407,7 +407,7 @@ impl Config {
     }
 
     /// The settings of a log of `topic`.
-    pub fn log_config(&self, around: Surroundings<'_>, topic: &str) -> LogConfig {
+    pub fn log_config(&self, around: ConfigSources<'_>, topic: &str) -> LogConfig {
         LogConfig {
             producers_max: self.producers_per_shard(),
             ..rules::log_config(around, &self.defaults, topic)

@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringlog_machines::metadata::config_value::{parse_overrides, trim};
-use ringlog_machines::metadata::topic_config::Surroundings;
+use ringlog_machines::metadata::topic_config::ConfigSources;
 
 use crate::metrics::Refused;
 
@@ -63,7 +63,7 @@ impl Connections {
     }
 
     /// Applies the dynamic broker settings to new connections; open ones stay.
-    pub fn reconfigure(&self, around: Surroundings<'_>) {
+    pub fn reconfigure(&self, around: ConfigSources<'_>) {
         let number = |name| trim(around.dynamic_value(name)?).parse().ok();
         let overrides = around.dynamic_value("max.connections.per.ip.overrides");
         let overrides = overrides.and_then(|text| parse_overrides(text).ok());

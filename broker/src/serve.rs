@@ -18,7 +18,7 @@ use std::time::Instant;
 use ringlog_machines::datadir::{
     self, Kind, OwnedFiles, PRODUCER_HISTORIES, PartitionEnd, Root, Step,
 };
-use ringlog_machines::metadata::topic_config::Surroundings;
+use ringlog_machines::metadata::topic_config::ConfigSources;
 use ringlog_machines::metadata::{
     Command, Controller, Endpoint, Fold, Image, Node, Settings, placement,
 };
@@ -97,11 +97,11 @@ pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
     if fresh {
         format(&config, &data, clocks).map_err(|e| format!("--data-dir {path}: {e}"))?;
     }
-    let root = open_root(&data, node_id).map_err(|e| format!("--data-dir {path}: {e}"))?;
+    let mut root = open_root(&data, node_id).map_err(|e| format!("--data-dir {path}: {e}"))?;
     let (controller, metadata_log, image) = start_controller(&config, &data, &root, clocks)
         .map_err(|error| format!("--data-dir {path}: {error}"))?;
     let sweeper = begin_sweeping(&data);
-    let logs = open_logs(&config, &data, &root, &image, &sweeper)?;
+    let logs = open_logs(&config, &data, &mut root, &image, &sweeper)?;
     let ends = write_recovery_points(&data, &root, &image, &logs)?;
     let count: usize = logs.iter().map(Vec::len).sum();
     let volume_findings = probe::directory(data.root());
@@ -114,7 +114,7 @@ pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
     }
     let connections = Connections::new(connection_limits(&config));
     let (statics, node_id) = (&config.statics, config.node_id);
-    connections.reconfigure(Surroundings { image: &image, statics, node_id });
+    connections.reconfigure(ConfigSources { image: &image, statics, node_id });
     let closed = Mutex::new(Vec::new());
     let (short_shards, answering) = (AtomicUsize::new(0), AtomicUsize::new(config.shards));
     let shared = Arc::new(Shared {
@@ -280,7 +280,7 @@ fn start_controller(
     let settings = Settings {
         num_partitions: config.defaults.num_partitions,
         replication_factor: config.defaults.default_replication_factor,
-        brokers_told: topology::brokers(config).len() as i16,
+        advertised_brokers: topology::brokers(config).len() as i16,
         delete_topic_enable: config.defaults.delete_topic_enable,
         statics: config.statics.clone(),
     };
@@ -294,7 +294,7 @@ fn start_controller(
         .committed(end)
         .into_iter()
         .find_map(|command| match command {
-            Command::Publish(image) => Some(image),
+            Command::Publish(delta) => Some(delta.new),
             _ => None,
         })
         .ok_or("the controller's first records publish nothing")?;
@@ -368,7 +368,7 @@ fn fold_log(data: &DataDir, log: &Log<LogMemory>, cluster_id: &str) -> Result<Fo
 fn open_logs(
     config: &Config,
     data: &DataDir,
-    root: &Root,
+    root: &mut Root,
     image: &Arc<Image>,
     sweeper: &Sender<String>,
 ) -> Result<Vec<Vec<OpenedLog>>, String> {
@@ -382,6 +382,17 @@ fn open_logs(
     for step in &placed.steps {
         tracing::warn!(?step, "a directory of no partition is set aside");
         carry_out(data, step).map_err(|error| format!("{step:?}: {error}"))?;
+    }
+    let rewrites = root.drop_stale_checkpoints(&placed.live);
+    if !rewrites.is_empty() {
+        tracing::warn!(
+            "checkpointed partitions have no directory and start empty: their topic was deleted \
+             and created again just before the last stop, or the directory was lost"
+        );
+    }
+    for step in &rewrites {
+        carry_out(data, step)
+            .map_err(|error| format!("an offset-checkpoint file cannot be rewritten: {error}"))?;
     }
     let histories = read_if_there(data, PRODUCER_HISTORIES)
         .map_err(|error| format!("{PRODUCER_HISTORIES} cannot be read: {error}"))?
@@ -469,7 +480,7 @@ fn open_log(
     live: &datadir::LivePartition,
 ) -> OpenedLog {
     let mut disk = BlockingDisk(data.clone());
-    let around = Surroundings { image, statics: &config.statics, node_id: config.node_id };
+    let around = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
     let key = (live.topic.clone(), live.partition);
     let hint = RecoveryHint {
         clean: root.clean.is_some(),

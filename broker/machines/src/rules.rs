@@ -4,8 +4,6 @@
 //! Values in the image were checked when they were set ([`topic_config::check`]); one that an older
 //! or foreign log holds and that cannot be read counts as the default.
 
-use std::collections::BTreeMap;
-
 use ringlog_storage::{Durability, LogConfig};
 use ringlog_wire::batch::{Compression, TimestampType};
 
@@ -13,7 +11,7 @@ use crate::coordinator::Kind;
 use crate::defaults::BrokerDefaults;
 use crate::metadata::config_value::trim;
 use crate::metadata::image::RESOURCE_TOPIC;
-use crate::metadata::topic_config::{self, Surroundings};
+use crate::metadata::topic_config::{self, ConfigSources};
 
 const FLUSH_MESSAGES: &str = "flush.messages";
 
@@ -78,15 +76,15 @@ impl Default for TopicRules {
 
 /// One topic's settings, as they hold.
 struct Values<'a> {
-    around: Surroundings<'a>,
+    sources: ConfigSources<'a>,
     topic: &'a str,
 }
 
 impl Values<'_> {
     fn text(&self, name: &str) -> String {
         let setting = topic_config::find(name).expect("named in this file");
-        let own = self.around.image.configs_of(RESOURCE_TOPIC, self.topic);
-        trim(&self.around.effective(own.map(|own| &**own), setting).value).to_string()
+        let own = self.sources.image.configs_of(RESOURCE_TOPIC, self.topic);
+        trim(&self.sources.effective(own.map(|own| &**own), setting).value).to_string()
     }
 
     fn number(&self, name: &str) -> i64 {
@@ -128,14 +126,13 @@ impl Values<'_> {
         }
         // A name that no topic has: what the others have without a setting of their own.
         let own = own.max(Values { topic: "", ..*self }.own_durability());
-        let asks = |own: &BTreeMap<String, String>| {
-            own.contains_key(topic_config::DURABILITY) || own.contains_key(FLUSH_MESSAGES)
-        };
-        let topics = self.around.image.configs.iter().filter(|((kind, _), own)| {
-            // Few do: the others have what counted already.
-            *kind == RESOURCE_TOPIC && asks(own)
-        });
-        let set = topics.map(|((_, topic), _)| Values { topic, ..*self }.own_durability());
+        let image = self.sources.image;
+        let asks_for_flushes =
+            |value: &str| value.parse().is_ok_and(|count: i64| count != i64::MAX);
+        if image.topic_config_values(FLUSH_MESSAGES).any(asks_for_flushes) {
+            return Durability::Synced;
+        }
+        let set = image.topic_config_values(topic_config::DURABILITY).map(durability_of);
         set.fold(own, Durability::max)
     }
 }
@@ -150,8 +147,8 @@ fn durability_of(value: &str) -> Durability {
 
 impl TopicRules {
     /// The rules of `topic`.
-    pub fn of(around: Surroundings<'_>, topic: &str) -> TopicRules {
-        let values = Values { around, topic };
+    pub fn of(sources: ConfigSources<'_>, topic: &str) -> TopicRules {
+        let values = Values { sources, topic };
         let policy = values.text("cleanup.policy");
         let has = |word: &str| policy.split(',').any(|part| trim(part) == word);
         TopicRules {
@@ -169,7 +166,7 @@ impl TopicRules {
                 "header" => Validation::Header,
                 _ => Validation::Records,
             },
-            verifies_transactions: around
+            verifies_transactions: sources
                 .broker_value("transaction.partition.verification.enable")
                 .is_none_or(|value| trim(value).eq_ignore_ascii_case("true")),
         }
@@ -177,12 +174,12 @@ impl TopicRules {
 }
 
 /// The settings of a log of `topic`.
-pub fn log_config(around: Surroundings<'_>, defaults: &BrokerDefaults, topic: &str) -> LogConfig {
-    let values = Values { around, topic };
+pub fn log_config(sources: ConfigSources<'_>, defaults: &BrokerDefaults, topic: &str) -> LogConfig {
+    let values = Values { sources, topic };
     let at_least = |name: &str, low: i64| values.number(name).max(low) as u64;
     let internal = topic_config::INTERNAL_SEGMENT_BYTES.name;
     let segment_setting =
-        around.image.topic_config(topic, internal).map_or("segment.bytes", |_| internal);
+        sources.image.topic_config(topic, internal).map_or("segment.bytes", |_| internal);
     LogConfig {
         segment_bytes: at_least(segment_setting, 4096),
         segment_index_bytes: at_least("segment.index.bytes", 64),
@@ -190,7 +187,7 @@ pub fn log_config(around: Surroundings<'_>, defaults: &BrokerDefaults, topic: &s
         index_interval_bytes: at_least("index.interval.bytes", 0),
         durability: values.durability(),
         compacted: values.is_compacted(),
-        producer_expiration_ms: around
+        producer_expiration_ms: sources
             .broker_value("producer.id.expiration.ms")
             .and_then(|value| trim(value).parse().ok())
             .unwrap_or(defaults.producer_id_expiration_ms),
@@ -200,7 +197,7 @@ pub fn log_config(around: Surroundings<'_>, defaults: &BrokerDefaults, topic: &s
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::collections::BTreeMap;
 
     use super::*;
     use crate::metadata::Image;
@@ -208,15 +205,14 @@ mod tests {
     fn image(settings: &[(&str, &str, &str)]) -> Image {
         let mut image = Image::new("cluster");
         for (topic, name, value) in settings {
-            let all = image.configs.entry((RESOURCE_TOPIC, topic.to_string())).or_default();
-            Arc::make_mut(all).insert(name.to_string(), value.to_string());
+            image.set_config(RESOURCE_TOPIC, topic, name, Some(value));
         }
         image
     }
 
     fn config_of(image: &Image, topic: &str) -> LogConfig {
-        let around = Surroundings { image, statics: &BTreeMap::new(), node_id: 1 };
-        log_config(around, &BrokerDefaults::default(), topic)
+        let sources = ConfigSources { image, statics: &BTreeMap::new(), node_id: 1 };
+        log_config(sources, &BrokerDefaults::default(), topic)
     }
 
     #[test]
@@ -229,6 +225,7 @@ mod tests {
     fn kafkas_way_to_ask_for_flushes_is_heard() {
         let image = image(&[("careful", "flush.messages", "1")]);
         assert_eq!(config_of(&image, "careful").durability, Durability::Synced);
+        assert_eq!(config_of(&image, "__consumer_offsets").durability, Durability::Synced);
         assert_eq!(config_of(&image, "other").durability, Durability::Written);
     }
 

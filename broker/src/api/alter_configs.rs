@@ -8,7 +8,7 @@
 
 use ringlog_machines::metadata;
 use ringlog_machines::metadata::alter::{
-    AlterAsk, Op, RESOURCE_BROKER_LOGGER, Refusal, ResourceChange,
+    ConfigChanges, Op, RESOURCE_BROKER_LOGGER, Refusal, ResourceChange,
 };
 use ringlog_machines::metadata::image::RESOURCE_BROKER;
 use ringlog_machines::metadata::request::ControlAsk;
@@ -37,7 +37,7 @@ pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
         return Outcome::too_many_elements(request.api);
     };
     let mut ask =
-        AlterAsk { replace: true, validate_only: view.validate_only, ..Default::default() };
+        ConfigChanges { replace: true, validate_only: view.validate_only, ..Default::default() };
     let mut named = Vec::with_capacity(view.resources.len());
     for resource in view.resources {
         let configs = resource.configs.into_iter();
@@ -62,7 +62,7 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
     let Some(bytes) = request.bytes_with(elements) else {
         return Outcome::too_many_elements(request.api);
     };
-    let mut ask = AlterAsk { validate_only: view.validate_only, ..Default::default() };
+    let mut ask = ConfigChanges { validate_only: view.validate_only, ..Default::default() };
     let mut named = Vec::with_capacity(view.resources.len());
     for resource in view.resources {
         let changes = resource
@@ -79,7 +79,12 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
     pass_on(request, ask, named, bytes)
 }
 
-fn pass_on(request: &Request<'_>, ask: AlterAsk, named: Vec<Resource>, bytes: usize) -> Outcome {
+fn pass_on(
+    request: &Request<'_>,
+    ask: ConfigChanges,
+    named: Vec<Resource>,
+    bytes: usize,
+) -> Outcome {
     let to = request.reply_to();
     let respond = Box::new(move |_: &World, answer| {
         let results = match answer {

@@ -10,7 +10,7 @@ use ringlog_machines::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_
 use ringlog_machines::metadata::describe::{Entry, Wanted};
 use ringlog_machines::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_machines::metadata::names;
-use ringlog_machines::metadata::topic_config::{Source, Surroundings};
+use ringlog_machines::metadata::topic_config::{ConfigSources, Source};
 use ringlog_wire::api::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     DescribeConfigsResult, DescribeConfigsSynonym,
@@ -107,9 +107,9 @@ fn entries_of(
             if world.image.topic_named(name).is_none() {
                 return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
             }
-            Ok(world.surroundings().describe_topic(name, &wanted))
+            Ok(world.config_sources().describe_topic(name, &wanted))
         }
-        RESOURCE_BROKER if name.is_empty() => Ok(world.surroundings().describe_brokers(&wanted)),
+        RESOURCE_BROKER if name.is_empty() => Ok(world.config_sources().describe_brokers(&wanted)),
         RESOURCE_BROKER => {
             let own = world.broker_of_shard(world.shard);
             let shard = this_node(world, name, |id| {
@@ -118,7 +118,7 @@ fn entries_of(
             .map_err(invalid)?;
             let made = || topology::statics(&world.config, shard);
             let statics = statics.entry(shard).or_insert_with(made);
-            let around = Surroundings { statics, ..world.surroundings() };
+            let around = ConfigSources { statics, ..world.config_sources() };
             Ok(around.describe_broker(&wanted))
         }
         RESOURCE_BROKER_LOGGER if name.is_empty() => {
@@ -136,7 +136,7 @@ fn entries_of(
             Err(invalid("Client metrics subscription name must not be empty".into()))
         }
         RESOURCE_GROUP if name.is_empty() => Err(invalid("Group name must not be empty".into())),
-        RESOURCE_GROUP => Ok(world.surroundings().describe_group(name, &wanted)),
+        RESOURCE_GROUP => Ok(world.config_sources().describe_group(name, &wanted)),
         RESOURCE_CLIENT_METRICS => Ok(Vec::new()),
         kind => Err(invalid(format!("Unknown resource type {kind}"))),
     }

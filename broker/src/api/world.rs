@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringlog_machines::coordinator::{Kind, partition_of};
-use ringlog_machines::metadata::topic_config::Surroundings;
+use ringlog_machines::metadata::topic_config::ConfigSources;
 use ringlog_machines::metadata::{Image, PartitionImage, placement};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::rules::TopicRules;
@@ -81,14 +81,14 @@ impl World {
     }
 
     /// Where settings come from that a topic does not have itself.
-    pub fn surroundings(&self) -> Surroundings<'_> {
+    pub fn config_sources(&self) -> ConfigSources<'_> {
         let (image, node_id) = (&*self.image, self.config.node_id);
-        Surroundings { image, statics: &self.config.statics, node_id }
+        ConfigSources { image, statics: &self.config.statics, node_id }
     }
 
     /// The rules of a topic's partitions, and the settings of their logs.
     pub fn settings_of(&self, topic: &str) -> (TopicRules, LogConfig) {
-        let around = self.surroundings();
+        let around = self.config_sources();
         (TopicRules::of(around, topic), self.config.log_config(around, topic))
     }
 

@@ -9,7 +9,7 @@ use ringlog_shard::{Remote, ShardId, process};
 use super::SNAPSHOT_KEPT;
 use super::health::{self, Verdict};
 use super::request::Response;
-use crate::metrics::report::{self, PARTITIONS_MAX, Surroundings};
+use crate::metrics::report::{self, ConfigSources, PARTITIONS_MAX};
 use crate::metrics::{Detail, Snapshot};
 use crate::node::Message;
 use crate::serve::Clocks;
@@ -66,7 +66,7 @@ impl Shards {
                 "a shard does not answer\n".into(),
             );
         }
-        let around = Surroundings {
+        let around = ConfigSources {
             process: process::stats(),
             started_seconds: self.started_seconds,
             node_id: self.node_id,

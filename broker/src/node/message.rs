@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 
 use ringlog_machines::coordinator;
 use ringlog_machines::datadir::PartitionEnd;
-use ringlog_machines::metadata::Image;
+use ringlog_machines::metadata::Delta;
 use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
 use ringlog_machines::partition::{Acks, Isolation, TopicPartition};
 use ringlog_machines::slab::Key;
@@ -220,9 +220,9 @@ pub enum Message {
     /// The controller's answer.
     Controlled { caller: ControllerCaller, answer: ControlAnswer },
     /// The cluster's metadata has changed.
-    Image(Arc<Image>),
-    /// The sender's partitions are as the image of this offset says.
-    Applied { offset: i64 },
+    Delta(Arc<Delta>),
+    /// The sender has applied the last [`Message::Delta`].
+    DeltaApplied,
     /// Recovery points have moved.
     RecoveryPoints(Vec<(TopicPartition, PartitionEnd)>),
     /// A job of this shard on a helper thread has ended.

@@ -204,12 +204,12 @@ impl Parts {
                 }
             }
             Message::Controlled { caller, answer } => self.controlled(cx, caller, answer),
-            Message::Image(image) => {
-                self.publisher.apply(cx, image, lifecycle, &mut self.checkpoints, coordinators);
+            Message::Delta(delta) => {
+                self.publisher.apply(cx, &delta, lifecycle, &mut self.checkpoints, coordinators);
             }
-            Message::Applied { offset } => {
+            Message::DeltaApplied => {
                 if let Some(controller) = &mut self.controller {
-                    controller.image_applied(cx, from, offset);
+                    controller.delta_applied(cx);
                 }
             }
             Message::RecoveryPoints(ends) => self.checkpoints.reported(ends),

@@ -1,13 +1,13 @@
 //! Applies the metadata that the controller publishes to one shard: logs are opened, reconfigured
 //! and removed, and coordinators are told.
 //!
-//! Invariant: an image counts as applied when every log that it adds is open (or known to be
+//! Invariant: a delta counts as applied when every log that it adds is open (or known to be
 //! unusable) and the name of every log that it drops is free.
 
 use std::sync::Arc;
 
 use ringlog_machines::coordinator::Kind;
-use ringlog_machines::metadata::{Image, TopicImage, no_effect, placement};
+use ringlog_machines::metadata::{Delta, TopicImage, no_effect, placement};
 use ringlog_machines::partition::{TopicName, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
@@ -19,7 +19,7 @@ use crate::node::logs::checkpoints::Checkpoints;
 use crate::node::logs::lifecycle::Lifecycle;
 use crate::node::message::Message;
 
-/// How far the shard is with the latest image.
+/// How far the shard is with the latest delta.
 #[derive(Default)]
 pub struct Publisher {
     /// The controller has not been told yet that it is applied.
@@ -34,48 +34,46 @@ impl Publisher {
         }
     }
 
-    /// The cluster's metadata has changed.
+    /// Applies the next delta. It arrives only after every shard has applied the previous one.
     pub fn apply(
         &mut self,
         cx: &mut Context<'_>,
-        image: Arc<Image>,
+        delta: &Delta,
         lifecycle: &mut Lifecycle,
         checkpoints: &mut Checkpoints,
         coordinators: &mut Coordinators,
     ) {
-        let old = std::mem::replace(&mut cx.world.image, Arc::clone(&image));
-        let gone: Vec<_> = cx.world.topics.ids().filter(|id| image.topic(*id).is_none()).collect();
+        assert!(!self.is_applying, "one delta is in flight at a time");
+        assert!(Arc::ptr_eq(&cx.world.image, &delta.old), "deltas arrive in order");
+        cx.world.image = Arc::clone(&delta.new);
+        let gone: Vec<_> = delta.deleted_topics().map(|topic| topic.id).collect();
         let named = |id: &Uuid| cx.world.topics.with_id(*id).map(|topic| Arc::clone(&topic.name));
         let names: Vec<_> = gone.iter().filter_map(named).collect();
         for id in gone {
             lifecycle.drop_topic(cx, id);
         }
-        coordinators.note_topics_version(&old, &image);
+        coordinators.note_topics_version(delta);
         if !names.is_empty() {
             if cx.world.shard == 0 {
                 checkpoints.forget_deleted(cx);
             }
             coordinators.topics_deleted(cx, &names);
         }
-        for topic in image.topics.values() {
-            // Images share what they have in common.
-            if old.topic(topic.id).is_some_and(|known| Arc::ptr_eq(known, topic)) {
-                continue;
-            }
+        for (topic, _) in delta.changed_topics() {
             for of in add_topic(cx, topic) {
                 lifecycle.create(cx, of);
             }
         }
-        refresh_partitions(cx, &old);
+        refresh_partitions(cx, delta);
         // These concern the whole process, so one shard does them.
         if cx.world.shard == 0 {
-            cx.shared.connections.reconfigure(cx.world.surroundings());
-            no_effect::warnings(&old, &image).iter().for_each(|line| tracing::warn!("{line}"));
+            cx.shared.connections.reconfigure(cx.world.config_sources());
+            no_effect::warnings(delta).iter().for_each(|line| tracing::warn!("{line}"));
         }
         self.is_applying = true;
     }
 
-    /// Tells the controller once the latest image is applied.
+    /// Tells the controller once the latest delta is applied.
     pub fn report(
         &mut self,
         cx: &mut Context<'_>,
@@ -84,11 +82,11 @@ impl Publisher {
     ) {
         if self.is_applying && lifecycle.is_settled() && !checkpoints.names_deleted() {
             self.is_applying = false;
-            cx.post(0, Message::Applied { offset: cx.world.image.applied.offset });
+            cx.post(0, Message::DeltaApplied);
         }
     }
 
-    /// Whether the latest image is not applied yet.
+    /// Whether the latest delta is not applied yet.
     pub fn is_applying(&self) -> bool {
         self.is_applying
     }
@@ -113,25 +111,28 @@ fn add_topic(cx: &mut Context<'_>, topic: &TopicImage) -> Vec<TopicPartition> {
     own
 }
 
-/// Open partitions of what the image changed work by it from now on.
-fn refresh_partitions(cx: &mut Context<'_>, old: &Image) {
-    let image = Arc::clone(&cx.world.image);
-    let node_id = cx.shared.config.node_id;
-    let mut changed = image.difference(old, node_id);
-    if !changed.is_empty() || image.topics.len() < old.topics.len() {
-        // Their durability follows that of all others.
+/// Updates the open partitions whose state or configs the delta changes.
+fn refresh_partitions(cx: &mut Context<'_>, delta: &Delta) {
+    let mut reconfigured = delta.reconfigured_topics(cx.shared.config.node_id);
+    if !delta.changed_configs().is_empty() {
+        // The coordinators' logs are as durable as the most durable topic.
         let coordinators = [Kind::Groups, Kind::Transactions].map(Kind::topic);
-        changed.extend(coordinators.iter().filter_map(|name| image.topic_ids.get(*name)));
+        reconfigured.extend(coordinators.iter().filter_map(|name| delta.new.topic_ids.get(*name)));
     }
-    for id in changed {
-        refresh_topic(cx, id);
+    for topic in reconfigured.iter().filter_map(|id| delta.new.topic(*id)) {
+        refresh_topic(cx, topic.id, topic.partitions.keys());
+    }
+    for (topic, indexes) in delta.changed_topics() {
+        if !reconfigured.contains(&topic.id) {
+            refresh_topic(cx, topic.id, indexes.iter());
+        }
     }
 }
 
-fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
+fn refresh_topic<'a>(cx: &mut Context<'_>, id: Uuid, indexes: impl Iterator<Item = &'a i32>) {
     let Some(topic) = cx.world.topics.with_id(id).map(Arc::clone) else { return };
-    let slots = topic.places.iter().filter_map(|place| match place {
-        Place::Open(slot) => Some(*slot),
+    let slots = indexes.filter_map(|index| match topic.place(*index)? {
+        Place::Open(slot) => Some(slot),
         _ => None,
     });
     let slots: Vec<Key> = slots.collect();

@@ -14,7 +14,7 @@ mod settings;
 
 use ringlog_wire::Uuid;
 
-use crate::metadata::topic_config::Surroundings;
+use crate::metadata::topic_config::ConfigSources;
 
 pub use clock::Clock;
 pub use live::Live;
@@ -84,7 +84,7 @@ pub trait TopicsView {
 #[derive(Clone, Copy, Debug)]
 pub struct ImageView<'a> {
     /// The image, and this broker's settings.
-    pub metadata: Surroundings<'a>,
+    pub metadata: ConfigSources<'a>,
     /// See [`TopicsView::version`].
     pub version: i64,
     /// See [`TopicsView::created_version`].

@@ -71,6 +71,31 @@ pub struct Root {
     pub warnings: Vec<String>,
 }
 
+impl Root {
+    /// Drops the checkpoint lines of partitions that have no directory yet, and returns the steps
+    /// that rewrite the files. Lines carry no topic id, so these may be left from a deleted topic
+    /// of the same name. The steps must be durable before the directories are created: afterwards
+    /// nothing shows that the lines are stale.
+    pub fn drop_stale_checkpoints(&mut self, live: &[LivePartition]) -> Vec<Step> {
+        let files = [
+            (HIGH_WATERMARK, &mut self.high_watermarks),
+            (RECOVERY_POINT, &mut self.recovery_points),
+            (LOG_START, &mut self.log_starts),
+        ];
+        let mut steps = Vec::new();
+        for (name, checkpoint) in files {
+            let lines = checkpoint.offsets.len();
+            for new in live.iter().filter(|partition| !partition.exists) {
+                checkpoint.offsets.remove(&(new.topic.clone(), new.partition));
+            }
+            if checkpoint.offsets.len() < lines {
+                steps.push(Step::Replace(name.into(), checkpoint.render().into_bytes()));
+            }
+        }
+        steps
+    }
+}
+
 /// Reads the root of a directory that is ours.
 ///
 /// # Errors

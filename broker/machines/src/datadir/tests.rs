@@ -270,7 +270,8 @@ fn directories_are_sorted_by_name() {
 /// One topic `t` with the id 7 and partitions 0 and 1 on this node, 2 on another.
 fn image() -> Image {
     let partition = |replica| PartitionImage { replicas: vec![replica], ..Default::default() };
-    let partitions = [(0, partition(1)), (1, partition(1)), (2, partition(2))].into();
+    let partitions =
+        [(0, partition(1)), (1, partition(1)), (2, partition(2))].into_iter().collect();
     let mut image = Image::new("c");
     image.topic_ids.insert("t".into(), id(7));
     image.topics.insert(id(7), Arc::new(TopicImage { name: "t".into(), id: id(7), partitions }));

@@ -1,45 +1,42 @@
-//! AlterConfigs and IncrementalAlterConfigs: checks and records. Codes, words and order of the
+//! AlterConfigs and IncrementalAlterConfigs: checks and records. Codes, texts and order of the
 //! checks are those of Kafka 4.3.1's broker and controller, seen on running ones.
 //!
 //! Invariants: a resource is changed whole or not at all; all the resources of a request that pass
 //! are written as one batch. Only what differs is written.
 //!
-//! Kinds of resources that nothing here acts on are refused, so that nobody relies on them: client
-//! metrics (telemetry is not served).
+//! Client metrics resources are rejected, because client telemetry is not served.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::{ClearElrRecord, ConfigRecord, MetadataRecord};
 
+pub use super::command::Refusal;
 use super::command::{Command, Reply};
-use super::config_value::{trim, words_of};
+use super::config_value::{list_items, trim};
 use super::controller::Controller;
 use super::create::too_large;
 use super::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use super::topic_config::MIN_INSYNC_REPLICAS;
 use super::{broker_config, features, group_config, names, topic_config};
 
-/// Kafka's number for the levels of a broker's log.
+/// The resource type of a broker's log levels.
 pub const RESOURCE_BROKER_LOGGER: i8 = 8;
-/// Kafka's number for subscriptions to clients' metrics.
+/// The resource type of client metrics subscriptions.
 pub const RESOURCE_CLIENT_METRICS: i8 = 16;
 
-/// Why a resource is not changed.
-pub type Refusal = (ErrorCode, String);
-
-/// What is to become of a setting.
+/// An operation on one config (KIP-339).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// It gets the value.
+    /// Set the value.
     Set,
-    /// It gets none.
+    /// Delete the value.
     Delete,
-    /// The words join its list.
+    /// Add items to a list.
     Append,
-    /// The words leave its list.
+    /// Remove items from a list.
     Subtract,
-    /// A number that is no operation.
+    /// An unknown operation code.
     Unknown(i8),
 }
 
@@ -56,13 +53,13 @@ impl Op {
     }
 }
 
-/// A setting, what is to become of it, and the value for that.
+/// A config's name, the operation on it, and the operation's value.
 pub type Change = (String, Op, Option<String>);
 
-/// What is asked of one resource.
+/// The requested changes to one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResourceChange {
-    /// Kafka's number for the kind.
+    /// The resource type.
     pub kind: i8,
     /// Its name in the metadata log; for a broker that is not this one, why it cannot be changed.
     pub name: Result<String, String>,
@@ -72,12 +69,12 @@ pub struct ResourceChange {
 
 /// A request to change settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AlterAsk {
-    /// What is asked of each resource.
+pub struct ConfigChanges {
+    /// The changes, by resource.
     pub resources: Vec<ResourceChange>,
-    /// Settings that are not mentioned are forgotten (AlterConfigs).
+    /// Delete the configs that the request omits, as AlterConfigs does.
     pub replace: bool,
-    /// Only check.
+    /// Validate the changes without making them.
     pub validate_only: bool,
 }
 
@@ -90,7 +87,7 @@ fn refuse<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, Refusal> {
 impl Controller {
     /// Changes settings. `token` comes back with the reply, which has a result for each resource,
     /// in the request's order.
-    pub fn alter_configs(&mut self, now_ms: i64, token: u64, ask: &AlterAsk) -> Vec<Command> {
+    pub fn alter_configs(&mut self, now_ms: i64, token: u64, ask: &ConfigChanges) -> Vec<Command> {
         let mut out = Vec::new();
         if let Some(code) = self.refusal() {
             let results = refuse_all(ask, &(code, code.name().to_string()));
@@ -101,7 +98,7 @@ impl Controller {
             *times.entry((resource.kind, &resource.name)).or_insert(0) += 1;
         }
         let mut records = Vec::new();
-        let mut group_count = group_config::configured_groups(self.staged.staged()).count();
+        let mut group_count = self.staged.staged().indexes.configured_group_count;
         let mut results = Vec::with_capacity(ask.resources.len());
         for resource in &ask.resources {
             results.push(if times[&(resource.kind, &resource.name)] > 1 {
@@ -141,12 +138,12 @@ impl Controller {
         let start = if replace { Configs::new() } else { existing.clone() };
         let next = match resource.kind {
             RESOURCE_TOPIC => {
-                let next = next_of(resource, start, &existing)?;
+                let next = apply_changes(resource, start, &existing)?;
                 self.check_topic(name, &next)?;
                 next
             }
             RESOURCE_BROKER => {
-                let next = next_of(resource, start, &existing)?;
+                let next = apply_changes(resource, start, &existing)?;
                 self.check_broker(name, resource, &existing, &next)?;
                 next
             }
@@ -159,7 +156,7 @@ impl Controller {
                 return refuse(ErrorCode::InvalidRequest, text);
             }
             RESOURCE_GROUP => {
-                let next = next_of(resource, start, &existing)?;
+                let next = apply_changes(resource, start, &existing)?;
                 self.check_group(name, &next)?;
                 if existing.is_empty() && !next.is_empty() {
                     check_room_for_group(name, *group_count)?;
@@ -180,7 +177,7 @@ impl Controller {
         }
         names::check_topic_name(name)
             .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
-        topic_config::check(self.surroundings(), &borrowed(next))
+        topic_config::check(self.config_sources(), &borrowed(next))
             .map_err(|text| (ErrorCode::InvalidConfig, text))?;
         if !self.staged.staged().topic_ids.contains_key(name) {
             let text = format!("The topic '{name}' does not exist.");
@@ -193,25 +190,25 @@ impl Controller {
         if id.is_empty() {
             return refuse(ErrorCode::InvalidRequest, "Default group resources are not allowed.");
         }
-        group_config::check(self.surroundings(), &borrowed(next))
+        group_config::check(self.config_sources(), &borrowed(next))
             .map_err(|text| (ErrorCode::InvalidConfig, text))
     }
 
     /// Checks the values of a broker, or with `""` of all, that depend on other settings.
     fn check_broker_together(&self, broker: &str, next: &Configs) -> Result<(), String> {
-        let around = self.surroundings();
+        let sources = self.config_sources();
         for (name, value) in next.iter().filter(|(name, _)| broker_config::find(name).is_some()) {
-            group_config::check_bounds(around, name, value)?;
+            group_config::check_bounds(sources, name, value)?;
         }
         let value = |name: &str| {
             let changed = next.get(name).map(String::as_str);
             let dynamic = match broker {
-                "" => around.image.broker_config(around.node_id, name).or(changed),
-                _ => changed.or(around.image.cluster_config(name)),
+                "" => sources.image.broker_config(sources.node_id, name).or(changed),
+                _ => changed.or(sources.image.cluster_config(name)),
             };
-            trim(dynamic.or(around.statics.get(name).map(String::as_str)).unwrap_or_default())
+            trim(dynamic.or(sources.statics.get(name).map(String::as_str)).unwrap_or_default())
         };
-        // Nobody could connect any more to take it back.
+        // No client could connect to undo this change.
         let (limit, overrides) = ("max.connections.per.ip", "max.connections.per.ip.overrides");
         if value(limit).parse() == Ok(0) && value(overrides).is_empty() {
             return Err(format!("{limit} can be 0 only while {overrides} is set."));
@@ -255,7 +252,7 @@ impl Controller {
         self.staged.staged().features.contains_key(features::ELR_VERSION)
     }
 
-    /// Replicas that were eligible under another `min.insync.replicas` are so no more.
+    /// A change of `min.insync.replicas` clears the eligible leader replicas (KIP-966).
     fn clear_elr_for(&self, records: &[MetadataRecord]) -> Vec<MetadataRecord> {
         let mut topics = BTreeSet::new();
         if self.has_elr() {
@@ -265,7 +262,7 @@ impl Controller {
                     MetadataRecord::Config(config) if config.resource_type == RESOURCE_TOPIC => {
                         topics.insert(config.resource_name.clone());
                     }
-                    // Of every broker, so of every topic.
+                    // A cluster-wide default affects every topic.
                     MetadataRecord::Config(config) if config.resource_name.is_empty() => {
                         topics = [String::new()].into();
                         break;
@@ -293,7 +290,7 @@ fn check_room_for_group(id: &str, group_count: usize) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// What Kafka refuses whatever the resource is.
+/// The checks that apply to every resource type.
 fn check_form(resource: &ResourceChange) -> Result<(), Refusal> {
     let mut seen = BTreeSet::new();
     if !resource.changes.iter().all(|(name, _, _)| seen.insert(name)) {
@@ -310,7 +307,7 @@ fn check_form(resource: &ResourceChange) -> Result<(), Refusal> {
 }
 
 /// The settings after the changes.
-fn next_of(
+fn apply_changes(
     resource: &ResourceChange,
     mut next: Configs,
     existing: &Configs,
@@ -337,7 +334,7 @@ fn next_of(
     Ok(next)
 }
 
-/// The words of a list as it is: the resource's own, else Kafka's default.
+/// The current items of a list: the resource's own, else Kafka's default.
 fn list_of(kind: i8, name: &str, op: Op, existing: &Configs) -> Result<Vec<String>, Refusal> {
     let (setting, default) = match kind {
         RESOURCE_TOPIC => {
@@ -366,11 +363,10 @@ fn list_of(kind: i8, name: &str, op: Op, existing: &Configs) -> Result<Vec<Strin
         return refuse(ErrorCode::InvalidConfig, text);
     }
     let value = existing.get(name).map(String::as_str).or(default).unwrap_or_default();
-    Ok(words_of(value))
+    Ok(list_items(value))
 }
 
-/// Appending leaves out words that are there; taking out takes the first of its equals, as often as
-/// the word is given.
+/// Append skips items that are present. Subtract removes one occurrence each time an item is given.
 fn changed_list(list: &[String], append: bool, value: &str) -> String {
     let mut words: Vec<&str> = list.iter().map(String::as_str).collect();
     if append {
@@ -413,7 +409,7 @@ fn borrowed(configs: &Configs) -> BTreeMap<&str, &str> {
     configs.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }
 
-fn refuse_all(ask: &AlterAsk, refusal: &Refusal) -> Vec<Result<(), Refusal>> {
+fn refuse_all(ask: &ConfigChanges, refusal: &Refusal) -> Vec<Result<(), Refusal>> {
     ask.resources.iter().map(|_| Err(refusal.clone())).collect()
 }
 
@@ -430,7 +426,7 @@ mod tests {
             ("a,b,a,c,a", false, "a,a,x", "b,c,a"),
             ("a,b", false, "b,a", ""),
         ] {
-            assert_eq!(changed_list(&words_of(list), append, value), expected, "{list} {value}");
+            assert_eq!(changed_list(&list_items(list), append, value), expected, "{list} {value}");
         }
     }
 

@@ -2,29 +2,35 @@
 //!
 //! Invariant: a record is checked whole before it changes anything.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
 use ringlog_wire::records::{
-    BrokerRegistrationChangeRecord, ConfigRecord, FeatureLevelRecord, MetadataRecord,
-    PartitionChangeRecord, PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord,
-    RegisterControllerRecord, TopicRecord,
+    BrokerRegistrationChangeRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
+    PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RegisterControllerRecord,
+    TopicRecord,
 };
 
-use super::features;
+use super::config_value::trim;
+use super::delta::ChangedKeys;
 use super::fold::FoldError;
 use super::image::{
     BrokerImage, ControllerImage, DIRECTORY_MIGRATING, Endpoint, FeatureRange, Image,
-    PartitionImage, RESOURCE_TOPIC, TopicImage,
+    PartitionImage, RESOURCE_GROUP, RESOURCE_TOPIC, TopicImage,
 };
+use super::{features, names};
 
 /// PartitionChange's "the leader stays, and so does its epoch".
 const LEADER_UNCHANGED: i32 = -2;
 
 impl Image {
-    /// Folds one record that is not part of a transaction's frame.
-    pub(super) fn apply(&mut self, record: &MetadataRecord, offset: i64) -> Result<(), FoldError> {
+    /// Applies one record other than a transaction marker, and adds what it wrote to `changed`.
+    pub(super) fn apply(
+        &mut self,
+        record: &MetadataRecord,
+        offset: i64,
+        changed: &mut ChangedKeys,
+    ) -> Result<(), FoldError> {
         match record {
             MetadataRecord::RegisterBroker(record) => self.register_broker(record),
             MetadataRecord::UnregisterBroker(record) => {
@@ -44,12 +50,31 @@ impl Image {
             MetadataRecord::UnregisterController(record) => {
                 self.controllers.remove(&record.controller_id);
             }
-            MetadataRecord::Topic(record) => self.add_topic(record, offset)?,
-            MetadataRecord::Partition(record) => self.put_partition(record, offset)?,
-            MetadataRecord::PartitionChange(record) => self.change_partition(record, offset)?,
-            MetadataRecord::RemoveTopic(record) => self.remove_topic(record.topic_id, offset)?,
-            MetadataRecord::ClearElr(record) => self.clear_elr(&record.topic_name, offset)?,
-            MetadataRecord::Config(record) => self.set_config(record),
+            MetadataRecord::Topic(record) => {
+                self.add_topic(record, offset)?;
+                changed.topics.insert(record.topic_id, Default::default());
+            }
+            MetadataRecord::Partition(record) => {
+                self.put_partition(record, offset)?;
+                changed.topics.entry(record.topic_id).or_default().insert(record.partition_id);
+            }
+            MetadataRecord::PartitionChange(record) => {
+                self.change_partition(record, offset)?;
+                changed.topics.entry(record.topic_id).or_default().insert(record.partition_id);
+            }
+            MetadataRecord::RemoveTopic(record) => {
+                let missing = FoldError::NoTopic { offset, topic: record.topic_id };
+                let topic = self.topic(record.topic_id).cloned().ok_or(missing)?;
+                self.remove_topic(&topic, changed);
+            }
+            MetadataRecord::ClearElr(record) => {
+                self.clear_elr(&record.topic_name, offset, changed)?
+            }
+            MetadataRecord::Config(record) => {
+                let (kind, resource) = (record.resource_type, &record.resource_name);
+                self.set_config(kind, resource, &record.name, record.value.as_deref());
+                changed.configs.insert((kind, resource.clone()));
+            }
             MetadataRecord::FeatureLevel(record) => self.set_feature(record, offset)?,
             MetadataRecord::ProducerIds(record) => self.set_producer_ids(record, offset)?,
             MetadataRecord::BeginTransaction(_)
@@ -158,7 +183,12 @@ impl Image {
         }
         let name: Arc<str> = record.name.as_str().into();
         let topic =
-            TopicImage { name: name.clone(), id: record.topic_id, partitions: BTreeMap::new() };
+            TopicImage { name: name.clone(), id: record.topic_id, partitions: Default::default() };
+        // A repeated record replaces the topic, and with it its partitions.
+        self.indexes.partition_count -= self.topic(topic.id).map_or(0, |old| old.partitions.len());
+        if let Some(key) = names::collision_key(&name) {
+            self.indexes.collision_keys.insert((key, name.clone()), ());
+        }
         self.topic_ids.insert(name, record.topic_id);
         self.topics.insert(record.topic_id, Arc::new(topic));
         Ok(())
@@ -197,7 +227,9 @@ impl Image {
             last_known_elr: record.last_known_elr.clone().unwrap_or_default(),
         };
         let topic = self.topic_mut(record.topic_id, offset)?;
+        let is_new = !topic.partitions.contains_key(&record.partition_id);
         topic.partitions.insert(record.partition_id, partition);
+        self.indexes.partition_count += usize::from(is_new);
         Ok(())
     }
 
@@ -222,49 +254,79 @@ impl Image {
         Ok(())
     }
 
-    fn remove_topic(&mut self, topic: Uuid, offset: i64) -> Result<(), FoldError> {
-        let removed = self.topics.remove(&topic).ok_or(FoldError::NoTopic { offset, topic })?;
-        self.topic_ids.remove(&removed.name);
-        self.configs.remove(&(RESOURCE_TOPIC, removed.name.to_string()));
-        Ok(())
+    /// Removes a topic of this image, with its configs.
+    pub(super) fn remove_topic(&mut self, topic: &TopicImage, changed: &mut ChangedKeys) {
+        self.topics.remove(&topic.id);
+        self.topic_ids.remove(&topic.name);
+        self.indexes.partition_count -= topic.partitions.len();
+        if let Some(key) = names::collision_key(&topic.name) {
+            self.indexes.collision_keys.remove(&(key, topic.name.clone()));
+        }
+        changed.topics.entry(topic.id).or_default();
+        let key = (RESOURCE_TOPIC, topic.name.to_string());
+        if let Some(configs) = self.configs.get(&key).cloned() {
+            configs.iter().for_each(|(name, value)| self.count_topic_config(name, value, -1));
+            self.configs.remove(&key);
+            changed.configs.insert(key);
+        }
     }
 
     /// The name `""` is every topic.
-    fn clear_elr(&mut self, name: &str, offset: i64) -> Result<(), FoldError> {
+    fn clear_elr(
+        &mut self,
+        name: &str,
+        offset: i64,
+        changed: &mut ChangedKeys,
+    ) -> Result<(), FoldError> {
         let ids: Vec<Uuid> = match self.topic_ids.get(name) {
             Some(id) => vec![*id],
             None if name.is_empty() => self.topics.keys().copied().collect(),
             None => return Err(FoldError::NoTopicNamed { offset, topic: name.to_string() }),
         };
         for id in ids {
-            let holds_one = |partition: &PartitionImage| {
-                !partition.elr.is_empty() || !partition.last_known_elr.is_empty()
-            };
-            if !self.topics[&id].partitions.values().any(holds_one) {
-                continue;
-            }
-            for partition in self.topic_mut(id, offset)?.partitions.values_mut() {
-                partition.elr.clear();
-                partition.last_known_elr.clear();
+            let topic = Arc::clone(&self.topics[&id]);
+            for (index, partition) in &topic.partitions {
+                if partition.elr.is_empty() && partition.last_known_elr.is_empty() {
+                    continue;
+                }
+                let cleared =
+                    PartitionImage { elr: vec![], last_known_elr: vec![], ..partition.clone() };
+                self.topic_mut(id, offset)?.partitions.insert(*index, cleared);
+                changed.topics.entry(id).or_default().insert(*index);
             }
         }
         Ok(())
     }
 
-    fn set_config(&mut self, record: &ConfigRecord) {
-        let key = (record.resource_type, record.resource_name.clone());
-        match &record.value {
-            Some(value) => {
-                let configs = Arc::make_mut(self.configs.entry(key).or_default());
-                configs.insert(record.name.clone(), value.clone());
-            }
-            None => {
-                let Some(configs) = self.configs.get_mut(&key) else { return };
-                Arc::make_mut(configs).remove(&record.name);
-                if configs.is_empty() {
-                    self.configs.remove(&key);
-                }
-            }
+    /// Sets one config of a resource, or deletes it if `value` is `None`.
+    pub(crate) fn set_config(&mut self, kind: i8, resource: &str, name: &str, value: Option<&str>) {
+        let key = (kind, resource.to_string());
+        let groups = usize::from(kind == RESOURCE_GROUP);
+        if !self.configs.contains_key(&key) {
+            self.configs.insert(key.clone(), Arc::default());
+            self.indexes.configured_group_count += groups;
+        }
+        let configs = Arc::make_mut(self.configs.get_mut(&key).expect("inserted above"));
+        let old = match value {
+            Some(value) => configs.insert(name.to_string(), value.to_string()),
+            None => configs.remove(name),
+        };
+        if configs.is_empty() {
+            self.configs.remove(&key);
+            self.indexes.configured_group_count -= groups;
+        }
+        if kind == RESOURCE_TOPIC {
+            old.iter().for_each(|old| self.count_topic_config(name, old, -1));
+            value.iter().for_each(|new| self.count_topic_config(name, new, 1));
+        }
+    }
+
+    fn count_topic_config(&mut self, name: &str, value: &str, change: isize) {
+        let counts = &mut self.indexes.topic_config_counts;
+        let key = (name.to_string(), trim(value).to_string());
+        match counts.get(&key).unwrap_or(&0).strict_add_signed(change) {
+            0 => counts.remove(&key),
+            count => counts.insert(key, count),
         }
     }
 

@@ -12,7 +12,7 @@ pub const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Most records written as one atomic batch, as in Kafka's controller.
 pub const BATCH_RECORDS_MAX: usize = 10_000;
 
-/// A batch's place and time.
+/// The offset, epoch and timestamp of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     /// The first record's offset.

@@ -7,7 +7,7 @@
 //! partition without a leader, the broker fenced.
 //!
 //! Invariant: every start gives every partition a new leader epoch, so that (epoch, offset) never
-//! names two records even if a crash took back what `durability = memory` had promised to nobody.
+//! names two records, even if a crash lost records under `durability = memory`.
 //!
 //! Unlike Kafka, a start after a crash does not first take the leader away and back: one change
 //! does both.
@@ -30,7 +30,7 @@ use super::topic_config::MIN_INSYNC_REPLICAS;
 
 const KRAFT_VERSION_MAX: i16 = 1;
 
-/// Who this node is, for this start of its process.
+/// The identity of this node and of its current process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
     /// `node.id`.
@@ -41,7 +41,7 @@ pub struct Node {
     pub incarnation: Uuid,
     /// Random, for the controller's registration.
     pub controller_incarnation: Uuid,
-    /// What clients are told, one for each listener.
+    /// The advertised endpoint of each listener.
     pub endpoints: Vec<Endpoint>,
     /// Where the quorum would reach this voter.
     pub controller_endpoint: Endpoint,
@@ -164,7 +164,7 @@ fn registration_change(node: &Node, broker_epoch: i64) -> BrokerRegistrationChan
     BrokerRegistrationChangeRecord { broker_id: node.id, broker_epoch, ..Default::default() }
 }
 
-/// The broker may lead, and leads every partition it has a replica of.
+/// Unfences the broker and makes it the leader of every partition that it has a replica of.
 pub fn unfence(node: &Node, broker_epoch: i64, image: &Image) -> Vec<MetadataRecord> {
     let change = registration_change(node, broker_epoch);
     let unfenced = BrokerRegistrationChangeRecord { fenced: -1, ..change };
@@ -175,7 +175,7 @@ pub fn unfence(node: &Node, broker_epoch: i64, image: &Image) -> Vec<MetadataRec
     records
 }
 
-/// The node leads that partition in a new epoch.
+/// Makes the node the partition's leader in a new leader epoch.
 pub fn lead_again(
     node: &Node,
     topic_id: Uuid,
@@ -201,7 +201,7 @@ pub fn lead_again(
     }
 }
 
-/// The broker is about to stop: nothing is led any more.
+/// Begins a controlled shutdown: the broker gives up every leadership.
 pub fn shut_down(node: &Node, broker_epoch: i64, image: &Image) -> Vec<MetadataRecord> {
     let change = registration_change(node, broker_epoch);
     let stopping = BrokerRegistrationChangeRecord { in_controlled_shutdown: 1, ..change };
@@ -226,7 +226,7 @@ pub fn shut_down(node: &Node, broker_epoch: i64, image: &Image) -> Vec<MetadataR
     records
 }
 
-/// The broker has stopped.
+/// Fences the broker at the end of its shutdown.
 pub fn fence(node: &Node, broker_epoch: i64) -> MetadataRecord {
     let change = registration_change(node, broker_epoch);
     MetadataRecord::BrokerRegistrationChange(BrokerRegistrationChangeRecord { fenced: 1, ..change })

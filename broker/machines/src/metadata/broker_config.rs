@@ -5,7 +5,7 @@
 //! narrower where one node cannot follow (replication factors of 1), and listeners are fixed while
 //! the broker runs. What Kafka has and this broker does not use is in [`super::unused_config`].
 //!
-//! Invariant: the names that stand behind a topic's setting are all here.
+//! Invariant: every broker setting that is the default of a topic setting is listed here.
 
 use std::collections::BTreeMap;
 
@@ -29,9 +29,9 @@ pub enum Mode {
 pub struct BrokerSetting {
     /// Kafka's name.
     pub name: &'static str,
-    /// What it must be.
+    /// Its type and valid values.
     pub kind: Kind,
-    /// Its value where nobody set one; `None` for those without.
+    /// Its default, if it has one.
     pub default: Option<&'static str>,
     /// When it can be changed.
     pub mode: Mode,
@@ -39,7 +39,7 @@ pub struct BrokerSetting {
 
 /// Longest name of a setting that is not Kafka's, bytes.
 pub const NAME_BYTES_MAX: usize = 1000;
-/// Most such settings of one broker, or of all together: everyone keeps them for ever.
+/// Most unknown settings of one broker, or of the cluster default. They never expire.
 pub const UNKNOWN_MAX: usize = 1000;
 
 const NONE: &str = "\0";
@@ -63,7 +63,7 @@ macro_rules! settings {
 
 use Kind::*;
 
-/// Every broker setting that means something here, ascending by name.
+/// Every broker setting that Ringlog uses, ascending by name.
 #[rustfmt::skip]
 pub const SETTINGS: &[BrokerSetting] = settings! {
     "advertised.listeners", List, NONE, Static;
@@ -163,8 +163,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "unclean.leader.election.enable", Boolean, "false", Dynamic;
 };
 
-/// Settings that stand for each other, strongest first: who asks for one of a group is told of all
-/// (Kafka's `brokerConfigSynonyms`).
+/// Groups of synonyms, highest precedence first (Kafka's `brokerConfigSynonyms`).
 const GROUPS: &[&[&str]] = &[
     &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"],
     &["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
@@ -172,7 +171,7 @@ const GROUPS: &[&[&str]] = &[
     &["log.roll.ms", "log.roll.hours"],
 ];
 
-/// Those of the settings that mean something here.
+/// The subset of `configs` that Ringlog uses.
 pub fn known(configs: &BTreeMap<String, String>) -> BTreeMap<&'static str, String> {
     let known = configs.iter().filter_map(|(name, value)| Some((find(name)?.name, value.clone())));
     known.collect()
@@ -184,13 +183,13 @@ pub fn find(name: &str) -> Option<&'static BrokerSetting> {
     SETTINGS.get(at)
 }
 
-/// What a value of that name must be, served or unused; `None` for names that are not Kafka's.
+/// The type of a setting, used or unused; `None` for names that are not Kafka's.
 pub fn kind_of(name: &str) -> Option<Kind> {
     let name = without_listener(name).unwrap_or(name);
     find(name).map(|setting| setting.kind).or_else(|| unused_config::dynamic(name))
 }
 
-/// The names that stand for `name`, itself included, strongest first.
+/// The synonyms of `name`, itself included, highest precedence first.
 pub fn synonyms_of(name: &str) -> Vec<&str> {
     let group = GROUPS.iter().find(|group| group.contains(&name));
     match group {
@@ -250,7 +249,7 @@ fn is_per_broker(name: &str) -> bool {
     }
 }
 
-/// Ok for settings that a broker, or all of them, may have while running; the error is for the
+/// Validates the dynamic settings of a broker or of the cluster. The error is a message for the
 /// user.
 pub fn check(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), String> {
     let fixed: Vec<&str> = asked.iter().copied().filter(|name| is_static(name)).collect();
@@ -265,7 +264,7 @@ pub fn check(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), Strin
     Ok(())
 }
 
-/// What an old log holds may be more; it can be deleted, but does not grow.
+/// An older log may exceed the limit. Its settings can be deleted, but none added.
 fn check_unknown(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), String> {
     let is_unknown = |name: &&str| !is_known(name);
     let Some(longest) = asked.iter().copied().filter(is_unknown).map(str::len).max() else {
@@ -280,7 +279,7 @@ fn check_unknown(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), S
     }
 }
 
-/// Ok for a value of that setting; names that are not Kafka's may have any.
+/// Validates one value. Names that are not Kafka's may have any value.
 pub fn check_one(name: &str, value: &str) -> Result<(), String> {
     let Some(kind) = kind_of(name) else { return Ok(()) };
     let number = trim(value).parse::<i64>();

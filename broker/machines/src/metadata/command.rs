@@ -1,8 +1,7 @@
-//! What goes between the controller and the shell: settings in, commands and replies out.
+//! The controller's interface to the node: settings in, commands and replies out.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_partitions::CreatePartitionsResponse;
@@ -11,7 +10,11 @@ use ringlog_wire::api::delete_topics::DeleteTopicsResponse;
 use ringlog_wire::api::describe_quorum::DescribeQuorumResponse;
 use ringlog_wire::api::update_features::UpdateFeaturesResponse;
 
-use super::image::{Image, Voter};
+use super::delta::Delta;
+use super::image::Voter;
+
+/// The error code and message with which a change is rejected.
+pub type Refusal = (ErrorCode, String);
 
 /// What the broker's configuration says about topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,20 +23,20 @@ pub struct Settings {
     pub num_partitions: i32,
     /// `default.replication.factor`.
     pub replication_factor: i16,
-    /// How many brokers clients are told of: each shard may be one.
-    pub brokers_told: i16,
+    /// The number of advertised brokers: each shard may be one.
+    pub advertised_brokers: i16,
     /// `delete.topic.enable`.
     pub delete_topic_enable: bool,
-    /// What the user set, under the broker's names: topics without a setting of their own show it.
+    /// The static broker configuration, which gives topics their defaults.
     pub statics: BTreeMap<String, String>,
 }
 
 /// A batch for the metadata log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Append {
-    /// Where the log must put it.
+    /// The offset of the batch's first record.
     pub base_offset: i64,
-    /// What follows it.
+    /// The offset after its last record.
     pub next_offset: i64,
     /// The raft epoch, already in the batch.
     pub epoch: i32,
@@ -41,16 +44,16 @@ pub struct Append {
     pub batch: Vec<u8>,
 }
 
-/// Producer ids that were never given before, and never will be again.
+/// A block of producer ids that is allocated exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIds {
-    /// The first.
+    /// The first id.
     pub first: i64,
-    /// How many.
+    /// The number of ids.
     pub count: i64,
 }
 
-/// An answer.
+/// The controller's response to a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// To [`super::Controller::create_topics`].
@@ -60,7 +63,7 @@ pub enum Reply {
     /// To [`super::Controller::delete_topics`].
     DeleteTopics(DeleteTopicsResponse),
     /// To [`super::Controller::alter_configs`]: why not, resource by resource.
-    AlterConfigs(Vec<Result<(), super::alter::Refusal>>),
+    AlterConfigs(Vec<Result<(), Refusal>>),
     /// To [`super::Controller::describe_quorum`].
     DescribeQuorum(DescribeQuorumResponse),
     /// To [`super::Controller::update_features`].
@@ -71,14 +74,14 @@ pub enum Reply {
     LeadAgain,
 }
 
-/// What the shell is to do, in this order.
+/// An action for the node. Commands are executed in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// Append to the metadata log, make it durable (flushed), then tell
     /// [`super::Controller::committed`].
     Append(Append),
-    /// Give this image to every shard.
-    Publish(Arc<Image>),
+    /// Publish this committed change to the shards.
+    Publish(Delta),
     /// Answer the request of that token.
     Reply(u64, Reply),
     /// Every record of [`super::Controller::stop`] is durable; the clean marker names this broker
@@ -91,9 +94,9 @@ pub enum Command {
 pub enum StartError {
     /// The log's voters are others than this node with this directory.
     Voters {
-        /// Who the log says votes.
+        /// The voters according to the log.
         voters: Vec<Voter>,
-        /// Who this node is.
+        /// This node as a voter.
         node: Voter,
     },
     /// The log uses static voters.
@@ -131,7 +134,7 @@ impl Reply {
     pub(super) fn refused(self, code: ErrorCode) -> Reply {
         match self {
             Reply::ProducerIds(_) => Reply::ProducerIds(Err(code)),
-            // They say nothing of what was changed.
+            // These replies do not report a change.
             Reply::DescribeQuorum(_) | Reply::LeadAgain => self,
             Reply::UpdateFeatures(mut response) => {
                 if response.error_code.is_none() {

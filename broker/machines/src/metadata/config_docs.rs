@@ -71,7 +71,7 @@ const TOPICS: &[(&str, &str)] = &[
      "Let a replica lead that may lack acknowledged records, when no other is left."),
 ];
 
-/// Brokers' settings that stand for no topic's, ascending by name.
+/// Broker settings that are not the default of a topic setting, ascending by name.
 #[rustfmt::skip]
 const BROKERS: &[(&str, &str)] = &[
     ("advertised.listeners", "Where clients connect: --advertised-host and -port, --listen."),
@@ -163,12 +163,12 @@ fn look_up(table: &'static [(&'static str, &'static str)], name: &str) -> Option
     table.get(at).map(|(_, text)| *text)
 }
 
-/// Of a topic's setting.
+/// The documentation of a topic setting.
 pub fn of_topic(name: &str) -> Option<&'static str> {
     look_up(TOPICS, name)
 }
 
-/// Of a broker's setting: that of the topic's for which it stands, or its own.
+/// The documentation of a broker setting, or of the topic setting whose default it is.
 pub fn of_broker(name: &str) -> Option<String> {
     let Some(setting) = topic_config::with_broker_name(name) else {
         return look_up(BROKERS, name).map(str::to_string);

@@ -1,5 +1,4 @@
-//! What values of settings look like: which text Kafka takes, in whose words it refuses the rest,
-//! and in which form it shows what it took.
+//! Config value types: validation, error messages and canonical form, all as in Kafka.
 //!
 //! Source: `ConfigDef` of Kafka 4.3.1, asked while it ran. Invariant: a value that passed
 //! [`check_value`] has a [`normal`] form.
@@ -14,20 +13,20 @@ pub const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 pub const INT_MAX: i32 = i32::MAX;
 /// Largest 64-bit number.
 pub const LONG_MAX: i64 = i64::MAX;
-/// The same in digits.
+/// [`LONG_MAX`] as text.
 pub const LONG_MAX_TEXT: &str = "9223372036854775807";
-/// Words of `cleanup.policy`.
+/// Valid values of `cleanup.policy`.
 pub const POLICIES: &[&str] = &["compact", "delete"];
-/// Words of `compression.type`.
+/// Valid values of `compression.type`.
 pub const CODECS: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
-/// Words of `message.timestamp.type`.
+/// Valid values of `message.timestamp.type`.
 pub const TIMESTAMPS: &[&str] = &["CreateTime", "LogAppendTime"];
-/// Words of `ringlog.validation`.
+/// Valid values of `ringlog.validation`.
 pub const VALIDATIONS: &[&str] = &["records", "header"];
-/// Words of `ringlog.durability`.
+/// Valid values of `ringlog.durability`.
 pub const DURABILITIES: &[&str] = &["memory", "written", "synced"];
 
-/// What a value must be.
+/// The type and valid values of a setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
     /// 32 bits, within bounds.
@@ -62,8 +61,7 @@ pub enum Kind {
     AddressLimits,
 }
 
-/// A value without what surrounds it: Java's `trim` takes every character up to the space, and no
-/// other.
+/// Trims like Java's `String.trim`: characters up to U+0020, and no others.
 pub fn trim(value: &str) -> &str {
     value.trim_matches(|character| character <= ' ')
 }
@@ -73,7 +71,7 @@ pub fn is_true(value: &str) -> bool {
     trim(value).eq_ignore_ascii_case("true")
 }
 
-/// Ok for a value that the setting `name` may have; the error is for the user.
+/// Validates a value of the setting `name`. The error is a message for the user.
 pub fn check_value(name: &str, kind: Kind, value: &str) -> Result<(), String> {
     let refuse = |value: &str, why: &str| {
         Err(format!("Invalid value {value} for configuration {name}: {why}"))
@@ -120,7 +118,7 @@ pub fn check_value(name: &str, kind: Kind, value: &str) -> Result<(), String> {
     }
 }
 
-/// Ok for a value of at most [`VALUE_BYTES_MAX`]; the error is for the user.
+/// Checks a value against [`VALUE_BYTES_MAX`]. The error is a message for the user.
 pub fn check_size(value: &str) -> Result<(), String> {
     if value.len() > VALUE_BYTES_MAX {
         return Err(format!(
@@ -244,7 +242,7 @@ impl Kind {
         }
     }
 
-    /// True for lists: words can be appended and taken out.
+    /// Whether the type is a list, which supports append and subtract.
     pub fn is_list(self) -> bool {
         self.config_type() == 7
     }
@@ -272,7 +270,7 @@ impl Kind {
 }
 
 /// The words of a list, without empty ones; not trimmed, as Kafka counts them.
-pub fn words_of(value: &str) -> Vec<String> {
+pub fn list_items(value: &str) -> Vec<String> {
     value.split(',').filter(|word| !word.is_empty()).map(str::to_string).collect()
 }
 

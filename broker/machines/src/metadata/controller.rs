@@ -1,4 +1,4 @@
-//! The controller of a quorum of one: what a change to the metadata is, and when it is answered.
+//! The controller of a single-voter quorum: turns requests into metadata records and replies.
 //!
 //! Invariants:
 //! - `staged` is the fold of everything that was appended, `durable` of what the log called
@@ -10,7 +10,6 @@
 //!   opened again.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use ringlog_wire::records::{
     AbortTransactionRecord, ControlRecord, MetadataRecord, ProducerIdsRecord,
@@ -24,7 +23,7 @@ use super::fold::Fold;
 use super::image::{Image, Position, Voter};
 use super::topic_config::MIN_INSYNC_REPLICAS;
 
-/// Most replies that wait for their records; a request beyond is turned away.
+/// Most replies that wait for their records to commit; further requests are rejected.
 pub const WAITING_MAX: usize = 4096;
 /// Producer ids handed out by one record.
 pub const PRODUCER_IDS_BLOCK: i64 = 1000;
@@ -41,7 +40,7 @@ struct Pending {
 }
 
 struct Waiting {
-    /// Everything below must be durable first.
+    /// The reply is sent once all records below this offset are durable.
     below: i64,
     token: u64,
     reply: Reply,
@@ -94,7 +93,7 @@ impl Controller {
         let mut controller = Controller {
             node,
             settings,
-            durable: fold.clone(),
+            durable: fold.clone().with_deltas(),
             staged: fold,
             durable_end: next_offset,
             next_offset,
@@ -151,12 +150,12 @@ impl Controller {
         self.epoch
     }
 
-    /// The end of what was appended.
+    /// The log end offset.
     pub(super) fn next_offset(&self) -> i64 {
         self.next_offset
     }
 
-    /// The end of what is durable.
+    /// The offset after the last durable record.
     pub(super) fn durable_end(&self) -> i64 {
         self.durable_end
     }
@@ -169,19 +168,15 @@ impl Controller {
             .is_some_and(|broker| broker.epoch == self.broker_epoch && !broker.fenced)
     }
 
-    /// Everything below `end` in the log is durable.
+    /// Notes that the records below `end` are durable: publishes them and releases their replies.
     pub fn committed(&mut self, end: i64) -> Vec<Command> {
         assert!(end <= self.next_offset, "the log is ahead of its only writer");
         self.durable_end = self.durable_end.max(end);
-        let mut publish = false;
         while let Some(pending) = pop_if(&mut self.pending, |next| next.next_offset <= end) {
             apply(&mut self.durable, pending.at, &pending.records);
-            publish = true;
         }
         let mut out = Vec::new();
-        if publish && !self.durable.in_transaction() {
-            out.push(Command::Publish(Arc::new(self.durable.published().clone())));
-        }
+        out.extend(self.durable.take_delta().map(Command::Publish));
         while let Some(next) = pop_if(&mut self.waiting, |next| next.below <= end) {
             out.push(Command::Reply(next.token, next.reply));
         }
@@ -189,7 +184,7 @@ impl Controller {
         out
     }
 
-    /// An append failed: everyone who waits is told, and nothing is written again.
+    /// Notes that an append failed: pending requests get an error, and nothing is written again.
     pub fn failed(&mut self) -> Vec<Command> {
         self.state = State::Failed;
         self.pending.clear();
@@ -249,8 +244,8 @@ impl Controller {
         out
     }
 
-    /// Lets this node lead a partition in a new epoch: what its log has lost was read in the one
-    /// before.
+    /// Starts a new leader epoch for a partition whose log lost records, so that consumers who read
+    /// them detect the truncation.
     pub fn lead_again(
         &mut self,
         now_ms: i64,
@@ -268,7 +263,7 @@ impl Controller {
         out
     }
 
-    /// Why no request is taken now.
+    /// The error for new requests, if the controller accepts none now.
     pub(super) fn refusal(&self) -> Option<ErrorCode> {
         match self.state {
             State::Serving if self.waiting.len() < WAITING_MAX => None,
@@ -278,7 +273,7 @@ impl Controller {
         }
     }
 
-    /// Answers when everything staged is durable: now, if it is.
+    /// Replies as soon as all staged records are durable.
     pub(super) fn reply(&mut self, token: u64, reply: Reply, out: &mut Vec<Command>) {
         if self.durable_end == self.next_offset {
             out.push(Command::Reply(token, reply));

@@ -1,11 +1,10 @@
-//! CreateTopics, and automatic creation: checks and records. Codes, words and order of the checks
+//! CreateTopics, and automatic creation: checks and records. Codes, texts and order of the checks
 //! are those of Kafka 4.3.1's controller, seen on a running one.
 //!
 //! Invariants: all the topics of a request that pass are written as one batch; a topic refused
 //! changes nothing.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_wire::api::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfigs, CreatableTopicResult,
@@ -16,20 +15,17 @@ use ringlog_wire::records::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::command::{Command, Reply};
+use super::command::{Command, Refusal, Reply};
 use super::controller::Controller;
 use super::ids;
 use super::image::{Image, RESOURCE_TOPIC};
 use super::names::{self, METADATA_TOPIC};
-use super::topic_config::{self, MIN_INSYNC_REPLICAS, Surroundings};
+use super::topic_config::{self, ConfigSources, MIN_INSYNC_REPLICAS};
 
 /// Most partitions that one request may create.
 pub const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
 /// Most partitions of the whole cluster.
 pub const PARTITIONS_MAX: usize = 1_000_000;
-
-/// Why a topic is not created.
-pub(super) type Refusal = (ErrorCode, String);
 
 /// A topic that passed every check.
 struct Plan {
@@ -58,9 +54,8 @@ impl Controller {
         }
         let mut records = Vec::new();
         let mut topics = Vec::new();
-        let alike = Alike::of(self.staged.staged(), request);
-        for (topic, once) in each_name_once(request) {
-            let planned = once.and_then(|()| self.plan(topic, &alike, ids));
+        for (topic, once) in distinct_topics(request) {
+            let planned = once.and_then(|()| self.plan(topic, ids));
             topics.push(match planned {
                 Err(refusal) => refused_topic(&topic.name, &refusal),
                 Ok(plan) => {
@@ -83,7 +78,7 @@ impl Controller {
         out
     }
 
-    /// A refusal of everything is not queued behind what made it so.
+    /// Replies at once if the controller is overloaded or stopped, otherwise in log order.
     fn reply_or_refuse(&mut self, token: u64, reply: Reply, out: &mut Vec<Command>) {
         match self.refusal() {
             Some(_) => out.push(Command::Reply(token, reply)),
@@ -91,9 +86,9 @@ impl Controller {
         }
     }
 
-    /// Where settings come from that a topic does not have itself.
-    pub(super) fn surroundings(&self) -> Surroundings<'_> {
-        Surroundings {
+    /// The sources of the settings that a topic does not set itself.
+    pub(super) fn config_sources(&self) -> ConfigSources<'_> {
+        ConfigSources {
             image: self.staged.staged(),
             statics: &self.settings.statics,
             node_id: self.node.id,
@@ -117,21 +112,16 @@ impl Controller {
         Ok(())
     }
 
-    fn plan(
-        &self,
-        topic: &CreatableTopic,
-        alike: &Alike,
-        ids: &mut dyn FnMut() -> Uuid,
-    ) -> Result<Plan, Refusal> {
+    fn plan(&self, topic: &CreatableTopic, ids: &mut dyn FnMut() -> Uuid) -> Result<Plan, Refusal> {
         let image = self.staged.staged();
-        check_name(image, alike, &topic.name)?;
-        let configs = check_configs(self.surroundings(), topic)?;
+        check_name(image, &topic.name)?;
+        let configs = check_configs(self.config_sources(), topic)?;
         let partitions =
             if topic.assignments.is_empty() { self.place(topic)? } else { assigned(image, topic)? };
         Ok(Plan { topic: ids::draw(ids, |id| image.topics.contains_key(id)), configs, partitions })
     }
 
-    /// Replicas for a topic that leaves their place to us.
+    /// Assigns replicas to a topic without a manual assignment.
     fn place(&self, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, Refusal> {
         let factor = topic.replication_factor;
         if factor == 0 || factor < -1 {
@@ -149,15 +139,15 @@ impl Controller {
         self.place_replicas(factor, partitions as usize)
     }
 
-    /// Replicas of `count` partitions. One node: it holds every replica, whatever other brokers an
-    /// old log registered. Who is told of several brokers may ask for as many replicas (tools take
-    /// the fewer of both), and is told that there is one: more on one disk would keep no more.
+    /// Assigns replicas to `count` partitions, all on this node. When shards are advertised as
+    /// brokers, a replication factor up to their number is accepted but gives one replica: more
+    /// copies on one disk would add no safety.
     pub(super) fn place_replicas(
         &self,
         factor: i16,
         count: usize,
     ) -> Result<Vec<Vec<i32>>, Refusal> {
-        let brokers = self.settings.brokers_told.max(1);
+        let brokers = self.settings.advertised_brokers.max(1);
         if factor > brokers {
             let text = format!(
                 "Unable to replicate the partition {factor} time(s): The target replication \
@@ -170,7 +160,7 @@ impl Controller {
     }
 
     fn describe(&self, name: &str, plan: &Plan) -> CreatableTopicResult {
-        let around = self.surroundings();
+        let sources = self.config_sources();
         let config = |config: topic_config::Effective| CreatableTopicConfigs {
             name: config.name.to_string(),
             value: Some(config.value),
@@ -178,7 +168,7 @@ impl Controller {
             config_source: config.source as i8,
             is_sensitive: false,
         };
-        let configs = around.effective_all(Some(&plan.configs)).into_iter().map(config).collect();
+        let configs = sources.effective_all(Some(&plan.configs)).into_iter().map(config).collect();
         let factor = plan.partitions.first().map_or(0, Vec::len);
         CreatableTopicResult {
             name: name.to_string(),
@@ -234,8 +224,8 @@ impl Controller {
     }
 }
 
-/// Each name once, in the request's order; a name that stands there twice is refused.
-fn each_name_once(
+/// Each name once, in the request's order; a duplicate name is rejected.
+fn distinct_topics(
     request: &CreateTopicsRequest,
 ) -> impl Iterator<Item = (&CreatableTopic, Result<(), Refusal>)> {
     let mut seen = BTreeMap::<&str, usize>::new();
@@ -248,23 +238,7 @@ fn each_name_once(
     })
 }
 
-/// The topics that a request's names may be too much like, by their [`names::folded`] names: one
-/// walk over all topics, however many names there are.
-struct Alike(HashMap<String, Arc<str>>);
-
-impl Alike {
-    fn of(image: &Image, request: &CreateTopicsRequest) -> Alike {
-        let mut found = HashMap::new();
-        if request.topics.iter().any(|topic| names::may_collide(&topic.name)) {
-            for name in image.topic_ids.keys().filter(|name| names::may_collide(name)) {
-                found.entry(names::folded(name)).or_insert_with(|| Arc::clone(name));
-            }
-        }
-        Alike(found)
-    }
-}
-
-fn check_name(image: &Image, alike: &Alike, name: &str) -> Result<(), Refusal> {
+fn check_name(image: &Image, name: &str) -> Result<(), Refusal> {
     if name == METADATA_TOPIC {
         let text = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
         return Err((ErrorCode::InvalidRequest, text));
@@ -275,9 +249,7 @@ fn check_name(image: &Image, alike: &Alike, name: &str) -> Result<(), Refusal> {
         return Err((ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
     // A request's own topics may collide with each other, as in Kafka.
-    if names::may_collide(name)
-        && let Some(other) = alike.0.get(&names::folded(name))
-    {
+    if let Some(other) = image.colliding_topic(name) {
         let text = format!("Topic '{name}' collides with existing topic: {other}");
         return Err((ErrorCode::InvalidTopicException, text));
     }
@@ -285,7 +257,7 @@ fn check_name(image: &Image, alike: &Alike, name: &str) -> Result<(), Refusal> {
 }
 
 fn check_configs(
-    around: Surroundings<'_>,
+    sources: ConfigSources<'_>,
     topic: &CreatableTopic,
 ) -> Result<BTreeMap<String, String>, Refusal> {
     let refuse = |text: String| (ErrorCode::InvalidConfig, text);
@@ -299,7 +271,7 @@ fn check_configs(
     let pairs = topic.configs.iter();
     let pairs = pairs.filter_map(|config| Some((config.name.as_str(), config.value.as_deref()?)));
     let configs: BTreeMap<&str, &str> = pairs.collect();
-    topic_config::check(around, &configs).map_err(refuse)?;
+    topic_config::check(sources, &configs).map_err(refuse)?;
     Ok(configs.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
 }
 
@@ -336,7 +308,7 @@ fn assigned(image: &Image, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, Refu
     Ok(partitions.into_values().collect())
 }
 
-/// Ok for replicas that a partition may have; `factor` is how many the partitions before it have.
+/// Validates a manual assignment. `factor` is the replica count of the preceding partitions.
 pub(super) fn check_replicas(
     image: &Image,
     assignment: &CreatableReplicaAssignment,
@@ -393,7 +365,7 @@ pub(super) fn too_large() -> Refusal {
 }
 
 fn refuse_all(request: &CreateTopicsRequest, refusal: &Refusal) -> CreateTopicsResponse {
-    let topics = each_name_once(request).map(|(topic, _)| refused_topic(&topic.name, refusal));
+    let topics = distinct_topics(request).map(|(topic, _)| refused_topic(&topic.name, refusal));
     CreateTopicsResponse { throttle_time_ms: 0, topics: topics.collect() }
 }
 

@@ -1,4 +1,4 @@
-//! DeleteTopics: by name (v1-5) or by name or id (v6), with Kafka's codes and words.
+//! DeleteTopics: by name (v1-5) or by name or id (v6), with Kafka's codes and messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +8,10 @@ use ringlog_wire::api::delete_topics::{
 use ringlog_wire::records::{MetadataRecord, RemoveTopicRecord};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::command::{Command, Reply};
+use super::command::{Command, Refusal, Reply};
 use super::controller::Controller;
-use super::create::Refusal;
 
-/// Whom a request means.
+/// How a request identifies a topic.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Target {
     Name(String),
@@ -77,7 +76,7 @@ impl Controller {
         Some(self.staged.staged().topic_named(name)?.id)
     }
 
-    /// Topics that are meant by their id and by their name.
+    /// Topics that the request lists both by id and by name.
     fn meant_twice(
         &self,
         targets: &[(DeleteTopicState, Result<Target, Refusal>)],

@@ -1,59 +1,58 @@
-//! DescribeConfigs: what settings hold for a topic, group or broker, where each comes from, and
-//! what else stands for it.
+//! DescribeConfigs: the effective settings of a topic, group or broker, with their sources and
+//! synonyms.
 //!
-//! Invariant: the order of synonyms, and which of them are told, is that of Kafka 4.3.1: sources
-//! from the strongest on, names of one meaning within a source, and nothing before the first that
-//! has the name asked for. So `retention.ms` has no synonyms while only `log.retention.hours` is
-//! set, though that is what holds.
+//! Invariant: synonyms are chosen and ordered as in Kafka 4.3.1: by the precedence of their source,
+//! then of their name, starting at the first with the requested name. So `retention.ms` has no
+//! synonyms while only `log.retention.hours` is set, although that value applies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::config_docs;
 use super::config_value::Kind;
 use super::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use super::topic_config::{self, Source, Surroundings};
+use super::topic_config::{self, ConfigSources, Source};
 use super::{broker_config, group_config, unused_config};
 
-/// A place that has a value for a setting.
+/// The value of a setting in one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synonym {
-    /// The setting's name there.
+    /// The setting's name in that source.
     pub name: String,
-    /// The value; `None` when it is not told.
+    /// The value; `None` if it is sensitive.
     pub value: Option<String>,
-    /// The place.
+    /// The source.
     pub source: Source,
 }
 
-/// One setting in force.
+/// One effective setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// Its name.
     pub name: String,
-    /// Its value; `None` when there is none, or when it is not told.
+    /// Its value; `None` if it is unset or sensitive.
     pub value: Option<String>,
     /// It cannot be changed while the broker runs.
     pub read_only: bool,
     /// Where the value comes from.
     pub source: Source,
-    /// Its value is not told.
+    /// Whether its value is hidden.
     pub is_sensitive: bool,
-    /// Every place that has a value, strongest first.
+    /// Every source that has a value, highest precedence first.
     pub synonyms: Vec<Synonym>,
     /// Kafka's number for its type.
     pub config_type: i8,
-    /// What it is for.
+    /// Its documentation.
     pub documentation: Option<String>,
 }
 
 type Configs = BTreeMap<String, String>;
 
-impl Surroundings<'_> {
+impl ConfigSources<'_> {
     fn dynamic(&self, resource: &str) -> Option<&Configs> {
         self.image.configs_of(RESOURCE_BROKER, resource).map(|configs| &**configs)
     }
 
-    /// What this broker was told of one of its settings, if it was.
+    /// The configured value of a broker setting, if any.
     pub fn broker_value(&self, name: &str) -> Option<&str> {
         self.dynamic_value(name).or_else(|| self.statics.get(name).map(String::as_str))
     }
@@ -63,7 +62,7 @@ impl Surroundings<'_> {
         self.image.broker_config(self.node_id, name).or_else(|| self.image.cluster_config(name))
     }
 
-    /// Every place that has a value for a broker's setting.
+    /// Every source that has a value for a broker setting.
     fn broker_synonyms(&self, name: &str) -> Vec<Synonym> {
         let node = self.node_id.to_string();
         let (broker, cluster) = (self.dynamic(&node), self.dynamic(""));
@@ -168,7 +167,7 @@ impl Surroundings<'_> {
         names.map(|name| self.broker_entry(name, self.broker_synonyms(name))).collect()
     }
 
-    /// What was set for all brokers at once.
+    /// The cluster-wide dynamic defaults.
     pub fn describe_brokers(&self, wanted: &Wanted<'_>) -> Vec<Entry> {
         let names = self.dynamic("").into_iter().flat_map(|configs| configs.keys());
         let names = names.filter(|name| wanted.has(name));
@@ -210,7 +209,7 @@ fn shown_kind(name: &str) -> Option<Kind> {
 pub struct Wanted<'a>(Option<BTreeSet<&'a str>>);
 
 impl<'a> Wanted<'a> {
-    /// Those; none is all.
+    /// Selects the given names, or all settings if none is given.
     pub fn new(names: Option<&'a [String]>) -> Wanted<'a> {
         let names = names.filter(|names| !names.is_empty());
         Wanted(names.map(|names| names.iter().map(String::as_str).collect()))

@@ -1,4 +1,4 @@
-//! Feature levels: what a fresh cluster is given, and what this build can work at.
+//! Feature levels: those of a new cluster, and those that this build supports.
 //!
 //! Invariant: the levels of [`FRESH`] lie within [`SUPPORTED`]. A log whose metadata.version this
 //! build does not know is refused, never read with records missing.
@@ -16,7 +16,7 @@ pub const METADATA_VERSION_LEVEL: i16 = 30;
 /// The quorum's own feature: kept in control records, not in FeatureLevel records.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
-/// Whether a partition remembers who may lead it beside its in-sync replicas.
+/// The feature that enables eligible leader replicas (KIP-966).
 pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
 /// Levels of a fresh cluster, in the order Kafka writes them.
@@ -27,7 +27,7 @@ pub const FRESH: &[(&str, i16)] = &[
     ("transaction.version", 2),
 ];
 
-/// What a node of this build registers with.
+/// The feature ranges that this build supports.
 pub const SUPPORTED: &[(&str, i16, i16)] = &[
     (METADATA_VERSION, 7, METADATA_VERSION_LEVEL),
     (KRAFT_VERSION, 0, 1),

@@ -9,12 +9,14 @@
 //!   on.
 
 use std::fmt;
+use std::sync::Arc;
 
 use ringlog_wire::batch::{Batch, BatchError};
 use ringlog_wire::records::MetadataRecord;
 use ringlog_wire::records::control::{self, ControlRecord};
 use ringlog_wire::{DecodeError, Uuid};
 
+use super::delta::{ChangedKeys, Delta};
 use super::features;
 use super::image::{Image, Position, Voter};
 
@@ -25,10 +27,10 @@ pub enum FoldError {
     Record {
         /// The record's offset.
         offset: i64,
-        /// What wire made of it.
+        /// The decoding error.
         error: DecodeError,
     },
-    /// The batch at this offset is not sound.
+    /// The batch at this offset is corrupt.
     Batch {
         /// The batch's base offset, or the one expected there.
         offset: i64,
@@ -168,17 +170,40 @@ impl fmt::Display for FoldError {
 
 impl std::error::Error for FoldError {}
 
-/// The fold: an image and, inside a metadata transaction, the image before it.
+/// Replays metadata records into an image. Inside a metadata transaction it also keeps the image
+/// before it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fold {
     image: Image,
     before: Option<Box<Image>>,
+    /// The image at which the next delta starts; `None` if this fold makes no deltas.
+    delta_base: Option<Arc<Image>>,
+    /// The keys written since `delta_base`.
+    changed: ChangedKeys,
 }
 
 impl Fold {
     /// Starts from an image: an empty one, or a snapshot's.
     pub fn new(image: Image) -> Fold {
-        Fold { image, before: None }
+        Fold { image, before: None, delta_base: None, changed: ChangedKeys::default() }
+    }
+
+    /// Starts to record changes to the published image, for [`Fold::take_delta`].
+    pub fn with_deltas(mut self) -> Fold {
+        self.delta_base = Some(Arc::new(self.published().clone()));
+        self
+    }
+
+    /// What changed since the last delta. `None` if no record was applied since, while a metadata
+    /// transaction is open, and without [`Fold::with_deltas`].
+    pub fn take_delta(&mut self) -> Option<Delta> {
+        let base = self.delta_base.as_mut()?;
+        if self.before.is_some() || base.applied == self.image.applied {
+            return None;
+        }
+        let new = Arc::new(self.image.clone());
+        let old = std::mem::replace(base, Arc::clone(&new));
+        Some(Delta { old, new, keys: std::mem::take(&mut self.changed) })
     }
 
     /// Folds a snapshot: what the records up to `end` have left, in batches with offsets of their
@@ -188,9 +213,9 @@ impl Fold {
         let mut rest = bytes;
         while !rest.is_empty() {
             let offset = fold.image.applied.offset + 1;
-            let unsound = |error| FoldError::Batch { offset, error };
-            let (batch, more) = Batch::parse(rest).map_err(unsound)?;
-            batch.verify_crc().map_err(unsound)?;
+            let corrupt = |error| FoldError::Batch { offset, error };
+            let (batch, more) = Batch::parse(rest).map_err(corrupt)?;
+            batch.verify_crc().map_err(corrupt)?;
             fold.apply_batch(&batch)?;
             rest = more;
         }
@@ -230,10 +255,10 @@ impl Fold {
     /// Folds one batch.
     pub fn apply_batch(&mut self, batch: &Batch<'_>) -> Result<(), FoldError> {
         let header = *batch.header();
-        let unsound = |error| FoldError::Batch { offset: header.base_offset, error };
-        batch.walk().map_err(unsound)?;
+        let corrupt = |error| FoldError::Batch { offset: header.base_offset, error };
+        batch.walk().map_err(corrupt)?;
         for record in batch.records() {
-            let record = record.map_err(unsound)?;
+            let record = record.map_err(corrupt)?;
             let offset = header.base_offset.saturating_add(record.offset_delta.into());
             let at = Position { offset, epoch: header.partition_leader_epoch };
             let fail = |error| FoldError::Record { offset, error };
@@ -275,7 +300,7 @@ impl Fold {
     pub fn apply(&mut self, record: &MetadataRecord, at: Position) -> Result<(), FoldError> {
         let applied = self.image.applied;
         self.step_to(at)?;
-        match record {
+        let result = match record {
             MetadataRecord::BeginTransaction(_) if self.before.is_none() => {
                 self.before = Some(Box::new(Image { applied, ..self.image.clone() }));
                 Ok(())
@@ -288,14 +313,23 @@ impl Fold {
                 None => Err(FoldError::Transaction { offset: at.offset }),
                 Some(before) => {
                     self.image = Image { applied: at, ..*before };
+                    // A delta lists no partition that only the aborted transaction created.
+                    for (id, indexes) in &mut self.changed.topics {
+                        indexes.retain(|index| self.image.partition(*id, *index).is_some());
+                    }
                     Ok(())
                 }
             },
             MetadataRecord::BeginTransaction(_) | MetadataRecord::EndTransaction(_) => {
                 Err(FoldError::Transaction { offset: at.offset })
             }
-            record => self.image.apply(record, at.offset),
+            record => self.image.apply(record, at.offset, &mut self.changed),
+        };
+        // The keys of an open transaction are kept, because deltas may be enabled before it ends.
+        if self.delta_base.is_none() && !self.in_transaction() {
+            self.changed = ChangedKeys::default();
         }
+        result
     }
 
     fn step_to(&mut self, at: Position) -> Result<(), FoldError> {

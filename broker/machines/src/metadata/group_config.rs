@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::broker_config;
 use super::config_value::{INT_MAX, Kind, check_size, check_value, trim};
 use super::image::{Image, RESOURCE_GROUP};
-use super::topic_config::Surroundings;
+use super::topic_config::ConfigSources;
 
 use Kind::*;
 
@@ -20,10 +20,9 @@ pub const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 /// Fewest milliseconds between two target assignments of a consumer group.
 pub const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 
-/// Most groups with settings of their own. Settings never expire, and each new metadata image
-/// copies the ids.
+/// Most groups with settings of their own. Settings never expire, so they need a limit.
 pub const GROUPS_MAX: usize = 10_000;
-/// Longest id of a group with settings, in bytes: with [`GROUPS_MAX`] that copy is 10 MB at most.
+/// Longest id of a group with settings, in bytes: with [`GROUPS_MAX`] the ids take 10 MB at most.
 pub const ID_BYTES_MAX: usize = 1000;
 
 /// One setting of a group.
@@ -31,7 +30,7 @@ pub const ID_BYTES_MAX: usize = 1000;
 pub struct GroupSetting {
     /// Kafka's name.
     pub name: &'static str,
-    /// What a value must be.
+    /// Its type and valid values.
     pub kind: Kind,
     /// Its value where neither the group nor the broker sets one.
     pub default: &'static str,
@@ -86,16 +85,16 @@ pub fn configured_groups(image: &Image) -> impl Iterator<Item = &str> {
 ///
 /// # Errors
 /// Says which name or value is wrong, for the user.
-pub fn check(around: Surroundings<'_>, configs: &BTreeMap<&str, &str>) -> Result<(), String> {
+pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Result<(), String> {
     for (name, value) in configs {
         let setting = find(name).ok_or_else(|| format!("Unknown group config name: {name}"))?;
         check_size(value)?;
         check_value(name, setting.kind, value)?;
-        check_bounds(around, name, value)?;
+        check_bounds(sources, name, value)?;
     }
     let millis = |name: &str| match configs.get(name) {
         Some(value) => number(value),
-        None => broker_number(around, &format!("group.{name}")),
+        None => broker_number(sources, &format!("group.{name}")),
     };
     let sets_either =
         configs.contains_key(SESSION_TIMEOUT) || configs.contains_key(HEARTBEAT_INTERVAL);
@@ -110,8 +109,8 @@ pub fn check(around: Surroundings<'_>, configs: &BTreeMap<&str, &str>) -> Result
 ///
 /// # Errors
 /// Names the bound that is exceeded, for the user.
-pub fn check_bounds(around: Surroundings<'_>, name: &str, value: &str) -> Result<(), String> {
-    match (number(value), bound(around, name, "min"), bound(around, name, "max")) {
+pub fn check_bounds(sources: ConfigSources<'_>, name: &str, value: &str) -> Result<(), String> {
+    match (number(value), bound(sources, name, "min"), bound(sources, name, "max")) {
         (Some(value), Some((bound, min)), _) if value < min => {
             Err(format!("{name} must be greater than or equal to {bound}"))
         }
@@ -125,23 +124,23 @@ pub fn check_bounds(around: Surroundings<'_>, name: &str, value: &str) -> Result
 /// The milliseconds of a `consumer.*` setting for a group: its own, else the broker's; `None` if
 /// neither sets it. The group's value is held within the broker's bounds, which may have been
 /// narrowed since it was set.
-pub fn millis(around: Surroundings<'_>, group_id: &str, name: &str) -> Option<i32> {
-    let own = around.image.configs_of(RESOURCE_GROUP, group_id).and_then(|own| own.get(name));
-    let Some(own) = own else { return number(around.broker_value(&format!("group.{name}"))?) };
-    let ((_, min), (_, max)) = (bound(around, name, "min")?, bound(around, name, "max")?);
+pub fn millis(sources: ConfigSources<'_>, group_id: &str, name: &str) -> Option<i32> {
+    let own = sources.image.configs_of(RESOURCE_GROUP, group_id).and_then(|own| own.get(name));
+    let Some(own) = own else { return number(sources.broker_value(&format!("group.{name}"))?) };
+    let ((_, min), (_, max)) = (bound(sources, name, "min")?, bound(sources, name, "max")?);
     Some(number(own)?.min(max).max(min))
 }
 
 /// Name and value of a bound: `group.consumer.min.X` for `consumer.X` and the side `min`.
-fn bound(around: Surroundings<'_>, name: &str, side: &str) -> Option<(String, i32)> {
+fn bound(sources: ConfigSources<'_>, name: &str, side: &str) -> Option<(String, i32)> {
     let rest = name.strip_prefix("group.").unwrap_or(name).strip_prefix("consumer.")?;
     let bound = format!("group.consumer.{side}.{rest}");
-    broker_number(around, &bound).map(|value| (bound, value))
+    broker_number(sources, &bound).map(|value| (bound, value))
 }
 
-fn broker_number(around: Surroundings<'_>, name: &str) -> Option<i32> {
+fn broker_number(sources: ConfigSources<'_>, name: &str) -> Option<i32> {
     let setting = broker_config::find(name)?;
-    number(around.broker_value(name).or(setting.default)?)
+    number(sources.broker_value(name).or(setting.default)?)
 }
 
 fn number(value: &str) -> Option<i32> {

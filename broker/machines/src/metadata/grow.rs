@@ -1,4 +1,4 @@
-//! CreatePartitions: a topic gets more partitions. Codes, words and order of the checks are those
+//! CreatePartitions: a topic gets more partitions. Codes, texts and order of the checks are those
 //! of Kafka 4.3.1's controller, seen on a running one.
 //!
 //! Invariants: all the topics of a request that pass are written as one batch; a topic refused
@@ -17,9 +17,9 @@ use ringlog_wire::api::create_partitions::{
 use ringlog_wire::api::create_topics::CreatableReplicaAssignment;
 use ringlog_wire::records::MetadataRecord;
 
-use super::command::{Command, Reply};
+use super::command::{Command, Refusal, Reply};
 use super::controller::Controller;
-use super::create::{self, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX, Refusal};
+use super::create::{self, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX};
 
 impl Controller {
     /// Adds partitions to topics. `token` comes back with the reply.
@@ -35,7 +35,7 @@ impl Controller {
             return vec![Command::Reply(token, Reply::CreatePartitions(response))];
         }
         let mut records = Vec::new();
-        let (once, mut results) = each_name_once(request);
+        let (once, mut results) = distinct_topics(request);
         let present = self.staged.staged().partition_count();
         for topic in once {
             let grown = self.grow(topic, present, &mut records);
@@ -111,7 +111,7 @@ impl Controller {
     }
 }
 
-/// Why a topic does not grow, with the words that Kafka has for it, if any.
+/// The error code for a topic, with Kafka's message if it has one.
 type Reason = (ErrorCode, Option<String>);
 
 /// How many partitions are to be added to the `present` ones.
@@ -130,8 +130,8 @@ fn check_count(topic: &CreatePartitionsTopic, present: i32) -> Result<usize, Rea
     Ok((count - present) as usize)
 }
 
-/// The topics whose names stand there once, and the refusal of those that stand there twice.
-fn each_name_once(
+/// The topics that are listed once, and an error for each duplicate.
+fn distinct_topics(
     request: &CreatePartitionsRequest,
 ) -> (Vec<&CreatePartitionsTopic>, Vec<CreatePartitionsTopicResult>) {
     let mut seen = BTreeMap::<&str, usize>::new();
@@ -153,7 +153,7 @@ fn each_name_once(
 }
 
 fn refuse_all(request: &CreatePartitionsRequest, reason: &Reason) -> CreatePartitionsResponse {
-    let (once, mut results) = each_name_once(request);
+    let (once, mut results) = distinct_topics(request);
     results.extend(once.iter().map(|topic| result(&topic.name, Some(reason.clone()))));
     CreatePartitionsResponse { throttle_time_ms: 0, results }
 }

@@ -1,4 +1,4 @@
-//! Random ids of topics, directories and clusters: drawn from a source that the shell gives.
+//! Random ids of topics, directories and clusters, drawn from a source that the caller provides.
 
 use ringlog_wire::Uuid;
 

@@ -1,19 +1,20 @@
-//! What the metadata log means up to one of its offsets: topics, configs, brokers, features,
-//! producer ids.
+//! The cluster's metadata as of one offset of the metadata log: topics, configs, brokers, features
+//! and producer ids.
 //!
 //! Invariants:
 //! - A topic is in `topics` under its id and in `topic_ids` under its name, or in neither.
 //! - A partition has as many directories as replicas.
-//! - Cloning shares every topic and every resource's settings; a change copies the one it touches.
+//! - A clone shares all topics, partitions and configs; a change copies only what it touches.
 //!
 //! Passed over for now, kept in the log: ACLs, client quotas, SCRAM credentials, delegation tokens.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
 
-use super::broker_config;
+use super::map::PersistentMap;
+use super::names;
 
 /// `Config` records' number for a topic's settings.
 pub const RESOURCE_TOPIC: i8 = 2;
@@ -48,11 +49,11 @@ pub struct Image {
     /// The last record folded in.
     pub applied: Position,
     /// Topics by id.
-    pub topics: BTreeMap<Uuid, Arc<TopicImage>>,
+    pub topics: PersistentMap<Uuid, Arc<TopicImage>>,
     /// Ids by name.
-    pub topic_ids: BTreeMap<Arc<str>, Uuid>,
+    pub topic_ids: PersistentMap<Arc<str>, Uuid>,
     /// Settings by kind and name of the resource; no resource is here without a setting.
-    pub configs: BTreeMap<(i8, String), Arc<BTreeMap<String, String>>>,
+    pub configs: PersistentMap<(i8, String), Arc<BTreeMap<String, String>>>,
     /// Registered brokers.
     pub brokers: BTreeMap<i32, BrokerImage>,
     /// Registered controllers.
@@ -63,6 +64,20 @@ pub struct Image {
     pub next_producer_id: i64,
     /// The quorum, from control records.
     pub quorum: QuorumImage,
+    pub(super) indexes: Indexes,
+}
+
+/// Data derived from an image, updated with each record so that no request scans all topics.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Indexes {
+    /// Partitions of all topics.
+    pub partition_count: usize,
+    /// Groups that have configs.
+    pub configured_group_count: usize,
+    /// [`names::collision_key`] and name of each topic whose name can collide with another.
+    pub collision_keys: PersistentMap<(String, Arc<str>), ()>,
+    /// How many topics set a config to a value, by the config's name and the trimmed value.
+    pub topic_config_counts: PersistentMap<(String, String), usize>,
 }
 
 /// A topic.
@@ -73,7 +88,7 @@ pub struct TopicImage {
     /// Its id: a topic created again under the same name has another.
     pub id: Uuid,
     /// Its partitions by number.
-    pub partitions: BTreeMap<i32, PartitionImage>,
+    pub partitions: PersistentMap<i32, PartitionImage>,
 }
 
 /// A partition.
@@ -116,7 +131,7 @@ pub struct Endpoint {
     pub security_protocol: i16,
 }
 
-/// The levels of a feature that a node can work at.
+/// The levels of a feature that a node supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeatureRange {
     /// The feature.
@@ -138,13 +153,13 @@ pub struct BrokerImage {
     pub incarnation: Uuid,
     /// Where clients reach it.
     pub endpoints: Vec<Endpoint>,
-    /// What it can work at.
+    /// The feature levels that it supports.
     pub features: Vec<FeatureRange>,
     /// Rack.
     pub rack: Option<String>,
     /// True while it may not lead.
     pub fenced: bool,
-    /// True from its wish to stop to its next registration.
+    /// True from the start of a controlled shutdown until its next registration.
     pub in_controlled_shutdown: bool,
     /// Its log directories' ids.
     pub directories: Vec<Uuid>,
@@ -161,7 +176,7 @@ pub struct ControllerImage {
     pub incarnation: Uuid,
     /// Where the quorum and brokers reach it.
     pub endpoints: Vec<Endpoint>,
-    /// What it can work at.
+    /// The feature levels that it supports.
     pub features: Vec<FeatureRange>,
 }
 
@@ -193,14 +208,15 @@ impl Image {
         Image {
             cluster_id: cluster_id.into(),
             applied: Position::START,
-            topics: BTreeMap::new(),
-            topic_ids: BTreeMap::new(),
-            configs: BTreeMap::new(),
+            topics: PersistentMap::default(),
+            topic_ids: PersistentMap::default(),
+            configs: PersistentMap::default(),
             brokers: BTreeMap::new(),
             controllers: BTreeMap::new(),
             features: BTreeMap::new(),
             next_producer_id: 0,
             quorum: QuorumImage::default(),
+            indexes: Indexes::default(),
         }
     }
 
@@ -226,54 +242,34 @@ impl Image {
 
     /// How many partitions there are.
     pub fn partition_count(&self) -> usize {
-        self.topics.values().map(|topic| topic.partitions.len()).sum()
+        self.indexes.partition_count
     }
 
-    /// The topics whose partitions may have to work differently than by `old`: their own settings
-    /// or records changed, or settings around them. Those that are new are among them.
-    pub fn difference(&self, old: &Image, node_id: i32) -> BTreeSet<Uuid> {
-        let node = node_id.to_string();
-        // What no broker knows changes nothing.
-        let around = |image: &Image| {
-            let settings = ["", &node].map(|name| image.configs_of(RESOURCE_BROKER, name).cloned());
-            let settings = settings.map(Option::unwrap_or_default);
-            settings.map(|all| broker_config::known(&all))
-        };
-        if around(self) != around(old) {
-            return self.topics.keys().copied().collect();
-        }
-        let mut changed = BTreeSet::new();
-        // Images share what they have in common: a pointer says it.
-        for (id, topic) in &self.topics {
-            if !old.topics.get(id).is_some_and(|other| Arc::ptr_eq(topic, other)) {
-                changed.insert(*id);
-            }
-        }
-        let mut note = |key: &(i8, String)| {
-            if key.0 == RESOURCE_TOPIC {
-                changed.extend(self.topic_ids.get(key.1.as_str()));
-            }
-        };
-        for (key, configs) in &self.configs {
-            if !old.configs.get(key).is_some_and(|other| Arc::ptr_eq(configs, other)) {
-                note(key);
-            }
-        }
-        old.configs.keys().filter(|key| !self.configs.contains_key(*key)).for_each(note);
-        changed
+    /// A topic whose name equals `name` if `.` and `_` count as the same character.
+    pub(super) fn colliding_topic(&self, name: &str) -> Option<&str> {
+        let key = names::collision_key(name)?;
+        let from = (key.clone(), Arc::from(""));
+        let ((found, topic), ()) = self.indexes.collision_keys.range(from..).next()?;
+        (*found == key).then_some(topic)
     }
 
-    /// What a topic's own settings say.
+    /// The distinct values, trimmed, to which topics set the config `name`.
+    pub fn topic_config_values(&self, name: &str) -> impl Iterator<Item = &str> {
+        let counts = self.indexes.topic_config_counts.range((name.to_string(), String::new())..);
+        counts.map_while(move |((found, value), _)| (found == name).then_some(value.as_str()))
+    }
+
+    /// The value of a config that is set on the topic.
     pub fn topic_config(&self, topic: &str, name: &str) -> Option<&str> {
         self.config(RESOURCE_TOPIC, topic, name)
     }
 
-    /// What one broker's own settings say.
+    /// The value of a dynamic config that is set on this broker.
     pub fn broker_config(&self, node_id: i32, name: &str) -> Option<&str> {
         self.config(RESOURCE_BROKER, &node_id.to_string(), name)
     }
 
-    /// What every broker's settings say.
+    /// The value of a cluster-wide dynamic default.
     pub fn cluster_config(&self, name: &str) -> Option<&str> {
         self.config(RESOURCE_BROKER, "", name)
     }

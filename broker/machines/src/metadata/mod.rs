@@ -2,7 +2,7 @@
 //! that writes it.
 //!
 //! ```text
-//! log bytes ──replay──▶ Fold ──▶ Arc<Image> ──▶ every shard (read only, replaced whole)
+//! log bytes ──replay──▶ Fold ──▶ Delta ──▶ DeltaQueue ──▶ every shard
 //! request ──▶ Controller ──▶ Append ──▶ log ──committed(offset)──▶ Controller ──▶ Publish, Reply
 //! ```
 //!
@@ -11,6 +11,7 @@
 //!   [`Command`]s.
 //! - An [`Image`] is the fold of the log's records up to its position, and of nothing else. What
 //!   the log does not say (which shard owns a partition) is computed ([`placement`]).
+//! - A change costs what it changes: images share their entries, and a [`Delta`] lists the rest.
 //! - A request is answered after its records are durable and folded, never before.
 
 pub mod alter;
@@ -24,6 +25,8 @@ pub mod config_value;
 pub mod controller;
 mod create;
 mod delete;
+mod delta;
+mod delta_queue;
 pub mod describe;
 pub mod features;
 pub mod fold;
@@ -32,6 +35,7 @@ pub mod group_config;
 mod grow;
 pub mod ids;
 pub mod image;
+pub mod map;
 pub mod names;
 pub mod no_effect;
 pub mod placement;
@@ -45,6 +49,8 @@ mod upgrade;
 pub use bootstrap::Node;
 pub use command::{Append, Command, ProducerIds, Reply, Settings, StartError};
 pub use controller::Controller;
+pub use delta::Delta;
+pub use delta_queue::DeltaQueue;
 pub use fold::{Fold, FoldError};
 pub use image::{BrokerImage, Endpoint, Image, PartitionImage, Position, TopicImage};
 

@@ -1,4 +1,4 @@
-//! Topic names: which ones may be created, and which ones are too alike. Kafka's rules and words.
+//! Topic name validation and collisions, with Kafka's rules and error messages.
 
 use std::fmt;
 
@@ -49,7 +49,7 @@ impl fmt::Display for NameError<'_> {
     }
 }
 
-/// Ok for a name that a topic may have.
+/// Validates a topic name.
 pub fn check_topic_name(name: &str) -> Result<(), NameError<'_>> {
     if name.is_empty() {
         return Err(NameError::Empty);
@@ -67,21 +67,16 @@ pub fn check_topic_name(name: &str) -> Result<(), NameError<'_>> {
     Ok(())
 }
 
-/// A name for a text that many partitions share: one that is too long to be a topic's is cut, so
-/// that a request cannot multiply it.
+/// Truncates a name for an error message that is repeated per partition, so that an overlong name
+/// cannot inflate the response.
 pub fn shown(name: &str) -> &str {
     &name[..name.floor_char_boundary(TOPIC_NAME_BYTES_MAX)]
 }
 
-/// What metrics show of a name: two names of which they show the same are too alike, as they differ
-/// in `.` against `_` alone.
-pub fn folded(name: &str) -> String {
-    name.replace('.', "_")
-}
-
-/// True for a name that can collide with another.
-pub fn may_collide(name: &str) -> bool {
-    name.bytes().any(|byte| byte == b'.' || byte == b'_')
+/// Two topic names collide if their keys are equal, because metric names do not distinguish `.`
+/// from `_`. `None` for a name with neither character, which cannot collide.
+pub fn collision_key(name: &str) -> Option<String> {
+    name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }
 
 #[cfg(test)]
@@ -127,8 +122,8 @@ mod tests {
             ("a.b", "a-b", false),
             ("a.b", "a_bc", false),
         ] {
-            assert_eq!(folded(left) == folded(right), collides, "{left} {right}");
+            assert_eq!(collision_key(left) == collision_key(right), collides, "{left} {right}");
         }
-        assert!(may_collide("a.b") && may_collide("a_b") && !may_collide("a-b"));
+        assert_eq!(collision_key("a-b"), None);
     }
 }

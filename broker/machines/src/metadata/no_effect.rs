@@ -4,10 +4,10 @@
 //! Invariant: a warning names settings and never their values, which may be secrets.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::config_value::trim;
-use super::image::{Image, RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use super::delta::Delta;
+use super::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use super::{broker_config, topic_config};
 use crate::coordinator;
 
@@ -61,14 +61,12 @@ pub fn of_broker(name: &str, value: &str) -> Option<&'static str> {
     }
 }
 
-/// Lines for the log about settings without effect that `new` sets or changes: one per reason.
-pub fn warnings(old: &Image, new: &Image) -> Vec<String> {
+/// Lines for the log about settings without effect that `delta` sets or changes: one per reason.
+pub fn warnings(delta: &Delta) -> Vec<String> {
     let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
-    for (key @ (kind, resource), configs) in &new.configs {
-        let before = old.configs.get(key);
-        if before.is_some_and(|before| Arc::ptr_eq(before, configs)) {
-            continue;
-        }
+    for key @ (kind, resource) in delta.changed_configs() {
+        let Some(configs) = delta.new.configs.get(key) else { continue };
+        let before = delta.old.configs.get(key);
         for (name, value) in configs.iter() {
             let (noun, reason) = match *kind {
                 _ if before.is_some_and(|before| before.get(name) == Some(value)) => continue,

@@ -1,4 +1,4 @@
-//! Where a partition lives inside a node, and what the node's shards are called outside.
+//! Which shard owns a partition, and the broker ids under which shards are advertised.
 //!
 //! The metadata log knows nodes only: a replica is a `node.id`, so that the log stays Kafka's and
 //! the number of shards may change between two starts. Inside the node, a partition's home is

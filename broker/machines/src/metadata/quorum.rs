@@ -1,5 +1,5 @@
-//! DescribeQuorum: how the quorum of one stands. The metadata log's partition alone has a quorum,
-//! and it is asked for alone; everything else is unknown, as in Kafka.
+//! DescribeQuorum for a single voter. As in Kafka, a request must name the metadata partition and
+//! nothing else.
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_quorum::{
@@ -12,7 +12,7 @@ use super::controller::Controller;
 use super::names::METADATA_TOPIC;
 
 impl Controller {
-    /// Says how the quorum stands. `token` comes back with the reply.
+    /// Describes the quorum. `token` comes back with the reply.
     pub fn describe_quorum(
         &mut self,
         now_ms: i64,
@@ -28,7 +28,7 @@ impl Controller {
 
     fn quorum(&self, now_ms: i64) -> DescribeQuorumResponse {
         let voters = &self.staged.staged().quorum.voters;
-        // The leader reads its own log: it has always just done so.
+        // The leader is always caught up with its own log.
         let replica = |voter: &super::image::Voter| ReplicaState {
             replica_id: voter.id,
             replica_directory_id: voter.directory,

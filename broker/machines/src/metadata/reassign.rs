@@ -5,7 +5,8 @@
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableReplicaAssignment;
 
-use super::create::{self, Refusal};
+use super::command::Refusal;
+use super::create;
 use super::image::{Image, PartitionImage};
 
 /// Ok for a partition that is to stay where it is; `replicas` are node ids.

@@ -7,7 +7,7 @@ use ringlog_wire::api::describe_quorum::DescribeQuorumRequest;
 use ringlog_wire::api::update_features::UpdateFeaturesRequest;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::alter::AlterAsk;
+use super::alter::ConfigChanges;
 use super::command::{Command, Reply};
 use super::controller::Controller;
 use crate::partition::TopicPartition;
@@ -22,7 +22,7 @@ pub enum ControlAsk {
     /// Delete topics.
     DeleteTopics(DeleteTopicsRequest),
     /// Change settings.
-    AlterConfigs(AlterAsk),
+    AlterConfigs(ConfigChanges),
     /// Say how the quorum stands.
     DescribeQuorum(DescribeQuorumRequest),
     /// Set feature levels, as a request of that version says it.

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 /// The setting that chooses when a record of the topic counts as acknowledged.
 pub const DURABILITY: &str = "ringlog.durability";
-/// The setting that says how far compressed batches are looked into.
+/// The setting that chooses how thoroughly compressed batches are validated.
 pub const VALIDATION: &str = "ringlog.validation";
 /// The setting whose topic-level change clears eligible leader replicas.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
@@ -23,12 +23,12 @@ pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 pub struct Setting {
     /// Kafka's name of it on a topic.
     pub name: &'static str,
-    /// What it must be.
+    /// Its type and valid values.
     pub kind: Kind,
-    /// Its value where nobody set one.
+    /// Its default.
     pub default: &'static str,
-    /// The broker settings that stand for it, strongest first, each with what one unit of it is
-    /// worth here.
+    /// Its broker-level synonyms, highest precedence first, each with the factor that converts its
+    /// unit.
     pub brokers: &'static [(&'static str, i64)],
 }
 
@@ -128,20 +128,20 @@ pub enum Source {
     Cluster = 3,
     /// The broker's own configuration.
     Static = 4,
-    /// Nobody set it.
+    /// The built-in default.
     Default = 5,
     /// A Config record of the group.
     Group = 8,
 }
 
-/// A setting with the value that holds.
+/// A setting and its effective value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effective {
     /// The setting.
     pub name: &'static str,
     /// Its value.
     pub value: String,
-    /// Who set it.
+    /// The source of the value.
     pub source: Source,
 }
 
@@ -154,8 +154,9 @@ pub fn find(name: &str) -> Option<&'static Setting> {
     SETTINGS.get(at)
 }
 
-/// Ok for settings that a topic may have among those around it; the error is for the user.
-pub fn check(around: Surroundings<'_>, configs: &BTreeMap<&str, &str>) -> Result<(), String> {
+/// Validates a topic's settings together with the defaults that it inherits. The error is a message
+/// for the user.
+pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Result<(), String> {
     if let Some(name) = configs.keys().find(|name| find(name).is_none()) {
         return Err(format!("Unknown topic config name: {name}"));
     }
@@ -164,13 +165,16 @@ pub fn check(around: Surroundings<'_>, configs: &BTreeMap<&str, &str>) -> Result
         check_size(value)?;
         check_value(name, setting.kind, value)?;
     }
-    check_together(around, configs)
+    check_together(sources, configs)
 }
 
 /// Rules that tie settings to each other, and what this broker does not do.
-fn check_together(around: Surroundings<'_>, configs: &BTreeMap<&str, &str>) -> Result<(), String> {
+fn check_together(
+    sources: ConfigSources<'_>,
+    configs: &BTreeMap<&str, &str>,
+) -> Result<(), String> {
     let long = |name: &str| {
-        let outside = || find(name).map(|setting| around.effective(None, setting).value);
+        let outside = || find(name).map(|setting| sources.effective(None, setting).value);
         let text = configs.get(name).map(|text| text.to_string()).or_else(outside);
         text.and_then(|text| trim(&text).parse::<i64>().ok())
     };
@@ -190,20 +194,20 @@ fn check_together(around: Surroundings<'_>, configs: &BTreeMap<&str, &str>) -> R
     Ok(())
 }
 
-/// What is set outside of the topic itself.
+/// The sources of the settings that a topic does not set itself.
 #[derive(Clone, Copy, Debug)]
-pub struct Surroundings<'a> {
+pub struct ConfigSources<'a> {
     /// The cluster's and the broker's Config records.
     pub image: &'a Image,
     /// The broker's own configuration, under the broker's names.
     pub statics: &'a BTreeMap<String, String>,
-    /// Whose broker settings count.
+    /// The broker whose dynamic settings apply.
     pub node_id: i32,
 }
 
-impl Surroundings<'_> {
-    /// The value of a setting that holds for a topic with those settings of its own, and who set
-    /// it: the topic, this broker, the cluster, the broker's own configuration, nobody.
+impl ConfigSources<'_> {
+    /// The effective value of a topic setting and its source. In order of precedence: the topic,
+    /// this broker, the cluster, the static configuration, the default.
     pub fn effective(
         &self,
         topic: Option<&BTreeMap<String, String>>,

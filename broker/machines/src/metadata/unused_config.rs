@@ -183,13 +183,13 @@ pub const STATIC: &[&str] = &[
     "unstable.api.versions.enable", "unstable.feature.versions.enable",
 ];
 
-/// What it must be, if it is one that Kafka changes while it runs.
+/// The type of an unused dynamic setting; `None` for any other name.
 pub fn dynamic(name: &str) -> Option<Kind> {
     let at = DYNAMIC.binary_search_by(|(other, _)| (*other).cmp(name)).ok()?;
     DYNAMIC.get(at).map(|(_, kind)| *kind)
 }
 
-/// True for one that is read when Kafka starts.
+/// Whether this is an unused static setting.
 pub fn is_static(name: &str) -> bool {
     STATIC.binary_search(&name).is_ok()
 }

@@ -1,4 +1,4 @@
-//! UpdateFeatures: other feature levels, within what this build can work at. Codes, words and order
+//! UpdateFeatures: other feature levels, within what this build can work at. Codes, texts and order
 //! of the checks are those of Kafka 4.3.1's controller, seen on a running one.
 //!
 //! Invariants: all updates of a request are made, or none; a level is always one that this build
@@ -23,7 +23,7 @@ use super::topic_config::MIN_INSYNC_REPLICAS;
 /// The lowest metadata.version whose records can tell eligible leader replicas (4.0-IV1).
 const ELR_METADATA_VERSION: i16 = 23;
 
-/// What a request allows a level to do.
+/// The kind of level change that a request allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Direction {
     Up,
@@ -212,7 +212,8 @@ fn refused(error_code: ErrorCode, text: String) -> UpdateFeaturesResponse {
     UpdateFeaturesResponse { error_code, error_message, ..UpdateFeaturesResponse::default() }
 }
 
-/// Up to v1 every feature is told by itself, with Kafka's name of "no error" for words.
+/// Up to v1 the response has a result for each feature, with Kafka's name for "no error" as its
+/// message.
 fn updated(version: i16, request: &UpdateFeaturesRequest) -> UpdateFeaturesResponse {
     let result = |feature: &str| UpdatableFeatureResult {
         feature: feature.to_string(),

@@ -1,19 +1,22 @@
-//! The controller on shard 0: requests queue here, go to the state machine one at a time,
-//! its records go to the metadata log, and an answer leaves when its records are durable *and*
-//! every shard works by the image they made.
+//! The controller on shard 0: requests queue here and go to the state machine one at a time, its
+//! records go to the metadata log, and committed changes go to the shards as deltas.
 //!
-//! Invariants: a change of topics begins only when the one before it is applied everywhere, so a
-//! partition's directory is never opened on one shard while another still removes its predecessor;
-//! after an answer, every shard knows what it says.
+//! Invariants:
+//! - The next request starts when the previous one's records are durable. The controller does not
+//!   wait for the shards, unless they are so far behind that [`PendingReplies`] is full.
+//! - A change is answered only after every shard has applied it.
 
 pub mod producer_ids;
 mod queue;
+mod replies;
 
 use std::sync::Arc;
 
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::request::ControlAsk;
-use ringlog_machines::metadata::{Append, Command, Controller, Image, Reply, names};
+use ringlog_machines::metadata::{
+    Append, Command, Controller, Delta, DeltaQueue, Image, Reply, names,
+};
 use ringlog_machines::partition::{Partition, TopicName, TopicPartition};
 use ringlog_machines::rules::TopicRules;
 use ringlog_machines::slab::Key;
@@ -23,6 +26,7 @@ use ringlog_wire::batch::Batch;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use self::queue::{Asked, Queue};
+use self::replies::{Origin, PendingReplies};
 use crate::metrics::snapshot::ControllerFigures;
 use crate::node::context::{Context, random_uuid};
 use crate::node::logs::table::Hosted;
@@ -52,14 +56,10 @@ pub struct LocalController {
     /// Memory for its records: a shard whose own is used up must not stop the controller.
     pool: Pool,
     queue: Queue,
-    /// Whom the machine works for now.
-    current: Option<(usize, ControllerCaller)>,
-    /// The machine's answer, while shards still take up the image.
-    held: Option<Reply>,
-    /// Offset of the last image that was given to the shards.
-    published: i64,
-    /// Offset of the image that each shard works by.
-    applied: Vec<i64>,
+    /// The request whose records are being written.
+    current: Option<Origin>,
+    deltas: DeltaQueue,
+    replies: PendingReplies,
     failed: bool,
 }
 
@@ -76,7 +76,6 @@ impl LocalController {
         let epoch = machine.epoch();
         let partition = Partition::new(Arc::new(name), 0, epoch, TopicRules::default(), log);
         let slot = cx.logs.insert(Hosted::new(of, partition));
-        let published = cx.world.image.applied.offset;
         cx.logs.metadata = Some(slot);
         LocalController {
             machine,
@@ -84,9 +83,8 @@ impl LocalController {
             pool,
             queue: Queue::default(),
             current: None,
-            held: None,
-            published,
-            applied: vec![published; cx.shared.config.shards],
+            deltas: DeltaQueue::new(cx.shared.config.shards, cx.world.image.applied.offset),
+            replies: PendingReplies::default(),
             failed: false,
         }
     }
@@ -97,7 +95,7 @@ impl LocalController {
             is_serving: self.machine.is_serving(),
             is_failed: self.failed,
             topics: image.topics.len(),
-            partitions: image.topics.values().map(|topic| topic.partitions.len()).sum(),
+            partitions: image.partition_count(),
         }
     }
 
@@ -137,13 +135,13 @@ impl LocalController {
     fn run_queued(&mut self, cx: &mut Context<'_>) {
         // A loop: thousands of requests that are answered at once must not need a stack each.
         while self.current.is_none()
-            && let Some(Asked { from, caller, ask, .. }) = self.queue.pop()
+            && !self.replies.is_full()
+            && let Some(Asked { from, caller, ask, bytes }) = self.queue.pop()
         {
-            self.current = Some((from, caller));
+            self.current = Some(Origin { shard: from, caller, bytes });
             // One request is in progress at a time, so its token says nothing.
             let commands = ask.submit(&mut self.machine, cx.core.wall_ms(), 0, &mut random_uuid);
             self.run_commands(cx, commands);
-            self.release_held(cx);
         }
     }
 
@@ -151,13 +149,8 @@ impl LocalController {
         for command in commands {
             match command {
                 Command::Append(append) => self.append_metadata(cx, &append),
-                Command::Publish(image) => {
-                    self.published = image.applied.offset;
-                    for shard in 0..cx.shared.config.shards {
-                        cx.post(shard, Message::Image(Arc::clone(&image)));
-                    }
-                }
-                Command::Reply(_, reply) => self.held = Some(reply),
+                Command::Publish(delta) => broadcast(cx, self.deltas.publish(delta)),
+                Command::Reply(_, reply) => self.reply(cx, reply),
                 Command::Stopped(_) => {}
             }
         }
@@ -187,7 +180,6 @@ impl LocalController {
         let durable = hosted.partition.log.durable_offset();
         let commands = self.machine.committed(durable);
         self.run_commands(cx, commands);
-        self.release_held(cx);
         self.run_queued(cx);
     }
 
@@ -201,7 +193,7 @@ impl LocalController {
             "the metadata log failed: no topic changes until the broker is restarted"
         );
         self.machine.failed();
-        let current = self.current.take();
+        let current = self.current.take().map(|origin| (origin.shard, origin.caller));
         let waiting = std::iter::from_fn(|| self.queue.pop());
         let waiting: Vec<_> = waiting.map(|asked| (asked.from, asked.caller)).collect();
         for (from, caller) in current.into_iter().chain(waiting) {
@@ -210,21 +202,37 @@ impl LocalController {
         }
     }
 
-    /// A shard works by the image of `offset` now.
-    pub fn image_applied(&mut self, cx: &mut Context<'_>, from: usize, offset: i64) {
-        self.applied[from] = self.applied[from].max(offset);
-        self.release_held(cx);
+    /// A shard has applied the delta in flight.
+    pub fn delta_applied(&mut self, cx: &mut Context<'_>) {
+        broadcast(cx, self.deltas.shard_applied());
+        while let Some((origin, reply)) = self.replies.pop_ready(self.deltas.applied_offset()) {
+            send_reply(cx, origin, reply);
+        }
         self.run_queued(cx);
     }
 
-    /// Sends the machine's answer, if every shard works by what it says.
-    fn release_held(&mut self, cx: &mut Context<'_>) {
-        if self.applied.iter().any(|applied| *applied < self.published) {
-            return;
+    /// Completes the current request. Even a rejection waits for the shards: a client that is told
+    /// that a topic already exists expects to find it.
+    fn reply(&mut self, cx: &mut Context<'_>, reply: Reply) {
+        let Some(origin) = self.current.take() else { return };
+        let offset = self.deltas.published_offset();
+        let needs_shards = !matches!(reply, Reply::ProducerIds(_) | Reply::DescribeQuorum(_));
+        if needs_shards && self.deltas.applied_offset() < offset {
+            self.replies.push(offset, origin, reply);
+        } else {
+            send_reply(cx, origin, reply);
         }
-        let Some(reply) = self.held.take() else { return };
-        let Some((from, caller)) = self.current.take() else { return };
-        cx.post(from, Message::Controlled { caller, answer: Ok(reply) });
+    }
+}
+
+fn send_reply(cx: &mut Context<'_>, origin: Origin, reply: Reply) {
+    cx.post(origin.shard, Message::Controlled { caller: origin.caller, answer: Ok(reply) });
+}
+
+fn broadcast(cx: &mut Context<'_>, delta: Option<Arc<Delta>>) {
+    let Some(delta) = delta else { return };
+    for shard in 0..cx.shared.config.shards {
+        cx.post(shard, Message::Delta(Arc::clone(&delta)));
     }
 }
 

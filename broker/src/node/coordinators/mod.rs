@@ -18,7 +18,7 @@ use ringlog_machines::coordinator::{
     Answer, Around, Ask, Clock, Command, Decision, Event, ImageView, Kind, Live, Machine, Markers,
     Ticket,
 };
-use ringlog_machines::metadata::{Image, TopicImage};
+use ringlog_machines::metadata::Delta;
 use ringlog_machines::partition::{TopicName, TopicPartition};
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_machines::topics::Place;
@@ -135,17 +135,17 @@ impl Coordinators {
         self.opened.push(slot);
     }
 
-    /// What coordinators go by to see that topics have changed.
-    pub fn note_topics_version(&mut self, old: &Image, new: &Image) {
-        let offset = new.applied.offset;
-        let is_new = |topic: &&Arc<TopicImage>| old.topic(topic.id).is_none();
-        let partitions = |image: &Image| -> usize {
-            image.topics.values().map(|topic| topic.partitions.len()).sum()
-        };
-        if new.topics.values().any(|topic| is_new(&topic)) {
-            (self.topics_version, self.topics_created_version) = (offset, offset);
-        } else if old.topics.len() != new.topics.len() || partitions(old) != partitions(new) {
-            self.topics_version = offset;
+    /// Advances the versions by which consumer groups notice that topics have changed.
+    pub fn note_topics_version(&mut self, delta: &Delta) {
+        // A deletion that is sent ahead of its name's reuse does not advance the image's offset.
+        let version = delta.new.applied.offset.max(self.topics_version + 1);
+        if delta.creates_topics() {
+            self.topics_version = version;
+            self.topics_created_version = version;
+        } else if delta.deleted_topics().next().is_some()
+            || delta.old.partition_count() != delta.new.partition_count()
+        {
+            self.topics_version = version;
         }
     }
 
@@ -254,7 +254,7 @@ impl Coordinators {
         let around = Around {
             clock: clock(cx),
             topics: ImageView {
-                metadata: cx.world.surroundings(),
+                metadata: cx.world.config_sources(),
                 version: self.topics_version,
                 created_version: self.topics_created_version,
                 rack: &self.rack,

@@ -4,7 +4,7 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
-use crate::metadata::alter::{AlterAsk, Change, Op, ResourceChange};
+use crate::metadata::alter::{Change, ConfigChanges, Op, ResourceChange};
 use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
@@ -50,7 +50,7 @@ fn resource(kind: i8, name: &str, changes: &[&str]) -> ResourceChange {
 type Results = Vec<Result<(), (ErrorCode, String)>>;
 
 /// The results, and what was written.
-fn alter(controller: &mut Controller, ask: &AlterAsk) -> (Results, Vec<String>) {
+fn alter(controller: &mut Controller, ask: &ConfigChanges) -> (Results, Vec<String>) {
     let mut commands = controller.alter_configs(NOW_MS, 1, ask);
     let log = dump(&bytes_of(&commands));
     if !log.is_empty() {
@@ -60,8 +60,8 @@ fn alter(controller: &mut Controller, ask: &AlterAsk) -> (Results, Vec<String>) 
     (results.clone(), log)
 }
 
-fn ask(resources: Vec<ResourceChange>) -> AlterAsk {
-    AlterAsk { resources, ..Default::default() }
+fn ask(resources: Vec<ResourceChange>) -> ConfigChanges {
+    ConfigChanges { resources, ..Default::default() }
 }
 
 /// One resource changed; the records written, without offsets.
@@ -291,7 +291,7 @@ fn operations_change_what_they_name() {
 fn alter_configs_replaces_all() {
     let mut controller = with_topics();
     changed(&mut controller, RESOURCE_TOPIC, "t1", &["retention.ms=5", "segment.ms=6"]);
-    let replace = |kind, name: &str, changes: &[&str]| AlterAsk {
+    let replace = |kind, name: &str, changes: &[&str]| ConfigChanges {
         replace: true,
         ..ask(vec![resource(kind, name, changes)])
     };
@@ -316,7 +316,7 @@ fn resources_are_independent_and_stand_once() {
         resource(RESOURCE_TOPIC, "t2", &["retention.ms=x"]),
         resource(RESOURCE_TOPIC, "no", &["retention.ms=1"]),
     ]);
-    let only_checked = AlterAsk { validate_only: true, ..request.clone() };
+    let only_checked = ConfigChanges { validate_only: true, ..request.clone() };
     let (checked, log) = alter(&mut controller, &only_checked);
     assert!(log.is_empty());
     let (results, log) = alter(&mut controller, &request);

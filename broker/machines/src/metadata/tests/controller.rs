@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::metadata::Delta;
 use crate::metadata::command::{ProducerIds, StartError};
 use crate::metadata::controller::WAITING_MAX;
 use crate::metadata::image::NO_LEADER;
@@ -72,7 +73,9 @@ fn a_fresh_log_cut_after_any_batch_is_begun_again() {
         let (mut controller, commands) = start(&log, 2);
         let published = controller.committed(end_of(&commands));
         assert!(controller.is_serving(), "cut after {cut} batches");
-        let [Command::Publish(image)] = &published[..] else { panic!("{published:?}") };
+        let [Command::Publish(Delta { new: image, .. })] = &published[..] else {
+            panic!("{published:?}")
+        };
         assert_eq!(image.metadata_version(), Some(30), "cut after {cut} batches");
         assert_eq!(image.cluster_config("min.insync.replicas"), Some("1"));
         assert_eq!(image.quorum.voters.len(), 1);
@@ -104,7 +107,9 @@ fn a_restart_after_a_crash_leads_again_in_a_new_epoch() {
         ]
     );
     let published = controller.committed(22);
-    let [Command::Publish(image)] = &published[..] else { panic!("{published:?}") };
+    let [Command::Publish(Delta { new: image, .. })] = &published[..] else {
+        panic!("{published:?}")
+    };
     let partition = image.partition(id(1), 1).expect("it is there");
     assert_eq!((partition.leader, partition.leader_epoch, partition.partition_epoch), (1, 1, 1));
     assert_eq!(image.applied, crate::metadata::Position { offset: 21, epoch: 2 });
@@ -129,7 +134,9 @@ fn a_clean_stop_leaves_what_kafka_leaves_and_a_start_takes_it_up() {
     );
     assert!(matches!(controller.committed(17)[..], [Command::Publish(_)]));
     let done = controller.committed(18);
-    let [Command::Publish(image), Command::Stopped(11)] = &done[..] else { panic!("{done:?}") };
+    let [Command::Publish(Delta { new: image, .. }), Command::Stopped(11)] = &done[..] else {
+        panic!("{done:?}")
+    };
     assert_eq!(image.partition(id(1), 0).expect("it is there").leader, NO_LEADER);
     assert!(controller.stop(NOW_MS).is_empty());
     let refused = controller.create_topics(NOW_MS, 2, &create("u", 1), &mut ids(2));
@@ -156,7 +163,11 @@ fn a_reply_waits_for_everything_staged_before_it() {
     assert_eq!(end_of(&third), 17);
     assert_eq!(controller.committed(14), []);
     let done = controller.committed(15);
-    let [Command::Publish(image), Command::Reply(1, _), Command::Reply(2, second)] = &done[..]
+    let [
+        Command::Publish(Delta { new: image, .. }),
+        Command::Reply(1, _),
+        Command::Reply(2, second),
+    ] = &done[..]
     else {
         panic!("{done:?}")
     };
@@ -188,7 +199,7 @@ fn a_partition_is_led_again_in_the_next_epoch() {
 
 fn image_of(commands: Vec<Command>) -> Arc<Image> {
     let image = commands.into_iter().find_map(|command| match command {
-        Command::Publish(image) => Some(image),
+        Command::Publish(Delta { new: image, .. }) => Some(image),
         _ => None,
     });
     image.expect("an image is published")

@@ -2,14 +2,12 @@
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
-use std::sync::Arc;
-
 use super::*;
 use crate::metadata::broker_config::{self, Mode};
 use crate::metadata::config_value::{Kind, LONG_MAX_TEXT};
 use crate::metadata::describe::{Entry, Wanted};
 use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
-use crate::metadata::topic_config::Surroundings;
+use crate::metadata::topic_config::ConfigSources;
 use crate::metadata::unused_config;
 
 /// Kind, resource, name and value of Config records.
@@ -18,8 +16,7 @@ type Configs<'a> = &'a [(i8, &'a str, &'a str, &'a str)];
 pub(super) fn image(configs: Configs<'_>) -> Image {
     let mut image = Image::new("cluster");
     for (kind, resource, name, value) in configs {
-        let own = image.configs.entry((*kind, resource.to_string())).or_default();
-        Arc::make_mut(own).insert(name.to_string(), value.to_string());
+        image.set_config(*kind, resource, name, Some(value));
     }
     image
 }
@@ -39,7 +36,7 @@ fn told(configs: Configs<'_>, statics: &[(&str, &str)], topic: bool, name: &str)
     let image = image(configs);
     let statics = statics.iter().map(|(name, value)| (name.to_string(), value.to_string()));
     let statics = statics.collect();
-    let around = Surroundings { image: &image, statics: &statics, node_id: 1 };
+    let around = ConfigSources { image: &image, statics: &statics, node_id: 1 };
     let names = [name.to_string()];
     let wanted = Wanted::new(Some(&names));
     let entries =
@@ -95,7 +92,7 @@ fn rule_63_sources_and_synonyms() {
 fn all_brokers_at_once_have_only_what_was_set() {
     let configs = [(4, "", "log.retention.ms", "6000"), (4, "", "nope", "1")];
     let (image, statics) = (image(&configs), BTreeMap::new());
-    let around = Surroundings { image: &image, statics: &statics, node_id: 1 };
+    let around = ConfigSources { image: &image, statics: &statics, node_id: 1 };
     let entries = around.describe_brokers(&Wanted::new(None));
     let lines: Vec<_> = entries.iter().map(line).collect();
     assert_eq!(lines, ["6000 3 [3:log.retention.ms=6000;]", "null 3 [3:nope=null;]"]);
@@ -147,37 +144,3 @@ fn the_tables_of_broker_settings_are_sound() {
 
 /// Of `KafkaConfig`, and the three rates that only `DynamicConfig` has.
 const KAFKA_SETTINGS: usize = 363;
-
-#[test]
-fn images_tell_which_topics_differ() {
-    use crate::metadata::image::TopicImage;
-    let mut old = image(&[(2, "a", "retention.ms", "1")]);
-    for (number, name) in [(1, "a"), (2, "b")] {
-        let topic = TopicImage { name: name.into(), id: id(number), partitions: BTreeMap::new() };
-        old.topics.insert(topic.id, Arc::new(topic));
-        old.topic_ids.insert(name.into(), id(number));
-    }
-    let differ = |new: &Image| new.difference(&old, 1).into_iter().collect::<Vec<_>>();
-    let with = |kind: i8, resource: &str, name: &str, value: Option<&str>| {
-        let mut new = old.clone();
-        match value {
-            Some(value) => {
-                let own = new.configs.entry((kind, resource.into())).or_default();
-                Arc::make_mut(own).insert(name.into(), value.into());
-            }
-            None => drop(new.configs.remove(&(kind, resource.to_string()))),
-        }
-        new
-    };
-    assert!(differ(&old.clone()).is_empty());
-    assert_eq!(differ(&with(2, "a", "retention.ms", Some("2"))), [id(1)]);
-    assert_eq!(differ(&with(2, "a", "retention.ms", None)), [id(1)]);
-    assert_eq!(differ(&with(2, "b", "retention.ms", Some("2"))), [id(2)]);
-    assert_eq!(differ(&with(4, "1", "log.roll.ms", Some("2"))), [id(1), id(2)]);
-    assert_eq!(differ(&with(4, "", "log.roll.ms", Some("2"))), [id(1), id(2)]);
-    assert!(differ(&with(4, "2", "log.roll.ms", Some("2"))).is_empty(), "another broker's");
-    assert!(differ(&with(4, "1", "nobody.knows", Some("2"))).is_empty());
-    let mut led = old.clone();
-    Arc::make_mut(led.topics.get_mut(&id(2)).expect("b")).partitions.insert(0, Default::default());
-    assert_eq!(differ(&led), [id(2)]);
-}

@@ -2,8 +2,10 @@
 
 mod alter;
 mod controller;
+mod cost;
 mod create;
 mod delete;
+mod delta;
 mod describe;
 mod fold;
 mod golden;
@@ -67,7 +69,7 @@ pub fn settings() -> Settings {
     Settings {
         num_partitions: 3,
         replication_factor: 1,
-        brokers_told: 1,
+        advertised_brokers: 1,
         delete_topic_enable: true,
         statics: BTreeMap::new(),
     }

@@ -4,7 +4,11 @@ use super::describe::image;
 use crate::metadata::image::{
     RESOURCE_BROKER as BROKER, RESOURCE_GROUP as GROUP, RESOURCE_TOPIC as TOPIC,
 };
-use crate::metadata::no_effect::warnings;
+use crate::metadata::{Delta, Image, no_effect};
+
+fn warnings(old: &Image, new: &Image) -> Vec<String> {
+    no_effect::warnings(&Delta::between(old.clone().into(), new.clone().into()))
+}
 
 #[test]
 fn a_setting_without_effect_is_named_when_it_is_set_or_changed() {

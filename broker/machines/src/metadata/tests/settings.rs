@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use crate::metadata::image::Image;
-use crate::metadata::topic_config::{self, SETTINGS, Surroundings, find};
+use crate::metadata::topic_config::{self, ConfigSources, SETTINGS, find};
 
 fn check(configs: &BTreeMap<&str, &str>) -> Result<(), String> {
     let (image, statics) = (Image::new("cluster"), BTreeMap::new());
-    topic_config::check(Surroundings { image: &image, statics: &statics, node_id: 1 }, configs)
+    topic_config::check(ConfigSources { image: &image, statics: &statics, node_id: 1 }, configs)
 }
 
 fn one(name: &str, value: &str) -> Result<(), String> {

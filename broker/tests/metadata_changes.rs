@@ -1,0 +1,169 @@
+//! Metadata changes on a real broker: the controller runs ahead of the shards, and the cost of a
+//! change does not depend on how many partitions exist.
+//!
+//! The measurement creates 20,000 logs, so it runs on request:
+//! `cargo test --test broker one_more_topic -- --ignored --nocapture`. With `TMPDIR=/dev/shm` the
+//! disk's flushes do not hide the broker's own work.
+#![allow(clippy::disallowed_methods, reason = "these tests measure time")]
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::create_topics::{
+    self, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
+};
+use ringlog_wire::api::delete_records::{
+    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+};
+use ringlog_wire::api::delete_topics::{self, DeleteTopicsRequest};
+use ringlog_wire::api::describe_quorum::{self, DescribeQuorumRequest, DescribeQuorumResponse};
+
+use crate::common::client::Topic;
+use crate::common::process::{Launch, Process};
+use crate::common::records::batch;
+use crate::common::{Client, Dir, eventually};
+
+const PARTITIONS: i32 = 4;
+
+fn create_request(
+    names: impl IntoIterator<Item = String>,
+    num_partitions: i32,
+) -> CreateTopicsRequest {
+    let topic = |name| CreatableTopic {
+        name,
+        num_partitions,
+        replication_factor: -1,
+        ..Default::default()
+    };
+    CreateTopicsRequest { topics: names.into_iter().map(topic).collect(), ..Default::default() }
+}
+
+fn metadata_high_watermark(client: &mut Client) -> i64 {
+    let mut request = DescribeQuorumRequest { topics: vec![Default::default()] };
+    request.topics[0].topic_name = "__cluster_metadata".into();
+    request.topics[0].partitions.push(Default::default());
+    let response: DescribeQuorumResponse = client.call(&describe_quorum::API, 0, &request);
+    response.topics[0].partitions[0].high_watermark
+}
+
+/// A broker whose controller has committed the deletion of topic `t` and the creation of a new `t`,
+/// while the shards are stuck in the deletion because the checkpoint files cannot be written. Those
+/// files still say that partition 0 starts at offset 8.
+struct StalledRecreation {
+    broker: Process,
+    /// A directory in the place of a checkpoint's temporary file.
+    obstacle: PathBuf,
+    creator: Client,
+    correlation_id: i32,
+}
+
+fn stall_recreation(dir: &Dir) -> StalledRecreation {
+    let data = Some(dir.path().to_owned());
+    let broker = Launch { flags: "--shards 2 --memory 128M", data, ..Launch::default() }.start();
+    let mut client = broker.client();
+    let topic = client.create("t", PARTITIONS);
+    client.append_to_all(&topic, 0..PARTITIONS, &batch(&[b"old".as_slice(); 10]));
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 8 }];
+    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: 10_000 };
+    let _: DeleteRecordsResponse = client.call(&delete_records::API, 2, &request);
+    eventually("the log start is checkpointed", || {
+        let text = fs::read_to_string(dir.path().join("log-start-offset-checkpoint")).ok()?;
+        text.contains("t 0 8").then_some(())
+    });
+    let obstacle = dir.path().join("replication-offset-checkpoint.tmp");
+    eventually("no checkpoint is being written", || fs::create_dir(&obstacle).ok());
+
+    let mut committed = metadata_high_watermark(&mut client);
+    let mut await_commit = |what| {
+        committed = eventually(what, || {
+            Some(metadata_high_watermark(&mut client)).filter(|now| *now > committed)
+        });
+    };
+    let (mut deleter, mut creator) = (broker.client(), broker.client());
+    let request = DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
+    deleter.send(&delete_topics::API, 5, &request);
+    await_commit("the deletion is committed");
+    let correlation_id =
+        creator.send(&create_topics::API, 7, &create_request(["t".into()], PARTITIONS));
+    await_commit("the creation is committed");
+    StalledRecreation { broker, obstacle, creator, correlation_id }
+}
+
+fn assert_topic_is_empty_and_writable(broker: &Process) {
+    let topic = Topic { name: "t".into(), id: Default::default() };
+    for index in 0..PARTITIONS {
+        assert_eq!(broker.client().append(&topic, index, batch(&[b"new"])), 0);
+    }
+}
+
+#[test]
+fn the_controller_runs_ahead_of_the_shards_but_its_answer_waits_for_them() {
+    let dir = Dir::fresh();
+    let mut stalled = stall_recreation(&dir);
+    fs::remove_dir(&stalled.obstacle).expect("it is empty");
+    let response: CreateTopicsResponse =
+        stalled.creator.receive(&create_topics::API, 7, stalled.correlation_id);
+    assert_eq!(response.topics[0].error_code, ErrorCode::None);
+    assert_topic_is_empty_and_writable(&stalled.broker);
+    assert_eq!(stalled.broker.lines_with("set aside"), [""; 0]);
+}
+
+#[test]
+fn checkpoint_lines_of_a_deleted_topic_do_not_apply_to_its_successor_after_a_crash() {
+    let dir = Dir::fresh();
+    let StalledRecreation { broker, obstacle, .. } = stall_recreation(&dir);
+    drop(broker);
+    // A start that cannot remove the lines must not create logs that the next start applies them
+    // to.
+    eventually("the killed broker releases the directory", || {
+        crate::common::Broker::refusal(dir.path()).contains("offset-checkpoint").then_some(())
+    });
+    fs::remove_dir(obstacle).expect("it is empty");
+    let data = Some(dir.path().to_owned());
+    let broker = Launch { flags: "--shards 2 --memory 128M", data, ..Launch::default() }.start();
+    assert_topic_is_empty_and_writable(&broker);
+    assert_eq!(broker.lines_with("ERROR"), [""; 0]);
+}
+
+fn broker_with(topics: usize, partitions_each: i32) -> Process {
+    let broker = Launch { flags: "--shards 2 --memory 512M", ..Launch::default() }.start();
+    let mut client = broker.client();
+    let names: Vec<_> = (0..topics).map(|number| format!("topic.{number}")).collect();
+    for names in names.chunks(1000 / partitions_each as usize) {
+        let request = create_request(names.to_vec(), partitions_each);
+        let response: CreateTopicsResponse = client.call(&create_topics::API, 7, &request);
+        assert!(response.topics.iter().all(|topic| topic.error_code.is_none()));
+    }
+    broker
+}
+
+/// The median latency of CreateTopics on each broker. The brokers take turns, so that they see the
+/// same load. Each keeps its new topics, which is why there are few rounds.
+fn median_create_latencies(brokers: [&Process; 2]) -> [Duration; 2] {
+    const ROUNDS: usize = 41;
+    let mut runs = brokers.map(|broker| (broker.client(), Vec::new()));
+    for round in 0..ROUNDS {
+        for (client, latencies) in &mut runs {
+            let start = Instant::now();
+            client.create(&format!("extra.{round}"), 1);
+            latencies.push(start.elapsed());
+        }
+    }
+    runs.map(|(_, mut latencies)| *latencies.select_nth_unstable(ROUNDS / 2).1)
+}
+
+#[test]
+#[ignore = "a measurement that creates 20,000 logs"]
+fn one_more_topic_costs_at_most_twice_as_much_with_ten_thousand_partitions_as_with_ten() {
+    let ratios = [10_000, 10].map(|topics| {
+        let large = broker_with(topics, 10_000 / topics as i32);
+        let [few, many] = median_create_latencies([&broker_with(10, 1), &large]);
+        let ratio = many.div_duration_f64(few);
+        println!("10 partitions: {few:?}; 10,000 in {topics} topics: {many:?}; ratio {ratio:.2}");
+        ratio
+    });
+    assert!(ratios.iter().all(|ratio| *ratio <= 2.0), "{ratios:?}");
+}
