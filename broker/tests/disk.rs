@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::common::client::{Client, Topic, fetch_request};
+use crate::common::client::{Client, Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_anew;
 use crate::common::process::Launch;
 use crate::common::records::{self, batch};
@@ -29,6 +29,7 @@ use ringlog_wire::api::offset_commit::{
     self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
 };
+use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::Batch;
 
 /// Within this after there is room again, writes are taken.
@@ -522,4 +523,35 @@ fn the_operator_is_told_of_a_full_disk_once_and_of_a_slow_one() {
     });
     let line = eventually("a line", || broker.lines_with("slow disk").into_iter().nth(before));
     assert!(line.contains("took_ms"), "{line}");
+}
+
+#[test]
+fn producers_wait_for_the_memory_of_another_shard() {
+    // Together more than a shard has.
+    const REQUESTS: usize = 45;
+    let mount = match Mount::make("forwarded", &std::env::temp_dir(), 256, &[]) {
+        Ok(mount) => mount,
+        Err(why) => return println!("skipped: no file system of our own: {why}"),
+    };
+    let (flags, data) = ("--shards 2 --memory 64M --io direct", Some(mount.at.join("data")));
+    let broker = Launch { flags, data, ..Launch::default() }.start();
+    let mut client = broker.client();
+    let topic = client.create("flooded", 2);
+    // One of the two partitions is not on the connection's shard.
+    for index in 0..2 {
+        let mut request = produce_request(-1, &topic, index, records::batch_of_size(900_000));
+        request.timeout_ms = 60_000;
+        let flood = || {
+            for id in [(); REQUESTS].map(|()| client.send(&produce::API, 10, &request)) {
+                let response: ProduceResponse = client.receive(&produce::API, 10, id);
+                let result = &response.responses[0].partition_responses[0];
+                assert_eq!(result.error_code, ErrorCode::None);
+            }
+        };
+        std::thread::scope(|scope| {
+            let _frozen = Frozen::new(&mount);
+            scope.spawn(flood);
+            std::thread::sleep(Duration::from_secs(1));
+        });
+    }
 }

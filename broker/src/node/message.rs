@@ -43,6 +43,15 @@ pub enum ProduceFor {
     Nobody(ConnId),
 }
 
+/// The parts of a produce request whose partitions another shard owns.
+pub struct Forwarded {
+    pub on_behalf: ProduceFor,
+    /// The request's version.
+    pub version: i16,
+    pub transactional_id: Option<Arc<str>>,
+    pub parts: Vec<ProducePart>,
+}
+
 /// One partition's part of a produce request, on its way to the owner.
 #[derive(Debug)]
 pub struct ProducePart {
@@ -184,12 +193,7 @@ pub type Opened = Result<(Log<LogMemory>, RecoveryReport), OpenError>;
 pub enum Message {
     /// Append these; answer with [`Message::Produced`] as each is acknowledged, or say with
     /// [`Message::UnackedFailed`] that one is refused.
-    Produce {
-        on_behalf: ProduceFor,
-        version: i16,
-        transactional_id: Option<Arc<str>>,
-        parts: Vec<ProducePart>,
-    },
+    Produce(Forwarded),
     /// A part of a produce request with acks = 0 of this connection was refused.
     UnackedFailed { conn: ConnId, error: ErrorCode },
     /// Answers to [`Message::Produce`].

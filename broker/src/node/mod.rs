@@ -125,6 +125,7 @@ impl NodeShard {
             self.next_tick = Some(now + TICK);
         }
         let polls = cx.outbox.messages_held() > 0
+            || parts.produces.has_backlog()
             || parts.writer.has_waiting_segments()
             || (is_serving && clients.waits_for_memory());
         let is_busy = is_serving && (clients.has_backlog() || parts.producers.is_busy());
@@ -217,6 +218,7 @@ impl Service for NodeShard {
             clients.send_replies(cx);
             // The commit may have freed memory and descriptors that others wait for.
             parts.writer.open_waiting_segments(cx);
+            parts.produces.resume_backlog(cx);
             clients.resume_stalled(cx, parts);
             clients.resume_inputs(cx, parts);
             parts.commit(cx);

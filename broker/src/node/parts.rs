@@ -163,9 +163,7 @@ impl Parts {
     pub fn message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
         let Parts { produces, fetches, offsets, queries, coordinators, lifecycle, .. } = self;
         match message {
-            Message::Produce { on_behalf, version, transactional_id, parts } => {
-                produces.serve_shard(cx, from, on_behalf, (version, transactional_id), parts);
-            }
+            Message::Produce(forwarded) => produces.serve_shard(cx, from, forwarded),
             Message::Produced { request, results } => produces.produced(cx, request, results),
             Message::UnackedFailed { conn, error } => fail_unacked(cx, conn, error),
             Message::Fetch(part) => fetches.serve_shard(cx, from, part),

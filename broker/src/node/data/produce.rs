@@ -9,6 +9,7 @@
 
 mod verify;
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -38,7 +39,7 @@ use crate::config::Config;
 use crate::metrics::snapshot::MemoryUse;
 use crate::node::context::Context;
 use crate::node::memory::{LogChunk, LogMemory, PoolMemory};
-use crate::node::message::{Message, OnBus, ProduceFor, ProducePart, Produced};
+use crate::node::message::{Forwarded, Message, OnBus, ProduceFor, ProducePart, Produced};
 use crate::node::outbox::ToClient;
 
 /// A produce request that waits for its partitions. Most have one, and need no memory besides.
@@ -131,6 +132,9 @@ pub struct Produces {
     verifying_bytes: usize,
     /// Bytes of records that were sent to other shards and are not in their logs yet.
     bus_bytes: Arc<AtomicUsize>,
+    /// Records of other shards that wait for memory, oldest first. They count in their senders'
+    /// `bus_bytes`, which bounds this queue and holds their producers back.
+    backlog: VecDeque<(usize, Forwarded)>,
     /// Producers whose batches were refused while their log was not open.
     early: EarlyProducers,
     /// Decompresses batches, one at a time.
@@ -182,7 +186,8 @@ impl Produces {
         for (shard, parts) in remote {
             let transactional_id = terms.transactional_id.clone();
             let version = terms.version;
-            cx.post(shard, Message::Produce { on_behalf, version, transactional_id, parts });
+            let forwarded = Forwarded { on_behalf, version, transactional_id, parts };
+            cx.post(shard, Message::Produce(forwarded));
         }
         self.verify(cx, on_behalf, &mut terms);
         decompressed
@@ -418,14 +423,30 @@ impl Produces {
     }
 
     /// Another shard's parts of a produce request, for partitions of this one.
-    pub fn serve_shard(
-        &mut self,
-        cx: &mut Context<'_>,
-        from: usize,
-        on_behalf: ProduceFor,
-        (version, transactional_id): (i16, Option<Arc<str>>),
-        parts: Vec<ProducePart>,
-    ) {
+    pub fn serve_shard(&mut self, cx: &mut Context<'_>, from: usize, forwarded: Forwarded) {
+        self.backlog.push_back((from, forwarded));
+        self.resume_backlog(cx);
+    }
+
+    /// Appends other shards' records as far as there is memory for them. At a stop, those without
+    /// memory are refused.
+    pub fn resume_backlog(&mut self, cx: &mut Context<'_>) {
+        while let Some((from, forwarded)) = self.backlog.pop_front() {
+            let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
+            if !cx.make_room_for_records(bytes) && !cx.world.stopping {
+                return self.backlog.push_front((from, forwarded));
+            }
+            self.append_forwarded(cx, from, forwarded);
+        }
+    }
+
+    /// Whether records of other shards wait for memory.
+    pub fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
+    }
+
+    fn append_forwarded(&mut self, cx: &mut Context<'_>, from: usize, forwarded: Forwarded) {
+        let Forwarded { on_behalf, version, transactional_id, parts } = forwarded;
         let (request, acks) = match on_behalf {
             ProduceFor::Request(request, acks) => (request, acks),
             ProduceFor::Nobody(_) => (Key::from_u64(0), Acks::None),
@@ -433,9 +454,7 @@ impl Produces {
         let mut results = Vec::new();
         let mut terms = Terms::new(acks, version, transactional_id);
         self.codecs.allow(INFLATED_BYTES_MAX);
-        // They were taken in where they came; here they need room once more.
-        let bytes: usize = parts.iter().map(|part| part.records.len()).sum();
-        cx.make_room_for_records(bytes);
+
         for ProducePart { entry, to, records } in parts {
             let place = cx.world.place(to);
             let waiter = Waiter {
