@@ -4,7 +4,7 @@
 //! Invariants:
 //! - One delta is in flight at a time; the next is sent when every shard has applied it. Deltas
 //!   that arrive meanwhile are merged into one, so the backlog is bounded by the size of the
-//! images.
+//!   images.
 //! - No delta that is sent both deletes a topic and creates one of the same name. The two would
 //!   share directory names and checkpoint lines, possibly on different shards, so the deletion is
 //!   sent first, by itself.
