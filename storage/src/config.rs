@@ -155,6 +155,10 @@ pub enum Planted {
     ForgetAborts,
     /// A marker decides its transaction before it is replicated.
     StableBeforeReplicated,
+    /// A follower stores a marker without ending its transaction.
+    FollowerSkipsMarkers,
+    /// A follower truncates to the leader's end of an epoch, even if its own end is before that.
+    TruncateToLeadersEnd,
     /// A snapshot of the producers has what they wrote while it was taken.
     SnapshotOfLater,
 }

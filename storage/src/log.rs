@@ -8,7 +8,7 @@
 //! One file per verb: [`append`](append), [`roll`](roll), [`write`](write) (group commit),
 //! [`settle`](settle) (what an op's end means), [`read`](read), [`time`](time),
 //! [`transactions`](transactions), [`open`](open) and [`scan`](scan) (recovery), [`close`](close),
-//! [`truncate`](truncate) (the end), [`retire`](retire) (the start).
+//! [`truncate`](truncate) (the end), [`retire`](retire) (the start), [`follow`](follow).
 //!
 //! Invariants: there is always a last segment, the active one, and it alone is appended to;
 //! segments are dense: each ends where the next begins (a compacted log may have gaps); segments
@@ -17,6 +17,7 @@
 
 mod append;
 mod close;
+mod follow;
 mod look_back;
 mod open;
 mod read;

@@ -38,6 +38,13 @@ pub enum AppendError {
         /// The newest epoch in the log.
         latest: i32,
     },
+    /// A leader's batch does not begin where the follower's log ends.
+    UnexpectedOffset {
+        /// The log's end.
+        expected: i64,
+        /// The batch's base offset.
+        found: i64,
+    },
     /// The batch is larger than a segment may be.
     TooLarge {
         /// `segment.bytes`.
@@ -57,6 +64,9 @@ impl std::fmt::Display for AppendError {
             AppendError::Producer(error) => error.fmt(out),
             AppendError::StaleEpoch { latest } => {
                 write!(out, "the leader epoch is older than the log's, {latest}")
+            }
+            AppendError::UnexpectedOffset { expected, found } => {
+                write!(out, "the batch begins at offset {found}, the log ends at {expected}")
             }
             AppendError::TooLarge { segment_bytes } => {
                 write!(out, "the batch is larger than segment.bytes = {segment_bytes}")
@@ -128,7 +138,10 @@ impl<M: Memory> Log<M> {
     ) -> Result<Appended, AppendError> {
         match self.admit(origin, batch.header(), leader_epoch)? {
             Some(duplicate) => Ok(duplicate),
-            None => self.append_checked(now_ms, memory, batch, leader_epoch, None),
+            None => {
+                let header = self.stamped(batch.header(), leader_epoch);
+                self.append_checked(now_ms, memory, &header, batch.body(), None)
+            }
         }
     }
 
@@ -141,6 +154,7 @@ impl<M: Memory> Log<M> {
     /// Where in its chunk a client's batch has to begin for [`Log::append_landed`]. `None`: it
     /// begins a segment, and has to be copied.
     pub fn lands_at(&self, now_ms: i64, header: &BatchHeader) -> Option<usize> {
+        let header = &BatchHeader { base_offset: self.end, ..*header };
         (!self.must_roll(header, now_ms)).then(|| self.last_block_bytes())
     }
 
@@ -154,6 +168,7 @@ impl<M: Memory> Log<M> {
         leader_epoch: i32,
         make: impl FnOnce(&[u8], &[u8; HEADER_BYTES]) -> M::Chunk,
     ) -> Result<Appended, AppendError> {
+        let header = &self.stamped(header, leader_epoch);
         assert!(!self.must_roll(header, now_ms), "the caller has asked where it lands");
         if let Some(duplicate) = self.admit(Origin::Client, header, leader_epoch)? {
             return Ok(duplicate);
@@ -161,7 +176,7 @@ impl<M: Memory> Log<M> {
         let put = |tail: &mut Tail<M::Chunk>, offset, head: &[u8; HEADER_BYTES]| {
             tail.adopt(offset, header.size(), now_ms, |before| make(before, head));
         };
-        Ok(self.place(now_ms, header, leader_epoch, None, put))
+        Ok(self.place(now_ms, header, None, put))
     }
 
     /// Whether a batch may be appended. Gives the answer to one that is in the log already.
@@ -191,16 +206,20 @@ impl<M: Memory> Log<M> {
         }
     }
 
-    /// Appends what has been checked.
+    /// The header as a leader stores it. Base offset and leader epoch are outside the CRC.
+    pub(super) fn stamped(&self, header: &BatchHeader, leader_epoch: i32) -> BatchHeader {
+        BatchHeader { base_offset: self.end, partition_leader_epoch: leader_epoch, ..*header }
+    }
+
+    /// Appends a checked batch, whose header has its final base offset and leader epoch.
     pub(super) fn append_checked(
         &mut self,
         now_ms: i64,
         memory: &mut impl Memory<Chunk = M::Chunk>,
-        batch: &Batch<'_>,
-        leader_epoch: i32,
+        header: &BatchHeader,
+        body: &[u8],
         marker: Option<&Marker>,
     ) -> Result<Appended, AppendError> {
-        let header = batch.header();
         let bytes = header.size();
         let reserved = if self.must_roll(header, now_ms) {
             if self.segments.len() - self.first_open() >= OPEN_SEGMENTS_MAX {
@@ -215,9 +234,9 @@ impl<M: Memory> Log<M> {
             tail.reserve(memory, bytes, now_ms).ok_or(AppendError::NoMemory)?
         };
         let put = |tail: &mut Tail<M::Chunk>, offset, head: &[u8; HEADER_BYTES]| {
-            tail.append(reserved, offset, [head, batch.body()], now_ms);
+            tail.append(reserved, offset, [head, body], now_ms);
         };
-        Ok(self.place(now_ms, header, leader_epoch, marker, put))
+        Ok(self.place(now_ms, header, marker, put))
     }
 
     pub(super) fn check_batch(
@@ -250,17 +269,16 @@ impl<M: Memory> Log<M> {
         &mut self,
         now_ms: i64,
         header: &BatchHeader,
-        leader_epoch: i32,
         marker: Option<&Marker>,
         put: impl FnOnce(&mut Tail<M::Chunk>, i64, &[u8; HEADER_BYTES]),
     ) -> Appended {
-        let header = &BatchHeader { base_offset: self.end, ..*header };
-        // Both are outside the CRC.
-        let head = BatchHeader { partition_leader_epoch: leader_epoch, ..*header }.encode();
+        let (head, leader_epoch) = (header.encode(), header.partition_leader_epoch);
+        // The base offset, except after a gap: a read from inside the gap has to find this batch.
+        let previous_end = self.end;
         let index_interval_bytes = self.config.index_interval_bytes;
         let segment = self.active_mut();
         assert!(segment.tail.end() == segment.size, "the tail ends where the segment does");
-        put(&mut segment.tail, header.base_offset, &head);
+        put(&mut segment.tail, previous_end, &head);
         segment.note(header, index_interval_bytes);
         assert!(segment.tail.end() == segment.size, "the tail ends where the segment does");
         segment.created_ms.get_or_insert(now_ms);

@@ -15,7 +15,7 @@ use crate::transaction::ABORTED_PER_SEGMENT_MAX;
 impl<M: Memory> Log<M> {
     /// Kafka's rule (`LogSegment.shouldRoll`): too large, too old by the batches' own time, an
     /// index full, or an offset that would not fit a 32-bit distance from the base. And ours: as
-    /// many aborted transactions as are held in memory.
+    /// many aborted transactions as are held in memory. `header` has its final base offset.
     pub(super) fn must_roll(&self, header: &BatchHeader, now_ms: i64) -> bool {
         let segment = self.active();
         if segment.size == 0 {
@@ -24,7 +24,7 @@ impl<M: Memory> Log<M> {
         if segment.size + header.size() as u64 > self.config.segment_bytes {
             return true;
         }
-        let last_offset = self.end + i64::from(header.last_offset_delta);
+        let last_offset = header.base_offset + i64::from(header.last_offset_delta);
         if last_offset - segment.base_offset > i64::from(i32::MAX) {
             return true;
         }

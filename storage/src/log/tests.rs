@@ -1,6 +1,7 @@
 //! The log's own tests: a state, one event, the exact ops. The simulator does the rest.
 
 mod append;
+mod follow;
 mod open;
 mod read;
 mod transactions;

@@ -91,7 +91,8 @@ impl<M: Memory> Log<M> {
         let (batch, _) = Batch::parse(&bytes).expect("it was just built");
         self.check_batch(batch.header(), leader_epoch)?;
         self.producers.check_marker(marker, version).map_err(AppendError::Producer)?;
-        self.append_checked(now_ms, memory, &batch, leader_epoch, Some(marker))
+        let header = self.stamped(batch.header(), leader_epoch);
+        self.append_checked(now_ms, memory, &header, batch.body(), Some(marker))
     }
 
     /// A marker has been appended.

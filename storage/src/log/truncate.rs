@@ -22,6 +22,8 @@ impl<M: Memory> Log<M> {
         assert!(offset >= self.log_start, "what is before the start is gone already");
         assert!(self.failure.is_none(), "a failed log is reopened first");
         if offset >= self.end {
+            // An epoch without batches goes too: the leader may send more of an older one.
+            self.epochs_dirty |= self.epochs.truncate_from_end(self.end);
             return Ok(RecoveryReport::default());
         }
         let written = self.write_out(disk);

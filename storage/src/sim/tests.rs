@@ -168,6 +168,8 @@ planted! {
     finds_forget_aborted ForgetAborted
     finds_forget_aborts ForgetAborts
     finds_stable_before_replicated StableBeforeReplicated
+    finds_follower_skips_markers FollowerSkipsMarkers
+    finds_truncate_to_leaders_end TruncateToLeadersEnd
     finds_snapshot_of_later SnapshotOfLater
 }
 

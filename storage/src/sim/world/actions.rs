@@ -124,7 +124,7 @@ impl World {
                 self.open()
             }
             4 => self.truncate(),
-            5 => Ok(()),
+            5 => self.diverge(),
             6 | 7 => {
                 let kind = self.random.pick(&TROUBLES);
                 let at = self.disk.ops_count() + self.random.below(6);
@@ -291,8 +291,11 @@ impl World {
         let leader_epoch = self.model.epoch;
         let log = self.log.as_mut().expect("the log is open");
         let was_failed = log.is_failed();
-        let answer =
-            log.append_marker(self.now_ms, &mut self.memory, &marker, version, leader_epoch);
+        let answer = if expected == Expected::Append && self.random.chance(1, 3) {
+            self.replicate(&marker.encode(self.now_ms))
+        } else {
+            log.append_marker(self.now_ms, &mut self.memory, &marker, version, leader_epoch)
+        };
         match (answer, expected) {
             (Err(AppendError::Failed), _) if was_failed => Ok(()),
             (Err(AppendError::NoMemory), Expected::Append) => {
@@ -326,6 +329,13 @@ impl World {
     fn offer(&mut self, bytes: &[u8], origin: Origin) -> Outcome<Option<bool>> {
         let (batch, _) = Batch::parse(bytes).expect("built here");
         let header = *batch.header();
+        let (id, first) = (header.producer_id, header.base_sequence);
+        let expected = match (id, origin) {
+            (-1, _) => Expected::Append,
+            (_, Origin::Coordinator) => self.model.expected_of_coordinator(&header),
+            _ => self.model.expected(&header),
+        };
+        let is_follower = expected == Expected::Append && self.random.chance(1, 3);
         let epoch = self.model.epoch;
         let log = self.log.as_mut().expect("the log is open");
         let was_failed = log.is_failed();
@@ -341,13 +351,8 @@ impl World {
                 [before, head, batch.body()].iter().for_each(|part| chunk.append(part));
                 chunk
             }),
+            None if is_follower => self.replicate(bytes),
             None => log.append_from(origin, self.now_ms, &mut self.memory, &batch, epoch),
-        };
-        let (id, first) = (header.producer_id, header.base_sequence);
-        let expected = match (id, origin) {
-            (-1, _) => Expected::Append,
-            (_, Origin::Coordinator) => self.model.expected_of_coordinator(&header),
-            _ => self.model.expected(&header),
         };
         let fits = header.size() as u64 <= self.config.segment_bytes;
         match (answer, expected) {

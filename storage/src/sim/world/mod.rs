@@ -15,6 +15,7 @@
 
 mod actions;
 mod checks;
+mod follower;
 pub mod model;
 
 use std::collections::{BTreeMap, BTreeSet};

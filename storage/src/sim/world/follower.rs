@@ -1,0 +1,49 @@
+//! The log as a follower: it is given a leader's batches, and told where it has diverged.
+
+use ringlog_wire::batch::{Batch, encode_offset_and_epoch};
+
+use super::{Outcome, World};
+use crate::epochs::EpochEnd;
+use crate::{AppendError, Appended};
+
+impl World {
+    /// Appends a batch as a leader stored it. Sometimes a copy at a wrong offset comes first.
+    pub(super) fn replicate(&mut self, bytes: &[u8]) -> Result<Appended, AppendError> {
+        let end = self.model.end();
+        if self.random.chance(1, 8) {
+            let wrong = end + self.random.pick(&[-1, 1]);
+            assert!(self.replicate_at(bytes, wrong).is_err(), "appended at {wrong}, not {end}");
+        }
+        self.replicate_at(bytes, end)
+    }
+
+    fn replicate_at(&mut self, bytes: &[u8], offset: i64) -> Result<Appended, AppendError> {
+        let mut bytes = bytes.to_vec();
+        let head = bytes.first_chunk_mut().expect("a batch has a header");
+        encode_offset_and_epoch(head, offset, self.model.epoch);
+        let (batch, _) = Batch::parse(&bytes).expect("built here");
+        let log = self.log.as_mut().expect("the log is open");
+        log.append_as_follower(self.now_ms, &mut self.memory, &batch)
+    }
+
+    /// A new leader shares the log up to some batch. Everything after that batch has to go.
+    pub(super) fn diverge(&mut self) -> Outcome<()> {
+        self.drain()?;
+        if self.log().is_failed() || self.model.batches.len() < 2 {
+            return Ok(());
+        }
+        let at = self.random.index(self.model.batches.len() - 1);
+        let (shared, dropped) = (self.model.batches[at].header, self.model.batches[at + 1].header);
+        if shared.base_offset < self.model.log_start {
+            return Ok(());
+        }
+        // Where this log went on in a newer epoch, the leader may have more of the shared one.
+        let epoch = shared.partition_leader_epoch;
+        let more = if dropped.partition_leader_epoch > epoch { self.random.below(9) } else { 0 };
+        let diverging = EpochEnd { epoch, end_offset: dropped.base_offset + more as i64 };
+        let offset = self.log().truncation_offset(diverging);
+        self.recovery_point = self.recovery_point.min(dropped.base_offset);
+        self.trace(|| format!("{diverging:?}: truncate to {offset}"));
+        self.truncate_log(offset, dropped.base_offset)
+    }
+}
