@@ -31,6 +31,7 @@ use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetada
 use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{Durability, Log, LogConfig, LookBack, RecoveryHint};
 use ringlog_wire::Uuid;
+use ringlog_wire::records::PartitionChangeRecord;
 
 use crate::api::topology;
 use crate::config::{Advertise, Config, Executor, FetchPath, Io};
@@ -253,7 +254,7 @@ fn metadata_config() -> LogConfig {
 
 fn open_metadata_log(data: &DataDir, clean: bool) -> Result<Log<LogMemory>, String> {
     // As Kafka: always scanned whole, whatever the marker says.
-    let hint = RecoveryHint { clean, recovery_point: 0, log_start: 0 };
+    let hint = RecoveryHint { clean, ..RecoveryHint::default() };
     let mut disk = BlockingDisk(data.clone());
     let dir = datadir::METADATA_DIR;
     let (log, report) = Log::open(&mut disk, dir, metadata_config(), hint, METADATA_TOPIC_ID)
@@ -434,7 +435,7 @@ fn write_recovery_points(
         let end = PartitionEnd {
             topic: topic.to_string(),
             partition: opened.of.index,
-            high_watermark: log.end_offset(),
+            high_watermark: opened.hint.high_watermark.min(log.end_offset()),
             flushed: log.recovery_point(),
             log_start: log.log_start_offset(),
             first_segment: log.first_segment_offset(),
@@ -485,6 +486,7 @@ fn open_log(
     let hint = RecoveryHint {
         clean: root.clean.is_some(),
         recovery_point: root.recovery_points.offsets.get(&key).copied().unwrap_or(0),
+        high_watermark: root.high_watermarks.offsets.get(&key).copied().unwrap_or(0),
         log_start: root.log_starts.offsets.get(&key).copied().unwrap_or(0),
     };
     let log_config = config.log_config(around, &live.topic);
@@ -577,6 +579,12 @@ impl Server {
         for shard in 0..self.shared.config.shards {
             self.handle.post(ShardId(shard as u16), Message::Stop);
         }
+    }
+
+    /// Has the controller write and publish a change of a partition, without waiting for it. No
+    /// election rule is checked: this is how tests move leadership on a node that has no peers.
+    pub fn change_partition(&self, change: PartitionChangeRecord) {
+        self.handle.post(ShardId(0), Message::ChangePartition(Box::new(change)));
     }
 
     /// Where /metrics, /health and /ready are.

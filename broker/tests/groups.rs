@@ -38,7 +38,7 @@ fn options(shards: usize, advertise: Advertise) -> Options {
 }
 
 /// A client of the group's coordinator, which may be created by this.
-fn coordinator(broker: &Broker, group: &str) -> Client {
+pub fn coordinator(broker: &Broker, group: &str) -> Client {
     let request = FindCoordinatorRequest {
         key_type: KEY_GROUP,
         coordinator_keys: vec![group.into()],
@@ -107,7 +107,7 @@ fn beat(client: &mut Client, group: &str, joined: &JoinGroupResponse) -> ErrorCo
     told.error_code
 }
 
-fn commit(
+pub fn commit(
     client: &mut Client,
     group: &str,
     member: Option<&JoinGroupResponse>,
@@ -134,7 +134,7 @@ fn commit(
 }
 
 /// The committed offset, its note and the code.
-fn committed(client: &mut Client, group: &str) -> (i64, Option<String>, ErrorCode) {
+pub fn committed(client: &mut Client, group: &str) -> (i64, Option<String>, ErrorCode) {
     let request = OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {
             group_id: group.into(),

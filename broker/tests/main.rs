@@ -16,6 +16,7 @@ mod fetch_sessions;
 mod fetching;
 mod groups;
 mod landing;
+mod leadership;
 mod metadata_changes;
 mod offsets;
 mod operating;

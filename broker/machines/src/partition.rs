@@ -1,12 +1,14 @@
-//! One partition as a state machine: its log, its leader epoch, its high watermark and who waits
-//! for them.
+//! One replica of a partition as a state machine: its log, its [`Role`], its high watermark and the
+//! requests that wait for them. Replication is in `leader.rs` and `follower.rs`.
 //!
-//! Invariants: touched by its shard alone; the high watermark is kept apart from the log's end and
-//! never goes back; an acknowledgement is given only when the offset it stands for is durable (acks
-//! = 1) or below the high watermark (acks = all). With one replica the two move together; the seam
-//! between them is [`Partition::advance`].
+//! Invariants: only its shard touches it. Only a leader serves clients. The high watermark is the
+//! smallest durable offset of the in-sync replicas, and goes back only when a follower truncates. A
+//! write is acknowledged when it is durable here (acks = 1) or below the high watermark (acks =
+//! all). A single broker is a leader whose list of followers is empty.
 
 pub mod early;
+mod follower;
+mod leader;
 #[cfg(test)]
 mod tests;
 mod verification;
@@ -14,7 +16,6 @@ mod verification;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::producer::{Origin, ProducerError};
 use ringlog_storage::transaction::Marker;
 use ringlog_storage::{AppendError, Appended, Chunk, Log, LogConfig, Memory, ReadError, ReadPlan};
@@ -23,12 +24,18 @@ use ringlog_wire::api::delete_records::HIGH_WATERMARK;
 use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 use ringlog_wire::error::ErrorCode;
 
+use crate::metadata::PartitionImage;
+use crate::metadata::image::NO_LEADER;
 use crate::rules::TopicRules;
 use crate::slab::Key;
+use follower::Follower;
+use leader::Leader;
 
+pub use follower::{FetchPosition, FollowerError, LeaderRecords};
+pub use leader::ReplicaRead;
 pub use verification::{Guard, VERIFICATIONS_MAX, Verifications};
 
-/// A topic's two names.
+/// A topic's name and id.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TopicName {
     /// Its name.
@@ -44,6 +51,34 @@ pub struct TopicPartition {
     pub topic: Uuid,
     /// The partition's index.
     pub index: i32,
+}
+
+/// What the metadata makes a node for one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It serves clients and followers.
+    Leader,
+    /// It keeps a replica, and another node or none leads.
+    Follower,
+    /// It is not a replica, and has no log.
+    Elsewhere,
+}
+
+impl Role {
+    /// The role of node `node_id`.
+    pub fn of(node_id: i32, metadata: &PartitionImage) -> Role {
+        match metadata.replicas.contains(&node_id) {
+            true if metadata.leader == node_id => Role::Leader,
+            true => Role::Follower,
+            false => Role::Elsewhere,
+        }
+    }
+}
+
+/// The part of a replica's state that is replaced with every leader epoch.
+enum State {
+    Leader(Leader),
+    Follower(Follower),
 }
 
 /// Which acknowledgement a producer asked for.
@@ -63,7 +98,7 @@ pub enum Isolation {
     /// Everything that is replicated.
     #[default]
     Uncommitted,
-    /// What is decided, and with it which transactions were aborted.
+    /// Only records below the last stable offset, with the list of aborted transactions.
     Committed,
 }
 
@@ -74,29 +109,29 @@ impl Isolation {
     }
 }
 
-/// What someone who waits has asked for.
+/// The kind of request that waits for an acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitsFor {
     /// A part of a Produce request.
     Produce,
-    /// A question of this very shard, about a marker.
+    /// A transaction marker, requested by this shard.
     Marker,
 }
 
-/// Someone on some shard who waits for an offset; given back when it is reached.
+/// A write that waits to be acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Waiter {
-    /// What for.
+    /// The kind of request.
     pub what: WaitsFor,
     /// The shard on which the request waits.
     pub shard: usize,
     /// The request there.
     pub request: Key,
-    /// The partition's place in that request.
+    /// The partition's index among the entries of that request.
     pub entry: u32,
     /// The first offset of what it wrote.
     pub base_offset: i64,
-    /// The broker's time of it, where the topic takes that, else -1.
+    /// The log append time in milliseconds, or -1 if the topic uses create time.
     pub log_append_time: i64,
 }
 
@@ -109,7 +144,7 @@ pub struct Watcher {
     pub request: Key,
 }
 
-/// A place in a fetch session on some shard, to be looked at when the partition moves.
+/// An entry of a fetch session, to be marked as changed when the partition changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionWatcher {
     /// The shard that has the session.
@@ -127,27 +162,28 @@ pub struct Advanced {
     pub acknowledged: Vec<(Waiter, ErrorCode)>,
     /// Watchers to wake.
     pub woken: Vec<Watcher>,
-    /// Places in sessions to look at.
+    /// Fetch session entries to mark as changed.
     pub moved: Vec<SessionWatcher>,
-    /// Transactions that have just been ended here, in the order of the log, each with its marker's
-    /// offset: a coordinator whose log this is hears of them before anything else is appended.
+    /// Markers just appended, with their offsets, in log order. A coordinator that owns this log
+    /// must apply them before anything else is appended.
     pub ended: Vec<(Marker, i64)>,
 }
 
-/// See the module's head.
+/// A replica on this node whose log is open.
 pub struct Partition<M: Memory> {
-    /// Whose partition.
+    /// Its topic.
     pub topic: Arc<TopicName>,
-    /// Which one.
+    /// Its index in the topic.
     pub index: i32,
-    /// The leader epoch under which this broker leads it.
+    /// The leader epoch in the metadata last applied, -1 before the first.
     pub leader_epoch: i32,
     /// Its topic's rules.
     pub rules: TopicRules,
     /// Its records.
     pub log: Log<M>,
+    state: State,
     high_watermark: i64,
-    /// (exclusive end offset, who), ascending.
+    /// Writes with acks = 1 and with acks = all, sorted by their exclusive end offsets.
     leader_waiters: VecDeque<(i64, Waiter)>,
     all_waiters: VecDeque<(i64, Waiter)>,
     watchers: Vec<Watcher>,
@@ -158,22 +194,23 @@ pub struct Partition<M: Memory> {
 type SliceOf<M> = <<M as Memory>::Chunk as Chunk>::Slice;
 
 impl<M: Memory> Partition<M> {
-    /// A partition whose log is open; all that the log holds is replicated, for there is one
-    /// replica.
+    /// A replica that follows nobody until [`Partition::apply_metadata`] gives it a role.
+    /// `high_watermark` is the last one known, from the checkpoint file, or 0.
     pub fn new(
         topic: Arc<TopicName>,
         index: i32,
-        leader_epoch: i32,
         rules: TopicRules,
         log: Log<M>,
+        high_watermark: i64,
     ) -> Partition<M> {
-        let high_watermark = log.durable_offset();
+        let high_watermark = high_watermark.min(log.durable_offset()).max(log.log_start_offset());
         Partition {
             topic,
             index,
-            leader_epoch,
+            leader_epoch: -1,
             rules,
             log,
+            state: State::Follower(Follower::new(NO_LEADER)),
             high_watermark,
             leader_waiters: VecDeque::new(),
             all_waiters: VecDeque::new(),
@@ -183,9 +220,53 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    /// The topic's rules, the log's settings or the leader epoch have changed.
-    pub fn reconfigure(&mut self, leader_epoch: i32, rules: TopicRules, config: LogConfig) {
-        self.leader_epoch = leader_epoch;
+    /// Takes role, leader epoch, replicas and ISR from the metadata. Returns whether the role or
+    /// the leader epoch has changed. A deposed leader fails its waiting writes with
+    /// NOT_LEADER_OR_FOLLOWER: the next leader may or may not have them.
+    pub fn apply_metadata(
+        &mut self,
+        node_id: i32,
+        metadata: &PartitionImage,
+        out: &mut Advanced,
+    ) -> bool {
+        let role = Role::of(node_id, metadata);
+        let leads = role == Role::Leader;
+        let has_changed = leads != self.is_leader() || metadata.leader_epoch != self.leader_epoch;
+        self.leader_epoch = metadata.leader_epoch;
+        if has_changed && leads {
+            self.state = State::Leader(Leader::default());
+            self.wake_all(out);
+        } else if !leads {
+            let leader_id = if role == Role::Follower { metadata.leader } else { NO_LEADER };
+            self.state = State::Follower(Follower::new(leader_id));
+            self.verifications.clear();
+            self.fail(ErrorCode::NotLeaderOrFollower, out);
+        }
+        if let State::Leader(leader) = &mut self.state {
+            leader.set_replicas(metadata);
+        }
+        self.advance(out);
+        has_changed
+    }
+
+    /// Whether this node leads the partition.
+    pub fn is_leader(&self) -> bool {
+        matches!(self.state, State::Leader(_))
+    }
+
+    fn check_leader(&self) -> Result<(), ErrorCode> {
+        if self.is_leader() { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower) }
+    }
+
+    /// Whether this leader has let consumers or followers read records that are not written. If
+    /// the log then fails, their offsets may be reused only in a new leader epoch.
+    pub fn has_exposed_unwritten(&self) -> bool {
+        let State::Leader(leader) = &self.state else { return false };
+        self.log.written_offset() < self.high_watermark.max(leader.sent_offset)
+    }
+
+    /// Applies changed topic settings.
+    pub fn reconfigure(&mut self, rules: TopicRules, config: LogConfig) {
         self.rules = rules;
         self.log.reconfigure(config);
     }
@@ -195,7 +276,7 @@ impl<M: Memory> Partition<M> {
         self.high_watermark
     }
 
-    /// The offset below which everything is decided: what a reader of committed records may see.
+    /// The last stable offset: below it every transaction has a replicated marker.
     pub fn last_stable_offset(&self) -> i64 {
         self.log.last_stable_offset(self.high_watermark)
     }
@@ -208,10 +289,10 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    /// Whether a batch may be appended without asking its transaction's coordinator: it is in none,
-    /// or that is open here already, or the topic does not ask (rule 33 of `wire/PROTOCOL.md`).
-    /// With version 2 of transactions it always does: nobody else tells the coordinator of the
-    /// partition (rule 34).
+    /// Whether a batch may be appended without verification by the transaction coordinator: it is
+    /// not transactional, its transaction is open here already, or verification is disabled (rule
+    /// 33 of `wire/PROTOCOL.md`). Transaction version 2 cannot disable it, because the same request
+    /// adds the partition to the transaction (rule 34).
     pub fn transaction_is_verified(&self, header: &BatchHeader, origin: Origin) -> bool {
         let is_asked = self.rules.verifies_transactions || origin == Origin::ClientOfVersion2;
         !header.is_transactional()
@@ -220,22 +301,22 @@ impl<M: Memory> Partition<M> {
             || self.log.has_open_transaction(header.producer_id, header.producer_epoch)
     }
 
-    /// A batch's transaction is to be verified: under this guard.
+    /// Starts verifying a batch's transaction; returns the guard that the append must present.
     ///
     /// # Errors
-    /// NOT_ENOUGH_REPLICAS when too many are: the client tries again.
+    /// NOT_ENOUGH_REPLICAS, which clients retry, when too many verifications are pending.
     pub fn begin_verification(&mut self, header: &BatchHeader) -> Result<Guard, ErrorCode> {
         self.verifications.begin(header).ok_or(ErrorCode::NotEnoughReplicas)
     }
 
-    /// The question that is on its way for that producer's transaction.
+    /// The verification request in flight for this producer, if any.
     pub fn verifying(&self, producer_id: i64, epoch: i16) -> Option<Key> {
-        self.verifications.asked(producer_id, epoch)
+        self.verifications.in_flight(producer_id, epoch)
     }
 
-    /// The question under that guard is on its way, or answered.
-    pub fn set_verifying(&mut self, producer: (i64, i16), guard: Guard, asked: Option<Key>) {
-        self.verifications.set_asked(producer, guard, asked);
+    /// Records the verification request in flight under `guard`; `None` once it is answered.
+    pub fn set_verifying(&mut self, producer: (i64, i16), guard: Guard, request: Option<Key>) {
+        self.verifications.set_in_flight(producer, guard, request);
     }
 
     /// Appends a client's checked batch under the present leader epoch.
@@ -255,8 +336,8 @@ impl<M: Memory> Partition<M> {
         self.append_from(Origin::Client, now_ms, memory, batch)
     }
 
-    /// The same for a batch that is in memory of its own already, where the log says
-    /// ([`Log::lands_at`]); see [`Log::append_landed`].
+    /// Appends a client's batch without a copy: it was received into a chunk, at the position given
+    /// by [`Log::lands_at`].
     ///
     /// # Errors
     /// As [`Partition::append`].
@@ -269,12 +350,13 @@ impl<M: Memory> Partition<M> {
         if !self.transaction_is_verified(header, Origin::Client) {
             return Err(ErrorCode::InvalidTxnState);
         }
+        self.check_leader()?;
         let appended = self.log.append_landed(now_ms, header, self.leader_epoch, make);
         self.appended(header, appended)
     }
 
-    /// The same for a batch whose coordinator has answered, under that guard, that the partition is
-    /// part of the transaction; `origin` says of which version.
+    /// Appends a client's batch after the coordinator has verified its transaction under `guard`.
+    /// `origin` gives the transaction version.
     ///
     /// # Errors
     /// Kafka's code; nothing was appended.
@@ -285,17 +367,17 @@ impl<M: Memory> Partition<M> {
         memory: &mut impl Memory<Chunk = M::Chunk>,
         batch: &Batch<'_>,
     ) -> Result<Appended, ErrorCode> {
+        self.check_leader()?;
         let header = batch.header();
         if !self.transaction_is_verified(header, origin) {
-            // One that was fenced meanwhile is told that, which is less final (KAFKA-19690).
+            // A producer fenced meanwhile gets the epoch error, which is not fatal (KAFKA-19690).
             self.check_producer_epoch(header.producer_id, header.producer_epoch)?;
             self.verifications.check(header, guard)?;
         }
         self.append_from(origin, now_ms, memory, batch)
     }
 
-    /// Appends a checked batch of whatever origin; whether it may begin a transaction is the
-    /// caller's to know.
+    /// Appends a checked batch of any origin. The caller has verified its transaction, if any.
     ///
     /// # Errors
     /// Kafka's code; nothing was appended.
@@ -306,6 +388,7 @@ impl<M: Memory> Partition<M> {
         memory: &mut impl Memory<Chunk = M::Chunk>,
         batch: &Batch<'_>,
     ) -> Result<Appended, ErrorCode> {
+        self.check_leader()?;
         let appended = self.log.append_from(origin, now_ms, memory, batch, self.leader_epoch);
         self.appended(batch.header(), appended)
     }
@@ -322,12 +405,12 @@ impl<M: Memory> Partition<M> {
         Ok(appended)
     }
 
-    /// Appends a decision of a coordinator of this broker; a transaction that it is part of was
-    /// verified ([`Partition::begin_own`]).
+    /// Appends a local coordinator's records. Transactional ones have passed
+    /// [`Partition::begin_offsets_verification`].
     ///
     /// # Errors
     /// Kafka's code; nothing was appended.
-    pub fn append_own(
+    pub fn append_as_coordinator(
         &mut self,
         now_ms: i64,
         memory: &mut impl Memory<Chunk = M::Chunk>,
@@ -336,13 +419,13 @@ impl<M: Memory> Partition<M> {
         self.append_from(Origin::Coordinator, now_ms, memory, batch)
     }
 
-    /// Whether [`Partition::append_own`] takes this producer's transactional records. With a guard:
-    /// when the transaction's coordinator has answered under it ([`Partition::check_own`]).
+    /// Starts verifying a transactional offset commit. Returns `None` if the transaction is open
+    /// here already, else the guard for [`Partition::check_offsets_verification`].
     ///
     /// # Errors
     /// INVALID_PRODUCER_EPOCH for one that is fenced here, COORDINATOR_LOAD_IN_PROGRESS when too
     /// many are being verified.
-    pub fn begin_own(
+    pub fn begin_offsets_verification(
         &mut self,
         producer_id: i64,
         producer_epoch: i16,
@@ -354,16 +437,16 @@ impl<M: Memory> Partition<M> {
         if !self.log.producers().may_take(producer_id) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        let guard = self.verifications.begin_own(producer_id, producer_epoch);
+        let guard = self.verifications.begin_offsets_verification(producer_id, producer_epoch);
         guard.map(Some).ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 
-    /// Whether it takes them now that the transaction's coordinator has said yes under that guard.
+    /// Checks that a transactional offset commit, verified under `guard`, may still be appended.
     ///
     /// # Errors
     /// INVALID_TXN_STATE when the transaction has ended since: nobody would end what came now.
     /// INVALID_PRODUCER_EPOCH for one that is fenced here.
-    pub fn check_own(
+    pub fn check_offsets_verification(
         &self,
         producer_id: i64,
         producer_epoch: i16,
@@ -372,7 +455,7 @@ impl<M: Memory> Partition<M> {
         self.check_producer_epoch(producer_id, producer_epoch)?;
         match self.log.has_open_transaction(producer_id, producer_epoch) {
             true => Ok(()),
-            false => self.verifications.check_own(producer_id, guard),
+            false => self.verifications.check_offsets_verification(producer_id, guard),
         }
     }
 
@@ -397,6 +480,7 @@ impl<M: Memory> Partition<M> {
         version: i8,
         out: &mut Advanced,
     ) -> Result<Appended, ErrorCode> {
+        self.check_leader()?;
         let appended = self.log.append_marker(now_ms, memory, marker, version, self.leader_epoch);
         let appended = appended.map_err(append_error)?;
         self.verifications.end_by_marker(marker, version);
@@ -419,20 +503,20 @@ impl<M: Memory> Partition<M> {
 
     /// `watcher` is given back by [`Partition::advance`] when the high watermark next moves.
     pub fn watch(&mut self, watcher: Watcher) {
-        // A fetch that took the place of an earlier one takes over what that one left behind.
+        // A fetch that reuses the slot of an earlier one replaces its watcher.
         let same = |other: &&mut Watcher| {
             other.shard == watcher.shard && other.request.place() == watcher.request.place()
         };
         match self.watchers.iter_mut().find(same) {
-            // A late word of the earlier one.
+            // A delayed message from the earlier fetch.
             Some(other) if other.request > watcher.request => {}
             Some(other) => *other = watcher,
             None => self.watchers.push(watcher),
         }
     }
 
-    /// The same for a place in a session. Nobody takes it back: a session that is gone does not
-    /// hear of it, and the one that takes its place in the table takes this over.
+    /// Registers a fetch session's entry for the next change. It is never unregistered: a closed
+    /// session ignores the notification, and one that reuses its slot replaces the watcher.
     pub fn watch_session(&mut self, watcher: SessionWatcher) {
         let same = |other: &&mut SessionWatcher| {
             other.shard == watcher.shard && other.session.place() == watcher.session.place()
@@ -449,20 +533,24 @@ impl<M: Memory> Partition<M> {
         out.moved.append(&mut self.session_watchers);
     }
 
-    /// `watcher` no longer cares.
+    /// Unregisters `watcher`.
     pub fn unwatch(&mut self, watcher: Watcher) {
         self.watchers.retain(|other| *other != watcher);
     }
 
-    /// Takes note of what the log has made durable, and says who is served by it.
+    /// Recomputes the high watermark, and collects the writes and fetches that this completes.
     pub fn advance(&mut self, out: &mut Advanced) {
         if self.log.is_failed() {
             return self.fail(ErrorCode::KafkaStorageError, out);
         }
         let durable = self.log.durable_offset();
-        // The in-sync set is this broker: what it holds durably, every replica holds. What was
-        // given out under a weaker durability than the topic has now stays given out.
-        let high_watermark = durable.max(self.high_watermark);
+        let replicated = match &self.state {
+            State::Leader(leader) => leader.replicated_offset(durable),
+            State::Follower(follower) => follower.replicated_offset(durable),
+        };
+        // The durable offset goes back when a topic gets a stronger durability, and a follower's is
+        // unknown in a new epoch. Neither takes back what consumers have seen.
+        let high_watermark = replicated.max(self.high_watermark);
         release(&mut self.leader_waiters, durable, out);
         release(&mut self.all_waiters, high_watermark, out);
         if high_watermark > self.high_watermark {
@@ -472,7 +560,7 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    /// Everyone who waits is told `code`.
+    /// Fails every waiting write with `code`, and wakes every waiting fetch.
     pub fn fail(&mut self, code: ErrorCode, out: &mut Advanced) {
         for (_, waiter) in self.leader_waiters.drain(..).chain(self.all_waiters.drain(..)) {
             out.acknowledged.push((waiter, code));
@@ -480,7 +568,7 @@ impl<M: Memory> Partition<M> {
         self.wake_all(out);
     }
 
-    /// What a fetch of `from` may be given now: whole batches below what it may see.
+    /// Plans a consumer's read from offset `from`: whole batches that its isolation level allows.
     ///
     /// # Errors
     /// Kafka's code (rule 48 of `wire/PROTOCOL.md`).
@@ -491,6 +579,7 @@ impl<M: Memory> Partition<M> {
         bytes_max: usize,
         min_one: bool,
     ) -> Result<ReadPlan<SliceOf<M>>, ErrorCode> {
+        self.check_leader()?;
         if self.log.is_failed() {
             return Err(ErrorCode::KafkaStorageError);
         }
@@ -512,6 +601,7 @@ impl<M: Memory> Partition<M> {
     /// POLICY_VIOLATION for a log that is compacted only, OFFSET_OUT_OF_RANGE above the high
     /// watermark, KAFKA_STORAGE_ERROR for a log that failed.
     pub fn delete_records(&mut self, before: i64, out: &mut Advanced) -> Result<i64, ErrorCode> {
+        self.check_leader()?;
         if self.log.is_failed() {
             return Err(ErrorCode::KafkaStorageError);
         }
@@ -532,7 +622,7 @@ impl<M: Memory> Partition<M> {
         Ok(self.log.log_start_offset())
     }
 
-    /// Deletes what lies before `offset`, which has been written again behind it.
+    /// Deletes the records before `offset`, after a coordinator has rewritten those still live.
     pub fn drop_before(&mut self, offset: i64, out: &mut Advanced) {
         if !self.log.is_failed() && offset > self.log.log_start_offset() {
             assert!(offset <= self.high_watermark, "only what is durable stands for what was");
@@ -541,40 +631,14 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    /// Where a follower whose last record is of `epoch` must cut its log before it fetches `offset`
-    /// (KIP-595): (epoch, end offset). -1 is not checked.
-    pub fn diverging(&self, epoch: i32, offset: i64) -> Option<(i32, i64)> {
-        if epoch < 0 {
-            return None;
-        }
-        let end = self.end_of_epoch(epoch)?;
-        (end.epoch < epoch || end.end_offset < offset).then_some((end.epoch, end.end_offset))
-    }
-
-    /// Where the largest epoch at or below `epoch` ends; `None` when there is none, or none that
-    /// new (rule 52 of `wire/PROTOCOL.md`). The present epoch is known from its first moment,
-    /// before its first batch.
-    pub fn end_of_epoch(&self, epoch: i32) -> Option<EpochEnd> {
-        let end_offset = self.log.end_offset();
-        let written = self.log.epochs().latest().map_or(-1, |latest| latest.epoch);
-        match epoch {
-            e if e == self.leader_epoch => Some(EpochEnd { epoch, end_offset }),
-            // The present one has no batch yet: the one before it ends where the log does.
-            e if (written + 1..self.leader_epoch).contains(&e) => {
-                Some(EpochEnd { epoch: if written < 0 { e } else { written }, end_offset })
-            }
-            e => self.log.end_offset_for_epoch(e),
-        }
-    }
-
-    /// Checks the leader epoch that a client believes in (KIP-320); -1 is not checked (rule 51 of
-    /// `wire/PROTOCOL.md`).
+    /// Checks that this node leads, in the epoch that a client names (KIP-320). An epoch of -1
+    /// matches any (rule 51 of `wire/PROTOCOL.md`).
     pub fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
         match epoch {
-            -1 => Ok(()),
+            -1 => self.check_leader(),
             e if e < self.leader_epoch => Err(ErrorCode::FencedLeaderEpoch),
             e if e > self.leader_epoch => Err(ErrorCode::UnknownLeaderEpoch),
-            _ => Ok(()),
+            _ => self.check_leader(),
         }
     }
 }

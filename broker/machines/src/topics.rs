@@ -20,8 +20,12 @@ pub enum Place {
     Remote(usize),
     /// This shard's, and its log is being opened.
     Opening,
-    /// This shard's; the log is under this key.
+    /// This shard's, and this node leads it; the log is under this key.
     Open(Key),
+    /// This shard's, but this node does not lead it; the log is under this key.
+    Follower(Key),
+    /// It would be this shard's, but this node has no replica of it.
+    Elsewhere,
     /// This shard's, and its log could not be opened.
     Failed,
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use ringlog_machines::coordinator::{Answer, Ask, Kind, Ticket};
 use ringlog_machines::group::{self, Client};
-use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_machines::topics::Place;
 use ringlog_machines::txn;
 use ringlog_wire::error::ErrorCode;
@@ -63,7 +63,8 @@ impl Request<'_> {
             let indexes = 0..topic.places.len() as i32;
             indexes.map(|index| TopicPartition { topic: topic.name.id, index })
         });
-        let here = partitions.filter(|of| !is_elsewhere(world, *of));
+        let here =
+            partitions.filter(|of| world.role(*of) == Role::Leader && !is_elsewhere(world, *of));
         let questions = here.map(|of| (Ok(of), ask())).collect();
         let respond = self.respond(respond);
         Outcome::AskCoordinators(CoordinatorCall { questions, weight: Weight::Light, respond })

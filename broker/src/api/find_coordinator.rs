@@ -8,6 +8,7 @@
 use ringlog_machines::coordinator::{Kind, partition_of};
 use ringlog_machines::metadata::placement;
 use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use ringlog_wire::api::find_coordinator::{
@@ -106,6 +107,9 @@ fn locator(world: &World) -> impl FnMut(Kind, &str) -> Option<NodeEndpoint> {
     move |kind, key| {
         let topic = world.topics.named(kind.topic())?;
         let index = partition_of(key, i32::try_from(topic.places.len()).ok().filter(|n| *n > 0)?);
+        if world.role(TopicPartition { topic: topic.name.id, index }) != Role::Leader {
+            return None;
+        }
         let shard = placement::shard_of(topic.name.id, index, shards);
         // As one broker, the process has one entry.
         brokers.get(shard.min(brokers.len() - 1)).cloned()

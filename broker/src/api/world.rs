@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringlog_machines::coordinator::{Kind, partition_of};
 use ringlog_machines::metadata::topic_config::ConfigSources;
 use ringlog_machines::metadata::{Image, PartitionImage, placement};
-use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_machines::rules::TopicRules;
 use ringlog_machines::topics::{Place, Topics};
 use ringlog_storage::LogConfig;
@@ -112,11 +112,16 @@ impl World {
         self.image.partition(topic, index).map_or(0, |partition| partition.leader_epoch)
     }
 
-    /// Who leads a partition instead of this shard, and in which epoch; `None` if it is this shard
-    /// or nobody.
+    /// This node's role for a partition, whichever shard has it.
+    pub fn role(&self, of: TopicPartition) -> Role {
+        let metadata = self.image.partition(of.topic, of.index);
+        metadata.map_or(Role::Elsewhere, |metadata| Role::of(self.config.node_id, metadata))
+    }
+
+    /// The broker id and leader epoch of a partition that another shard of this node leads.
     pub fn leader_of(&self, topic: Uuid, index: i32) -> Option<(i32, i32)> {
         match self.topics.with_id(topic)?.place(index)? {
-            Place::Remote(shard) => {
+            Place::Remote(shard) if self.role(TopicPartition { topic, index }) == Role::Leader => {
                 Some((self.broker_of_shard(shard), self.leader_epoch(topic, index)))
             }
             _ => None,

@@ -14,10 +14,10 @@ use crate::node::disk::read::{ColdRead, ReadFor};
 pub enum Event {
     /// A partition has waiters or watchers to notify, outside of a commit.
     Advanced(Key, Advanced),
-    /// The log in this slot is open and serves.
-    LogOpened(Key),
-    /// The log in this slot has failed or is being deleted.
-    LogLost(Key),
+    /// This node leads the partition in this slot, in a new epoch or with a newly opened log.
+    Elected(Key),
+    /// A leadership has ended: its epoch is over, or the log has failed or is being deleted.
+    Resigned(Key),
     /// Batches are wanted from the disk.
     Read(ColdRead),
     /// A read from the disk has ended. No slices mean that there was no memory for them.

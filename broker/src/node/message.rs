@@ -21,6 +21,7 @@ use ringlog_machines::validate::Refusal;
 use ringlog_shard::ConnId;
 use ringlog_storage::{AbortedPlan, AbortedSearch, DiskError, Log, OpenError, RecoveryReport};
 use ringlog_wire::error::ErrorCode;
+use ringlog_wire::records::PartitionChangeRecord;
 
 use crate::api::fetch::{FetchAsk, Fetched};
 use crate::api::partitions::{Answer, OffsetAsk, OffsetFound, Question};
@@ -183,6 +184,8 @@ pub enum ControllerCaller {
     ProducerIds,
     /// A failed log that needs a new leader epoch.
     FailedLog(Key),
+    /// Nobody waits for the answer.
+    Nobody,
 }
 
 /// The end of an attempt to open a partition's log.
@@ -221,6 +224,8 @@ pub enum Message {
     Coordinated { caller: CoordinatorCaller, answer: Result<coordinator::Answer, ErrorCode> },
     /// For the controller on shard 0.
     Control { caller: ControllerCaller, ask: ControlAsk, bytes: usize },
+    /// From outside the shards: a change for the controller to write.
+    ChangePartition(Box<PartitionChangeRecord>),
     /// The controller's answer.
     Controlled { caller: ControllerCaller, answer: ControlAnswer },
     /// The cluster's metadata has changed.

@@ -4,7 +4,7 @@
 use std::io;
 use std::time::Instant;
 
-use ringlog_machines::metadata::request::ControlAnswer;
+use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
 use ringlog_machines::partition::{Advanced, WaitsFor};
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_shard::buf::{Landing, ReadBuf, Slice};
@@ -201,6 +201,9 @@ impl Parts {
                     controller.asked(cx, from, caller, ask, bytes);
                 }
             }
+            Message::ChangePartition(change) => {
+                cx.ask_controller(ControllerCaller::Nobody, ControlAsk::ChangePartition(change), 0);
+            }
             Message::Controlled { caller, answer } => self.controlled(cx, caller, answer),
             Message::Delta(delta) => {
                 self.publisher.apply(cx, &delta, lifecycle, &mut self.checkpoints, coordinators);
@@ -230,6 +233,7 @@ impl Parts {
                     cx.respond(client, answer);
                 }
             }
+            ControllerCaller::Nobody => {}
             ControllerCaller::ProducerIds => self.coordinators.producer_ids.refilled(cx, answer),
             ControllerCaller::FailedLog(slot) => self.lifecycle.led_again(cx, slot, answer),
         }
@@ -290,8 +294,8 @@ impl Parts {
         while let Some(event) = cx.outbox.events.pop_front() {
             match event {
                 Event::Advanced(slot, mut advanced) => self.notify(cx, slot, &mut advanced),
-                Event::LogOpened(slot) => self.coordinators.log_opened(slot),
-                Event::LogLost(slot) => self.coordinators.unload(cx, slot),
+                Event::Elected(slot) => self.coordinators.schedule_load(slot),
+                Event::Resigned(slot) => self.coordinators.unload(cx, slot),
                 Event::Read(read) => self.reader.start_read(cx, read),
                 Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
                 Event::Search(read) => self.search(cx, read),

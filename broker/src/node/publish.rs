@@ -59,9 +59,10 @@ impl Publisher {
             }
             coordinators.topics_deleted(cx, &names);
         }
-        for (topic, _) in delta.changed_topics() {
-            for of in add_topic(cx, topic) {
-                lifecycle.create(cx, of);
+        for (topic, indexes) in delta.changed_topics() {
+            add_topic(cx, topic);
+            for &index in indexes {
+                lifecycle.apply_role(cx, TopicPartition { topic: topic.id, index });
             }
         }
         refresh_partitions(cx, delta);
@@ -92,26 +93,21 @@ impl Publisher {
     }
 }
 
-/// Adds a topic or its new partitions; says which of them are this shard's.
-fn add_topic(cx: &mut Context<'_>, topic: &TopicImage) -> Vec<TopicPartition> {
+/// Adds a topic or its new partitions, without logs so far.
+fn add_topic(cx: &mut Context<'_>, topic: &TopicImage) {
     let shards = cx.shared.config.shards;
     let name = TopicName { name: (&*topic.name).into(), id: topic.id };
     let entry = cx.world.topics.add(Arc::new(name));
-    let mut own = Vec::new();
     for index in entry.places.len() as i32..topic.partitions.len() as i32 {
         let home = placement::shard_of(topic.id, index, shards);
         entry.places.push(match home == cx.world.shard {
-            true => Place::Opening,
+            true => Place::Elsewhere,
             false => Place::Remote(home),
         });
-        if home == cx.world.shard {
-            own.push(TopicPartition { topic: topic.id, index });
-        }
     }
-    own
 }
 
-/// Updates the open partitions whose state or configs the delta changes.
+/// Updates the open partitions whose configs the delta changes.
 fn refresh_partitions(cx: &mut Context<'_>, delta: &Delta) {
     let mut reconfigured = delta.reconfigured_topics(cx.shared.config.node_id);
     if !delta.changed_configs().is_empty() {
@@ -120,19 +116,14 @@ fn refresh_partitions(cx: &mut Context<'_>, delta: &Delta) {
         reconfigured.extend(coordinators.iter().filter_map(|name| delta.new.topic_ids.get(*name)));
     }
     for topic in reconfigured.iter().filter_map(|id| delta.new.topic(*id)) {
-        refresh_topic(cx, topic.id, topic.partitions.keys());
-    }
-    for (topic, indexes) in delta.changed_topics() {
-        if !reconfigured.contains(&topic.id) {
-            refresh_topic(cx, topic.id, indexes.iter());
-        }
+        refresh_topic(cx, topic.id);
     }
 }
 
-fn refresh_topic<'a>(cx: &mut Context<'_>, id: Uuid, indexes: impl Iterator<Item = &'a i32>) {
+fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
     let Some(topic) = cx.world.topics.with_id(id).map(Arc::clone) else { return };
-    let slots = indexes.filter_map(|index| match topic.place(*index)? {
-        Place::Open(slot) => Some(slot),
+    let slots = topic.places.iter().filter_map(|place| match *place {
+        Place::Open(slot) | Place::Follower(slot) => Some(slot),
         _ => None,
     });
     let slots: Vec<Key> = slots.collect();
@@ -141,10 +132,8 @@ fn refresh_topic<'a>(cx: &mut Context<'_>, id: Uuid, indexes: impl Iterator<Item
     }
     let (rules, config) = cx.world.settings_of(&topic.name.name);
     for slot in slots {
-        let Some(of) = cx.logs.get(slot).map(|hosted| hosted.of) else { continue };
-        let epoch = cx.world.leader_epoch(of.topic, of.index);
         if let Some(hosted) = cx.logs.get_mut(slot) {
-            hosted.partition.reconfigure(epoch, rules, config.clone());
+            hosted.partition.reconfigure(rules, config.clone());
         }
         // A weaker durability may acknowledge what waits, a stronger one wants a flush.
         cx.logs.touch(slot);

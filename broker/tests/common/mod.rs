@@ -164,6 +164,10 @@ impl Broker {
         }
     }
 
+    pub fn server(&self) -> &Server {
+        self.server.as_ref().expect("it runs")
+    }
+
     pub fn dir(&self) -> &Dir {
         self.dir.as_ref().expect("it runs")
     }

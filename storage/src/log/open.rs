@@ -35,6 +35,9 @@ pub struct RecoveryHint {
     pub recovery_point: i64,
     /// From `log-start-offset-checkpoint`; 0 when absent.
     pub log_start: i64,
+    /// From `replication-offset-checkpoint`; 0 when absent. For the log's owner: recovery never
+    /// truncates to it (KIP-101).
+    pub high_watermark: i64,
 }
 
 /// What was cut off a log.

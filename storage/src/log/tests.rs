@@ -19,8 +19,9 @@ use crate::{LogConfig, OpenError};
 
 const DIR: &str = "topic-0";
 const TOPIC_ID: Uuid = Uuid([7; 16]);
-const CLEAN: RecoveryHint = RecoveryHint { clean: true, recovery_point: 0, log_start: 0 };
-const CRASHED: RecoveryHint = RecoveryHint { clean: false, recovery_point: 0, log_start: 0 };
+const CLEAN: RecoveryHint = RecoveryHint { clean: true, ..CRASHED };
+const CRASHED: RecoveryHint =
+    RecoveryHint { clean: false, recovery_point: 0, log_start: 0, high_watermark: 0 };
 
 /// A log moves between threads whole.
 const _: fn() = || {

@@ -53,7 +53,8 @@ impl<M: Memory> Log<M> {
         at(&self.dir, disk.sync_dir(&self.dir))?;
         let dir = self.dir.to_str().expect("it came as text").to_owned();
         let recovery_point = self.checkpoints.recovery_point.min(end);
-        let hint = RecoveryHint { clean: false, recovery_point, log_start: self.log_start };
+        let hint =
+            RecoveryHint { recovery_point, log_start: self.log_start, ..RecoveryHint::default() };
         let (mut log, report) = Log::open(disk, &dir, self.config.clone(), hint, self.topic_id)?;
         // Ids go on, so that a handle or plan from before the cut never names another file.
         log.next_id = self.next_id;

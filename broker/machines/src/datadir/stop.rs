@@ -43,7 +43,7 @@ impl PartitionEnd {
         PartitionEnd {
             topic: topic.into(),
             partition,
-            high_watermark: hint.recovery_point,
+            high_watermark: hint.high_watermark,
             flushed: hint.recovery_point,
             log_start: hint.log_start,
             // Where its segments begin was not seen: the log's start is said in any case.

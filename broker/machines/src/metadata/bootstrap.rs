@@ -6,8 +6,8 @@
 //! RegisterBroker · unfence, and every partition of the node is led again. A clean stop: every
 //! partition without a leader, the broker fenced.
 //!
-//! Invariant: every start gives every partition a new leader epoch, so that (epoch, offset) never
-//! names two records, even if a crash lost records under `durability = memory`.
+//! Invariant: every start gives every partition that the node leads a new leader epoch, so that
+//! (epoch, offset) never names two records even if a crash lost some (`durability = memory`).
 //!
 //! Unlike Kafka, a start after a crash does not first take the leader away and back: one change
 //! does both.
@@ -164,41 +164,52 @@ fn registration_change(node: &Node, broker_epoch: i64) -> BrokerRegistrationChan
     BrokerRegistrationChangeRecord { broker_id: node.id, broker_epoch, ..Default::default() }
 }
 
-/// Unfences the broker and makes it the leader of every partition that it has a replica of.
+/// The broker is unfenced, and leads every partition that [`lead_again`] allows.
 pub fn unfence(node: &Node, broker_epoch: i64, image: &Image) -> Vec<MetadataRecord> {
     let change = registration_change(node, broker_epoch);
     let unfenced = BrokerRegistrationChangeRecord { fenced: -1, ..change };
     let mut records = vec![MetadataRecord::BrokerRegistrationChange(unfenced)];
     for (topic, number, partition) in partitions_of(node.id, image) {
-        records.push(MetadataRecord::PartitionChange(lead_again(node, topic, number, partition)));
+        let change = lead_again(node, topic, number, partition);
+        records.extend(change.map(MetadataRecord::PartitionChange));
     }
     records
 }
 
-/// Makes the node the partition's leader in a new leader epoch.
+/// Elects the node in a new epoch. `None` if another node leads, or if this one may lack committed
+/// records (`broker/KRAFT.md` D6). Other in-sync replicas stay in the ISR.
 pub fn lead_again(
     node: &Node,
     topic_id: Uuid,
     partition_id: i32,
     partition: &PartitionImage,
-) -> PartitionChangeRecord {
-    let isr = vec![node.id];
+) -> Option<PartitionChangeRecord> {
+    let PartitionImage { leader, isr, elr, last_known_elr, replicas, .. } = partition;
+    let is_eligible = match (isr.is_empty(), elr.is_empty()) {
+        (false, _) => isr.contains(&node.id),
+        (true, false) => elr.contains(&node.id),
+        (true, true) => *last_known_elr == [node.id] || *replicas == [node.id],
+    };
+    if !is_eligible || ![node.id, NO_LEADER].contains(leader) {
+        return None;
+    }
+    let other_eligible = || elr.iter().copied().filter(|id| *id != node.id).collect();
     let directories: Vec<Uuid> = partition
         .replicas
         .iter()
         .zip(&partition.directories)
         .map(|(replica, known)| if *replica == node.id { node.directory } else { *known })
         .collect();
-    PartitionChangeRecord {
+    Some(PartitionChangeRecord {
         partition_id,
         topic_id,
         leader: node.id,
-        isr: (partition.isr != isr).then_some(isr),
-        eligible_leader_replicas: (!partition.elr.is_empty()).then(Vec::new),
+        isr: isr.is_empty().then(|| vec![node.id]),
+        eligible_leader_replicas: elr.contains(&node.id).then(other_eligible),
         last_known_elr: (!partition.last_known_elr.is_empty()).then(Vec::new),
         directories: (partition.directories != directories).then_some(directories),
         ..Default::default()
-    }
+    })
 }
 
 /// Begins a controlled shutdown: the broker gives up every leadership.
@@ -212,13 +223,14 @@ pub fn shut_down(node: &Node, broker_epoch: i64, image: &Image) -> Vec<MetadataR
             continue;
         }
         // With eligible leader replicas the last in-sync replica leaves too, and is remembered
-        // there.
+        // there. An ISR with other members stays as it is: any of them may lead next.
+        let eligible = eligible && partition.isr == [node.id];
         records.push(MetadataRecord::PartitionChange(PartitionChangeRecord {
             partition_id,
             topic_id,
             leader: NO_LEADER,
             isr: eligible.then(Vec::new),
-            eligible_leader_replicas: eligible.then(|| vec![node.id]),
+            eligible_leader_replicas: eligible.then(|| [&partition.elr[..], &[node.id]].concat()),
             last_known_elr: eligible.then(|| vec![node.id]),
             ..Default::default()
         }));

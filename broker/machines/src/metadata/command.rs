@@ -70,8 +70,8 @@ pub enum Reply {
     UpdateFeatures(UpdateFeaturesResponse),
     /// To [`super::Controller::allocate_producer_ids`].
     ProducerIds(Result<ProducerIds, ErrorCode>),
-    /// To [`super::Controller::lead_again`]: the image says whether.
-    LeadAgain,
+    /// To a change of one partition: the image shows whether it was made.
+    PartitionChanged,
 }
 
 /// An action for the node. Commands are executed in order.
@@ -135,7 +135,7 @@ impl Reply {
         match self {
             Reply::ProducerIds(_) => Reply::ProducerIds(Err(code)),
             // These replies do not report a change.
-            Reply::DescribeQuorum(_) | Reply::LeadAgain => self,
+            Reply::DescribeQuorum(_) | Reply::PartitionChanged => self,
             Reply::UpdateFeatures(mut response) => {
                 if response.error_code.is_none() {
                     response = UpdateFeaturesResponse { error_code: code, ..Default::default() };

@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 
 use ringlog_wire::records::{
-    AbortTransactionRecord, ControlRecord, MetadataRecord, ProducerIdsRecord,
+    AbortTransactionRecord, ControlRecord, MetadataRecord, PartitionChangeRecord, ProducerIdsRecord,
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
@@ -255,11 +255,29 @@ impl Controller {
     ) -> Vec<Command> {
         let mut out = Vec::new();
         let known = self.staged.staged().partition(topic, partition);
-        let change = known.map(|known| bootstrap::lead_again(&self.node, topic, partition, known));
+        let change =
+            known.and_then(|known| bootstrap::lead_again(&self.node, topic, partition, known));
         if let (Some(change), None) = (change, self.refusal()) {
             self.append_split(now_ms, vec![MetadataRecord::PartitionChange(change)], &mut out);
         }
-        self.reply(token, Reply::LeadAgain, &mut out);
+        self.reply(token, Reply::PartitionChanged, &mut out);
+        out
+    }
+
+    /// Writes a change of a partition that the caller has decided. One that does not apply to the
+    /// image, such as that of a deleted partition, is dropped.
+    pub fn change_partition(
+        &mut self,
+        now_ms: i64,
+        token: u64,
+        change: PartitionChangeRecord,
+    ) -> Vec<Command> {
+        let (mut out, record) = (Vec::new(), MetadataRecord::PartitionChange(change));
+        let at = Position { offset: self.next_offset, epoch: self.epoch };
+        if self.refusal().is_none() && self.staged.clone().apply(&record, at).is_ok() {
+            self.append_split(now_ms, vec![record], &mut out);
+        }
+        self.reply(token, Reply::PartitionChanged, &mut out);
         out
     }
 

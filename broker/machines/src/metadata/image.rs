@@ -118,6 +118,14 @@ pub struct PartitionImage {
     pub last_known_elr: Vec<i32>,
 }
 
+impl PartitionImage {
+    /// A partition whose only replica leads it.
+    pub fn single(leader: i32, leader_epoch: i32) -> PartitionImage {
+        let (replicas, isr, directories) = (vec![leader], vec![leader], vec![DIRECTORY_MIGRATING]);
+        PartitionImage { replicas, isr, directories, leader, leader_epoch, ..Default::default() }
+    }
+}
+
 /// An address under a listener's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {

@@ -5,6 +5,7 @@ use ringlog_wire::api::create_topics::CreateTopicsRequest;
 use ringlog_wire::api::delete_topics::DeleteTopicsRequest;
 use ringlog_wire::api::describe_quorum::DescribeQuorumRequest;
 use ringlog_wire::api::update_features::UpdateFeaturesRequest;
+use ringlog_wire::records::PartitionChangeRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::alter::ConfigChanges;
@@ -31,6 +32,8 @@ pub enum ControlAsk {
     ProducerIds,
     /// A new epoch for that partition.
     LeadAgain(TopicPartition),
+    /// Change a partition's leader, replicas or ISR.
+    ChangePartition(Box<PartitionChangeRecord>),
 }
 
 /// The controller's answer, or Kafka's code for a controller that takes no requests.
@@ -59,6 +62,9 @@ impl ControlAsk {
             }
             ControlAsk::UpdateFeatures(version, update) => {
                 controller.update_features(now_ms, token, version, &update)
+            }
+            ControlAsk::ChangePartition(change) => {
+                controller.change_partition(now_ms, token, *change)
             }
             ControlAsk::ProducerIds => controller.allocate_producer_ids(now_ms, token),
             ControlAsk::LeadAgain(TopicPartition { topic, index }) => {

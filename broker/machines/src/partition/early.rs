@@ -13,7 +13,7 @@ use ringlog_wire::batch::BatchHeader;
 
 use crate::partition::TopicPartition;
 
-/// As long as clients try again (`delivery.timeout.ms`), and more.
+/// How long a refusal is remembered: longer than clients retry (`delivery.timeout.ms`).
 const REMEMBERED_MS: i64 = 300_000;
 const PRODUCERS_MAX: usize = 10_000;
 
@@ -25,7 +25,7 @@ struct Refused {
     at_ms: i64,
 }
 
-/// Those that were refused, by partition and producer id.
+/// The first refused batch of each producer, by partition and producer id.
 #[derive(Debug, Default)]
 pub struct EarlyProducers(HashMap<(TopicPartition, i64), Refused>);
 
@@ -60,7 +60,7 @@ impl EarlyProducers {
         must_wait
     }
 
-    /// Forgets those that have given up.
+    /// Forgets refusals that their producers no longer retry.
     pub fn expire(&mut self, now_ms: i64) {
         self.0.retain(|_, known| now_ms - known.at_ms < REMEMBERED_MS);
     }

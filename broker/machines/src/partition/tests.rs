@@ -2,6 +2,8 @@
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
+mod replication;
+
 use ringlog_storage::sim::{Fault, FaultPoint, SimDisk, SimMemory};
 use ringlog_storage::{DiskErrorKind, Durability, LogConfig, RecoveryHint};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
@@ -17,19 +19,24 @@ struct Bench {
 
 impl Bench {
     fn new(durability: Durability) -> Bench {
-        let mut disk = SimDisk::new(1);
+        let mut bench = Bench::open(SimDisk::new(1), durability, 0);
+        bench.partition.apply_metadata(1, &PartitionImage::single(1, 3), &mut Advanced::default());
+        bench
+    }
+
+    fn open(mut disk: SimDisk, durability: Durability, high_watermark: i64) -> Bench {
         let config = LogConfig {
             segment_bytes: 1 << 20,
             allocate_bytes: 64 << 10,
             durability,
             ..LogConfig::default()
         };
-        let hint = RecoveryHint { clean: false, recovery_point: 0, log_start: 0 };
+        let hint = RecoveryHint::default();
         let id = Uuid([1; 16]);
         let (log, _) = Log::open(&mut disk, "t-0", config, hint, id).expect("a new log");
         disk.attach(log.dir());
         let name = Arc::new(TopicName { name: "t".into(), id });
-        let partition = Partition::new(name, 0, 3, TopicRules::default(), log);
+        let partition = Partition::new(name, 0, TopicRules::default(), log, high_watermark);
         Bench { disk, memory: SimMemory::new(1 << 20), partition }
     }
 
@@ -155,23 +162,25 @@ fn rule_35_a_late_marker_leaves_the_next_transaction_its_verification() {
 fn rule_33_offsets_of_a_transaction_that_has_ended_meanwhile_open_no_other() {
     let mut bench = Bench::new(Durability::Written);
     let Bench { memory, partition, .. } = &mut bench;
-    let guard = partition.begin_own(9, 1).expect("it may").expect("nothing is open");
-    assert_eq!(partition.check_own(9, 1, guard), Ok(()));
+    let guard =
+        partition.begin_offsets_verification(9, 1).expect("it may").expect("nothing is open");
+    assert_eq!(partition.check_offsets_verification(9, 1, guard), Ok(()));
     // Its coordinator says yes; before that is heard, it ends under the same epoch.
     let marker =
         Marker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
     let mut out = Advanced::default();
     partition.append_marker(1, memory, &marker, 1, &mut out).expect("appended");
-    assert_eq!(partition.check_own(9, 1, guard), Err(ErrorCode::InvalidTxnState));
+    assert_eq!(partition.check_offsets_verification(9, 1, guard), Err(ErrorCode::InvalidTxnState));
     // The next one is asked about anew, and not once it is open.
-    let guard = partition.begin_own(9, 1).expect("it may").expect("nothing is open");
-    assert_eq!(partition.check_own(9, 1, guard), Ok(()));
+    let guard =
+        partition.begin_offsets_verification(9, 1).expect("it may").expect("nothing is open");
+    assert_eq!(partition.check_offsets_verification(9, 1, guard), Ok(()));
     let bytes = transactional(0);
     let (batch, _) = Batch::parse(&bytes).expect("a good batch");
-    partition.append_own(1, memory, &batch).expect("appended");
-    assert_eq!(partition.begin_own(9, 1), Ok(None));
-    assert_eq!(partition.check_own(9, 1, guard), Ok(()));
-    assert_eq!(partition.begin_own(9, 0), Err(ErrorCode::InvalidProducerEpoch));
+    partition.append_as_coordinator(1, memory, &batch).expect("appended");
+    assert_eq!(partition.begin_offsets_verification(9, 1), Ok(None));
+    assert_eq!(partition.check_offsets_verification(9, 1, guard), Ok(()));
+    assert_eq!(partition.begin_offsets_verification(9, 0), Err(ErrorCode::InvalidProducerEpoch));
 }
 
 #[test]
@@ -270,7 +279,7 @@ fn a_watcher_is_woken_once_and_may_leave() {
 }
 
 #[test]
-fn a_late_word_of_a_session_that_is_gone_takes_nobodys_place() {
+fn a_closed_session_does_not_replace_the_watcher_of_its_successor() {
     let mut bench = Bench::new(Durability::Written);
     let watcher = |generation: u64| {
         let session = Key::from_u64(generation << 32 | 5);

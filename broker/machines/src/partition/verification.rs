@@ -1,10 +1,9 @@
-//! Transactions of which a log knows nothing yet. Their coordinator is asked before their first
-//! batch is appended (rules 33 and 34 of `wire/PROTOCOL.md`): what it does not know of, it would
-//! never end.
+//! Verification of transactions (KIP-890). Before a transaction's first batch is appended, its
+//! coordinator confirms that the partition is part of it: otherwise no marker would ever end it
+//! (rules 33 and 34 of `wire/PROTOCOL.md`).
 //!
-//! Invariant: an answer counts only under the guard with which it was asked for. When the
-//! transaction has got its first batch, or has ended, the guard is gone: an answer that is late
-//! opens nothing.
+//! Invariant: an answer is valid only with the guard of its request. The guard is dropped when the
+//! transaction gets its first batch or ends, so a late answer cannot open a transaction.
 
 use std::collections::HashMap;
 
@@ -14,13 +13,13 @@ use ringlog_wire::error::ErrorCode;
 
 use crate::slab::Key;
 
-/// Most transactions of one partition whose coordinators are being asked, or have said no.
+/// Most pending or rejected verifications of one partition.
 pub const VERIFICATIONS_MAX: usize = 10_000;
 
-/// Of records that this broker writes: they have none.
-const OWN_SEQUENCE: i32 = -1;
+/// The sequence number of offset commits, which are not numbered.
+const NO_SEQUENCE: i32 = -1;
 
-/// What a coordinator is asked under.
+/// A token that ties a coordinator's answer to the transaction that was being verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guard(u64);
 
@@ -28,11 +27,10 @@ pub struct Guard(u64);
 struct Verification {
     guard: Guard,
     epoch: i16,
-    /// Of the batches that have asked: when one of them is refused and tried again, none behind it
-    /// may be appended first.
+    /// The lowest sequence seen: if that batch is retried, no later one may overtake it.
     sequence_min: i32,
-    /// The question on its way.
-    asked: Option<Key>,
+    /// The request in flight to the coordinator.
+    in_flight: Option<Key>,
 }
 
 /// The verifications of one partition, by producer.
@@ -43,51 +41,51 @@ pub struct Verifications {
 }
 
 impl Verifications {
-    /// A batch needs its transaction verified: under this guard. `None` when too many do.
+    /// Starts or joins the verification of a batch's transaction. `None` if the table is full.
     pub fn begin(&mut self, header: &BatchHeader) -> Option<Guard> {
         self.begin_at(header.producer_id, header.producer_epoch, header.base_sequence)
     }
 
-    /// The same for records that this broker writes on behalf of a producer.
-    pub fn begin_own(&mut self, producer_id: i64, epoch: i16) -> Option<Guard> {
-        self.begin_at(producer_id, epoch, OWN_SEQUENCE)
+    /// Starts or joins the verification of a transactional offset commit.
+    pub fn begin_offsets_verification(&mut self, producer_id: i64, epoch: i16) -> Option<Guard> {
+        self.begin_at(producer_id, epoch, NO_SEQUENCE)
     }
 
     fn begin_at(&mut self, producer_id: i64, epoch: i16, sequence: i32) -> Option<Guard> {
         if let Some(known) = self.by_producer.get_mut(&producer_id) {
             if epoch > known.epoch {
-                (known.epoch, known.sequence_min, known.asked) = (epoch, sequence, None);
+                (known.epoch, known.sequence_min, known.in_flight) = (epoch, sequence, None);
             } else if epoch == known.epoch {
                 known.sequence_min = known.sequence_min.min(sequence);
             }
             return Some(known.guard);
         }
         if self.by_producer.len() >= VERIFICATIONS_MAX {
-            // Those whose coordinators have said no wait for a client that may never come back.
-            self.by_producer.retain(|_, known| known.asked.is_some());
+            // Evict rejected verifications: their clients may never retry.
+            self.by_producer.retain(|_, known| known.in_flight.is_some());
         }
         if self.by_producer.len() >= VERIFICATIONS_MAX {
             return None;
         }
         self.guards += 1;
         let guard = Guard(self.guards);
-        let known = Verification { guard, epoch, sequence_min: sequence, asked: None };
+        let known = Verification { guard, epoch, sequence_min: sequence, in_flight: None };
         self.by_producer.insert(producer_id, known);
         Some(guard)
     }
 
-    /// The question that is on its way for that producer's transaction.
-    pub fn asked(&self, producer_id: i64, epoch: i16) -> Option<Key> {
-        self.by_producer.get(&producer_id).filter(|known| known.epoch == epoch)?.asked
+    /// The request in flight for this producer and epoch.
+    pub fn in_flight(&self, producer_id: i64, epoch: i16) -> Option<Key> {
+        self.by_producer.get(&producer_id).filter(|known| known.epoch == epoch)?.in_flight
     }
 
-    /// The question for the producer (its id and epoch) is on its way, or answered. That of one who
-    /// is fenced has the same guard, and another answer.
-    pub fn set_asked(&mut self, (id, epoch): (i64, i16), guard: Guard, asked: Option<Key>) {
+    /// Records the request in flight; `None` once it is answered. A fenced epoch shares the guard,
+    /// but its request must not replace that of the current epoch.
+    pub fn set_in_flight(&mut self, (id, epoch): (i64, i16), guard: Guard, in_flight: Option<Key>) {
         if let Some(known) = self.by_producer.get_mut(&id)
             && (known.guard, known.epoch) == (guard, epoch)
         {
-            known.asked = asked;
+            known.in_flight = in_flight;
         }
     }
 
@@ -100,12 +98,16 @@ impl Verifications {
         self.check_at(header.producer_id, header.base_sequence, guard)
     }
 
-    /// The same for records that this broker writes on behalf of a producer.
+    /// Whether a transactional offset commit, verified under `guard`, may be appended.
     ///
     /// # Errors
     /// INVALID_TXN_STATE when the guard is gone.
-    pub fn check_own(&self, producer_id: i64, guard: Guard) -> Result<(), ErrorCode> {
-        self.check_at(producer_id, OWN_SEQUENCE, guard)
+    pub fn check_offsets_verification(
+        &self,
+        producer_id: i64,
+        guard: Guard,
+    ) -> Result<(), ErrorCode> {
+        self.check_at(producer_id, NO_SEQUENCE, guard)
     }
 
     fn check_at(&self, producer_id: i64, sequence: i32, guard: Guard) -> Result<(), ErrorCode> {
@@ -119,8 +121,8 @@ impl Verifications {
         }
     }
 
-    /// A marker has ended a transaction. That of version 2 has the epoch of the next one, which may
-    /// be asking already.
+    /// Drops the guard of a transaction that a marker has ended. A marker of version 2 carries the
+    /// next transaction's epoch, whose verification may have begun and is kept.
     pub fn end_by_marker(&mut self, marker: &Marker, version: i8) {
         let known = self.by_producer.get(&marker.producer_id);
         let is_next = |known: &Verification| version >= 2 && known.epoch == marker.producer_epoch;
@@ -129,7 +131,12 @@ impl Verifications {
         }
     }
 
-    /// The transaction has a batch in the log, or has ended.
+    /// Drops every guard: under another leader, transactions may end unnoticed by this table.
+    pub fn clear(&mut self) {
+        self.by_producer.clear();
+    }
+
+    /// Drops the guard of a transaction that has a batch in the log, or has ended.
     pub fn end(&mut self, producer_id: i64) {
         if !self.by_producer.is_empty() {
             self.by_producer.remove(&producer_id);
@@ -178,18 +185,18 @@ mod tests {
         let mut table = Verifications::default();
         let guard = table.begin(&header(1, 0, 7)).expect("room");
         let key = Key::from_u64(3);
-        table.set_asked((1, 0), guard, Some(key));
-        assert_eq!((table.asked(1, 0), table.asked(1, 1)), (Some(key), None));
+        table.set_in_flight((1, 0), guard, Some(key));
+        assert_eq!((table.in_flight(1, 0), table.in_flight(1, 1)), (Some(key), None));
         table.begin(&header(1, 0, 5));
         assert_eq!(table.check(&header(1, 0, 5), guard), Ok(()));
         table.begin(&header(1, 1, 9));
-        assert_eq!((table.asked(1, 0), table.asked(1, 1)), (None, None));
+        assert_eq!((table.in_flight(1, 0), table.in_flight(1, 1)), (None, None));
         assert_eq!(table.check(&header(1, 1, 9), guard), Ok(()));
         // Who is fenced asks too, and hears something else.
-        table.set_asked((1, 1), guard, Some(key));
+        table.set_in_flight((1, 1), guard, Some(key));
         table.begin(&header(1, 0, 6));
-        table.set_asked((1, 0), guard, Some(Key::from_u64(4)));
-        assert_eq!(table.asked(1, 1), Some(key));
+        table.set_in_flight((1, 0), guard, Some(Key::from_u64(4)));
+        assert_eq!(table.in_flight(1, 1), Some(key));
     }
 
     #[test]
@@ -198,10 +205,10 @@ mod tests {
         let key = Some(Key::from_u64(1));
         for id in 0..VERIFICATIONS_MAX as i64 {
             let guard = table.begin(&header(id, 0, 0)).expect("room");
-            table.set_asked((id, 0), guard, key.filter(|_| id != 9));
+            table.set_in_flight((id, 0), guard, key.filter(|_| id != 9));
         }
-        let guard = table.begin(&header(1 << 40, 0, 0)).expect("9 was not being asked");
-        table.set_asked((1 << 40, 0), guard, key);
+        let guard = table.begin(&header(1 << 40, 0, 0)).expect("9 was not being in_flight");
+        table.set_in_flight((1 << 40, 0), guard, key);
         assert_eq!(table.begin(&header(1 << 41, 0, 0)), None);
         assert!(table.begin(&header(8, 0, 0)).is_some(), "it is there already");
     }

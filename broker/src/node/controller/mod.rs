@@ -15,9 +15,9 @@ use std::sync::Arc;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::request::ControlAsk;
 use ringlog_machines::metadata::{
-    Append, Command, Controller, Delta, DeltaQueue, Image, Reply, names,
+    Append, Command, Controller, Delta, DeltaQueue, Image, PartitionImage, Reply, names,
 };
-use ringlog_machines::partition::{Partition, TopicName, TopicPartition};
+use ringlog_machines::partition::{Advanced, Partition, TopicName, TopicPartition};
 use ringlog_machines::rules::TopicRules;
 use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Pool;
@@ -73,8 +73,9 @@ impl LocalController {
     ) -> LocalController {
         let name = TopicName { name: names::METADATA_TOPIC.into(), id: METADATA_TOPIC_ID };
         let of = TopicPartition { topic: METADATA_TOPIC_ID, index: 0 };
-        let epoch = machine.epoch();
-        let partition = Partition::new(Arc::new(name), 0, epoch, TopicRules::default(), log);
+        let voters = PartitionImage::single(cx.shared.config.node_id, machine.epoch());
+        let mut partition = Partition::new(Arc::new(name), 0, TopicRules::default(), log, 0);
+        partition.apply_metadata(voters.leader, &voters, &mut Advanced::default());
         let slot = cx.logs.insert(Hosted::new(of, partition));
         cx.logs.metadata = Some(slot);
         LocalController {

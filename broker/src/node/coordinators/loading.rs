@@ -53,12 +53,12 @@ impl Coordinator {
 }
 
 impl Coordinators {
-    /// Begins to rebuild the coordinators whose logs came open.
+    /// Begins the scheduled loads, for the partitions that this node still leads.
     pub fn load_opened(&mut self, cx: &mut Context<'_>) {
         for slot in std::mem::take(&mut self.opened) {
             let Some(hosted) = cx.logs.get(slot) else { continue };
             let Some(kind) = Kind::of_topic(&hosted.partition.topic.name) else { continue };
-            if hosted.deleted || hosted.partition.log.is_failed() {
+            if hosted.deleted || !hosted.partition.is_leader() || hosted.partition.log.is_failed() {
                 continue;
             }
             let (of, next) = (hosted.of, hosted.partition.log.log_start_offset());
@@ -214,14 +214,14 @@ impl Coordinators {
         let due: Vec<_> = due.map(|(_, slot)| slot).collect();
         for slot in due {
             if !cx.world.stopping && !self.by_log.contains_key(&slot) {
-                self.log_opened(slot);
+                self.schedule_load(slot);
             }
         }
         for slot in self.by_log.keys().copied().collect::<Vec<_>>() {
             let is_stale = |it: &Coordinator| super::clock(cx).was_set_back_since(it.loaded_at);
             if self.by_log.get(&slot).is_some_and(is_stale) {
                 self.unload(cx, slot);
-                self.log_opened(slot);
+                self.schedule_load(slot);
             }
             self.read_on(cx, slot);
         }
@@ -284,7 +284,7 @@ impl Coordinators {
             }
             if self.append_decision(cx, slot, &batch, None).is_none() {
                 self.unload(cx, slot);
-                return self.log_opened(slot);
+                return self.schedule_load(slot);
             }
         }
         let Some(hosted) = cx.logs.get_mut(slot) else { return };

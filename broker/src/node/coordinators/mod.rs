@@ -131,7 +131,7 @@ impl Coordinators {
     }
 
     /// A log serves: if it is a coordinator's, that is loaded at the end of the turn.
-    pub fn log_opened(&mut self, slot: Key) {
+    pub fn schedule_load(&mut self, slot: Key) {
         self.opened.push(slot);
     }
 
@@ -236,7 +236,9 @@ impl Coordinators {
             },
             Some(Place::Opening) => Err(ErrorCode::CoordinatorLoadInProgress),
             Some(Place::Failed) => Err(ErrorCode::CoordinatorNotAvailable),
-            Some(Place::Remote(_)) | None => Err(ErrorCode::NotCoordinator),
+            Some(Place::Remote(_) | Place::Follower(_) | Place::Elsewhere) | None => {
+                Err(ErrorCode::NotCoordinator)
+            }
         }
     }
 
@@ -286,7 +288,7 @@ impl Coordinators {
         };
         let Some(end) = end else {
             self.unload(cx, slot);
-            return self.log_opened(slot);
+            return self.schedule_load(slot);
         };
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
         coordinator.held.push_back((end, commands));
@@ -319,7 +321,7 @@ impl Coordinators {
         let (batch, _) = Batch::parse(&bytes).expect("it was just built");
         let partition = &mut cx.logs.get_mut(slot)?.partition;
         let mut memory = PoolMemory(cx.core.pool());
-        match partition.append_own(now_ms, &mut memory, &batch) {
+        match partition.append_as_coordinator(now_ms, &mut memory, &batch) {
             Ok(appended) => {
                 cx.logs.touch(slot);
                 if let Some(coordinator) = self.by_log.get_mut(&slot) {

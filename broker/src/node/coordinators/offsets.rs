@@ -42,7 +42,10 @@ impl Coordinators {
             unreachable!("only these are verified")
         };
         let (version, producer) = (*version, (request.producer_id, request.producer_epoch));
-        let begun = cx.logs.get_mut(slot).map(|it| it.partition.begin_own(producer.0, producer.1));
+        let begun = cx
+            .logs
+            .get_mut(slot)
+            .map(|it| it.partition.begin_offsets_verification(producer.0, producer.1));
         let must_settle = self.by_log.get(&slot).is_some_and(|it| it.must_settle());
         let guard = match begun.unwrap_or(Err(ErrorCode::NotCoordinator)) {
             Ok(Some(_)) if must_settle => {
@@ -83,7 +86,9 @@ impl Coordinators {
             // The coordinator was lost meanwhile, and whoever asked was told so.
             return;
         }
-        match verified(answer, version).and_then(|()| self.check_own(cx, slot, producer, guard)) {
+        match verified(answer, version)
+            .and_then(|()| self.check_offsets_verification(cx, slot, producer, guard))
+        {
             Ok(()) => self.decide_offsets(cx, slot, event),
             Err(code) => self.answer_asker(cx, ticket, Err(code)),
         }
@@ -94,7 +99,7 @@ impl Coordinators {
         self.decide(cx, slot, |machine, around| machine.step(event, around));
     }
 
-    fn check_own(
+    fn check_offsets_verification(
         &self,
         cx: &Context<'_>,
         slot: Key,
@@ -102,7 +107,7 @@ impl Coordinators {
         guard: Guard,
     ) -> Result<(), ErrorCode> {
         let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotCoordinator)?;
-        hosted.partition.check_own(producer.0, producer.1, guard)
+        hosted.partition.check_offsets_verification(producer.0, producer.1, guard)
     }
 }
 

@@ -397,7 +397,9 @@ impl Fetches {
         let slot = match place {
             Ok(Place::Open(slot)) => slot,
             Ok(Place::Failed) => return error(ErrorCode::KafkaStorageError),
-            Ok(Place::Opening | Place::Remote(_)) => return error(ErrorCode::NotLeaderOrFollower),
+            Ok(Place::Opening | Place::Remote(_) | Place::Follower(_) | Place::Elsewhere) => {
+                return error(ErrorCode::NotLeaderOrFollower);
+            }
             Err(code) => return error(code),
         };
         let Some(hosted) = cx.logs.get(slot).filter(|hosted| !hosted.deleted) else {
@@ -508,10 +510,12 @@ impl Fetches {
         }
     }
 
-    /// (high watermark, log start) as they are.
+    /// (high watermark, log start) of a partition that this node still leads.
     fn marks(&self, cx: &Context<'_>, slot: Key) -> Option<(i64, i64)> {
         let partition = &cx.logs.get(slot)?.partition;
-        Some((partition.high_watermark(), partition.log.log_start_offset()))
+        partition
+            .is_leader()
+            .then(|| (partition.high_watermark(), partition.log.log_start_offset()))
     }
 
     /// Begins or ends watching the partitions of fetch `key` that are here.

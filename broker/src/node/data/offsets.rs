@@ -96,7 +96,7 @@ impl OffsetLookups {
                         None => remote.push((shard, vec![*ask])),
                     }
                 }
-                Ok(Place::Remote(_) | Place::Opening) => {
+                Ok(Place::Remote(_) | Place::Opening | Place::Follower(_) | Place::Elsewhere) => {
                     results[at] = OffsetFound::error(ask, ErrorCode::NotLeaderOrFollower);
                 }
                 Ok(Place::Failed) => {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use ringlog_machines::metadata::names;
 use ringlog_machines::partition::early::EarlyProducers;
 use ringlog_machines::partition::{
-    Acks, Guard, Partition, TopicName, TopicPartition, Waiter, WaitsFor,
+    Acks, Guard, Partition, Role, TopicName, TopicPartition, Waiter, WaitsFor,
 };
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_machines::topics::Place;
@@ -304,10 +304,10 @@ impl Produces {
                 }
             }
             Place::Remote(shard) => Entry {
-                leader: Some(shard),
+                leader: (cx.world.role(to) == Role::Leader).then_some(shard),
                 ..Entry::refused(to.index, ErrorCode::NotLeaderOrFollower)
             },
-            Place::Opening | Place::Failed => {
+            Place::Opening | Place::Failed | Place::Follower(_) | Place::Elsewhere => {
                 let records = plan.terms.records(records);
                 Entry::refused(to.index, self.refuse_early(cx, to, Some(place), records))
             }
@@ -322,6 +322,10 @@ impl Produces {
         place: Option<Place>,
         records: Option<&[u8]>,
     ) -> ErrorCode {
+        // The retry goes to another node, so later batches must not wait for it here.
+        if cx.world.role(to) != Role::Leader {
+            return ErrorCode::NotLeaderOrFollower;
+        }
         if let Some(Ok(header)) = records.map(BatchHeader::parse) {
             self.early.refused(to, &header, cx.core.steady_ms());
         }

@@ -203,7 +203,9 @@ impl Queries {
         let slot = match place {
             Place::Open(slot) => slot,
             Place::Failed => return Err(ErrorCode::KafkaStorageError),
-            Place::Opening | Place::Remote(_) => return Err(ErrorCode::NotLeaderOrFollower),
+            Place::Opening | Place::Remote(_) | Place::Follower(_) | Place::Elsewhere => {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
         };
         let now_ms = cx.core.wall_ms();
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
@@ -246,7 +248,12 @@ impl Queries {
         let slot = match place {
             Place::Open(slot) => slot,
             Place::Failed => return Err(ErrorCode::KafkaStorageError),
-            Place::Opening | Place::Remote(_) => return Err(ErrorCode::NotLeaderOrFollower),
+            Place::Follower(slot) if matches!(question, Question::Size | Question::Producers) => {
+                slot
+            }
+            Place::Opening | Place::Remote(_) | Place::Follower(_) | Place::Elsewhere => {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
         };
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
         let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;

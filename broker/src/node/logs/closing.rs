@@ -126,12 +126,13 @@ pub fn close_logs(shared: &Shared, logs: Vec<Hosted>) -> Vec<ClosedLog> {
     let mut disk = ClosingDisk::new(shared.data.clone(), shared.volume.clone());
     let mut closed = Vec::with_capacity(logs.len());
     for hosted in logs {
+        let high_watermark = hosted.partition.high_watermark();
         let (topic, log) = (hosted.partition.topic.name.to_string(), hosted.partition.log);
         let recovery_point = log.recovery_point();
         let end = PartitionEnd {
             topic,
             partition: hosted.of.index,
-            high_watermark: log.end_offset(),
+            high_watermark,
             flushed: log.end_offset(),
             log_start: log.log_start_offset(),
             first_segment: log.first_segment_offset(),
@@ -145,7 +146,8 @@ pub fn close_logs(shared: &Shared, logs: Vec<Hosted>) -> Vec<ClosedLog> {
         if let Err(error) = &closing {
             let dir = partition_dir(&end.topic, end.partition);
             tracing::error!(partition = dir, %error, "the log could not be closed cleanly");
-            (end.high_watermark, end.flushed) = (recovery_point, recovery_point);
+            (end.high_watermark, end.flushed) =
+                (end.high_watermark.min(recovery_point), recovery_point);
         }
         ClosedLog { end, clean: closing.is_ok(), history }
     });

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ringlog_machines::datadir;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
-use ringlog_machines::partition::{Advanced, Partition, TopicName, TopicPartition};
+use ringlog_machines::partition::{Advanced, Partition, Role, TopicName, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_storage::{Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport};
@@ -78,13 +78,22 @@ impl Lifecycle {
             let opening = OpeningLog { hint, of_image: false, failed_ms, told: false };
             self.opening.insert(of, opening);
         }
-        self.place_opened(cx, of, opened);
+        self.place_opened(cx, of, hint, opened);
     }
 
-    /// Creates the log of a new partition.
-    pub fn create(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
-        self.changing += 1;
-        self.open_log(cx, of, RecoveryHint::default(), true);
+    /// Makes a partition what the image says: creates the log of a new replica, and gives an open
+    /// one its role. A log that is being opened gets its role when it is open. A replica that is
+    /// taken from this node stops serving; the next start sets its directory aside.
+    pub fn apply_role(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
+        match cx.world.place(of) {
+            Some(Place::Elsewhere) if cx.world.role(of) != Role::Elsewhere => {
+                cx.world.set_place(of, Place::Opening);
+                self.changing += 1;
+                self.open_log(cx, of, RecoveryHint::default(), true);
+            }
+            Some(Place::Open(slot) | Place::Follower(slot)) => lead_or_follow(cx, slot),
+            _ => {}
+        }
     }
 
     /// Whether every new log is open or known to be unusable, and every deleted log's name is free.
@@ -104,29 +113,32 @@ impl Lifecycle {
         of: TopicPartition,
         log: Log<LogMemory>,
         name: Arc<TopicName>,
-    ) -> Key {
-        let epoch = cx.world.leader_epoch(of.topic, of.index);
+        high_watermark: i64,
+    ) {
         // The log may have been opened by settings that have changed since.
         let (rules, config) = cx.world.settings_of(&name.name);
-        let mut partition = Partition::new(name, of.index, epoch, rules, log);
+        let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
         partition.log.reconfigure(config);
 
         let slot = cx.logs.insert(Hosted::new(of, partition));
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
-        cx.emit(Event::LogOpened(slot));
-        cx.logs.touch(slot);
-        slot
+        lead_or_follow(cx, slot);
     }
 
-    fn place_opened(&mut self, cx: &mut Context<'_>, of: TopicPartition, opened: Opened) {
+    fn place_opened(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        hint: RecoveryHint,
+        opened: Opened,
+    ) {
         let Some(topic) = cx.world.topics.with_id(of.topic) else { return };
         let name = Arc::clone(&topic.name);
         let dir = partition_dir(&name.name, of.index);
         match opened {
             Ok((log, report)) => {
                 log_recovery(&dir, &report, self.outages.contains(of));
-                let slot = self.host(cx, of, log, name);
-                cx.world.set_place(of, Place::Open(slot));
+                self.host(cx, of, log, name, hint.high_watermark);
             }
             Err(error) => {
                 self.outages.went_offline(cx, of, Cause::of_open_error(&error), &error);
@@ -185,7 +197,8 @@ impl Lifecycle {
         self.open_next(cx);
         let failed_ms =
             opened.as_ref().err().map(|error| tried_again_from(error, cx.core.steady_ms()));
-        self.place_opened(cx, of, opened);
+        let hint = self.opening.get(&of).map(|opening| opening.hint).unwrap_or_default();
+        self.place_opened(cx, of, hint, opened);
         let Some(mut opening) = self.opening.remove(&of) else { return };
         if std::mem::take(&mut opening.of_image) {
             self.changing -= 1;
@@ -229,7 +242,7 @@ impl Lifecycle {
             let known = cx.world.image.partition(of.topic, of.index);
             hosted.failed_epoch = known.map_or(0, |partition| partition.leader_epoch);
             self.outages.went_offline(cx, of, Cause::of_failure(&failure), &failure);
-            cx.emit(Event::LogLost(slot));
+            cx.emit(Event::Resigned(slot));
         }
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         if hosted.deleted && quiet {
@@ -243,7 +256,7 @@ impl Lifecycle {
     fn must_lead_again(&mut self, cx: &mut Context<'_>, slot: Key) -> bool {
         let Some(hosted) = cx.logs.get(slot) else { return false };
         let (partition, of) = (&hosted.partition, hosted.of);
-        let has_lost = partition.log.written_offset() < partition.high_watermark();
+        let has_lost = partition.has_exposed_unwritten();
         if !has_lost || cx.world.leader_epoch(of.topic, of.index) > hosted.failed_epoch {
             return false;
         }
@@ -311,6 +324,7 @@ impl Lifecycle {
                 clean: false,
                 recovery_point: log.recovery_point(),
                 log_start: log.log_start_offset(),
+                high_watermark: hosted.partition.high_watermark(),
             };
             self.open_log(cx, hosted.of, hint, false);
         }
@@ -326,8 +340,8 @@ impl Lifecycle {
         let name = &topic.name;
         for (index, place) in (0..).zip(&topic.places) {
             let slot = match *place {
-                Place::Remote(_) => continue,
-                Place::Open(slot) => slot,
+                Place::Remote(_) | Place::Elsewhere => continue,
+                Place::Open(slot) | Place::Follower(slot) => slot,
                 Place::Opening | Place::Failed => {
                     self.changing += 1;
                     // Whoever opens it again is done before the helper comes to this.
@@ -341,7 +355,7 @@ impl Lifecycle {
             let mut advanced = Advanced::default();
             hosted.partition.fail(ErrorCode::UnknownTopicOrPartition, &mut advanced);
             cx.emit(Event::Advanced(slot, advanced));
-            cx.emit(Event::LogLost(slot));
+            cx.emit(Event::Resigned(slot));
             cx.logs.touch(slot);
         }
     }
@@ -402,6 +416,25 @@ impl Lifecycle {
         }
         ends
     }
+}
+
+/// Gives an open partition its role, leader epoch and replicas from the image. A coordinator lasts
+/// for one leader epoch: another leader may have written to its log between two of them.
+fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
+    let Some(&mut Hosted { of, ref mut partition, .. }) = cx.logs.get_mut(slot) else { return };
+    let Some(metadata) = cx.world.image.partition(of.topic, of.index) else { return };
+    let (led, mut advanced) = (partition.is_leader(), Advanced::default());
+    let has_changed = partition.apply_metadata(cx.shared.config.node_id, metadata, &mut advanced);
+    let leads = partition.is_leader();
+    cx.world.set_place(of, if leads { Place::Open(slot) } else { Place::Follower(slot) });
+    if has_changed && led {
+        cx.emit(Event::Resigned(slot));
+    }
+    if has_changed && leads {
+        cx.emit(Event::Elected(slot));
+    }
+    cx.emit(Event::Advanced(slot, advanced));
+    cx.logs.touch(slot);
 }
 
 /// When a log that could not be opened is tried again: what the disk refused, it may grant later;

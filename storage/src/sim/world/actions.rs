@@ -328,7 +328,7 @@ impl World {
     /// Offers a batch and compares the answer. `Some(true)`: appended, `None`: no memory or failed.
     fn offer(&mut self, bytes: &[u8], origin: Origin) -> Outcome<Option<bool>> {
         let (batch, _) = Batch::parse(bytes).expect("built here");
-        let header = *batch.header();
+        let (header, epoch) = (*batch.header(), self.model.epoch);
         let (id, first) = (header.producer_id, header.base_sequence);
         let expected = match (id, origin) {
             (-1, _) => Expected::Append,
@@ -336,7 +336,6 @@ impl World {
             _ => self.model.expected(&header),
         };
         let is_follower = expected == Expected::Append && self.random.chance(1, 3);
-        let epoch = self.model.epoch;
         let log = self.log.as_mut().expect("the log is open");
         let was_failed = log.is_failed();
         let landing = match origin {
@@ -365,8 +364,8 @@ impl World {
             (Ok(appended), Expected::Append) if !appended.duplicate => {
                 self.figures.batches += 1;
                 self.trace(|| format!("append {} at {}", header.size(), appended.base_offset));
-                let kept = self.model.append(bytes, epoch);
-                let wanted = (kept.header.base_offset, kept.header.last_offset());
+                let kept = self.model.append(bytes, epoch).header;
+                let wanted = (kept.base_offset, kept.last_offset());
                 let found = (appended.base_offset, appended.last_offset);
                 if wanted != found {
                     return Err(format!("appended at {found:?}, not at {wanted:?}"));

@@ -198,6 +198,7 @@ impl World {
                 clean: self.clean,
                 recovery_point: self.recovery_point,
                 log_start: self.log_start,
+                high_watermark: 0,
             };
             let config = self.config.clone();
             let faults = self.disk.faults_count();

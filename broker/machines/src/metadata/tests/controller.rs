@@ -181,6 +181,24 @@ fn a_reply_waits_for_everything_staged_before_it() {
 }
 
 #[test]
+fn a_start_leads_only_where_no_committed_record_can_be_lost() {
+    use crate::metadata::{PartitionImage, bootstrap, image::NO_LEADER};
+    let isr_after = |leader, isr: &[i32], elr: &[i32]| {
+        let (replicas, isr, elr) = (vec![1, 2], isr.to_vec(), elr.to_vec());
+        let partition = PartitionImage { leader, replicas, isr, elr, ..Default::default() };
+        let change = bootstrap::lead_again(&super::node(), super::id(1), 0, &partition)?;
+        Some(change.isr.unwrap_or(partition.isr))
+    };
+    assert_eq!(isr_after(1, &[1, 2], &[]), Some(vec![1, 2]), "it led before a crash");
+    assert_eq!(isr_after(NO_LEADER, &[1, 2], &[]), Some(vec![1, 2]), "it is in sync");
+    assert_eq!(isr_after(NO_LEADER, &[], &[1, 2]), Some(vec![1]), "it is eligible");
+    assert_eq!(isr_after(2, &[1, 2], &[]), None, "another node leads");
+    assert_eq!(isr_after(NO_LEADER, &[2], &[1]), None, "only another node is in sync");
+    assert_eq!(isr_after(NO_LEADER, &[], &[2]), None, "only another node is eligible");
+    assert_eq!(isr_after(NO_LEADER, &[], &[]), None, "nobody is known to be complete");
+}
+
+#[test]
 fn a_partition_is_led_again_in_the_next_epoch() {
     let (mut controller, _) = serving();
     let created = controller.create_topics(NOW_MS, 1, &create("t", 2), &mut ids(1));
@@ -188,13 +206,13 @@ fn a_partition_is_led_again_in_the_next_epoch() {
     let topic = image.topic_named("t").expect("it was created").id;
     let led = controller.lead_again(NOW_MS, 2, topic, 1);
     let done = controller.committed(end_of(&led));
-    assert!(done.contains(&Command::Reply(2, Reply::LeadAgain)));
+    assert!(done.contains(&Command::Reply(2, Reply::PartitionChanged)));
     let image = image_of(done);
     let epochs = [0, 1].map(|index| image.partition(topic, index).unwrap().leader_epoch);
     assert_eq!(epochs, [0, 1]);
     // Nobody leads what is gone.
     let gone = controller.lead_again(NOW_MS, 3, topic, 9);
-    assert_eq!(gone, [Command::Reply(3, Reply::LeadAgain)]);
+    assert_eq!(gone, [Command::Reply(3, Reply::PartitionChanged)]);
 }
 
 fn image_of(commands: Vec<Command>) -> Arc<Image> {

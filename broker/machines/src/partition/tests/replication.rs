@@ -1,0 +1,303 @@
+//! Three replicas of one partition, each on its own simulated disk, against each other.
+
+use ringlog_storage::sim::{Crash, Random};
+
+use super::*;
+
+const ALL: [usize; 3] = [0, 1, 2];
+const NOT_LEADER: ErrorCode = ErrorCode::NotLeaderOrFollower;
+
+/// A node's id is its index.
+struct Cluster {
+    nodes: [Bench; 3],
+    metadata: PartitionImage,
+    out: Advanced,
+    produced: u32,
+}
+
+impl Cluster {
+    /// Node 0 leads, and all are in sync.
+    fn new() -> Cluster {
+        let nodes = ALL.map(|_| Bench::open(SimDisk::new(1), Durability::Written, 0));
+        let metadata = PartitionImage { replicas: vec![0, 1, 2], ..PartitionImage::default() };
+        let mut cluster = Cluster { nodes, metadata, out: Advanced::default(), produced: 0 };
+        cluster.elect(0, &[0, 1, 2]);
+        cluster
+    }
+
+    fn elect(&mut self, leader: usize, isr: &[i32]) {
+        self.metadata.leader = leader as i32;
+        self.metadata.leader_epoch += 1;
+        self.set_isr(isr);
+    }
+
+    fn set_isr(&mut self, isr: &[i32]) {
+        self.metadata.isr = isr.to_vec();
+        for (id, node) in (0..).zip(&mut self.nodes) {
+            node.partition.apply_metadata(id, &self.metadata, &mut self.out);
+        }
+    }
+
+    fn write(&mut self, node: usize) {
+        self.nodes[node].settle();
+        self.nodes[node].partition.advance(&mut self.out);
+    }
+
+    /// The leader writes one record, whose value and waiter have the next number.
+    fn produce(&mut self, acks: Acks) {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.push(1000, None, Some(&self.produced.to_be_bytes()), &[]);
+        let bytes = builder.finish();
+        let leader = self.metadata.leader as usize;
+        let Bench { memory, partition, .. } = &mut self.nodes[leader];
+        let appended = partition.append(1000, memory, &Batch::parse(&bytes).unwrap().0);
+        let base_offset = appended.expect("appended").base_offset;
+        partition.wait(acks, base_offset + 1, Waiter { base_offset, ..waiter(self.produced) });
+        self.produced += 1;
+        self.write(leader);
+    }
+
+    /// One round trip for one batch, if the node has a fetch to send. Nothing is written yet.
+    fn fetch(&mut self, node: usize) {
+        let Some((leader, position)) = self.nodes[node].partition.next_fetch() else { return };
+        let [leader, follower] = self.nodes.get_disjoint_mut([leader as usize, node]).unwrap();
+        let Bench { disk, memory, partition } = follower;
+        let read = leader.partition.read_for_follower(node as i32, position, 1, &mut self.out);
+        let applied = match read.expect("served") {
+            ReplicaRead::Diverging(end) => partition.truncate_diverged(disk, position, end),
+            ReplicaRead::Records(plan) => {
+                let answer = LeaderRecords {
+                    batches: &leader.one_batch(position.offset, plan),
+                    high_watermark: leader.partition.high_watermark(),
+                    log_start_offset: leader.partition.log.log_start_offset(),
+                };
+                partition.append_as_follower(1000, memory, position, answer)
+            }
+        };
+        applied.expect("applied");
+    }
+
+    fn catch_up(&mut self, nodes: &[usize]) {
+        for _ in 0..2 * self.produced + 8 {
+            for &node in nodes {
+                self.fetch(node);
+                self.write(node);
+            }
+        }
+    }
+
+    fn crash(&mut self, node: usize) {
+        let mut disk = std::mem::replace(&mut self.nodes[node].disk, SimDisk::new(1));
+        disk.crash(Crash::Process);
+        self.nodes[node] = Bench::open(disk, Durability::Written, self.high_watermarks()[node]);
+    }
+
+    fn high_watermarks(&self) -> [i64; 3] {
+        self.nodes.each_ref().map(|node| node.partition.high_watermark())
+    }
+
+    fn answers(&mut self) -> Vec<ErrorCode> {
+        self.out.acknowledged.drain(..).map(|(_, code)| code).collect()
+    }
+
+    /// Lets all catch up, compares their files, and returns the numbers of the records.
+    fn converge(&mut self) -> Vec<u32> {
+        self.catch_up(&ALL);
+        let mut bytes = self.nodes[0].segment();
+        assert!(self.nodes.iter().all(|node| node.segment() == bytes), "the replicas differ");
+        let mut numbers = Vec::new();
+        while let Ok((batch, rest)) = Batch::parse(bytes) {
+            let value = batch.records().next().unwrap().unwrap().value.unwrap();
+            numbers.push(u32::from_be_bytes(value.try_into().unwrap()));
+            bytes = rest;
+        }
+        assert_eq!(self.high_watermarks(), [numbers.len() as i64; 3]);
+        numbers
+    }
+}
+
+impl Bench {
+    fn segment(&self) -> &[u8] {
+        let file = self.disk.content("t-0/00000000000000000000.log".as_ref());
+        &file.unwrap_or_default()[..self.partition.log.size_bytes() as usize]
+    }
+
+    fn one_batch(&self, from: i64, plan: ReadPlan<SliceOf<SimMemory>>) -> Vec<u8> {
+        match plan {
+            ReadPlan::Empty => Vec::new(),
+            ReadPlan::Memory { slices, .. } => slices.iter().flat_map(|s| s.to_vec()).collect(),
+            ReadPlan::Disk(plan) => {
+                let raw = &self.segment()[plan.at as usize..];
+                let found = self.partition.log.finish_read(&plan, from, i64::MAX, 1, true, raw);
+                raw[found.expect("a batch").range].to_vec()
+            }
+            ReadPlan::Index(_) => panic!("the only segment's index is in memory"),
+        }
+    }
+}
+
+#[test]
+fn acks_all_waits_until_every_in_sync_replica_has_written() {
+    let mut cluster = Cluster::new();
+    cluster.produce(Acks::All);
+    cluster.catch_up(&[1]);
+    cluster.fetch(2);
+    assert_eq!(cluster.nodes[2].partition.next_fetch(), None, "it could still lose the record");
+    assert_eq!((cluster.answers(), cluster.high_watermarks()), (vec![], [0, 0, 0]));
+    cluster.write(2);
+    cluster.fetch(2);
+    assert_eq!(cluster.answers(), [ErrorCode::None]);
+    assert_eq!(cluster.converge(), [0]);
+}
+
+#[test]
+fn acks_1_is_answered_before_consumers_see_the_record() {
+    let mut cluster = Cluster::new();
+    cluster.produce(Acks::Leader);
+    assert_eq!(cluster.answers(), [ErrorCode::None]);
+    let read = cluster.nodes[0].partition.read(0, Isolation::Uncommitted, 1000, true);
+    assert!(matches!(read, Ok(ReadPlan::Empty)));
+}
+
+#[test]
+fn a_smaller_isr_raises_the_high_watermark_and_a_larger_one_does_not_lower_it() {
+    let mut cluster = Cluster::new();
+    cluster.produce(Acks::All);
+    cluster.catch_up(&[1]);
+    cluster.set_isr(&[0, 1]);
+    assert_eq!(cluster.answers(), [ErrorCode::None]);
+    cluster.set_isr(&[0, 1, 2]);
+    assert_eq!(cluster.high_watermarks()[0], 1);
+}
+
+#[test]
+fn offsets_reported_in_an_earlier_epoch_do_not_count() {
+    let mut cluster = Cluster::new();
+    cluster.produce(Acks::All);
+    cluster.catch_up(&[1]);
+    cluster.elect(0, &[0, 1]);
+    assert_eq!(cluster.answers(), []);
+    cluster.fetch(1);
+    assert_eq!(cluster.answers(), [ErrorCode::None]);
+}
+
+#[test]
+fn a_deposed_leader_refuses_clients_and_drops_what_only_it_had() {
+    let mut cluster = Cluster::new();
+    cluster.produce(Acks::None);
+    cluster.catch_up(&ALL);
+    cluster.produce(Acks::All);
+    cluster.elect(1, &[0, 1]);
+    assert_eq!(cluster.answers(), [NOT_LEADER]);
+    let deposed = &mut cluster.nodes[0];
+    assert_eq!(deposed.append(0, 1), Err(NOT_LEADER));
+    assert_eq!(deposed.partition.read(0, Isolation::Uncommitted, 9, true).err(), Some(NOT_LEADER));
+    assert_eq!(deposed.partition.delete_records(1, &mut cluster.out), Err(NOT_LEADER));
+    cluster.produce(Acks::All);
+    cluster.fetch(0);
+    assert_eq!(cluster.answers(), [], "the offset of a diverged log acknowledges nothing");
+    assert_eq!(cluster.converge(), [0, 2]);
+}
+
+/// The case of KIP-279: neither log has any of the other's epochs.
+#[test]
+fn alternating_unclean_leaders_converge() {
+    let mut cluster = Cluster::new();
+    for leader in [0, 1, 0, 1] {
+        cluster.elect(leader, &[leader as i32]);
+        cluster.produce(Acks::All);
+    }
+    cluster.fetch(0);
+    assert_eq!(cluster.high_watermarks()[0], 1, "it goes back with the log's end");
+    assert_eq!(cluster.converge(), [1, 3]);
+}
+
+#[test]
+fn a_new_leader_knows_the_producers_and_their_open_transactions() {
+    let mut cluster = Cluster::new();
+    let bytes = transactional(0);
+    let (batch, _) = Batch::parse(&bytes).expect("a good batch");
+    let Bench { memory, partition, .. } = &mut cluster.nodes[0];
+    partition.rules.verifies_transactions = false;
+    partition.append(1, memory, &batch).expect("appended");
+    cluster.catch_up(&ALL);
+    cluster.elect(1, &[0, 1, 2]);
+    let Bench { memory, partition, .. } = &mut cluster.nodes[1];
+    assert!(partition.append(1, memory, &batch).expect("a retry").duplicate);
+    assert_eq!((partition.high_watermark(), partition.last_stable_offset()), (1, 0));
+    let marker =
+        Marker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
+    partition.append_marker(1, memory, &marker, 1, &mut cluster.out).expect("appended");
+    cluster.catch_up(&ALL);
+    assert!(cluster.nodes.iter().all(|node| node.partition.last_stable_offset() == 2));
+}
+
+#[test]
+fn bad_fetches_acknowledge_nothing() {
+    let mut cluster = Cluster::new();
+    cluster.set_isr(&[0, 1]);
+    cluster.produce(Acks::All);
+    let good = FetchPosition { leader_epoch: 1, offset: 1, last_epoch: 1 };
+    let mut error = |replica, position| {
+        cluster.nodes[0].partition.read_for_follower(replica, position, 1, &mut cluster.out).err()
+    };
+    assert_eq!(error(7, good), Some(ErrorCode::UnknownLeaderEpoch), "no replica");
+    let fenced = FetchPosition { leader_epoch: 0, ..good };
+    assert_eq!(error(1, fenced), Some(ErrorCode::FencedLeaderEpoch));
+    let past_the_end = FetchPosition { offset: 2, last_epoch: -1, ..good };
+    assert_eq!(error(1, past_the_end), Some(ErrorCode::OffsetOutOfRange));
+    let future_epoch = FetchPosition { last_epoch: 2, ..good };
+    assert_eq!(error(1, future_epoch), Some(ErrorCode::OffsetOutOfRange));
+    cluster.write(0);
+    assert_eq!(cluster.answers(), []);
+}
+
+#[test]
+fn bad_answers_append_nothing() {
+    let mut cluster = Cluster::new();
+    cluster.produce(Acks::All);
+    let good = cluster.nodes[0].segment().to_vec();
+    let Bench { memory, partition, .. } = &mut cluster.nodes[1];
+    let (_, position) = partition.next_fetch().expect("it follows");
+    let mut append = |position, batches: &[u8]| {
+        let answer = LeaderRecords { batches, high_watermark: 0, log_start_offset: 0 };
+        partition.append_as_follower(1, memory, position, answer)
+    };
+    let late = FetchPosition { leader_epoch: 0, ..position };
+    assert_eq!(append(late, &good), Err(FollowerError::Stale));
+    let cut_short = &good[..good.len() - 1];
+    assert_eq!(append(position, cut_short), Ok(()));
+    let damaged = [cut_short, &[0xff]].concat();
+    assert!(matches!(append(position, &damaged), Err(FollowerError::Corrupt(_))));
+    let mut newer = good.clone();
+    ringlog_wire::batch::encode_offset_and_epoch(newer.first_chunk_mut().unwrap(), 0, 2);
+    assert_eq!(append(position, &newer), Err(FollowerError::NewerEpoch(2)));
+    assert_eq!(partition.log.end_offset(), 0);
+}
+
+#[test]
+fn acknowledged_records_survive_random_elections_and_crashes() {
+    let mut acknowledged = 0;
+    for seed in 0..100 {
+        let (mut cluster, mut random) = (Cluster::new(), Random::new(seed));
+        for _ in 0..200 {
+            let node = random.index(3);
+            match random.below(40) {
+                0 => {
+                    cluster.crash(node);
+                    cluster.elect(random.index(3), &[0, 1, 2]);
+                }
+                1 => cluster.elect(node, &[0, 1, 2]),
+                2..6 => cluster.produce(Acks::All),
+                6..22 => cluster.write(node),
+                _ => cluster.fetch(node),
+            }
+        }
+        let log = cluster.converge();
+        for (waiter, _) in cluster.out.acknowledged.iter().filter(|(_, code)| code.is_none()) {
+            assert_eq!(log.get(waiter.base_offset as usize), Some(&waiter.entry), "seed {seed}");
+            acknowledged += 1;
+        }
+    }
+    assert!(acknowledged > 300, "only {acknowledged} records were checked");
+}

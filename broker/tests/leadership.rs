@@ -1,0 +1,158 @@
+//! A running node that loses and regains leadership through its metadata log. The other replica,
+//! node [`OTHER`], exists only there: it never fetches.
+#![allow(clippy::disallowed_methods, reason = "the test looks at segment files from outside")]
+
+use ringlog_broker::config::Advertise;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::delete_records::{
+    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+};
+use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
+use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse, MetadataResponseTopic};
+use ringlog_wire::api::produce::{self, ProduceResponse};
+use ringlog_wire::records::PartitionChangeRecord;
+
+use crate::common::client::{Topic, fetch_request, produce_request};
+use crate::common::records::batch;
+use crate::common::{Broker, Options, eventually};
+use crate::groups::{commit, committed, coordinator};
+
+const OTHER: i32 = 77;
+const NOT_LEADER: ErrorCode = ErrorCode::NotLeaderOrFollower;
+/// The timestamp with which ListOffsets asks for the high watermark.
+const LATEST: i64 = -1;
+
+/// A broker of two shards, its node id, and a topic with one record on each shard.
+fn start() -> (Broker, i32, Topic) {
+    let set = vec!["offsets.topic.num.partitions=1"];
+    let broker = Broker::start_with(Options { set, ..Options::two_shards(Advertise::Node) });
+    let (own, topic) = (broker.config.node_id, broker.client().create("t", 2));
+    broker.client().append_to_all(&topic, 0..2, &batch(&[b"first"]));
+    (broker, own, topic)
+}
+
+fn describe(broker: &Broker, name: &str) -> MetadataResponseTopic {
+    let request = MetadataRequest { topics: None, ..Default::default() };
+    let all: MetadataResponse = broker.client().call(&metadata::API, 12, &request);
+    all.topics.into_iter().find(|topic| topic.name.as_deref() == Some(name)).expect("it exists")
+}
+
+/// Gives every partition of a topic these replicas, in a new epoch led by the first of `isr`.
+fn assign(broker: &Broker, name: &str, replicas: &[i32], isr: &[i32]) {
+    let topic = describe(broker, name);
+    for (at, before) in topic.partitions.iter().enumerate() {
+        broker.server().change_partition(PartitionChangeRecord {
+            topic_id: topic.topic_id,
+            partition_id: before.partition_index,
+            leader: isr[0],
+            isr: Some(isr.to_vec()),
+            replicas: Some(replicas.to_vec()),
+            ..Default::default()
+        });
+        eventually("a new epoch", || {
+            (describe(broker, name).partitions[at].leader_epoch > before.leader_epoch).then_some(())
+        });
+    }
+    // This is answered only when every shard has applied all earlier changes.
+    broker.client().create(&format!("after-{name}-{}", topic.partitions[0].leader_epoch), 1);
+}
+
+/// One connection asks for both partitions, so one of them is on another shard.
+fn assert_refuses(broker: &Broker, topic: &Topic) {
+    let mut client = broker.client();
+    for index in 0..2 {
+        assert_eq!(client.produce(topic, index, batch(&[b"refused"])).error_code, NOT_LEADER);
+        assert_eq!(client.fetch(topic, index, 0).error_code, NOT_LEADER);
+        assert_eq!(client.offset_as(7, topic, index, LATEST).error_code, NOT_LEADER);
+        let partitions = vec![DeleteRecordsPartition { partition_index: index, offset: 1 }];
+        let topics = vec![DeleteRecordsTopic { name: topic.name.clone(), partitions }];
+        let request = DeleteRecordsRequest { topics, timeout_ms: 10_000 };
+        let deleted: DeleteRecordsResponse = client.call(&delete_records::API, 2, &request);
+        assert_eq!(deleted.topics[0].partitions[0].error_code, NOT_LEADER);
+    }
+}
+
+#[test]
+fn a_follower_refuses_clients_also_after_a_restart_until_it_is_elected() {
+    let (broker, own, topic) = start();
+    assign(&broker, "t", &[own, OTHER], &[OTHER, own]);
+    assert_refuses(&broker, &topic);
+    let broker = broker.restart();
+    assert_refuses(&broker, &topic);
+    assign(&broker, "t", &[own, OTHER], &[own]);
+    assert_eq!(broker.client().append(&topic, 0, batch(&[b"second"])), 1);
+    assert_eq!(broker.client().fetch(&topic, 0, 0).high_watermark, 2);
+}
+
+#[test]
+fn waiting_requests_are_answered_when_leadership_is_lost() {
+    let (broker, own, topic) = start();
+    assign(&broker, "t", &[own, OTHER], &[own, OTHER]);
+    let (mut producer, mut consumer) = (broker.client(), broker.client());
+    let mut write = produce_request(-1, &topic, 0, batch(&[b"never replicated"]));
+    write.timeout_ms = 60_000;
+    let read = fetch_request(&topic, &[(0, 1)]);
+    let read = FetchRequest { max_wait_ms: 60_000, min_bytes: 1, ..read };
+    let read = consumer.send(&fetch::API, 12, &read);
+    let write = producer.send(&produce::API, 10, &write);
+    let segment = broker.dir().path().join("t-0/00000000000000000000.log");
+    eventually("the write", || {
+        std::fs::read(&segment).ok()?.windows(5).take(4096).position(|bytes| bytes == b"never")
+    });
+    assign(&broker, "t", &[own, OTHER], &[OTHER]);
+    let written: ProduceResponse = producer.receive(&produce::API, 10, write);
+    assert_eq!(written.responses[0].partition_responses[0].error_code, NOT_LEADER);
+    let fetched: FetchResponse = consumer.receive(&fetch::API, 12, read);
+    assert_eq!(fetched.responses[0].partitions[0].error_code, NOT_LEADER);
+}
+
+#[test]
+fn a_restart_keeps_the_isr_and_the_high_watermark() {
+    let (broker, own, topic) = start();
+    assign(&broker, "t", &[own, OTHER], &[own, OTHER]);
+    let acks_1 = broker.client().produce_as(10, 1, &topic, 0, batch(&[b"only here"]));
+    assert_eq!(acks_1.base_offset, 1);
+    let broker = broker.restart();
+    assert_eq!(describe(&broker, "t").partitions[0].isr_nodes, [own, OTHER]);
+    assert_eq!(broker.client().fetch(&topic, 0, 0).high_watermark, 1);
+    assign(&broker, "t", &[own, OTHER], &[own]);
+    assert_eq!(broker.client().fetch(&topic, 0, 0).high_watermark, 2);
+}
+
+#[test]
+fn a_node_opens_only_its_own_replicas() {
+    let (broker, own, topic) = start();
+    assign(&broker, "t", &[OTHER], &[OTHER]);
+    assert_refuses(&broker, &topic);
+    let broker = broker.restart();
+    assign(&broker, "t", &[OTHER], &[OTHER]);
+    assert_refuses(&broker, &topic);
+    assert!(!broker.dir().path().join("t-0").exists());
+    assign(&broker, "t", &[OTHER, own], &[OTHER]);
+    assert!(broker.dir().path().join("t-0").exists());
+    assert_refuses(&broker, &topic);
+    broker.client().delete("t");
+    assert!(!broker.dir().path().join("t-0").exists());
+}
+
+#[test]
+fn a_coordinator_is_unloaded_and_loaded_with_leadership() {
+    const OFFSETS: &str = "__consumer_offsets";
+    let (broker, own, _) = start();
+    let mut client = coordinator(&broker, "g");
+    eventually("a commit", || commit(&mut client, "g", None, 5).is_none().then_some(()));
+    assign(&broker, OFFSETS, &[own, OTHER], &[OTHER]);
+    assert_eq!(commit(&mut client, "g", None, 6), ErrorCode::NotCoordinator);
+    assert_eq!(committed(&mut client, "g").2, ErrorCode::NotCoordinator);
+    assign(&broker, OFFSETS, &[own, OTHER], &[own, OTHER]);
+    assert_eq!(committed(&mut client, "g").0, 5);
+
+    // A commit that waits for the other replica ends with the epoch, even if the leader stays.
+    let segment = broker.dir().path().join(format!("{OFFSETS}-0/00000000000000000000.log"));
+    let before = std::fs::read(&segment).expect("a segment");
+    let waiting = std::thread::spawn(move || commit(&mut client, "g", None, 7));
+    eventually("the write", || std::fs::read(&segment).ok().filter(|now| *now != before));
+    assign(&broker, OFFSETS, &[own, OTHER], &[own]);
+    assert_eq!(waiting.join().expect("an answer"), ErrorCode::NotCoordinator);
+    assert_eq!(committed(&mut broker.client(), "g").0, 7);
+}
