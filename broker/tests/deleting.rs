@@ -209,11 +209,12 @@ fn rule_64_segments_below_the_start_leave_the_disk_and_it_survives_a_restart() {
 /// Rule 45 of `wire/PROTOCOL.md`: a wait ends when its offset is gone.
 /// The files of a broker that runs, as a crash would leave them.
 fn crashed(broker: &Broker) -> Dir {
-    let copy = Dir::fresh();
-    let root = broker.dir().path();
-    let done = Command::new("cp").args(["-a", "-T"]).arg(root).arg(copy.path()).status();
-    assert!(done.expect("cp runs").success());
-    copy
+    // A copy fails if the broker removes a deleted topic's directory in the middle of it.
+    eventually("a complete copy", || {
+        let (root, copy) = (broker.dir().path(), Dir::fresh());
+        let done = Command::new("cp").args(["-a", "-T"]).arg(root).arg(copy.path()).status();
+        done.expect("cp runs").success().then_some(copy)
+    })
 }
 
 #[test]
