@@ -5,6 +5,11 @@ use crate::common::client::Topic;
 use crate::common::records::{batch, values};
 use crate::common::{Broker, Client, Options, eventually};
 use ringlog_broker::config::Advertise;
+use ringlog_wire::ErrorCode::{
+    InvalidPartitions, InvalidReplicaAssignment, InvalidRequest, InvalidUpdateVersion,
+    LogDirNotFound, MismatchedEndpointType, NoReassignmentInProgress, PolicyViolation,
+    UnknownTopicOrPartition, UnsupportedEndpointType,
+};
 use ringlog_wire::api::alter_partition_reassignments::{
     self, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartition, ReassignableTopic,
@@ -79,10 +84,15 @@ fn the_cluster_is_told_as_in_metadata() {
 fn a_broker_does_not_speak_for_controllers() {
     let broker = Broker::start();
     let mut client = broker.client();
-    for (endpoint_type, code) in [(0, 115), (2, 114), (3, 115), (-1, 115)] {
+    for (endpoint_type, code) in [
+        (0, UnsupportedEndpointType),
+        (2, MismatchedEndpointType),
+        (3, UnsupportedEndpointType),
+        (-1, UnsupportedEndpointType),
+    ] {
         let request = DescribeClusterRequest { endpoint_type, ..Default::default() };
         let told: DescribeClusterResponse = client.call(&describe_cluster::API, 2, &request);
-        assert_eq!(told.error_code.code(), code, "{told:?}");
+        assert_eq!(told.error_code, code, "{told:?}");
         assert!(told.brokers.is_empty() && told.error_message.is_some());
     }
 }
@@ -129,10 +139,10 @@ fn create_partitions(
     version: i16,
     topics: Vec<CreatePartitionsTopic>,
     validate_only: bool,
-) -> Vec<i16> {
+) -> Vec<ErrorCode> {
     let request = CreatePartitionsRequest { topics, timeout_ms: 5000, validate_only };
     let told: CreatePartitionsResponse = client.call(&create_partitions::API, version, &request);
-    told.results.iter().map(|topic| topic.error_code.code()).collect()
+    told.results.iter().map(|topic| topic.error_code).collect()
 }
 
 fn leaders(client: &mut Client, name: &str) -> Vec<i32> {
@@ -164,15 +174,18 @@ fn new_partitions_are_there_for_everyone_when_the_answer_comes() {
         for version in create_partitions::API.versions() {
             assert_eq!(
                 create_partitions(&mut client, version, vec![grow("t", present)], false),
-                [37]
+                [InvalidPartitions]
             );
             let more = vec![grow("t", present + 3)];
-            assert_eq!(create_partitions(&mut client, version, more.clone(), true), [0]);
+            assert_eq!(
+                create_partitions(&mut client, version, more.clone(), true),
+                [ErrorCode::None]
+            );
             for shard in 0..2 {
                 let seen = leaders(&mut Client::connect(broker.address(shard)), "t");
                 assert_eq!(seen.len() as i32, present, "only checked");
             }
-            assert_eq!(create_partitions(&mut client, version, more, false), [0]);
+            assert_eq!(create_partitions(&mut client, version, more, false), [ErrorCode::None]);
             for shard in 0..2 {
                 let seen = leaders(&mut Client::connect(broker.address(shard)), "t");
                 assert_eq!(seen.len() as i32, present + 3, "on every shard");
@@ -218,7 +231,10 @@ fn growing_and_deleting_at_once_leaves_nothing_behind() {
         let id = grower.send(&create_partitions::API, 3, &request);
         deleter.delete("t");
         let told: CreatePartitionsResponse = grower.receive(&create_partitions::API, 3, id);
-        assert!(matches!(told.results[0].error_code.code(), 0 | 3), "round {round}: {told:?}");
+        assert!(
+            matches!(told.results[0].error_code, ErrorCode::None | UnknownTopicOrPartition),
+            "round {round}: {told:?}"
+        );
         assert_ne!(topic.id, Uuid::ZERO);
         let left = || {
             let files = broker.dir().files().into_iter();
@@ -244,17 +260,20 @@ fn more_partitions_are_refused_with_kafkas_codes() {
         }
     };
     for (topics, codes) in [
-        (vec![grow("nope", 3)], vec![3]),
-        (vec![grow("t", 1)], vec![37]),
-        (vec![grow("t", 20_000)], vec![44]),
-        (vec![grow("t", 3), grow("t", 4)], vec![42]),
-        (vec![assigned(3, &[])], vec![39]),
-        (vec![assigned(3, &[&[]])], vec![39]),
+        (vec![grow("nope", 3)], vec![UnknownTopicOrPartition]),
+        (vec![grow("t", 1)], vec![InvalidPartitions]),
+        (vec![grow("t", 20_000)], vec![PolicyViolation]),
+        (vec![grow("t", 3), grow("t", 4)], vec![InvalidRequest]),
+        (vec![assigned(3, &[])], vec![InvalidReplicaAssignment]),
+        (vec![assigned(3, &[&[]])], vec![InvalidReplicaAssignment]),
         // Ids are the outside's: a node's own id, and a shard that there is not, are nobody's.
-        (vec![assigned(3, &[&[1]])], vec![39]),
-        (vec![assigned(3, &[&[1026]])], vec![39]),
-        (vec![assigned(3, &[&[1024, 1025]])], vec![39]),
-        (vec![assigned(3, &[&[1025]]), grow("nope", 1)], vec![0, 3]),
+        (vec![assigned(3, &[&[1]])], vec![InvalidReplicaAssignment]),
+        (vec![assigned(3, &[&[1026]])], vec![InvalidReplicaAssignment]),
+        (vec![assigned(3, &[&[1024, 1025]])], vec![InvalidReplicaAssignment]),
+        (
+            vec![assigned(3, &[&[1025]]), grow("nope", 1)],
+            vec![ErrorCode::None, UnknownTopicOrPartition],
+        ),
         (vec![], vec![]),
     ] {
         let text = format!("{topics:?}");
@@ -282,9 +301,9 @@ fn page(
     let line = |topic: &describe_topic_partitions::DescribeTopicPartitionsResponseTopic| {
         let name = topic.name.as_deref().expect("a name");
         let indexes: Vec<_> = topic.partitions.iter().map(|p| p.partition_index).collect();
-        match topic.error_code.code() {
-            0 => format!("{name}{indexes:?}"),
-            code => format!("{name}!{code}"),
+        match topic.error_code {
+            ErrorCode::None => format!("{name}{indexes:?}"),
+            code => format!("{name}!{}", code.name()),
         }
     };
     let lines: Vec<_> = told.topics.iter().map(line).collect();
@@ -315,18 +334,43 @@ fn rule_66_topics_come_page_by_page() {
         (&[], 2, Some(("pab", 1)), "pb[0, 1]", Some(("pb", 2))),
         (&[], 2, Some(("zz", 0)), "", None),
         // A page begins at a topic that is asked for, at a partition that could be.
-        (all, 2, Some(("pd", 0)), "pa!42 pb!42 pc!42", None),
-        (all, 2, Some(("pa", -1)), "pa!42 pb!42 pc!42", None),
-        (&["nope", "a b", "..", "pa"], 9, None, "..!17 a b!17 nope!3 pa[0, 1, 2]", None),
-        (&["pa", "aa", "zz"], 3, None, "aa!3 pa[0, 1, 2]", Some(("zz", 0))),
-        (&["nope"], 9, Some(("nope", 1)), "nope!3", None),
+        (all, 2, Some(("pd", 0)), "pa!INVALID_REQUEST pb!INVALID_REQUEST pc!INVALID_REQUEST", None),
+        (
+            all,
+            2,
+            Some(("pa", -1)),
+            "pa!INVALID_REQUEST pb!INVALID_REQUEST pc!INVALID_REQUEST",
+            None,
+        ),
+        (
+            &["nope", "a b", "..", "pa"],
+            9,
+            None,
+            "..!INVALID_TOPIC_EXCEPTION a b!INVALID_TOPIC_EXCEPTION \
+             nope!UNKNOWN_TOPIC_OR_PARTITION pa[0, 1, 2]",
+            None,
+        ),
+        (
+            &["pa", "aa", "zz"],
+            3,
+            None,
+            "aa!UNKNOWN_TOPIC_OR_PARTITION pa[0, 1, 2]",
+            Some(("zz", 0)),
+        ),
+        (&["nope"], 9, Some(("nope", 1)), "nope!UNKNOWN_TOPIC_OR_PARTITION", None),
     ];
     for &(names, limit, cursor, topics, next) in cases {
         let next = next.map(|(name, index)| (name.to_string(), index));
         let told = page(&mut client, names, limit, cursor);
         assert_eq!(told, (topics.to_string(), next), "{names:?} {limit} {cursor:?}");
     }
-    // The whole of a page is what Metadata says, and operations are always told.
+}
+
+#[test]
+fn rule_66_a_page_agrees_with_metadata_and_lists_authorized_operations() {
+    let broker = Broker::start_with(Options::two_shards(Advertise::Shard));
+    let mut client = broker.client();
+    client.create("pb", 3);
     let request = DescribeTopicPartitionsRequest {
         topics: vec![TopicRequest { name: "pb".into() }],
         ..DescribeTopicPartitionsRequest::default()
@@ -354,7 +398,9 @@ fn coordinators_are_found_in_every_version() {
     let mut client = broker.client();
     let here = (1, i32::from(broker.address(0).port()));
     for version in find_coordinator::API.versions() {
-        for (key_type, code, place) in [(0, 0, here), (1, 0, here), (7, 42, (-1, -1))] {
+        for (key_type, code, place) in
+            [(0, ErrorCode::None, here), (1, ErrorCode::None, here), (7, InvalidRequest, (-1, -1))]
+        {
             if version == 0 && key_type != 0 {
                 continue;
             }
@@ -366,13 +412,13 @@ fn coordinators_are_found_in_every_version() {
             let told: FindCoordinatorResponse =
                 client.call(&find_coordinator::API, version, &request);
             if version < 4 {
-                assert_eq!((told.error_code.code(), (told.node_id, told.port)), (code, place));
+                assert_eq!((told.error_code, (told.node_id, told.port)), (code, place));
                 continue;
             }
             let keys: Vec<_> = told.coordinators.iter().map(|c| c.key.as_str()).collect();
             assert_eq!(keys, ["k", "l"]);
             for one in &told.coordinators {
-                assert_eq!((one.error_code.code(), (one.node_id, one.port)), (code, place));
+                assert_eq!((one.error_code, (one.node_id, one.port)), (code, place));
             }
         }
     }
@@ -491,13 +537,13 @@ fn features_that_were_updated_are_told_at_once_and_after_a_restart() {
         };
         let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
         let told: UpdateFeaturesResponse = client.call(&update_features::API, 2, &request);
-        told.error_code.code()
+        told.error_code
     };
-    assert_eq!(update("transaction.version", 1, 1), 95);
-    assert_eq!(update("transaction.version", 1, 2), 0);
-    assert_eq!(update("metadata.version", 29, 3), 95);
-    assert_eq!(update("kraft.version", 0, 3), 95);
-    assert_eq!(update("group.version", 0, 3), 0);
+    assert_eq!(update("transaction.version", 1, 1), InvalidUpdateVersion);
+    assert_eq!(update("transaction.version", 1, 2), ErrorCode::None);
+    assert_eq!(update("metadata.version", 29, 3), InvalidUpdateVersion);
+    assert_eq!(update("kraft.version", 0, 3), InvalidUpdateVersion);
+    assert_eq!(update("group.version", 0, 3), ErrorCode::None);
     let told = finalized(&mut Client::connect(broker.address(1)));
     assert!(told.contains(&("transaction.version".into(), 1)));
     assert!(!told.iter().any(|(name, _)| name == "group.version"), "rule 6: not at level 0");
@@ -518,11 +564,14 @@ fn elect(client: &mut Client, version: i16, kind: i8, asked: Option<&[(&str, &[i
         timeout_ms: 5000,
     };
     let told: ElectLeadersResponse = client.call(&elect_leaders::API, version, &request);
-    let mut text = told.error_code.code().to_string();
+    let mut text = told.error_code.name().to_string();
     for topic in &told.replica_election_results {
-        let results: Vec<_> =
-            topic.partition_result.iter().map(|p| (p.partition_id, p.error_code.code())).collect();
-        text.push_str(&format!(" {}{results:?}", topic.topic));
+        let results: Vec<_> = topic
+            .partition_result
+            .iter()
+            .map(|p| format!("{} {}", p.partition_id, p.error_code.name()))
+            .collect();
+        text.push_str(&format!(" {}[{}]", topic.topic, results.join(", ")));
     }
     text
 }
@@ -539,15 +588,25 @@ fn rule_65_no_election_is_needed() {
                 assert_eq!(elect(&mut client, version, kind, asked), expected, "v{version}");
             };
             // All: none is told that needs none.
-            check(None, "0 a[] b[]");
-            check(Some(&[]), "0");
-            check(Some(&[("a", &[0, 1, 0])]), "0 a[(0, 84), (1, 84), (0, 84)]");
-            check(Some(&[("a", &[2, -1]), ("no", &[0])]), "0 a[(2, 3), (-1, 3)] no[(0, 3)]");
+            check(None, "NONE a[] b[]");
+            check(Some(&[]), "NONE");
+            check(
+                Some(&[("a", &[0, 1, 0])]),
+                "NONE a[0 ELECTION_NOT_NEEDED, 1 ELECTION_NOT_NEEDED, 0 ELECTION_NOT_NEEDED]",
+            );
+            check(
+                Some(&[("a", &[2, -1]), ("no", &[0])]),
+                "NONE a[2 UNKNOWN_TOPIC_OR_PARTITION, -1 UNKNOWN_TOPIC_OR_PARTITION] \
+                 no[0 UNKNOWN_TOPIC_OR_PARTITION]",
+            );
         }
     }
-    assert_eq!(elect(&mut client, 2, 2, Some(&[("a", &[0])])), "42 a[(0, 42)]");
-    assert_eq!(elect(&mut client, 2, -1, None), "42");
-    assert_eq!(elect(&mut client, 2, 2, Some(&[])), "0");
+    assert_eq!(
+        elect(&mut client, 2, 2, Some(&[("a", &[0])])),
+        "INVALID_REQUEST a[0 INVALID_REQUEST]"
+    );
+    assert_eq!(elect(&mut client, 2, -1, None), "INVALID_REQUEST");
+    assert_eq!(elect(&mut client, 2, 2, Some(&[])), "NONE");
 }
 
 fn reassign(
@@ -555,7 +614,7 @@ fn reassign(
     version: i16,
     name: &str,
     asked: &[(i32, Option<&[i32]>)],
-) -> Vec<i16> {
+) -> Vec<ErrorCode> {
     let partition = |(index, replicas): &(i32, Option<&[i32]>)| ReassignablePartition {
         partition_index: *index,
         replicas: replicas.map(<[i32]>::to_vec),
@@ -566,7 +625,7 @@ fn reassign(
     let told: AlterPartitionReassignmentsResponse =
         client.call(&alter_partition_reassignments::API, version, &request);
     assert_eq!((told.error_code, told.error_message), (ErrorCode::None, None));
-    told.responses[0].partitions.iter().map(|partition| partition.error_code.code()).collect()
+    told.responses[0].partitions.iter().map(|partition| partition.error_code).collect()
 }
 
 #[test]
@@ -575,27 +634,36 @@ fn rule_65_partitions_stay_where_they_are() {
         let broker = Broker::start_with(Options::two_shards(advertise));
         let mut client = broker.client();
         client.create("t", 2);
-        let homes = leaders(&mut client, "t");
+        let leader_ids = leaders(&mut client, "t");
         for version in alter_partition_reassignments::API.versions() {
-            let cases: &[(i32, Option<&[i32]>, i16)] = &[
-                (0, Some(&[homes[0]]), 0),
-                (1, Some(&[homes[1]]), 0),
-                (0, None, 85),
-                (0, Some(&[]), 39),
-                (0, Some(&[99]), 39),
-                (0, Some(&[-1]), 39),
-                (0, Some(&[homes[0], homes[0]]), 39),
-                (0, Some(&[homes[0], 99]), 39),
-                (2, Some(&[homes[0]]), 3),
-                (-1, None, 3),
+            let cases: &[(&str, i32, Option<&[i32]>, ErrorCode)] = &[
+                ("unchanged", 0, Some(&[leader_ids[0]]), ErrorCode::None),
+                ("unchanged, second partition", 1, Some(&[leader_ids[1]]), ErrorCode::None),
+                ("nothing to cancel", 0, None, NoReassignmentInProgress),
+                ("no replicas", 0, Some(&[]), InvalidReplicaAssignment),
+                ("unknown broker", 0, Some(&[99]), InvalidReplicaAssignment),
+                ("negative broker", 0, Some(&[-1]), InvalidReplicaAssignment),
+                ("duplicate", 0, Some(&[leader_ids[0], leader_ids[0]]), InvalidReplicaAssignment),
+                ("one unknown broker", 0, Some(&[leader_ids[0], 99]), InvalidReplicaAssignment),
+                ("unknown partition", 2, Some(&[leader_ids[0]]), UnknownTopicOrPartition),
+                ("negative partition", -1, None, UnknownTopicOrPartition),
             ];
-            let asked: Vec<_> = cases.iter().map(|&(index, ids, _)| (index, ids)).collect();
-            let codes: Vec<_> = cases.iter().map(|&(_, _, code)| code).collect();
-            assert_eq!(reassign(&mut client, version, "t", &asked), codes);
-            assert_eq!(reassign(&mut client, version, "no", &[(0, None)]), [3]);
+            let asked: Vec<_> = cases.iter().map(|&(_, index, ids, _)| (index, ids)).collect();
+            let codes = reassign(&mut client, version, "t", &asked);
+            assert_eq!(codes.len(), cases.len());
+            for (code, (case, .., expected)) in codes.iter().zip(cases) {
+                assert_eq!(code, expected, "v{version}: {case}");
+            }
+            assert_eq!(
+                reassign(&mut client, version, "no", &[(0, None)]),
+                [UnknownTopicOrPartition]
+            );
         }
         if advertise == Advertise::Shard {
-            assert_eq!(reassign(&mut client, 1, "t", &[(0, Some(&[homes[1]]))]), [39]);
+            assert_eq!(
+                reassign(&mut client, 1, "t", &[(0, Some(&[leader_ids[1]]))]),
+                [InvalidReplicaAssignment]
+            );
         }
         let topic =
             ListPartitionReassignmentsTopics { name: "t".into(), partition_indexes: vec![0, 7] };
@@ -623,18 +691,27 @@ fn there_is_one_directory() {
     };
     for version in alter_replica_log_dirs::API.versions() {
         for (dirs, codes) in [
-            (vec![dir(&own)], vec![3, 0, 3]),
-            (vec![dir("/nowhere")], vec![57, 57, 57]),
-            (vec![dir("")], vec![57, 57, 57]),
-            (vec![dir(&own), dir("/nowhere")], vec![57, 57, 57]),
-            (vec![dir("/nowhere"), dir(&own)], vec![3, 0, 3]),
+            (
+                vec![dir(&own)],
+                vec![UnknownTopicOrPartition, ErrorCode::None, UnknownTopicOrPartition],
+            ),
+            (vec![dir("/nowhere")], vec![LogDirNotFound, LogDirNotFound, LogDirNotFound]),
+            (vec![dir("")], vec![LogDirNotFound, LogDirNotFound, LogDirNotFound]),
+            (
+                vec![dir(&own), dir("/nowhere")],
+                vec![LogDirNotFound, LogDirNotFound, LogDirNotFound],
+            ),
+            (
+                vec![dir("/nowhere"), dir(&own)],
+                vec![UnknownTopicOrPartition, ErrorCode::None, UnknownTopicOrPartition],
+            ),
             (vec![], vec![]),
         ] {
             let request = AlterReplicaLogDirsRequest { dirs };
             let told: AlterReplicaLogDirsResponse =
                 client.call(&alter_replica_log_dirs::API, version, &request);
             let all = told.results.iter().flat_map(|topic| &topic.partitions);
-            let told: Vec<_> = all.map(|partition| partition.error_code.code()).collect();
+            let told: Vec<_> = all.map(|partition| partition.error_code).collect();
             assert_eq!(told, codes);
         }
     }

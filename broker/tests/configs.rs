@@ -28,6 +28,8 @@ use ringlog_wire::message::Message as _;
 
 const TOPIC: i8 = 2;
 pub const BROKER: i8 = 4;
+const BROKER_LOGGER: i8 = 8;
+const CLIENT_METRICS: i8 = 16;
 pub const GROUP: i8 = 32;
 
 /// Sets each `name=value`, deletes each `-name`; the code and words.
@@ -136,10 +138,10 @@ fn rule_63_what_is_not_there_is_not_described() {
         (TOPIC, "__cluster_metadata", UnknownTopicOrPartition, ""),
         (BROKER, "7", InvalidRequest, "expected 1 or empty string, but received 7"),
         (BROKER, "abc", InvalidRequest, "Broker id must be an integer, but it is: abc"),
-        (8, "2", InvalidRequest, "expected 1 but received 2"),
-        (8, "", InvalidRequest, "Broker id must not be empty"),
-        (16, "", InvalidRequest, "Client metrics subscription name must not be empty"),
-        (32, "", InvalidRequest, "Group name must not be empty"),
+        (BROKER_LOGGER, "2", InvalidRequest, "expected 1 but received 2"),
+        (BROKER_LOGGER, "", InvalidRequest, "Broker id must not be empty"),
+        (CLIENT_METRICS, "", InvalidRequest, "Client metrics subscription name must not be empty"),
+        (GROUP, "", InvalidRequest, "Group name must not be empty"),
         (99, "x", InvalidRequest, "Unknown resource type 99"),
     ] {
         let result = describe(&mut client, 4, kind, name, None);
@@ -147,7 +149,9 @@ fn rule_63_what_is_not_there_is_not_described() {
         assert!(result.error_message.is_some_and(|message| message.contains(text)), "{name}");
         assert!(result.configs.is_empty());
     }
-    for (kind, name, count) in [(8, "1", 1), (16, "x", 0), (GROUP, "x", 17), (BROKER, "01", 92)] {
+    for (kind, name, count) in
+        [(BROKER_LOGGER, "1", 1), (CLIENT_METRICS, "x", 0), (GROUP, "x", 17), (BROKER, "01", 92)]
+    {
         let result = describe(&mut client, 4, kind, name, None);
         assert_eq!(
             (result.error_code, result.configs.len()),
@@ -158,9 +162,9 @@ fn rule_63_what_is_not_there_is_not_described() {
     let refused: &[(i8, &str, &[&str], ErrorCode, &str)] = &[
         (BROKER, "7", &["log.roll.ms=1"], InvalidRequest, "expected 1, but received 7"),
         (BROKER, "x", &["log.roll.ms=1"], InvalidRequest, "Node id must be an integer"),
-        (8, "2", &["root=INFO"], InvalidRequest, "Expected 1, but received 2"),
-        (8, "1", &["root=INFO"], InvalidRequest, "RINGLOG_LOG"),
-        (16, "x", &["interval.ms=1000"], InvalidRequest, "no subscriptions"),
+        (BROKER_LOGGER, "2", &["root=INFO"], InvalidRequest, "Expected 1, but received 2"),
+        (BROKER_LOGGER, "1", &["root=INFO"], InvalidRequest, "RINGLOG_LOG"),
+        (CLIENT_METRICS, "x", &["interval.ms=1000"], InvalidRequest, "no subscriptions"),
         (GROUP, "", &["consumer.session.timeout.ms=50000"], InvalidRequest, "Default group"),
         (TOPIC, "no", &["retention.ms=1"], UnknownTopicOrPartition, "does not exist"),
     ];

@@ -93,7 +93,7 @@ impl Member {
         })
     }
 
-    fn beat(&mut self) {
+    fn send_heartbeat(&mut self) {
         let mut request = ConsumerGroupHeartbeatRequest::default();
         if self.epoch == 0 {
             request = self.first.clone();
@@ -166,8 +166,8 @@ impl Member {
 /// Lets both beat until each has so many partitions.
 fn settle(one: &mut Member, two: &mut Member, counts: (usize, usize)) {
     eventually("everybody's part", || {
-        one.beat();
-        two.beat();
+        one.send_heartbeat();
+        two.send_heartbeat();
         ((one.count(), two.count()) == counts && one.epoch == two.epoch).then_some(())
     });
 }
@@ -180,7 +180,7 @@ fn rule_75_two_members_share_a_topic_in_every_mode() {
         for group in ["a", "b", "c"] {
             let mut one = Member::new(&broker, group, "one", &["t"], None);
             let mut two = Member::new(&broker, group, "two", &["t"], None);
-            one.beat();
+            one.send_heartbeat();
             assert_eq!((one.epoch, one.count()), (2, 4));
             settle(&mut one, &mut two, (2, 2));
             let mut all: Vec<i32> =
@@ -204,7 +204,7 @@ fn rule_75_two_members_share_a_topic_in_every_mode() {
             assert_eq!(one.committed(), 7);
             two.leave();
             eventually("all of it", || {
-                one.beat();
+                one.send_heartbeat();
                 (one.count() == 4).then_some(())
             });
         }
@@ -225,8 +225,8 @@ fn rule_76_members_go_on_over_a_restart() {
         let broker = broker.restart();
         one.client = coordinator(&broker, "g");
         two.client = coordinator(&broker, "g");
-        one.beat();
-        two.beat();
+        one.send_heartbeat();
+        two.send_heartbeat();
         assert_eq!((one.epoch, &one.owned), (epoch, &owned), "nothing moves");
         assert_eq!(one.describe(), before);
         assert_eq!(one.committed(), 7);
@@ -240,7 +240,7 @@ fn an_expression_follows_the_topics() {
     broker.client().create("other", 2);
     let mut one = Member::new(&broker, "g", "one", &[], Some("orders-.*"));
     eventually("the topic that is there", || {
-        one.beat();
+        one.send_heartbeat();
         (one.count() == 2).then_some(())
     });
     let mut bad = Member::new(&broker, "g", "two", &[], Some("(orders"));
@@ -248,7 +248,7 @@ fn an_expression_follows_the_topics() {
     assert_eq!(bad.send(first).error_code, ErrorCode::InvalidRegularExpression);
     let broker = broker.restart();
     one.client = coordinator(&broker, "g");
-    one.beat();
+    one.send_heartbeat();
     assert_eq!(one.count(), 2);
 }
 
@@ -257,7 +257,7 @@ fn rule_74_groups_are_told_apart() {
     let broker = broker(2, Advertise::Node);
     broker.client().create("t", 1);
     let mut one = Member::new(&broker, "g", "one", &["t"], None);
-    one.beat();
+    one.send_heartbeat();
     for (kind, count) in [("consumer", 1), ("classic", 0)] {
         let types_filter = vec![kind.to_string()];
         let request = ListGroupsRequest { types_filter, ..ListGroupsRequest::default() };
@@ -305,7 +305,7 @@ fn a_classic_group_is_upgraded_while_a_member_waits() {
         let preparing = |group: &list_groups::ListedGroup| group.group_state != "Empty";
         told.groups.iter().any(preparing).then_some(())
     });
-    one.beat();
+    one.send_heartbeat();
     let told: JoinGroupResponse = client.receive(&join_group::API, 9, id);
     assert_eq!(told.error_code, ErrorCode::RebalanceInProgress);
     let told: JoinGroupResponse = client.call(&join_group::API, 9, &request);
@@ -324,8 +324,8 @@ fn members_learn_their_groups_heartbeat_interval_at_the_next_heartbeat() {
     let mut member = Member::new(&broker, "g", "a", &["t"], None);
     let mut other = Member::new(&broker, "other", "a", &["t"], None);
     let interval = |member: &mut Member| member.send(Default::default()).heartbeat_interval_ms;
-    member.beat();
-    other.beat();
+    member.send_heartbeat();
+    other.send_heartbeat();
     set(&mut broker.client(), GROUP, "g", &["consumer.heartbeat.interval.ms=7000"]);
     assert_eq!((interval(&mut member), interval(&mut other)), (7_000, 5_000));
 
@@ -344,7 +344,7 @@ fn a_silent_member_is_removed_after_its_groups_own_session_timeout() {
     for restarts in [false, true] {
         let mut broker = Broker::start_with(Options { set: bounds.clone(), ..Options::default() });
         let mut member = Member::new(&broker, "g", "a", &["t"], None);
-        member.beat();
+        member.send_heartbeat();
         let short = ["consumer.session.timeout.ms=200", "consumer.heartbeat.interval.ms=50"];
         set(&mut broker.client(), GROUP, "g", &short);
         // Either starts the session anew. The default of 45 s is longer than the wait below.

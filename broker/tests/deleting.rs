@@ -323,22 +323,22 @@ fn rules_51_and_52_offset_for_leader_epoch() {
             let none = ErrorCode::None;
             let cases = |end| {
                 [
-                    // (current epoch, epoch, (error, epoch, end))
-                    (-1, 0, (none, 0, end)),
-                    (0, 0, (none, 0, end)),
-                    (-1, 1, (none, -1, -1)),
-                    (-1, -1, (none, -1, -1)),
-                    (-1, i32::MAX, (none, -1, -1)),
-                    (1, 0, (ErrorCode::UnknownLeaderEpoch, -1, -1)),
+                    // (case, current epoch, epoch, (error, epoch, end))
+                    ("current epoch not given", -1, 0, (none, 0, end)),
+                    ("current epoch given", 0, 0, (none, 0, end)),
+                    ("future epoch", -1, 1, (none, -1, -1)),
+                    ("undefined epoch", -1, -1, (none, -1, -1)),
+                    ("largest epoch", -1, i32::MAX, (none, -1, -1)),
+                    ("client ahead of the leader", 1, 0, (ErrorCode::UnknownLeaderEpoch, -1, -1)),
                 ]
             };
             for end in [0, 3] {
-                for (current, epoch, told) in cases(end) {
+                for (case, current, epoch, told) in cases(end) {
                     for version in 2..=4 {
                         let found = epoch_end(&mut client, version, "t", (index, current, epoch));
                         assert_eq!(found.partition, index);
                         let found = (found.error_code, found.leader_epoch, found.end_offset);
-                        assert_eq!(found, told, "v{version} {current} {epoch}");
+                        assert_eq!(found, told, "v{version}: {case}");
                     }
                 }
                 client.append(&topic, index, batch(&[b"a", b"b", b"c"]));

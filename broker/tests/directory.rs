@@ -10,6 +10,7 @@ use crate::common::client::fetch_request;
 use crate::common::records::{self, batch, idempotent};
 use crate::common::{Broker, Dir, Options};
 use ringlog_broker::config::Advertise;
+use ringlog_wire::ErrorCode::{InvalidProducerEpoch, OutOfOrderSequenceNumber};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use ringlog_wire::batch::{Batch, Compression};
 use ringlog_wire::{ErrorCode, Uuid};
@@ -129,13 +130,16 @@ fn a_restart_finds_everything() {
             let read = records::read(&data.records.unwrap());
             assert!(read.iter().map(|record| record.offset).eq(0..8));
             assert_eq!(read[4].value, format!("{index} 2").into_bytes());
-            // The producer's state: a duplicate, the next, a gap, an old epoch.
-            for (epoch, sequence, code, offset) in
-                [(3, 0, 0, 6), (3, 2, 0, 8), (3, 9, 45, -1), (2, 0, 47, -1)]
-            {
+            // The producer's state has survived too.
+            for (case, epoch, sequence, code, offset) in [
+                ("duplicate", 3, 0, ErrorCode::None, 6),
+                ("next sequence", 3, 2, ErrorCode::None, 8),
+                ("gap", 3, 9, OutOfOrderSequenceNumber, -1),
+                ("old epoch", 2, 0, InvalidProducerEpoch, -1),
+            ] {
                 let records = idempotent(4711, epoch, sequence, 2);
                 let answer = client.produce(&topic, index, records);
-                assert_eq!((answer.error_code.code(), answer.base_offset), (code, offset));
+                assert_eq!((answer.error_code, answer.base_offset), (code, offset), "{case}");
             }
         }
         assert_eq!(client.append(&empty, 1, batch(&[b"first"])), 0);

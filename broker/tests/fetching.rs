@@ -10,6 +10,7 @@ use crate::common::records::{self, batch, batch_of_size};
 use crate::common::{Broker, Options, eventually};
 use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode;
+use ringlog_wire::ErrorCode::{FencedLeaderEpoch, OffsetOutOfRange, UnknownLeaderEpoch};
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
 use ringlog_wire::api::list_offsets::ListOffsetsResponse;
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
@@ -159,23 +160,21 @@ fn rule_46_a_reader_whose_limits_are_full_does_not_wait() {
         }
         let both = [(0, 0), (1, 0)];
         let end = [(0, 10), (1, 8)];
-        // (from, min bytes, max bytes, partition max bytes, whether it waits, batches)
+        // (case, from, min bytes, max bytes, partition max bytes, whether it waits, batches)
         let cases = [
             // min_bytes is no more than max_bytes, which whole batches do not fill exactly.
-            (both, i32::MAX, 5 * size + 1, 1 << 20, false, 5),
-            (both, i32::MAX, size / 2, 1 << 20, false, 1),
-            // Of a partition counts what is wanted of it.
-            (both, 5 * size, 1 << 20, 2 * size + size / 2, false, 4),
-            (both, 5 * size + 1, 1 << 20, 2 * size + size / 2, true, 4),
-            (both, 10 * size, 1 << 20, 5 * size, false, 10),
-            (both, 10 * size + 1, 1 << 20, 5 * size, true, 10),
+            ("max_bytes reached", both, i32::MAX, 5 * size + 1, 1 << 20, false, 5),
+            ("first batch too large", both, i32::MAX, size / 2, 1 << 20, false, 1),
+            // A partition counts with at most its own limit.
+            ("partition limits met", both, 5 * size, 1 << 20, 2 * size + size / 2, false, 4),
+            ("one byte more", both, 5 * size + 1, 1 << 20, 2 * size + size / 2, true, 4),
+            ("exact limits met", both, 10 * size, 1 << 20, 5 * size, false, 10),
+            ("one byte more, exact", both, 10 * size + 1, 1 << 20, 5 * size, true, 10),
             // What is there and no more.
-            (end, 2 * size, 1 << 20, 5 * size, false, 2),
-            (end, 2 * size + 1, 1 << 20, 5 * size, true, 2),
+            ("all remaining data", end, 2 * size, 1 << 20, 5 * size, false, 2),
+            ("more than remains", end, 2 * size + 1, 1 << 20, 5 * size, true, 2),
         ];
-        for (at, (from, bytes_min, bytes_max, partition_bytes_max, waits, batches)) in
-            cases.into_iter().enumerate()
-        {
+        for (case, from, bytes_min, bytes_max, partition_bytes_max, waits, batches) in cases {
             let mut request = waiting(&topic, &from, bytes_min, 400);
             request.max_bytes = bytes_max;
             for partition in &mut request.topics[0].partitions {
@@ -184,9 +183,9 @@ fn rule_46_a_reader_whose_limits_are_full_does_not_wait() {
             let begun = Instant::now();
             let response: FetchResponse = client.call(&fetch::API, 12, &request);
             let took = begun.elapsed();
-            assert_eq!(took > Duration::from_millis(350), waits, "case {at}: {took:?}");
+            assert_eq!(took > Duration::from_millis(350), waits, "{case}: {took:?}");
             let bytes: usize = sizes(&response).into_iter().sum();
-            assert_eq!(bytes as i32, batches * size, "case {at}");
+            assert_eq!(bytes as i32, batches * size, "{case}");
         }
     }
 }
@@ -233,13 +232,19 @@ fn rule_48_whole_batches_come_and_offsets_have_bounds() {
     let mut client = broker.client();
     let topic = client.create("t", 1);
     client.append(&topic, 0, batch(&[b"0", b"1", b"2"]));
-    // (from, code, first offset that comes): rule 48 of `wire/PROTOCOL.md`.
-    let cases = [(0, 0, Some(0)), (2, 0, Some(0)), (3, 0, None), (4, 1, None), (-1, 1, None)];
-    for (from, code, first) in cases {
+    // (case, from, code, first offset that comes): rule 48 of `wire/PROTOCOL.md`.
+    let cases = [
+        ("start of the batch", 0, ErrorCode::None, Some(0)),
+        ("inside the batch", 2, ErrorCode::None, Some(0)),
+        ("log end", 3, ErrorCode::None, None),
+        ("past the end", 4, OffsetOutOfRange, None),
+        ("negative", -1, OffsetOutOfRange, None),
+    ];
+    for (case, from, code, first) in cases {
         let data = client.fetch(&topic, 0, from);
-        assert_eq!(data.error_code.code(), code, "from {from}");
+        assert_eq!(data.error_code, code, "{case}");
         let read = records::read(&data.records.unwrap());
-        assert_eq!(read.first().map(|record| record.offset), first, "from {from}");
+        assert_eq!(read.first().map(|record| record.offset), first, "{case}");
     }
 }
 
@@ -250,11 +255,17 @@ fn rule_51_leader_epochs_are_checked() {
     let topic = client.create("t", 1);
     client.append(&topic, 0, batch(&[b"v"]));
     // Rule 51 of `wire/PROTOCOL.md`; the epoch of a new partition is 0.
-    for (epoch, code) in [(-1, 0), (0, 0), (1, 75), (i32::MAX, 75), (-2, 74)] {
+    for (epoch, code) in [
+        (-1, ErrorCode::None),
+        (0, ErrorCode::None),
+        (1, UnknownLeaderEpoch),
+        (i32::MAX, UnknownLeaderEpoch),
+        (-2, FencedLeaderEpoch),
+    ] {
         let mut request = fetch_request(&topic, &[(0, 0)]);
         request.topics[0].partitions[0].current_leader_epoch = epoch;
         let data = client.fetch_as(12, &request);
-        assert_eq!(data.error_code.code(), code, "epoch {epoch}");
+        assert_eq!(data.error_code, code, "epoch {epoch}");
     }
     // The last record fetched is of an epoch that the log ended before.
     let mut request = fetch_request(&topic, &[(0, 1)]);

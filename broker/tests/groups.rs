@@ -96,7 +96,7 @@ fn sync(client: &mut Client, group: &str, joined: &JoinGroupResponse) -> SyncGro
     client.call(&sync_group::API, 3, &request)
 }
 
-fn beat(client: &mut Client, group: &str, joined: &JoinGroupResponse) -> ErrorCode {
+fn send_heartbeat(client: &mut Client, group: &str, joined: &JoinGroupResponse) -> ErrorCode {
     let request = HeartbeatRequest {
         group_id: group.into(),
         generation_id: joined.generation_id,
@@ -175,7 +175,7 @@ fn a_group_lives_in_every_mode() {
             let synced = sync(&mut one, group, &first);
             let mine = format!("part of {}", first.member_id).into_bytes();
             assert_eq!((synced.error_code, synced.assignment), (ErrorCode::None, mine));
-            assert_eq!(beat(&mut one, group, &first), ErrorCode::None);
+            assert_eq!(send_heartbeat(&mut one, group, &first), ErrorCode::None);
             assert_eq!(commit(&mut one, group, Some(&first), 7), ErrorCode::None);
             assert_eq!(committed(&mut one, group), (7, Some("note".into()), ErrorCode::None));
             // A non-member may not commit.
@@ -198,7 +198,7 @@ fn rule_70_a_second_member_has_the_first_join_again() {
         (joined, synced)
     });
     eventually("the rebalance", || {
-        (beat(&mut one, "g", &first) == ErrorCode::RebalanceInProgress).then_some(())
+        (send_heartbeat(&mut one, "g", &first) == ErrorCode::RebalanceInProgress).then_some(())
     });
     let again = join(&mut one, "g", &first.member_id);
     assert_eq!((again.error_code, again.generation_id), (ErrorCode::None, 2));
@@ -207,7 +207,7 @@ fn rule_70_a_second_member_has_the_first_join_again() {
     let (joined, synced) = second.join().expect("the second member");
     assert_eq!((joined.generation_id, joined.members.len()), (2, 0));
     assert_eq!(synced.assignment, format!("part of {}", joined.member_id).into_bytes());
-    assert_eq!(beat(&mut one, "g", &first), ErrorCode::IllegalGeneration);
+    assert_eq!(send_heartbeat(&mut one, "g", &first), ErrorCode::IllegalGeneration);
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn rule_76_a_restart_forgets_nothing() {
         let mut one = coordinator(&broker, "g");
         assert_eq!(committed(&mut one, "g").0, 5);
         // The member goes on where it was.
-        assert_eq!(beat(&mut one, "g", &first), ErrorCode::None);
+        assert_eq!(send_heartbeat(&mut one, "g", &first), ErrorCode::None);
         assert_eq!(commit(&mut one, "g", Some(&first), 6), ErrorCode::None);
     }
 }

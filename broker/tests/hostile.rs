@@ -552,11 +552,11 @@ fn pipelined_requests_are_handled_though_their_client_leaves() {
     let mut good = broker.client();
     let topic = good.create("t", 1);
     for round in 1..=5 {
-        let mut hasty = broker.client();
+        let mut impatient = broker.client();
         let request = produce_request(0, &topic, 0, batch(&[b"unanswered"]));
         let one = encode_request(&produce::API, 9, 1, None, |out| request.write(9, out));
-        hasty.stream.write_all(&one.repeat(2_000)).unwrap();
-        drop(hasty);
+        impatient.stream.write_all(&one.repeat(2_000)).unwrap();
+        drop(impatient);
         eventually("all of it is in the log", || {
             let end = good.offset_as(5, &topic, 0, -1);
             (end.offset == round * 2_000).then_some(())

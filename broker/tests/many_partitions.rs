@@ -135,11 +135,11 @@ impl Bench {
 
     /// Produces to all of these, some of it spoilt.
     fn produce(&mut self, version: i16, indexes: &[i32]) {
-        let is_spoilt = |index: i32| index % 7 == 3;
+        let is_corrupt = |index: i32| index % 7 == 3;
         let mut request = produce_request(-1, &self.topic, 0, Vec::new());
         let data = |index: &i32| {
             let mut records = batch(&[index.to_string().as_bytes()]);
-            if is_spoilt(*index) {
+            if is_corrupt(*index) {
                 *records.last_mut().expect("bytes") ^= 1;
             }
             PartitionProduceData { index: *index, records: Some(records) }
@@ -169,7 +169,7 @@ impl Bench {
             .collect();
         let mut expected = Vec::new();
         for &index in indexes {
-            let code = self.code_or(index, is_spoilt(index).then_some(CORRUPT));
+            let code = self.code_or(index, is_corrupt(index).then_some(CORRUPT));
             let mut offset = -1;
             if code == OK {
                 offset = self.ends[index as usize];

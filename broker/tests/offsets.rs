@@ -4,6 +4,10 @@
 use crate::common::client::{Topic, offsets_request};
 use crate::common::oracle::Target;
 use crate::common::records::compressed;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::ErrorCode::{
+    FencedLeaderEpoch, InvalidRequest, UnknownLeaderEpoch, UnknownTopicOrPartition,
+};
 use ringlog_wire::api::list_offsets::{self, ListOffsetsResponse};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions, Compression};
 
@@ -27,7 +31,7 @@ fn filled(target: &Target, codec: Compression) -> Topic {
 
 fn ask(target: &Target, version: i16, topic: &Topic, timestamp: i64) -> String {
     let answer = target.client().offset_as(version, topic, 0, timestamp);
-    let (code, epoch) = (answer.error_code.code(), answer.leader_epoch);
+    let (code, epoch) = (answer.error_code.name(), answer.leader_epoch);
     format!("{code} @{} at {} of {epoch}", answer.offset, answer.timestamp)
 }
 
@@ -44,22 +48,22 @@ fn rule_56_the_first_record_not_the_batch() {
     for codec in codecs {
         let topic = filled(&target, codec);
         let cases = [
-            (0, "0 @0 at 100 of 0"),
-            (100, "0 @0 at 100 of 0"),
-            (101, "0 @1 at 300 of 0"),
-            (300, "0 @1 at 300 of 0"),
-            (301, "0 @5 at 900 of 0"),
-            (900, "0 @5 at 900 of 0"),
-            (901, "0 @-1 at -1 of -1"),
-            (i64::MAX, "0 @-1 at -1 of -1"),
-            (-3, "0 @5 at 900 of 0"),
-            (-1, "0 @10 at -1 of 0"),
-            (-2, "0 @0 at -1 of 0"),
-            (-4, "0 @0 at -1 of 0"),
-            (-5, "0 @-1 at -1 of -1"),
-            (-6, "0 @-1 at -1 of -1"),
-            (-7, "35 @-1 at -1 of -1"),
-            (i64::MIN, "35 @-1 at -1 of -1"),
+            (0, "NONE @0 at 100 of 0"),
+            (100, "NONE @0 at 100 of 0"),
+            (101, "NONE @1 at 300 of 0"),
+            (300, "NONE @1 at 300 of 0"),
+            (301, "NONE @5 at 900 of 0"),
+            (900, "NONE @5 at 900 of 0"),
+            (901, "NONE @-1 at -1 of -1"),
+            (i64::MAX, "NONE @-1 at -1 of -1"),
+            (list_offsets::MAX_TIMESTAMP, "NONE @5 at 900 of 0"),
+            (list_offsets::LATEST, "NONE @10 at -1 of 0"),
+            (list_offsets::EARLIEST, "NONE @0 at -1 of 0"),
+            (list_offsets::EARLIEST_LOCAL, "NONE @0 at -1 of 0"),
+            (list_offsets::LATEST_TIERED, "NONE @-1 at -1 of -1"),
+            (list_offsets::EARLIEST_PENDING_UPLOAD, "NONE @-1 at -1 of -1"),
+            (-7, "UNSUPPORTED_VERSION @-1 at -1 of -1"),
+            (i64::MIN, "UNSUPPORTED_VERSION @-1 at -1 of -1"),
         ];
         for (timestamp, expected) in cases {
             let found = ask(&target, 11, &topic, timestamp);
@@ -73,19 +77,27 @@ fn rule_55_special_values_by_version() {
     let target = Target::start();
     let topic = filled(&target, Compression::None);
     for version in list_offsets::API.versions() {
-        for (timestamp, from) in [(-1, 1), (-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11), (-7, 99)] {
+        for (timestamp, from) in [
+            (list_offsets::LATEST, 1),
+            (list_offsets::EARLIEST, 1),
+            (list_offsets::MAX_TIMESTAMP, 7),
+            (list_offsets::EARLIEST_LOCAL, 8),
+            (list_offsets::LATEST_TIERED, 9),
+            (list_offsets::EARLIEST_PENDING_UPLOAD, 11),
+            (-7, 99),
+        ] {
             let found = ask(&target, version, &topic, timestamp);
-            let refused = found.starts_with("35 ");
+            let refused = found.starts_with("UNSUPPORTED_VERSION ");
             assert_eq!(refused, version < from, "v{version} {timestamp}: {found}");
         }
     }
     let empty = target.topic(&[]);
     for (timestamp, expected) in [
-        (-1, "0 @0 at -1 of 0"),
-        (-2, "0 @0 at -1 of 0"),
-        (-3, "0 @-1 at -1 of -1"),
-        (-4, "0 @0 at -1 of 0"),
-        (0, "0 @-1 at -1 of -1"),
+        (list_offsets::LATEST, "NONE @0 at -1 of 0"),
+        (list_offsets::EARLIEST, "NONE @0 at -1 of 0"),
+        (list_offsets::MAX_TIMESTAMP, "NONE @-1 at -1 of -1"),
+        (list_offsets::EARLIEST_LOCAL, "NONE @0 at -1 of 0"),
+        (0, "NONE @-1 at -1 of -1"),
     ] {
         assert_eq!(ask(&target, 11, &empty, timestamp), expected, "empty: {timestamp}");
     }
@@ -102,16 +114,21 @@ fn rule_57_twice_named_and_epochs() {
         .topics
         .iter()
         .flat_map(|topic| &topic.partitions)
-        .map(|told| (told.partition_index, told.error_code.code()))
+        .map(|told| (told.partition_index, told.error_code))
         .collect();
     codes.sort_unstable();
-    assert_eq!(codes, [(0, 42), (1, 3)], "told once");
-    for (epoch, code) in [(-1, 0), (0, 0), (1, 75), (-2, 74)] {
+    assert_eq!(codes, [(0, InvalidRequest), (1, UnknownTopicOrPartition)], "told once");
+    for (epoch, code) in [
+        (-1, ErrorCode::None),
+        (0, ErrorCode::None),
+        (1, UnknownLeaderEpoch),
+        (-2, FencedLeaderEpoch),
+    ] {
         for timestamp in [-1, -2, -3, 100] {
             let mut request = offsets_request(&topic, &[(0, timestamp)]);
             request.topics[0].partitions[0].current_leader_epoch = epoch;
             let response: ListOffsetsResponse = client.call(&list_offsets::API, 7, &request);
-            let found = response.topics[0].partitions[0].error_code.code();
+            let found = response.topics[0].partitions[0].error_code;
             assert_eq!(found, code, "epoch {epoch}, timestamp {timestamp}");
         }
     }

@@ -10,6 +10,10 @@ use crate::common::oracle::{Target, case, check};
 use crate::common::records::{self, batch, batch_of_size, compressed, idempotent, reheaded};
 use crate::common::{Broker, Options, eventually, now_ms};
 use ringlog_broker::config::Advertise;
+use ringlog_wire::ErrorCode::{
+    InvalidProducerEpoch, InvalidRequest, InvalidRequiredAcks, InvalidTopicException,
+    OutOfOrderSequenceNumber, UnknownServerError, UnknownTopicOrPartition,
+};
 use ringlog_wire::api::create_topics::{self, CreateTopicsRequest, CreateTopicsResponse};
 use ringlog_wire::api::delete_records::{
     self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
@@ -28,9 +32,9 @@ fn brokers() -> Vec<Broker> {
     options.into_iter().map(Broker::start_with).collect()
 }
 
-fn codes(response: &ProduceResponse) -> Vec<i16> {
+fn codes(response: &ProduceResponse) -> Vec<ErrorCode> {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    partitions.map(|data| data.error_code.code()).collect()
+    partitions.map(|data| data.error_code).collect()
 }
 
 // --- acks = 0 --------------------------------------------------------------------------------
@@ -305,17 +309,28 @@ fn rule_24_clients_do_not_write_to_the_coordinators_topics() {
             // What is not there is not there, whatever its name.
             let absent = Topic { name: name.into(), id: Uuid([9; 16]) };
             let response = produce_named(&mut client, Some("any"), 9, &ask(&absent));
-            assert_eq!(codes(&response), [3, 3, 3], "{name}");
+            assert_eq!(
+                codes(&response),
+                [UnknownTopicOrPartition, UnknownTopicOrPartition, UnknownTopicOrPartition],
+                "{name}"
+            );
             let topic = internal_topic(&mut client, name);
             for version in produce::API.versions() {
                 for who in [Some("any"), Some(""), Some("__admin_client2"), None] {
                     let response = produce_named(&mut client, who, version, &ask(&topic));
-                    assert_eq!(codes(&response), [17, 17, 3], "v{version} as {who:?}");
+                    assert_eq!(
+                        codes(&response),
+                        [InvalidTopicException, InvalidTopicException, UnknownTopicOrPartition],
+                        "v{version} as {who:?}"
+                    );
                 }
             }
             assert_eq!(client.offset_as(4, &topic, 0, -1).offset, 0, "nothing was written");
             let response = produce_named(&mut client, Some("__admin_client"), 9, &ask(&topic));
-            assert_eq!(codes(&response), [0, 0, 3]);
+            assert_eq!(
+                codes(&response),
+                [ErrorCode::None, ErrorCode::None, UnknownTopicOrPartition]
+            );
             assert_eq!(client.offset_as(4, &topic, 0, -1).offset, 1);
             // Reading is no secret.
             assert!(!fetched(&mut client, &topic, 0).is_empty());
@@ -329,10 +344,25 @@ fn rule_24_clients_do_not_write_to_the_coordinators_topics() {
 
 // --- Idempotence -------------------------------------------------------------------------------
 
+/// The error codes that the test of rule 28 must provoke.
+const EXPECTED_CODES: [ErrorCode; 11] = [
+    ErrorCode::None,
+    ErrorCode::CorruptMessage,
+    ErrorCode::UnknownTopicOrPartition,
+    ErrorCode::NotLeaderOrFollower,
+    ErrorCode::MessageTooLarge,
+    ErrorCode::InvalidRequiredAcks,
+    ErrorCode::OutOfOrderSequenceNumber,
+    ErrorCode::InvalidProducerEpoch,
+    ErrorCode::UnsupportedCompressionType,
+    ErrorCode::InvalidRecord,
+    ErrorCode::UnknownTopicId,
+];
+
 /// Every code that an idempotent producer was answered with is one that it knows how to take.
-fn check_codes(seen: &mut Vec<i16>, response: &ProduceResponse) {
+fn check_codes(seen: &mut Vec<ErrorCode>, response: &ProduceResponse) {
     for code in codes(response) {
-        assert_ne!(code, -1, "rule 28: {response:?}");
+        assert_ne!(code, UnknownServerError, "rule 28: {response:?}");
         if !seen.contains(&code) {
             seen.push(code);
         }
@@ -421,7 +451,7 @@ fn rule_28_no_idempotent_batch_is_answered_with_an_unknown_error() {
             check_codes(&mut seen, &client.receive(&produce::API, 9, id));
         }
     }
-    for expected in [0, 2, 3, 6, 10, 21, 45, 47, 76, 87, 100] {
+    for expected in EXPECTED_CODES {
         assert!(seen.contains(&expected), "{expected} was to be seen: {seen:?}");
     }
 }
@@ -438,12 +468,15 @@ fn delete_before(client: &mut Client, topic: &Topic, before: i64) {
 /// snapshots keep the last batch of a producer; those before it are known as long as it runs.
 fn check_remembered(broker: &Broker, topic: &Topic, offset: i64, what: &str) {
     let mut client = broker.client();
-    for (epoch, sequence, expected) in
-        [(2, 5, (0, offset)), (2, 0, (45, -1)), (2, 8, (45, -1)), (1, 6, (47, -1))]
-    {
+    for (case, epoch, sequence, expected) in [
+        ("duplicate", 2, 5, (ErrorCode::None, offset)),
+        ("too old", 2, 0, (OutOfOrderSequenceNumber, -1)),
+        ("gap", 2, 8, (OutOfOrderSequenceNumber, -1)),
+        ("old epoch", 1, 6, (InvalidProducerEpoch, -1)),
+    ] {
         let answer = client.produce(topic, 0, idempotent(31, epoch, sequence, 1));
-        let told = (answer.error_code.code(), answer.base_offset);
-        assert_eq!(told, expected, "{what}: epoch {epoch}, sequence {sequence}");
+        let told = (answer.error_code, answer.base_offset);
+        assert_eq!(told, expected, "{what}: {case}");
     }
 }
 
@@ -521,13 +554,13 @@ fn rule_30_producer_ids_are_new_whatever_the_producer_has() {
             producer_epoch,
         };
         let told: InitProducerIdResponse = client.call(&init_producer_id::API, version, &request);
-        (told.error_code.code(), told.producer_id, told.producer_epoch)
+        (told.error_code, told.producer_id, told.producer_epoch)
     };
     // Kafka has no ids to give at first.
-    eventually("there are ids", || (ask(5, -1, -1).0 == 0).then_some(()));
+    eventually("there are ids", || (ask(5, -1, -1).0 == ErrorCode::None).then_some(()));
     for version in init_producer_id::API.versions() {
         let (code, first, epoch) = ask(version, -1, -1);
-        assert_eq!((code, epoch), (0, 0));
+        assert_eq!((code, epoch), (ErrorCode::None, 0));
         assert!(seen.insert(first), "{first} is new");
         if version < 3 {
             continue;
@@ -535,12 +568,16 @@ fn rule_30_producer_ids_are_new_whatever_the_producer_has() {
         // Kafka bumps nothing without a transactional id: a new id, which is what is wanted.
         for (id, epoch) in [(first, 0), (first, 5), (first, i16::MAX), (0, 0), (1 << 60, 3)] {
             let (code, new, new_epoch) = ask(version, id, epoch);
-            assert_eq!((code, new_epoch), (0, 0), "v{version} {id} {epoch}");
+            assert_eq!((code, new_epoch), (ErrorCode::None, 0), "v{version} {id} {epoch}");
             assert!(seen.insert(new), "{new} is new");
         }
         // One without the other is no producer's.
         for (id, epoch) in [(first, -1), (-1, 0), (-1, 7)] {
-            assert_eq!(ask(version, id, epoch), (42, -1, -1), "v{version} {id} {epoch}");
+            assert_eq!(
+                ask(version, id, epoch),
+                (InvalidRequest, -1, -1),
+                "v{version} {id} {epoch}"
+            );
         }
     }
 }
@@ -558,7 +595,7 @@ fn rule_31_a_pipeline_is_appended_in_its_order_on_every_shard() {
             let mut sequences = [0; 6];
             let read = |client: &mut Client, (version, id)| {
                 let response: ProduceResponse = client.receive(&produce::API, version, id);
-                assert_eq!(codes(&response), [0; 6], "producer {producer}");
+                assert_eq!(codes(&response), [ErrorCode::None; 6], "producer {producer}");
             };
             for round in 0..ROUNDS {
                 let count = [1, 5, 2, 40][round as usize % 4];
@@ -619,7 +656,7 @@ fn a_clean_stop_answers_all_that_it_has_appended() {
                 let (_, body) = header::parse_response(&produce::API, 13, &frame).unwrap();
                 let response = ProduceResponse::read_from(13, &mut Reader::new(body)).unwrap();
                 for (count, code) in answered.iter_mut().zip(codes(&response)) {
-                    *count += i64::from(code == 0);
+                    *count += i64::from(code == ErrorCode::None);
                 }
             }
             answered
@@ -645,8 +682,11 @@ fn unknown_partitions_come_before_all_other_refusals() {
     let mut client = target.client();
     let parts = [(0, batch(&[b"v"])), (1, batch(&[b"v"])), (-1, Vec::new())];
     let response: ProduceResponse = client.call(&produce::API, 9, &produce_to(5, &topic, &parts));
-    assert_eq!(codes(&response), [21, 3, 3]);
-    check(&target, &topic, vec![case("nothing was written", batch(&[b"v"]), "0")]);
+    assert_eq!(
+        codes(&response),
+        [InvalidRequiredAcks, UnknownTopicOrPartition, UnknownTopicOrPartition]
+    );
+    check(&target, &topic, vec![case("nothing was written", batch(&[b"v"]), "NONE")]);
     assert_eq!(client.offset_as(4, &topic, 0, -1).offset, 1);
 }
 

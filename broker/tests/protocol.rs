@@ -5,6 +5,13 @@ use crate::common::client::{Topic, fetch_request, offsets_request, produce_reque
 use crate::common::records::{self, batch, batch_at, idempotent};
 use crate::common::{Broker, Client, Options};
 use ringlog_broker::config::{Advertise, Executor};
+use ringlog_wire::ErrorCode::{
+    CoordinatorNotAvailable, CorruptMessage, InvalidConfig, InvalidPartitions,
+    InvalidProducerEpoch, InvalidRecord, InvalidReplicationFactor, InvalidRequest,
+    InvalidRequiredAcks, InvalidTopicException, MessageTooLarge, OffsetOutOfRange,
+    OutOfOrderSequenceNumber, PolicyViolation, TopicAlreadyExists, UnknownLeaderEpoch,
+    UnknownTopicId, UnknownTopicOrPartition, UnsupportedCompressionType,
+};
 use ringlog_wire::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::api::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
@@ -188,13 +195,16 @@ fn rules_44_and_49b_records_are_empty_never_null_and_nothing_asked_for_is_missin
     let mut client = broker.client();
     let topic = client.create("t", 1);
     client.append(&topic, 0, batch(&[b"v"]));
-    // At the end, out of range, no such partition.
-    let cases = [(0, 1, 0), (0, 9, 1), (7, 0, 3)];
+    let cases = [
+        ("at the end", 0, 1, ErrorCode::None),
+        ("past the end", 0, 9, OffsetOutOfRange),
+        ("no such partition", 7, 0, UnknownTopicOrPartition),
+    ];
     for version in fetch::API.versions() {
-        for (index, offset, code) in cases {
+        for (case, index, offset, code) in cases {
             let data = client.fetch_as(version, &fetch_request(&topic, &[(index, offset)]));
-            assert_eq!(data.error_code.code(), code, "v{version} {index} {offset}");
-            assert_eq!(data.records, Some(Vec::new()), "rule 44, v{version} {index} {offset}");
+            assert_eq!(data.error_code, code, "v{version}: {case}");
+            assert_eq!(data.records, Some(Vec::new()), "rule 44, v{version}: {case}");
         }
         // A read_committed fetch gets an empty list of aborted transactions, not a null one.
         for (isolation_level, aborted) in [(0, None), (1, Some(0))] {
@@ -236,23 +246,23 @@ fn produce_refuses_with_kafkas_codes() {
     let two = || [batch(&[b"a"]), batch(&[b"b"])].concat();
     let zstd = || records::compressed(&batch(&[b"v"]), Compression::Zstd, 3);
     let large = || records::batch_of_size(1_100_000);
-    // version, acks, topic, index, records, code
+    // case, version, acks, topic, index, records, code
     let cases = [
-        (8, 2, &topic, 0, batch(&[b"v"]), 21),
-        (8, 1, &unknown, 0, batch(&[b"v"]), 3),
-        (13, 1, &unknown, 0, batch(&[b"v"]), 100),
-        (8, 1, &topic, 1, batch(&[b"v"]), 3),
-        (8, 1, &topic, -1, batch(&[b"v"]), 3),
-        (13, 1, &topic, 1, batch(&[b"v"]), 3),
-        (8, 1, &topic, 0, corrupt(), 2),
-        (8, 1, &topic, 0, two(), 87),
-        (8, 1, &topic, 0, Vec::new(), 87),
-        (6, 1, &topic, 0, zstd(), 76),
-        (8, 1, &topic, 0, large(), 10),
+        ("acks=2", 8, 2, &topic, 0, batch(&[b"v"]), InvalidRequiredAcks),
+        ("unknown name", 8, 1, &unknown, 0, batch(&[b"v"]), UnknownTopicOrPartition),
+        ("unknown id", 13, 1, &unknown, 0, batch(&[b"v"]), UnknownTopicId),
+        ("unknown partition", 8, 1, &topic, 1, batch(&[b"v"]), UnknownTopicOrPartition),
+        ("negative partition", 8, 1, &topic, -1, batch(&[b"v"]), UnknownTopicOrPartition),
+        ("unknown partition, by id", 13, 1, &topic, 1, batch(&[b"v"]), UnknownTopicOrPartition),
+        ("bad CRC", 8, 1, &topic, 0, corrupt(), CorruptMessage),
+        ("two batches", 8, 1, &topic, 0, two(), InvalidRecord),
+        ("no batch", 8, 1, &topic, 0, Vec::new(), InvalidRecord),
+        ("zstd before v7", 6, 1, &topic, 0, zstd(), UnsupportedCompressionType),
+        ("too large", 8, 1, &topic, 0, large(), MessageTooLarge),
     ];
-    for (at, (version, acks, topic, index, bytes, code)) in cases.into_iter().enumerate() {
+    for (case, version, acks, topic, index, bytes, code) in cases {
         let response = client.produce_as(version, acks, topic, index, bytes);
-        assert_eq!(response.error_code.code(), code, "case {at}: {response:?}");
+        assert_eq!(response.error_code, code, "{case}: {response:?}");
         assert_eq!(response.base_offset, -1);
     }
     assert_eq!(client.append(&topic, 0, zstd()), 0, "nothing was appended; v7 may carry zstd");
@@ -409,15 +419,15 @@ fn rule_59_metadata_that_contradicts_itself_is_refused_topic_by_topic() {
         name: name.map(str::to_string),
     };
     let cases = [
-        (10, topic(known.id, Some("t")), 42),
-        (11, topic(known.id, None), 42),
-        (11, topic(Uuid::ZERO, None), 42),
-        (10, topic(Uuid([7; 16]), Some("t")), 42),
-        (12, topic(Uuid::ZERO, None), 42),
-        (13, topic(Uuid::ZERO, None), 42),
-        (12, topic(known.id, Some("other")), 0),
-        (12, topic(Uuid([7; 16]), Some("t")), 100),
-        (13, topic(Uuid([7; 16]), None), 100),
+        (10, topic(known.id, Some("t")), InvalidRequest),
+        (11, topic(known.id, None), InvalidRequest),
+        (11, topic(Uuid::ZERO, None), InvalidRequest),
+        (10, topic(Uuid([7; 16]), Some("t")), InvalidRequest),
+        (12, topic(Uuid::ZERO, None), InvalidRequest),
+        (13, topic(Uuid::ZERO, None), InvalidRequest),
+        (12, topic(known.id, Some("other")), ErrorCode::None),
+        (12, topic(Uuid([7; 16]), Some("t")), UnknownTopicId),
+        (13, topic(Uuid([7; 16]), None), UnknownTopicId),
     ];
     for (version, asked, code) in cases {
         let request = MetadataRequest {
@@ -427,12 +437,12 @@ fn rule_59_metadata_that_contradicts_itself_is_refused_topic_by_topic() {
         };
         let told: MetadataResponse = client.call(&metadata::API, version, &request);
         let [topic] = &told.topics[..] else { panic!("{told:?}") };
-        assert_eq!(topic.error_code.code(), code, "v{version} {asked:?}");
-        assert_eq!(told.brokers.is_empty(), code == 42);
-        assert_eq!(told.error_code.is_none(), version < 13 || code != 42);
+        assert_eq!(topic.error_code, code, "v{version} {asked:?}");
+        assert_eq!(told.brokers.is_empty(), code == InvalidRequest);
+        assert_eq!(told.error_code.is_none(), version < 13 || code != InvalidRequest);
         let name = match code {
-            0 => Some("t"),
-            42 => Some(asked.name.as_deref().unwrap_or_default()),
+            ErrorCode::None => Some("t"),
+            InvalidRequest => Some(asked.name.as_deref().unwrap_or_default()),
             _ => None,
         };
         assert_eq!(topic.name.as_deref(), name, "v{version} {asked:?}");
@@ -499,12 +509,12 @@ fn offsets_by_time_and_special_timestamps() {
     client.append(&topic, 0, batch_at(2000, &[b"5"]));
     // (timestamp, first version, offset, timestamp of the answer)
     let cases = [
-        (-1, 1, 6, -1),
-        (-2, 1, 0, -1),
-        (-3, 7, 4, 5001),
-        (-4, 8, 0, -1),
-        (-5, 9, -1, -1),
-        (-6, 11, -1, -1),
+        (list_offsets::LATEST, 1, 6, -1),
+        (list_offsets::EARLIEST, 1, 0, -1),
+        (list_offsets::MAX_TIMESTAMP, 7, 4, 5001),
+        (list_offsets::EARLIEST_LOCAL, 8, 0, -1),
+        (list_offsets::LATEST_TIERED, 9, -1, -1),
+        (list_offsets::EARLIEST_PENDING_UPLOAD, 11, -1, -1),
         (-7, 99, -1, -1),
         (0, 1, 0, 1000),
         (1000, 1, 0, 1000),
@@ -545,11 +555,11 @@ fn offsets_refuse_with_kafkas_codes() {
     let response: ListOffsetsResponse = client.call(&list_offsets::API, 4, &twice);
     let told: Vec<_> = response.topics[0].partitions.iter().map(|it| it.error_code).collect();
     assert_eq!(told, [ErrorCode::InvalidRequest], "rule 57");
-    for (epoch, code) in [(-1, 0), (0, 0), (1, 75)] {
+    for (epoch, code) in [(-1, ErrorCode::None), (0, ErrorCode::None), (1, UnknownLeaderEpoch)] {
         let mut request = offsets_request(&topic, &[(0, -1)]);
         request.topics[0].partitions[0].current_leader_epoch = epoch;
         let response: ListOffsetsResponse = client.call(&list_offsets::API, 4, &request);
-        assert_eq!(response.topics[0].partitions[0].error_code.code(), code);
+        assert_eq!(response.topics[0].partitions[0].error_code, code);
     }
 }
 
@@ -619,31 +629,31 @@ fn rule_62_topics_are_refused_with_kafkas_codes() {
         ..topic("configured", 1, 1)
     };
     let cases = [
-        (topic("a.b", 1, 1), 36),
-        (topic("a_b", 1, 1), 17),
-        (topic("", 1, 1), 17),
-        (topic("a/b", 1, 1), 17),
-        (topic("..", 1, 1), 17),
-        (topic(&"x".repeat(250), 1, 1), 17),
-        (topic("t", 0, 1), 37),
-        (topic("t", -2, 1), 37),
-        (topic("t", 20_000, 1), 44),
-        (topic("t", 1, 0), 38),
-        (topic("t", 1, 3), 38),
-        (with_config("no.such.setting", "1"), 40),
-        (with_config("segment.bytes", "few"), 40),
-        (topic("__cluster_metadata", 1, 1), 42),
-        (topic(&"x".repeat(249), -1, -1), 0),
+        (topic("a.b", 1, 1), TopicAlreadyExists),
+        (topic("a_b", 1, 1), InvalidTopicException),
+        (topic("", 1, 1), InvalidTopicException),
+        (topic("a/b", 1, 1), InvalidTopicException),
+        (topic("..", 1, 1), InvalidTopicException),
+        (topic(&"x".repeat(250), 1, 1), InvalidTopicException),
+        (topic("t", 0, 1), InvalidPartitions),
+        (topic("t", -2, 1), InvalidPartitions),
+        (topic("t", 20_000, 1), PolicyViolation),
+        (topic("t", 1, 0), InvalidReplicationFactor),
+        (topic("t", 1, 3), InvalidReplicationFactor),
+        (with_config("no.such.setting", "1"), InvalidConfig),
+        (with_config("segment.bytes", "few"), InvalidConfig),
+        (topic("__cluster_metadata", 1, 1), InvalidRequest),
+        (topic(&"x".repeat(249), -1, -1), ErrorCode::None),
     ];
     for (topic, code) in cases {
         let name = topic.name.clone();
         let response = create(&mut client, 7, vec![topic]);
         let told = &response.topics[0];
-        assert_eq!((told.name.as_str(), told.error_code.code()), (&*name, code), "{told:?}");
+        assert_eq!((told.name.as_str(), told.error_code), (&*name, code), "{told:?}");
     }
     let twice = create(&mut client, 7, vec![topic("d", 1, 1), topic("d", 2, 1), topic("e", 1, 1)]);
-    let told: Vec<_> = twice.topics.iter().map(|t| (&*t.name, t.error_code.code())).collect();
-    assert_eq!(told, [("d", 42), ("e", 0)], "rule 62");
+    let told: Vec<_> = twice.topics.iter().map(|t| (&*t.name, t.error_code)).collect();
+    assert_eq!(told, [("d", InvalidRequest), ("e", ErrorCode::None)], "rule 62");
     let check = CreateTopicsRequest {
         topics: vec![topic("only-checked", 1, 1)],
         validate_only: true,
@@ -662,36 +672,40 @@ fn deletions_are_refused_with_kafkas_codes() {
     let (a, id) = (client.create("a", 1), Uuid([3; 16]));
     let named = |name: &str| DeleteTopicState { name: Some(name.into()), topic_id: Uuid::ZERO };
     let cases = [
-        (vec![named("nope")], vec![3]),
-        (vec![DeleteTopicState { name: None, topic_id: id }], vec![100]),
-        (vec![DeleteTopicState { name: None, topic_id: Uuid::ZERO }], vec![42]),
-        (vec![DeleteTopicState { name: Some("a".into()), topic_id: a.id }], vec![42]),
-        (vec![named("a"), named("a")], vec![42]),
-        (vec![named("a")], vec![0]),
-        (vec![named("a")], vec![3]),
+        (vec![named("nope")], vec![UnknownTopicOrPartition]),
+        (vec![DeleteTopicState { name: None, topic_id: id }], vec![UnknownTopicId]),
+        (vec![DeleteTopicState { name: None, topic_id: Uuid::ZERO }], vec![InvalidRequest]),
+        (vec![DeleteTopicState { name: Some("a".into()), topic_id: a.id }], vec![InvalidRequest]),
+        (vec![named("a"), named("a")], vec![InvalidRequest]),
+        (vec![named("a")], vec![ErrorCode::None]),
+        (vec![named("a")], vec![UnknownTopicOrPartition]),
     ];
     for (topics, codes) in cases {
         let request = DeleteTopicsRequest { topics, ..DeleteTopicsRequest::default() };
         let response: DeleteTopicsResponse = client.call(&delete_topics::API, 6, &request);
-        let told: Vec<_> = response.responses.iter().map(|t| t.error_code.code()).collect();
+        let told: Vec<_> = response.responses.iter().map(|t| t.error_code).collect();
         assert_eq!(told, codes, "{response:?}");
     }
     // What is deleted is gone for producers and consumers alike.
-    assert_eq!(client.produce(&a, 0, batch(&[b"v"])).error_code.code(), 3);
-    assert_eq!(client.fetch(&a, 0, 0).error_code.code(), 3);
-    assert_eq!(client.fetch_as(13, &fetch_request(&a, &[(0, 0)])).error_code.code(), 100);
+    assert_eq!(client.produce(&a, 0, batch(&[b"v"])).error_code, UnknownTopicOrPartition);
+    assert_eq!(client.fetch(&a, 0, 0).error_code, UnknownTopicOrPartition);
+    assert_eq!(client.fetch_as(13, &fetch_request(&a, &[(0, 0)])).error_code, UnknownTopicId);
 }
 
 // --- Producers -------------------------------------------------------------------------------
 
-fn producer_id(client: &mut Client, version: i16, transaction: Option<&str>) -> (i16, i64, i16) {
+fn producer_id(
+    client: &mut Client,
+    version: i16,
+    transaction: Option<&str>,
+) -> (ErrorCode, i64, i16) {
     let request = InitProducerIdRequest {
         transactional_id: transaction.map(str::to_string),
         transaction_timeout_ms: 1000,
         ..InitProducerIdRequest::default()
     };
     let response: InitProducerIdResponse = client.call(&init_producer_id::API, version, &request);
-    (response.error_code.code(), response.producer_id, response.producer_epoch)
+    (response.error_code, response.producer_id, response.producer_epoch)
 }
 
 #[test]
@@ -703,10 +717,13 @@ fn rule_30_producer_ids_are_new_on_every_shard_and_after_a_restart() {
             for shard in 0..2 {
                 let mut client = Client::connect(broker.address(shard));
                 let (code, id, epoch) = producer_id(&mut client, version, None);
-                assert_eq!((code, epoch), (0, 0));
+                assert_eq!((code, epoch), (ErrorCode::None, 0));
                 assert!(id >= 0 && seen.insert(id), "rule 30: {id} is new");
-                assert_eq!(producer_id(&mut client, version, Some("tx")), (15, -1, -1));
-                assert_eq!(producer_id(&mut client, version, Some("")), (42, -1, -1));
+                assert_eq!(
+                    producer_id(&mut client, version, Some("tx")),
+                    (CoordinatorNotAvailable, -1, -1)
+                );
+                assert_eq!(producer_id(&mut client, version, Some("")), (InvalidRequest, -1, -1));
             }
         }
         broker = broker.restart();
@@ -721,26 +738,26 @@ fn rules_25_to_27_the_window_of_five_recognises_duplicates() {
     let (_, id, _) = producer_id(&mut client, 5, None);
     // (epoch, sequence, records) -> (code, base offset): rules 25 to 27 of `wire/PROTOCOL.md`.
     let cases = [
-        ((0, 0, 2), (0, 0)),
-        ((0, 2, 1), (0, 2)),
-        ((0, 3, 1), (0, 3)),
-        ((0, 4, 1), (0, 4)),
-        ((0, 5, 1), (0, 5)),
-        ((0, 0, 2), (0, 0)),
-        ((0, 3, 1), (0, 3)),
-        ((0, 6, 1), (0, 6)),
-        ((0, 0, 2), (45, -1)),
-        ((0, 9, 1), (45, -1)),
-        ((1, 1, 1), (45, -1)),
-        ((1, 0, 1), (0, 7)),
-        ((0, 7, 1), (47, -1)),
-        ((1, 1, 3), (0, 8)),
-        ((1, 1, 3), (0, 8)),
+        ("first batch", (0, 0, 2), (ErrorCode::None, 0)),
+        ("second batch", (0, 2, 1), (ErrorCode::None, 2)),
+        ("third batch", (0, 3, 1), (ErrorCode::None, 3)),
+        ("fourth batch", (0, 4, 1), (ErrorCode::None, 4)),
+        ("fifth batch", (0, 5, 1), (ErrorCode::None, 5)),
+        ("retry of the first", (0, 0, 2), (ErrorCode::None, 0)),
+        ("retry of the third", (0, 3, 1), (ErrorCode::None, 3)),
+        ("sixth batch", (0, 6, 1), (ErrorCode::None, 6)),
+        ("retry outside the window", (0, 0, 2), (OutOfOrderSequenceNumber, -1)),
+        ("gap", (0, 9, 1), (OutOfOrderSequenceNumber, -1)),
+        ("new epoch, not from 0", (1, 1, 1), (OutOfOrderSequenceNumber, -1)),
+        ("new epoch", (1, 0, 1), (ErrorCode::None, 7)),
+        ("old epoch", (0, 7, 1), (InvalidProducerEpoch, -1)),
+        ("next in the new epoch", (1, 1, 3), (ErrorCode::None, 8)),
+        ("retry in the new epoch", (1, 1, 3), (ErrorCode::None, 8)),
     ];
-    for (at, ((epoch, sequence, count), expected)) in cases.into_iter().enumerate() {
+    for (case, (epoch, sequence, count), expected) in cases {
         let response = client.produce(&topic, 0, idempotent(id, epoch, sequence, count));
-        let told = (response.error_code.code(), response.base_offset);
-        assert_eq!(told, expected, "case {at}: {response:?}");
+        let told = (response.error_code, response.base_offset);
+        assert_eq!(told, expected, "{case}: {response:?}");
     }
     assert_eq!(client.offset_as(4, &topic, 0, -1).offset, 11);
 }

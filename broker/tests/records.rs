@@ -9,6 +9,8 @@ use crate::common::now_ms;
 use crate::common::oracle::{Target, case, check};
 use crate::common::records::{batch, compressed, idempotent, rebodied, reheaded};
 use flate2::write::GzEncoder;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::ErrorCode::InvalidRequiredAcks;
 use ringlog_wire::api::{list_offsets, produce};
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Compression, HEADER_BYTES};
 
@@ -43,23 +45,28 @@ fn rule_14_one_batch_of_magic_2_and_zstd_from_v7_on() {
         &target,
         &topic,
         vec![
-            case("good", good(), "0"),
-            case("nothing", vec![], "87"),
-            case("two batches", [good(), good()].concat(), "87"),
-            case("a byte behind it", [good(), vec![0]].concat(), "0"),
-            case("a batch cut behind it", [good(), cut(70)].concat(), "0"),
-            case("magic 0", changed(16, 0), "87"),
-            case("magic 1", changed(16, 1), "87"),
-            case("magic 3", changed(16, 3), "2"),
-            case("magic -1", changed(16, 0xff), "2"),
-            case("half a header", cut(40), "87"),
-            case("half a batch", cut(70), "87"),
-            case("a short length", changed(11, 10), "2"),
-            case("a negative length", changed(8, 0xff), "2"),
-            case("a long length", changed(8, 1), "87"),
-            case("zstd in v7", compressed(&good(), Compression::Zstd, 3), "0").version(7),
-            case("zstd in v6", compressed(&good(), Compression::Zstd, 3), "76").version(6),
-            case("gzip in v3", compressed(&good(), Compression::Gzip, 3), "0").version(3),
+            case("good", good(), "NONE"),
+            case("nothing", vec![], "INVALID_RECORD"),
+            case("two batches", [good(), good()].concat(), "INVALID_RECORD"),
+            case("a byte behind it", [good(), vec![0]].concat(), "NONE"),
+            case("a batch cut behind it", [good(), cut(70)].concat(), "NONE"),
+            case("magic 0", changed(16, 0), "INVALID_RECORD"),
+            case("magic 1", changed(16, 1), "INVALID_RECORD"),
+            case("magic 3", changed(16, 3), "CORRUPT_MESSAGE"),
+            case("magic -1", changed(16, 0xff), "CORRUPT_MESSAGE"),
+            case("half a header", cut(40), "INVALID_RECORD"),
+            case("half a batch", cut(70), "INVALID_RECORD"),
+            case("a short length", changed(11, 10), "CORRUPT_MESSAGE"),
+            case("a negative length", changed(8, 0xff), "CORRUPT_MESSAGE"),
+            case("a long length", changed(8, 1), "INVALID_RECORD"),
+            case("zstd in v7", compressed(&good(), Compression::Zstd, 3), "NONE").version(7),
+            case(
+                "zstd in v6",
+                compressed(&good(), Compression::Zstd, 3),
+                "UNSUPPORTED_COMPRESSION_TYPE",
+            )
+            .version(6),
+            case("gzip in v3", compressed(&good(), Compression::Gzip, 3), "NONE").version(3),
         ],
     );
 }
@@ -89,32 +96,40 @@ fn rule_15_headers_that_contradict() {
         &target,
         &topic,
         vec![
-            case("crc", flipped(17), "2"),
-            case("crc of the attributes", flipped(22), "2"),
-            case("crc of a record", flipped(HEADER_BYTES + 8), "2"),
-            case("base offset 1", header(|h| h.base_offset = 1), "87"),
-            case("base offset -1", header(|h| h.base_offset = -1), "87"),
-            case("base offset max", header(|h| h.base_offset = i64::MAX), "87"),
-            case("leader epoch 7", header(|h| h.partition_leader_epoch = 7), "0"),
-            case("count 0", header(|h| h.records_count = 0), "87"),
-            case("count -1", header(|h| h.records_count = -1), "87"),
-            case("count 2", header(|h| h.records_count = 2), "87"),
+            case("crc", flipped(17), "CORRUPT_MESSAGE"),
+            case("crc of the attributes", flipped(22), "CORRUPT_MESSAGE"),
+            case("crc of a record", flipped(HEADER_BYTES + 8), "CORRUPT_MESSAGE"),
+            case("base offset 1", header(|h| h.base_offset = 1), "INVALID_RECORD"),
+            case("base offset -1", header(|h| h.base_offset = -1), "INVALID_RECORD"),
+            case("base offset max", header(|h| h.base_offset = i64::MAX), "INVALID_RECORD"),
+            case("leader epoch 7", header(|h| h.partition_leader_epoch = 7), "NONE"),
+            case("count 0", header(|h| h.records_count = 0), "INVALID_RECORD"),
+            case("count -1", header(|h| h.records_count = -1), "INVALID_RECORD"),
+            case("count 2", header(|h| h.records_count = 2), "INVALID_RECORD"),
             case(
                 "count and delta for 2",
                 header(|h| (h.records_count, h.last_offset_delta) = (2, 1)),
-                "87",
+                "INVALID_RECORD",
             ),
             case(
                 "count and delta for 4",
                 header(|h| (h.records_count, h.last_offset_delta) = (4, 3)),
-                "87",
+                "INVALID_RECORD",
             ),
-            case("lz4, for 2", small(|h| (h.records_count, h.last_offset_delta) = (2, 1)), "87"),
-            case("lz4, for 4", small(|h| (h.records_count, h.last_offset_delta) = (4, 3)), "87"),
+            case(
+                "lz4, for 2",
+                small(|h| (h.records_count, h.last_offset_delta) = (2, 1)),
+                "INVALID_RECORD",
+            ),
+            case(
+                "lz4, for 4",
+                small(|h| (h.records_count, h.last_offset_delta) = (4, 3)),
+                "INVALID_RECORD",
+            ),
             case(
                 "lz4, for 2^31-1",
                 small(|h| (h.records_count, h.last_offset_delta) = (i32::MAX, i32::MAX - 1)),
-                "87",
+                "INVALID_RECORD",
             ),
         ],
     );
@@ -128,52 +143,54 @@ fn rule_15_headers_that_promise_what_they_may_not() {
         &target,
         &topic,
         vec![
-            case("last offset delta -1", header(|h| h.last_offset_delta = -1), "87"),
-            case("last offset delta 9", header(|h| h.last_offset_delta = 9), "87"),
-            case("control", header(|h| h.attributes |= 0x20), "87"),
-            case("log append time", header(|h| h.attributes |= 0x08), "0"),
-            case("log append time, lz4", small(|h| h.attributes |= 0x08), "0"),
-            case("delete horizon", header(|h| h.attributes |= 0x40), "0"),
-            case("unknown attribute", header(|h| h.attributes |= 0x80), "0"),
-            case("compression 5", header(|h| h.attributes |= 5), "76").but_kafka_says("-1"),
-            case("compression 7", header(|h| h.attributes |= 7), "76").but_kafka_says("-1"),
+            case("last offset delta -1", header(|h| h.last_offset_delta = -1), "INVALID_RECORD"),
+            case("last offset delta 9", header(|h| h.last_offset_delta = 9), "INVALID_RECORD"),
+            case("control", header(|h| h.attributes |= 0x20), "INVALID_RECORD"),
+            case("log append time", header(|h| h.attributes |= 0x08), "NONE"),
+            case("log append time, lz4", small(|h| h.attributes |= 0x08), "NONE"),
+            case("delete horizon", header(|h| h.attributes |= 0x40), "NONE"),
+            case("unknown attribute", header(|h| h.attributes |= 0x80), "NONE"),
+            case("compression 5", header(|h| h.attributes |= 5), "UNSUPPORTED_COMPRESSION_TYPE")
+                .but_kafka_says("UNKNOWN_SERVER_ERROR"),
+            case("compression 7", header(|h| h.attributes |= 7), "UNSUPPORTED_COMPRESSION_TYPE")
+                .but_kafka_says("UNKNOWN_SERVER_ERROR"),
             case(
                 "producer without sequence",
                 header(|h| (h.producer_id, h.producer_epoch) = (7_000_000, 0)),
-                "87",
+                "INVALID_RECORD",
             ),
             case(
                 "producer with sequence -2",
                 header(|h| (h.producer_id, h.producer_epoch, h.base_sequence) = (7_000_000, 0, -2)),
-                "87",
+                "INVALID_RECORD",
             ),
             case(
                 "producer without epoch",
                 header(|h| (h.producer_id, h.base_sequence) = (7_000_001, 0)),
-                "87",
+                "INVALID_RECORD",
             )
-            .but_kafka_says("0"),
+            .but_kafka_says("NONE"),
             case(
                 "producer -2",
                 header(|h| (h.producer_id, h.producer_epoch, h.base_sequence) = (-2, 0, 0)),
-                "87",
+                "INVALID_RECORD",
             )
-            .but_kafka_says("0"),
-            case("sequence without producer", header(|h| h.base_sequence = 5), "0"),
-            case("max timestamp too small", header(|h| h.max_timestamp = 5), "0"),
-            case("max timestamp too large", header(|h| h.max_timestamp = i64::MAX), "0"),
-            case("max timestamp too large, lz4", small(|h| h.max_timestamp = 123_456), "0"),
+            .but_kafka_says("NONE"),
+            case("sequence without producer", header(|h| h.base_sequence = 5), "NONE"),
+            case("max timestamp too small", header(|h| h.max_timestamp = 5), "NONE"),
+            case("max timestamp too large", header(|h| h.max_timestamp = i64::MAX), "NONE"),
+            case("max timestamp too large, lz4", small(|h| h.max_timestamp = 123_456), "NONE"),
             case(
                 "base timestamp negative",
                 header(|h| (h.base_timestamp, h.max_timestamp) = (-5000, -4998)),
-                "0",
+                "NONE",
             ),
             case(
                 "base timestamp min",
                 header(|h| (h.base_timestamp, h.max_timestamp) = (i64::MIN, i64::MIN + 2)),
-                "32 [0, 1, 2]",
+                "INVALID_TIMESTAMP [0, 1, 2]",
             ),
-            case("good", good(), "0"),
+            case("good", good(), "NONE"),
         ],
     );
 }
@@ -208,7 +225,10 @@ fn rule_15_records_that_contradict() {
         let gzip = case(what, rebodied(&good(), Compression::Gzip, &gzip), expected);
         // Kafka stores wrong offset deltas, or, in a compressed batch, fails on them.
         match what.starts_with("offset") {
-            true => cases.extend([plain.but_kafka_says("0"), gzip.but_kafka_says("-1")]),
+            true => cases.extend([
+                plain.but_kafka_says("NONE"),
+                gzip.but_kafka_says("UNKNOWN_SERVER_ERROR"),
+            ]),
             false => cases.extend([plain, gzip]),
         }
     }
@@ -216,68 +236,42 @@ fn rule_15_records_that_contradict() {
 }
 
 fn contradictions() -> Vec<(&'static str, Vec<u8>, &'static str)> {
+    let third: &[u8] = &[0, 0, 4, 1, 2, b'v', 0];
     vec![
-        ("good", three(&[0, 0, 2, 1, 2, b'v', 0], &[0, 0, 4, 1, 2, b'v', 0]), "0"),
-        ("offset delta twice", three(&[0, 0, 0, 1, 2, b'v', 0], &[0, 0, 4, 1, 2, b'v', 0]), "87"),
-        ("offset delta skips", three(&[0, 0, 4, 1, 2, b'v', 0], &[0, 0, 6, 1, 2, b'v', 0]), "87"),
-        (
-            "offset delta negative",
-            three(&[0, 0, 1, 1, 2, b'v', 0], &[0, 0, 4, 1, 2, b'v', 0]),
-            "87",
-        ),
-        ("offsets from behind", three(&[0, 0, 4, 1, 2, b'v', 0], &[0, 0, 2, 1, 2, b'v', 0]), "87"),
-        ("record attributes", three(&[9, 0, 2, 1, 2, b'v', 0], &[0, 0, 4, 1, 2, b'v', 0]), "0"),
-        (
-            "null header value",
-            three(&[0, 0, 2, 1, 2, b'v', 2, 2, b'k', 1], &[0, 0, 4, 1, 2, b'v', 0]),
-            "0",
-        ),
-        (
-            "null header key",
-            three(&[0, 0, 2, 1, 2, b'v', 2, 1, 1], &[0, 0, 4, 1, 2, b'v', 0]),
-            "87",
-        ),
-        (
-            "headers missing",
-            three(&[0, 0, 2, 1, 2, b'v', 4, 2, b'k', 1], &[0, 0, 4, 1, 2, b'v', 0]),
-            "87",
-        ),
-        ("headers negative", three(&[0, 0, 2, 1, 2, b'v', 1], &[0, 0, 4, 1, 2, b'v', 0]), "87"),
-        ("value too long", three(&[0, 0, 2, 1, 20, b'v', 0], &[0, 0, 4, 1, 2, b'v', 0]), "87"),
-        ("value length -2", three(&[0, 0, 2, 1, 3, b'v', 0], &[0, 0, 4, 1, 2, b'v', 0]), "87"),
-        (
-            "bytes left in a record",
-            three(&[0, 0, 2, 1, 2, b'v', 0, 0], &[0, 0, 4, 1, 2, b'v', 0]),
-            "87",
-        ),
-        ("an empty record", three(&[], &[0, 0, 4, 1, 2, b'v', 0]), "87"),
+        ("good", three(&[0, 0, 2, 1, 2, b'v', 0], third), "NONE"),
+        ("offset delta twice", three(&[0, 0, 0, 1, 2, b'v', 0], third), "INVALID_RECORD"),
+        ("offset delta skips", three(third, &[0, 0, 6, 1, 2, b'v', 0]), "INVALID_RECORD"),
+        ("offset delta negative", three(&[0, 0, 1, 1, 2, b'v', 0], third), "INVALID_RECORD"),
+        ("offsets from behind", three(third, &[0, 0, 2, 1, 2, b'v', 0]), "INVALID_RECORD"),
+        ("record attributes", three(&[9, 0, 2, 1, 2, b'v', 0], third), "NONE"),
+        ("null header value", three(&[0, 0, 2, 1, 2, b'v', 2, 2, b'k', 1], third), "NONE"),
+        ("null header key", three(&[0, 0, 2, 1, 2, b'v', 2, 1, 1], third), "INVALID_RECORD"),
+        ("headers missing", three(&[0, 0, 2, 1, 2, b'v', 4, 2, b'k', 1], third), "INVALID_RECORD"),
+        ("headers negative", three(&[0, 0, 2, 1, 2, b'v', 1], third), "INVALID_RECORD"),
+        ("value too long", three(&[0, 0, 2, 1, 20, b'v', 0], third), "INVALID_RECORD"),
+        ("value length -2", three(&[0, 0, 2, 1, 3, b'v', 0], third), "INVALID_RECORD"),
+        ("bytes left in a record", three(&[0, 0, 2, 1, 2, b'v', 0, 0], third), "INVALID_RECORD"),
+        ("an empty record", three(&[], third), "INVALID_RECORD"),
         (
             "a long varint",
-            three(
-                &[0, 0, 0x82, 0x80, 0x80, 0x80, 0x80, 0, 1, 2, b'v', 0],
-                &[0, 0, 4, 1, 2, b'v', 0],
-            ),
-            "87",
+            three(&[0, 0, 0x82, 0x80, 0x80, 0x80, 0x80, 0, 1, 2, b'v', 0], third),
+            "INVALID_RECORD",
         ),
         (
             "a record missing",
             rebodied(&good(), Compression::None, &raw_body(&[FIRST, &[0, 0, 2, 1, 2, b'v', 0]])),
-            "87",
+            "INVALID_RECORD",
         ),
         (
             "a byte behind",
             rebodied(
                 &good(),
                 Compression::None,
-                &[
-                    raw_body(&[FIRST, &[0, 0, 2, 1, 2, b'v', 0], &[0, 0, 4, 1, 2, b'v', 0]]),
-                    vec![0],
-                ]
-                .concat(),
+                &[raw_body(&[FIRST, &[0, 0, 2, 1, 2, b'v', 0], third]), vec![0]].concat(),
             ),
-            "87",
+            "INVALID_RECORD",
         ),
-        ("no body", rebodied(&good(), Compression::None, &[]), "87"),
+        ("no body", rebodied(&good(), Compression::None, &[]), "INVALID_RECORD"),
     ]
 }
 
@@ -296,18 +290,56 @@ fn rule_20_streams_that_are_not_what_they_say() {
     // comes twice. -1 makes an idempotent producer start over (rule 28 of `wire/PROTOCOL.md`), and
     // what Java passes over behind a stream other readers do not: 87 says that the batch is bad.
     let kafka = [
-        (Compression::Gzip, ["-1", "0", "-1", "-1", "87"]),
-        (Compression::Snappy, ["-1", "-1", "-1", "-1", "87"]),
-        (Compression::Lz4, ["-1", "0", "-1", "-1", "0"]),
-        (Compression::Zstd, ["-1", "-1", "-1", "87", "87"]),
+        (
+            Compression::Gzip,
+            [
+                "UNKNOWN_SERVER_ERROR",
+                "NONE",
+                "UNKNOWN_SERVER_ERROR",
+                "UNKNOWN_SERVER_ERROR",
+                "INVALID_RECORD",
+            ],
+        ),
+        (
+            Compression::Snappy,
+            [
+                "UNKNOWN_SERVER_ERROR",
+                "UNKNOWN_SERVER_ERROR",
+                "UNKNOWN_SERVER_ERROR",
+                "UNKNOWN_SERVER_ERROR",
+                "INVALID_RECORD",
+            ],
+        ),
+        (
+            Compression::Lz4,
+            [
+                "UNKNOWN_SERVER_ERROR",
+                "NONE",
+                "UNKNOWN_SERVER_ERROR",
+                "UNKNOWN_SERVER_ERROR",
+                "NONE",
+            ],
+        ),
+        (
+            Compression::Zstd,
+            [
+                "UNKNOWN_SERVER_ERROR",
+                "UNKNOWN_SERVER_ERROR",
+                "UNKNOWN_SERVER_ERROR",
+                "INVALID_RECORD",
+                "INVALID_RECORD",
+            ],
+        ),
     ];
     for (codec, [cut, more, garbage, empty, twice]) in kafka {
         let small = compressed(&good(), codec, 3);
         let body = &small[HEADER_BYTES..];
         let with = |body: &[u8]| rebodied(&good(), codec, body);
-        let bad = |what, body: &[u8], kafka| case(what, with(body), "87").but_kafka_says(kafka);
+        let bad = |what, body: &[u8], kafka| {
+            case(what, with(body), "INVALID_RECORD").but_kafka_says(kafka)
+        };
         cases.extend([
-            case("good", small.clone(), "0"),
+            case("good", small.clone(), "NONE"),
             bad("half", &body[..body.len() / 2], cut),
             bad("a byte less", &body[..body.len() - 1], cut),
             bad("more", &[body, b"garbage behind it"].concat(), more),
@@ -331,27 +363,31 @@ fn rule_18_timestamps() {
                 case(
                     "two hours ahead",
                     records_at(&[now, now + 2 * hour, now], |_| true),
-                    "32 [1]",
+                    "INVALID_TIMESTAMP [1]",
                 ),
                 case(
                     "two hours ahead in v7",
                     records_at(&[now, now + 2 * hour, now], |_| true),
-                    "32",
+                    "INVALID_TIMESTAMP",
                 )
                 .version(7),
-                case("within the hour", records_at(&[now, now + hour / 2], |_| true), "0"),
-                case("long ago", records_at(&[0, 1], |_| true), "0"),
-                case("none", records_at(&[-1, -1], |_| true), "0"),
-                case("negative", records_at(&[-2, -5], |_| true), "0"),
-                case("the least", records_at(&[i64::MIN], |_| true), "32 [0]"),
-                case("the most", records_at(&[i64::MAX], |_| true), "32 [0]"),
+                case("within the hour", records_at(&[now, now + hour / 2], |_| true), "NONE"),
+                case("long ago", records_at(&[0, 1], |_| true), "NONE"),
+                case("none", records_at(&[-1, -1], |_| true), "NONE"),
+                case("negative", records_at(&[-2, -5], |_| true), "NONE"),
+                case("the least", records_at(&[i64::MIN], |_| true), "INVALID_TIMESTAMP [0]"),
+                case("the most", records_at(&[i64::MAX], |_| true), "INVALID_TIMESTAMP [0]"),
             ],
         ),
         (
             vec![("message.timestamp.before.max.ms", "60000")],
             vec![
-                case("now", records_at(&[now, now - 1000], |_| true), "0"),
-                case("two hours ago", records_at(&[now, now - 2 * hour, now], |_| true), "32 [1]"),
+                case("now", records_at(&[now, now - 1000], |_| true), "NONE"),
+                case(
+                    "two hours ago",
+                    records_at(&[now, now - 2 * hour, now], |_| true),
+                    "INVALID_TIMESTAMP [1]",
+                ),
                 case(
                     "lz4: two hours ago",
                     compressed(
@@ -359,9 +395,9 @@ fn rule_18_timestamps() {
                         Compression::Lz4,
                         0,
                     ),
-                    "32 [1, 3]",
+                    "INVALID_TIMESTAMP [1, 3]",
                 ),
-                case("none", records_at(&[-1, -1], |_| true), "0"),
+                case("none", records_at(&[-1, -1], |_| true), "NONE"),
             ],
         ),
     ] {
@@ -378,25 +414,26 @@ fn rule_18_timestamps_and_keys_of_compacted_topics() {
         (
             vec![("cleanup.policy", "compact"), ("message.timestamp.before.max.ms", "60000")],
             vec![
-                case("keys", records_at(&[now, now], |_| true), "0"),
-                case("no key", records_at(&[now, now, now], |at| at != 1), "87 [1]"),
-                case("no key in v7", records_at(&[now, now, now], |at| at != 1), "87").version(7),
+                case("keys", records_at(&[now, now], |_| true), "NONE"),
+                case("no key", records_at(&[now, now, now], |at| at != 1), "INVALID_RECORD [1]"),
+                case("no key in v7", records_at(&[now, now, now], |at| at != 1), "INVALID_RECORD")
+                    .version(7),
                 case(
                     "no keys, zstd",
                     compressed(&records_at(&[now, now, now], |_| false), Compression::Zstd, 0),
-                    "87 [0, 1, 2]",
+                    "INVALID_RECORD [0, 1, 2]",
                 ),
                 case(
                     "no key and a late one",
                     records_at(&[now, 0, now], |at| at == 1),
-                    "32 [0, 1, 2]",
+                    "INVALID_TIMESTAMP [0, 1, 2]",
                 ),
             ],
         ),
         (
             vec![("cleanup.policy", "compact,delete")],
             vec![
-                case("no key", records_at(&[now, now, now], |at| at != 1), "87 [1]"),
+                case("no key", records_at(&[now, now, now], |at| at != 1), "INVALID_RECORD [1]"),
                 case(
                     "empty keys",
                     {
@@ -404,7 +441,7 @@ fn rule_18_timestamps_and_keys_of_compacted_topics() {
                         b.push(now, Some(b""), None, &[]);
                         b.finish()
                     },
-                    "0",
+                    "NONE",
                 ),
             ],
         ),
@@ -439,9 +476,9 @@ fn rule_17_log_append_time() {
         &target,
         &topic,
         vec![
-            case("plain", good(), "0 +time"),
-            case("lz4", compressed(&good(), Compression::Lz4, 0), "0 +time"),
-            case("any timestamps", far, "0 +time"),
+            case("plain", good(), "NONE +time"),
+            case("lz4", compressed(&good(), Compression::Lz4, 0), "NONE +time"),
+            case("any timestamps", far, "NONE +time"),
         ],
     );
     // The newest batch shall have a time of its own.
@@ -450,9 +487,9 @@ fn rule_17_log_append_time() {
         &target,
         &topic,
         vec![
-            case("once", once.clone(), "0 +time"),
-            case("again", once.clone(), "0 @9 +time"),
-            case("the broker's time from a client", marked, "32 [0, 1, 2]"),
+            case("once", once.clone(), "NONE +time"),
+            case("again", once.clone(), "NONE @9 +time"),
+            case("the broker's time from a client", marked, "INVALID_TIMESTAMP [0, 1, 2]"),
         ],
     );
     for offset in [0, 3, 6] {
@@ -483,13 +520,13 @@ fn rule_17_log_append_time() {
 fn rule_17_create_time_repairs_the_largest_timestamp() {
     let target = Target::start();
     let topic = target.topic(&[]);
-    let lying = |bytes: &[u8]| reheaded(bytes, |header| header.max_timestamp = 5);
+    let with_wrong_timestamp = |bytes: &[u8]| reheaded(bytes, |header| header.max_timestamp = 5);
     check(
         &target,
         &topic,
         vec![
-            case("plain", lying(&good()), "0"),
-            case("gzip", lying(&compressed(&good(), Compression::Gzip, 1)), "0"),
+            case("plain", with_wrong_timestamp(&good()), "NONE"),
+            case("gzip", with_wrong_timestamp(&compressed(&good(), Compression::Gzip, 1)), "NONE"),
         ],
     );
     for offset in [0, 3] {
@@ -507,9 +544,9 @@ fn rule_19_sizes() {
         &target,
         &exact,
         vec![
-            case("exact", zeros(2000), "0"),
-            case("one more", zeros(2001), "10"),
-            case("smaller when compressed", compressed(&zeros(5000), Compression::Gzip, 6), "0"),
+            case("exact", zeros(2000), "NONE"),
+            case("one more", zeros(2001), "MESSAGE_TOO_LARGE"),
+            case("smaller when compressed", compressed(&zeros(5000), Compression::Gzip, 6), "NONE"),
             case(
                 "wrong crc and too large",
                 {
@@ -517,7 +554,7 @@ fn rule_19_sizes() {
                     b[17] ^= 1;
                     b
                 },
-                "10",
+                "MESSAGE_TOO_LARGE",
             ),
         ],
     );
@@ -527,15 +564,22 @@ fn rule_19_sizes() {
         &target,
         &opened,
         vec![
-            case("too large when opened", compressed(&zeros(5000), Compression::Gzip, 6), "10"),
-            case("small", compressed(&zeros(500), Compression::Gzip, 6), "0"),
+            case(
+                "too large when opened",
+                compressed(&zeros(5000), Compression::Gzip, 6),
+                "MESSAGE_TOO_LARGE",
+            ),
+            case("small", compressed(&zeros(500), Compression::Gzip, 6), "NONE"),
         ],
     );
     let squeezed = target.topic(&[("max.message.bytes", "2000"), ("compression.type", "gzip")]);
     check(
         &target,
         &squeezed,
-        vec![case("too large as sent", zeros(5000), "10"), case("small", zeros(500), "0")],
+        vec![
+            case("too large as sent", zeros(5000), "MESSAGE_TOO_LARGE"),
+            case("small", zeros(500), "NONE"),
+        ],
     );
     let segment = (1 << 20).to_string();
     let short = target.topic(&[("segment.bytes", &segment), ("max.message.bytes", "3000000")]);
@@ -543,9 +587,9 @@ fn rule_19_sizes() {
         &target,
         &short,
         vec![
-            case("larger than a segment", zeros(1_100_000), "18"),
-            case("a segment would hold it", zeros(1_000_000), "0"),
-            case("gzip", compressed(&zeros(1_100_000), Compression::Gzip, 6), "0"),
+            case("larger than a segment", zeros(1_100_000), "RECORD_LIST_TOO_LARGE"),
+            case("a segment would hold it", zeros(1_000_000), "NONE"),
+            case("gzip", compressed(&zeros(1_100_000), Compression::Gzip, 6), "NONE"),
         ],
     );
 }
@@ -576,7 +620,7 @@ fn rule_20_recompression() {
         for from in [Compression::None].into_iter().chain(CODECS) {
             let topic = target.topic(&[("compression.type", kind)]);
             let bytes = compressed(&plain, from, 1);
-            check(&target, &topic, vec![case(kind, bytes.clone(), "0")]);
+            check(&target, &topic, vec![case(kind, bytes.clone(), "NONE")]);
             let header = stored(&target, &topic, 0);
             let want = *sent.header();
             assert_eq!(header.attributes, codec, "{kind} from {from:?}");
@@ -601,7 +645,7 @@ fn rule_20_recompression() {
     }
     let topic =
         target.topic(&[("compression.type", "lz4"), ("message.timestamp.type", "LogAppendTime")]);
-    check(&target, &topic, vec![case("both", plain.clone(), "0 +time")]);
+    check(&target, &topic, vec![case("both", plain.clone(), "NONE +time")]);
     let header = stored(&target, &topic, 0);
     assert_eq!(header.attributes, 8 | 3);
     assert_eq!(header.base_timestamp, sent.header().base_timestamp);
@@ -610,18 +654,18 @@ fn rule_20_recompression() {
         ("compression.gzip.level", "9"),
         ("cleanup.policy", "compact"),
     ]);
-    check(&target, &topic, vec![case("no keys", good(), "87 [0, 1, 2]")]);
+    check(&target, &topic, vec![case("no keys", good(), "INVALID_RECORD [0, 1, 2]")]);
     // What is not idempotent has no sequence, before and after.
     let topic = target.topic(&[("compression.type", "zstd"), ("compression.zstd.level", "22")]);
     check(
         &target,
         &topic,
         vec![
-            case("plain", good(), "0"),
+            case("plain", good(), "NONE"),
             case(
                 "bad count",
                 reheaded(&good(), |h| (h.records_count, h.last_offset_delta) = (4, 3)),
-                "87",
+                "INVALID_RECORD",
             ),
         ],
     );
@@ -641,9 +685,9 @@ fn rule_20_bombs() {
         &target,
         &topic,
         vec![
-            case("gzip of 64 MiB", gzip(64), "0"),
-            case("gzip of 101 MiB", gzip(101), "10").but_kafka_says("0"),
-            case("a good one", good(), "0"),
+            case("gzip of 64 MiB", gzip(64), "NONE"),
+            case("gzip of 101 MiB", gzip(101), "MESSAGE_TOO_LARGE").but_kafka_says("NONE"),
+            case("a good one", good(), "NONE"),
         ],
     );
 }
@@ -654,16 +698,16 @@ fn rule_21_acks() {
     let topic = target.topic(&[]);
     let mut client = target.client();
     let asked = |client: &mut crate::common::Client, acks, topic: &Topic| {
-        client.produce_as(9, acks, topic, 0, good()).error_code.code()
+        client.produce_as(9, acks, topic, 0, good()).error_code
     };
     for acks in [2, -2, i16::MAX] {
-        assert_eq!(asked(&mut client, acks, &topic), 21, "acks {acks}");
+        assert_eq!(asked(&mut client, acks, &topic), InvalidRequiredAcks, "acks {acks}");
     }
-    assert_eq!(asked(&mut client, 1, &topic), 0);
+    assert_eq!(asked(&mut client, 1, &topic), ErrorCode::None);
     let strict = target.topic(&[("min.insync.replicas", "2")]);
     // It asks for no more replicas in sync than there are.
-    assert_eq!(asked(&mut client, -1, &strict), 0);
-    assert_eq!(asked(&mut client, 1, &strict), 0);
+    assert_eq!(asked(&mut client, -1, &strict), ErrorCode::None);
+    assert_eq!(asked(&mut client, 1, &strict), ErrorCode::None);
     // acks = 0 has no answer; an error ends the connection.
     client.send(&produce::API, 9, &produce_request(0, &topic, 0, good()));
     client.send(&produce::API, 9, &produce_request(0, &topic, 0, vec![1]));
@@ -682,31 +726,31 @@ fn rules_25_to_27_sequences() {
     let one = |epoch, sequence, count| numbered(id, epoch, sequence, count, Compression::None);
     let lz4 = |epoch, sequence, count| numbered(id, epoch, sequence, count, Compression::Lz4);
     let mut cases = vec![
-        case("rule 26: any first sequence", one(0, 5, 2), "0"),
-        case("next", lz4(0, 7, 1), "0"),
-        case("again", lz4(0, 7, 1), "0 @2 +time"),
-        case("again in other bytes", one(0, 7, 1), "0 @2 +time"),
-        case("again, but longer", one(0, 7, 2), "45"),
-        case("a gap", one(0, 9, 1), "45"),
-        case("before all that is known", one(0, 0, 1), "45"),
-        case("inside what is known", one(0, 6, 1), "45"),
+        case("rule 26: any first sequence", one(0, 5, 2), "NONE"),
+        case("next", lz4(0, 7, 1), "NONE"),
+        case("again", lz4(0, 7, 1), "NONE @2 +time"),
+        case("again in other bytes", one(0, 7, 1), "NONE @2 +time"),
+        case("again, but longer", one(0, 7, 2), "OUT_OF_ORDER_SEQUENCE_NUMBER"),
+        case("a gap", one(0, 9, 1), "OUT_OF_ORDER_SEQUENCE_NUMBER"),
+        case("before all that is known", one(0, 0, 1), "OUT_OF_ORDER_SEQUENCE_NUMBER"),
+        case("inside what is known", one(0, 6, 1), "OUT_OF_ORDER_SEQUENCE_NUMBER"),
     ];
     for sequence in 8..13 {
-        cases.push(case("rule 25: five more", one(0, sequence, 1), "0"));
+        cases.push(case("rule 25: five more", one(0, sequence, 1), "NONE"));
     }
     cases.extend([
-        case("the oldest of five", one(0, 8, 1), "0 @3 +time"),
-        case("older than five", one(0, 7, 1), "45"),
+        case("the oldest of five", one(0, 8, 1), "NONE @3 +time"),
+        case("older than five", one(0, 7, 1), "OUT_OF_ORDER_SEQUENCE_NUMBER"),
         case(
             "a bad batch with an old sequence",
             reheaded(&one(0, 8, 1), |h| h.max_timestamp = 1),
-            "0 @3 +time",
+            "NONE @3 +time",
         ),
-        case("a new epoch not from 0", one(1, 13, 1), "45"),
-        case("a new epoch", one(1, 0, 1), "0"),
-        case("the old epoch", one(0, 13, 1), "47"),
-        case("an epoch far ahead", one(100, 0, 1), "0"),
-        case("the last epoch", one(i16::MAX, 0, 1), "0"),
+        case("a new epoch not from 0", one(1, 13, 1), "OUT_OF_ORDER_SEQUENCE_NUMBER"),
+        case("a new epoch", one(1, 0, 1), "NONE"),
+        case("the old epoch", one(0, 13, 1), "INVALID_PRODUCER_EPOCH"),
+        case("an epoch far ahead", one(100, 0, 1), "NONE"),
+        case("the last epoch", one(i16::MAX, 0, 1), "NONE"),
     ]);
     check(&target, &topic, cases);
     let id = 7_000_301;
@@ -715,11 +759,11 @@ fn rules_25_to_27_sequences() {
         &target,
         &topic,
         vec![
-            case("rule 27: near the end", one(i32::MAX - 1, 1), "0"),
-            case("past the end inside a batch", one(i32::MAX, 3), "0"),
-            case("again", one(i32::MAX, 3), "0 @12 +time"),
-            case("after it", one(2, 1), "0"),
-            case("negative", one(-2, 1), "87"),
+            case("rule 27: near the end", one(i32::MAX - 1, 1), "NONE"),
+            case("past the end inside a batch", one(i32::MAX, 3), "NONE"),
+            case("again", one(i32::MAX, 3), "NONE @12 +time"),
+            case("after it", one(2, 1), "NONE"),
+            case("negative", one(-2, 1), "INVALID_RECORD"),
         ],
     );
     let id = 7_000_302;
@@ -728,9 +772,9 @@ fn rules_25_to_27_sequences() {
         &target,
         &topic,
         vec![
-            case("the last", one(i32::MAX, 1), "0"),
-            case("0 follows", one(0, 1), "0"),
-            case("again", one(i32::MAX, 1), "0 @16 +time"),
+            case("the last", one(i32::MAX, 1), "NONE"),
+            case("0 follows", one(0, 1), "NONE"),
+            case("again", one(i32::MAX, 1), "NONE @16 +time"),
         ],
     );
 }

@@ -251,13 +251,13 @@ fn rule_32_a_newer_producer_fences_the_older_and_aborts_its_transaction() {
         let topic = broker.client().create("t", 1);
         let mut zombie = init(&broker, "z");
         assert_eq!(zombie.produce(&broker, 12, &topic, 0, "v-lost"), ErrorCode::None);
-        let mut heir = init(&broker, "z");
-        assert!(heir.epoch > zombie.epoch && heir.producer_id == zombie.producer_id);
+        let mut successor = init(&broker, "z");
+        assert!(successor.epoch > zombie.epoch && successor.producer_id == zombie.producer_id);
         assert_eq!(settled(&broker, &topic, 0, 2).1, 1);
         assert_eq!(zombie.produce(&broker, 12, &topic, 0, "v"), ErrorCode::InvalidProducerEpoch);
         assert_eq!(zombie.end(&broker, 4, true), ErrorCode::ProducerFenced);
-        assert_eq!(heir.produce(&broker, 12, &topic, 0, "v-kept"), ErrorCode::None);
-        assert_eq!(heir.end(&broker, 5, true), ErrorCode::None);
+        assert_eq!(successor.produce(&broker, 12, &topic, 0, "v-kept"), ErrorCode::None);
+        assert_eq!(successor.end(&broker, 5, true), ErrorCode::None);
         let (seen, aborted) = settled(&broker, &topic, 0, 4);
         assert_eq!((seen, aborted), (vec!["v-lost".to_string(), "v-kept".to_string()], 1));
     }

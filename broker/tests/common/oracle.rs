@@ -106,10 +106,10 @@ impl Case {
     }
 }
 
-/// An answer in short: the code; `@offset` if the batch is not at `end`, the end of the log;
+/// An answer in short: the error's name; `@offset` if the batch is not at `end`, the log end;
 /// `+time` if it has a time; the records that were the reason.
 pub fn told(answer: &PartitionProduceResponse, end: i64) -> String {
-    let mut text = answer.error_code.code().to_string();
+    let mut text = answer.error_code.name().to_string();
     let expected = if answer.error_code == ErrorCode::None { end } else { -1 };
     if answer.base_offset != expected {
         text += &format!(" @{}", answer.base_offset);
