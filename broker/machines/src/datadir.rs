@@ -43,9 +43,9 @@ pub const RINGLOG_PROPERTIES: &str = "ringlog.properties";
 pub const PRODUCER_HISTORIES: &str = "ringlog.producers";
 /// The version of the directory's layout that this build reads and writes.
 pub const FORMAT_VERSION: i32 = 1;
-/// The lock's file: there is one as soon as someone looked at the directory.
+/// The lock file; it exists as soon as any process has inspected the directory.
 pub const LOCK: &str = ".lock";
-/// Where features of a new cluster stand.
+/// The file that holds a new cluster's feature levels.
 pub const BOOTSTRAP_CHECKPOINT: &str = "bootstrap.checkpoint";
 /// The metadata log's directory.
 pub const METADATA_DIR: &str = "__cluster_metadata-0";
@@ -78,7 +78,7 @@ pub enum Step {
     Rename(String, String),
 }
 
-/// What a directory is.
+/// The classification of a usable data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Nothing is there, or a formatting that did not end: carry out [`format_steps`].
@@ -87,7 +87,7 @@ pub enum Kind {
     Ours,
 }
 
-/// Why a directory is not taken. It was not touched.
+/// Why a directory was rejected. It has not been modified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// Apache Kafka formatted it.

@@ -27,7 +27,7 @@ const FLAGS: &[(&str, &str)] = &[
     ("node.id", "--node-id"),
 ];
 
-/// Settings that would promise what is not kept.
+/// Settings that are rejected, because ignoring them would mislead the operator.
 const DANGEROUS: &[&str] = &[
     "authorizer.class.name",
     "early.start.listeners",

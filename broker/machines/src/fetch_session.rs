@@ -22,8 +22,8 @@ use crate::slab::{Key, Slab};
 pub const SESSIONS_MAX: usize = 1000;
 /// Partitions of all sessions of one shard, about 200 bytes each.
 pub const PARTITIONS_MAX: usize = 1 << 18;
-/// A session that was not used for so long makes room for any other, milliseconds; one that is as
-/// old as this makes room for a larger one.
+/// A session idle for this long may be evicted for any new one, and a session this old for a larger
+/// one.
 pub const EVICT_AFTER_MS: i64 = 120_000;
 
 /// Asks for a new session.
@@ -31,7 +31,7 @@ pub const EPOCH_FIRST: i32 = 0;
 /// Ends a session, or does without one.
 pub const EPOCH_LAST: i32 = -1;
 
-/// What a partition's high watermark is taken for that was never told.
+/// The cached high watermark of a partition that no response has included yet.
 const NEVER_SENT: i64 = -1;
 
 /// How a topic is named.
@@ -43,7 +43,7 @@ pub enum Named {
     Id(Uuid),
 }
 
-/// What a reader wants of a partition.
+/// The consumer's fetch parameters for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wanted {
     /// The leader epoch that it believes in, -1 = none.
@@ -56,7 +56,7 @@ pub struct Wanted {
     pub bytes_max: usize,
 }
 
-/// What a partition has for the reader.
+/// The result of reading a partition for a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
     /// Whether there are records.
@@ -78,21 +78,21 @@ pub struct Entry {
     pub index: i32,
     /// What is wanted of it.
     pub wanted: Wanted,
-    /// The high watermark and the log start that were told last.
+    /// The high watermark and log start offset of the last response.
     told: (i64, i64),
     /// Its place in the order of answers.
     turn: u64,
 }
 
 impl Entry {
-    /// Whether the reader does not know this yet.
+    /// Whether the response must include this partition.
     pub fn has_news(&self, seen: &Seen) -> bool {
         let known = self.told == (seen.high_watermark, seen.log_start);
         seen.has_records || seen.is_told_always || !known
     }
 
-    /// Whether there is nothing to look at before the partition moves, once this is told. One with
-    /// records that the answer had no room for does not rest.
+    /// Whether the partition can become idle after this response. It cannot if it has records that
+    /// did not fit.
     pub fn may_rest(&self, seen: &Seen) -> bool {
         let is_behind = self.wanted.offset < seen.high_watermark;
         !seen.has_records && !seen.is_told_always && !is_behind
@@ -154,7 +154,7 @@ impl FetchSession {
         self.active.iter().filter_map(|&(_, place)| Some((place, self.entry(place)?)))
     }
 
-    /// A partition is wanted, new or otherwise than before.
+    /// Adds a partition, or updates its fetch parameters.
     fn put(&mut self, named: &Named, name: &Arc<TopicName>, index: i32, wanted: Wanted) {
         if !self.topics.contains_key(named) {
             let member = Member { name: Arc::clone(name), places: HashMap::new() };
@@ -201,20 +201,20 @@ impl FetchSession {
         }
     }
 
-    /// Nothing is to be told of that partition until it moves.
+    /// Marks a partition idle until it changes.
     pub fn rest(&mut self, place: u32) {
         if let Some(turn) = self.entry(place).map(|entry| entry.turn) {
             self.active.remove(&(turn, place));
         }
     }
 
-    /// The reader is told this. What has records, or an error that may have taken their place, goes
-    /// behind the others: all get their turn.
+    /// Records what the response says of a partition. A partition with records or an error moves to
+    /// the back of the order, so that none is starved.
     pub fn tell(&mut self, place: u32, seen: &Seen) {
         let Some(Some(entry)) = self.entries.get_mut(place as usize) else { return };
         entry.told = (seen.high_watermark, seen.log_start);
         if seen.is_told_always {
-            // Once the error is gone, that is news.
+            // Report the partition again when the error clears.
             entry.told.0 = NEVER_SENT;
         }
         if seen.has_records || seen.is_told_always {
@@ -248,7 +248,7 @@ impl Default for Sessions {
 pub type Asked = (Named, Arc<TopicName>, i32, Wanted);
 
 impl Sessions {
-    /// No sessions, of so many at most, with so many partitions together.
+    /// An empty cache with limits on sessions and on their total partitions.
     pub fn new(sessions_max: usize, partitions_max: usize) -> Sessions {
         let (table, by_id) = (Slab::default(), HashMap::new());
         Sessions { table, by_id, partitions: 0, sessions_max, partitions_max }
@@ -279,7 +279,7 @@ impl Sessions {
         by_id: bool,
         asked: Vec<Asked>,
     ) -> Option<Key> {
-        if !self.make_room(now_ms, asked.len()) || !self.make_place(now_ms, asked.len()) {
+        if !self.make_room(now_ms, asked.len()) || !self.free_slot(now_ms, asked.len()) {
             return None;
         }
         let id = loop {
@@ -311,7 +311,7 @@ impl Sessions {
         Some(key)
     }
 
-    /// Room for so many more partitions, at the cost of sessions that nobody has used for a while.
+    /// Evicts idle sessions to make room for more partitions.
     fn make_room(&mut self, now_ms: i64, size: usize) -> bool {
         while self.partitions + size > self.partitions_max {
             match self.stale(now_ms) {
@@ -329,9 +329,9 @@ impl Sessions {
         (now_ms - session.used_ms > EVICT_AFTER_MS).then_some(key)
     }
 
-    /// Kafka's rule: one that nobody has used for a while goes first, then one that has had its
-    /// time and is smaller than the newcomer.
-    fn make_place(&mut self, now_ms: i64, size: usize) -> bool {
+    /// Frees a slot by Kafka's rule: evict an idle session, or else an old one that is smaller than
+    /// the new one.
+    fn free_slot(&mut self, now_ms: i64, size: usize) -> bool {
         if self.table.len() < self.sessions_max {
             return true;
         }
@@ -376,8 +376,8 @@ impl Sessions {
         Ok(key)
     }
 
-    /// The session goes on: these partitions are wanted, those are not any more. False when it has
-    /// none left, or more than there is room for: then it is over.
+    /// Applies an incremental fetch's added and forgotten partitions. Returns false and closes the
+    /// session if it becomes empty or too large.
     pub fn go_on(
         &mut self,
         key: Key,
@@ -404,7 +404,7 @@ impl Sessions {
         true
     }
 
-    /// A partition of a session has moved; says which fetch waits for that.
+    /// Marks a changed partition active, and returns the fetch that waits on the session.
     pub fn activate(&mut self, key: Key, place: u32) -> Option<Key> {
         let session = self.table.get_mut(key)?;
         session.activate(place);

@@ -58,7 +58,7 @@ pub struct TopicRules {
 }
 
 impl Default for TopicRules {
-    /// No limit that a record could meet: for logs of our own.
+    /// No limits; used for internal logs.
     fn default() -> TopicRules {
         TopicRules {
             message_bytes_max: usize::MAX,
@@ -74,7 +74,7 @@ impl Default for TopicRules {
     }
 }
 
-/// One topic's settings, as they hold.
+/// One topic's effective settings.
 struct Values<'a> {
     sources: ConfigSources<'a>,
     topic: &'a str,
@@ -108,8 +108,8 @@ impl Values<'_> {
         self.text("cleanup.policy").split(',').any(|part| trim(part) == "compact")
     }
 
-    /// What the topic asks for by our name or by Kafka's: whoever lets so many messages be flushed
-    /// together has none acknowledged before.
+    /// The durability that the topic requests, through Ringlog's setting or Kafka's
+    /// `flush.messages`.
     fn own_durability(&self) -> Durability {
         match self.number(FLUSH_MESSAGES) {
             i64::MAX => durability_of(&self.text(topic_config::DURABILITY)),
@@ -117,14 +117,14 @@ impl Values<'_> {
         }
     }
 
-    /// Coordinators' logs last as long as the most durable topic's: what a commit has acknowledged
-    /// is lost with the commit.
+    /// The effective durability. A coordinator's log is as durable as the most durable topic,
+    /// because losing a commit would lose the data that it acknowledged.
     fn durability(&self) -> Durability {
         let own = self.own_durability();
         if Kind::of_topic(self.topic).is_none() {
             return own;
         }
-        // A name that no topic has: what the others have without a setting of their own.
+        // A name that no topic has yields the default durability.
         let own = own.max(Values { topic: "", ..*self }.own_durability());
         let image = self.sources.image;
         let asks_for_flushes =

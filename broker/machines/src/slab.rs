@@ -1,6 +1,6 @@
 //! A slab with generational keys: a stale key never matches a later value in the same slot.
 
-/// Names a thing in a [`Slab`]: its place in the low half, the place's generation in the high half.
+/// Identifies a value in a [`Slab`]: the slot in the low half, its generation in the high half.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key(u64);
 
@@ -15,7 +15,7 @@ impl Key {
         Key(number)
     }
 
-    /// Its place, which later things may take again.
+    /// The slot's index, which later values may reuse.
     pub fn place(self) -> usize {
         (self.0 & 0xffff_ffff) as usize
     }
@@ -43,7 +43,7 @@ impl<T> Slab<T> {
         }
     }
 
-    /// Puts `value` in and names it.
+    /// Inserts `value` and returns its key.
     pub fn insert(&mut self, value: T) -> Key {
         let place = self.free.pop().unwrap_or_else(|| {
             self.entries.push((0, None));
@@ -54,19 +54,19 @@ impl<T> Slab<T> {
         Key(u64::from(entry.0) << 32 | u64::from(place))
     }
 
-    /// The thing named `key`, if it is still there.
+    /// The value for `key`, unless it was removed.
     pub fn get(&self, key: Key) -> Option<&T> {
         let (generation, value) = self.entries.get(key.place())?;
         value.as_ref().filter(|_| u64::from(*generation) == key.0 >> 32)
     }
 
-    /// The thing named `key`, if it is still there.
+    /// Mutable access to the value for `key`, unless it was removed.
     pub fn get_mut(&mut self, key: Key) -> Option<&mut T> {
         let (generation, value) = self.entries.get_mut(key.place())?;
         value.as_mut().filter(|_| u64::from(*generation) == key.0 >> 32)
     }
 
-    /// Takes the thing named `key` out; its key never names anything again.
+    /// Removes the value for `key`, which becomes invalid.
     pub fn remove(&mut self, key: Key) -> Option<T> {
         self.get(key)?;
         let entry = &mut self.entries[key.place()];
@@ -75,17 +75,17 @@ impl<T> Slab<T> {
         entry.1.take()
     }
 
-    /// How many things are in.
+    /// The number of values.
     pub fn len(&self) -> usize {
         self.entries.len() - self.free.len()
     }
 
-    /// Whether nothing is in.
+    /// Whether there are no values.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The names of all that is in.
+    /// The keys of all values.
     pub fn keys(&self) -> impl Iterator<Item = Key> + '_ {
         self.entries
             .iter()

@@ -56,7 +56,7 @@ impl From<(ErrorCode, &'static str)> for Refusal {
     }
 }
 
-/// Under which circumstances a batch is looked at.
+/// The context in which a batch is validated.
 #[derive(Clone, Copy, Debug)]
 pub struct Around<'a> {
     /// What its topic demands.
@@ -81,7 +81,7 @@ pub fn check<'a>(
     let batch = only_batch(records.unwrap_or_default(), around.produce_version)?;
     check_header(&batch, around.rules)?;
     batch.verify_crc().map_err(refuse)?;
-    check_promises(batch.header())?;
+    check_header_fields(batch.header())?;
     let compression = batch.header().compression().map_err(refuse)?;
     match around.rules.recompress {
         Recompress::To(to, level) if to != compression => {
@@ -151,8 +151,8 @@ fn check_header(batch: &Batch<'_>, rules: &TopicRules) -> Result<(), Refusal> {
     Err(refusal.into())
 }
 
-/// What the header says of the records and their producer.
-fn check_promises(header: &BatchHeader) -> Result<(), Refusal> {
+/// Validates the header's record and producer fields.
+fn check_header_fields(header: &BatchHeader) -> Result<(), Refusal> {
     use ErrorCode::InvalidRecord;
     let count = header.records_count;
     let is_idempotent = header.producer_id >= 0;
@@ -249,7 +249,7 @@ fn find_problems(
     let records_max = around.problems_max.min(RECORD_PROBLEMS_MAX);
     let note = |seen: &Seen| {
         if let Some(problem) = problem_of(seen, is_ours, around) {
-            // One timestamp among the reasons makes it the reason.
+            // A timestamp error takes precedence over other errors.
             if code != Some(ErrorCode::InvalidTimestamp) {
                 code = Some(problem.code());
             }
@@ -281,7 +281,7 @@ fn is_marked(header: &BatchHeader, rules: &TopicRules) -> bool {
     rules.timestamp_type == ours && header.timestamp_type() == ours
 }
 
-/// What is wrong with a record; the words are made only for those that are named.
+/// A record's defect. Its message is built only if the response lists the record.
 enum Problem {
     NoKey,
     Marked,
@@ -316,7 +316,7 @@ fn problem_of(seen: &Seen, is_ours: bool, around: Around<'_>) -> Option<Problem>
         return Some(Problem::Marked);
     }
     let limits = rules.timestamp_type == TimestampType::CreateTime;
-    if !limits || seen.timestamp == NO_TIMESTAMP || is_timely(seen.timestamp, around) {
+    if !limits || seen.timestamp == NO_TIMESTAMP || is_timestamp_in_range(seen.timestamp, around) {
         return None;
     }
     let (timestamp, low) = (seen.timestamp, now_ms.saturating_sub(rules.timestamp_before_max_ms));
@@ -325,16 +325,16 @@ fn problem_of(seen: &Seen, is_ours: bool, around: Around<'_>) -> Option<Problem>
 }
 
 /// Differences wrap, as Kafka's do.
-fn is_timely(timestamp: i64, around: Around<'_>) -> bool {
+fn is_timestamp_in_range(timestamp: i64, around: Around<'_>) -> bool {
     let age = around.now_ms.wrapping_sub(timestamp);
     age <= around.rules.timestamp_before_max_ms
         && age.wrapping_neg() <= around.rules.timestamp_after_max_ms
 }
 
-/// With records that are not opened, the header's word for their times is taken.
+/// Checks the header's timestamps, for a batch whose records are not decompressed.
 fn check_stated_timestamps(header: &BatchHeader, around: Around<'_>) -> Result<(), Refusal> {
     let limits = around.rules.timestamp_type == TimestampType::CreateTime;
-    let is_off = |timestamp| timestamp != NO_TIMESTAMP && !is_timely(timestamp, around);
+    let is_off = |timestamp| timestamp != NO_TIMESTAMP && !is_timestamp_in_range(timestamp, around);
     if limits && (is_off(header.max_timestamp) || is_off(header.base_timestamp)) {
         let why = "The batch's timestamps are outside the topic's range.";
         return Err((ErrorCode::InvalidTimestamp, why).into());
@@ -353,8 +353,8 @@ fn refuse(error: BatchError) -> Refusal {
             (ErrorCode::CorruptMessage, "The batch's length contradicts the request's.")
         }
         BatchError::Magic(_) => (ErrorCode::InvalidRecord, "Expected a record batch of magic 2."),
-        // The CRC was right: a client that sends it again sends the same. CORRUPT_MESSAGE would be
-        // tried again until the client gives up.
+        // The CRC was valid, so a retry would send the same bytes. Avoid CORRUPT_MESSAGE, which
+        // clients retry.
         BatchError::Corrupt(_) => (ErrorCode::InvalidRecord, "The records cannot be opened."),
         BatchError::Inflated { .. } => {
             (ErrorCode::MessageTooLarge, "A request's records may open to 100 MiB.")

@@ -28,15 +28,15 @@ impl Clock {
         (self.now_ms - earlier.now_ms) - (self.wall_ms - earlier.wall_ms) >= STEP_MS_MIN
     }
 
-    /// A moment of the steady clock as the wall clock has it. 0 and less mean that there is none.
+    /// Converts a steady-clock time to wall-clock time. Values of 0 and below mean "not set".
     fn to_wall(self, time_ms: &mut i64) {
         if *time_ms > 0 {
             *time_ms = time_ms.saturating_add(self.wall_ms - self.now_ms);
         }
     }
 
-    /// The reverse, for something that has happened: what seems to come from the future was written
-    /// by a process whose clock was wrong, and has happened just now.
+    /// Converts the wall-clock time of a past event to the steady clock. A time in the future came
+    /// from a process with a wrong clock, and is treated as now.
     fn of_past(self, time_ms: &mut i64) {
         self.of_wall(time_ms);
         *time_ms = (*time_ms).min(self.now_ms);
@@ -44,12 +44,12 @@ impl Clock {
 
     fn of_wall(self, time_ms: &mut i64) {
         if *time_ms > 0 {
-            // A moment before the steady clock began stays one.
+            // A time before the steady clock's origin must not turn into "not set".
             *time_ms = time_ms.saturating_sub(self.wall_ms - self.now_ms).max(1);
         }
     }
 
-    /// Decided records on their way into the log, and answers on their way to clients.
+    /// Converts the timestamps of outgoing group records to wall-clock time.
     pub fn stamp_groups(self, output: &mut group::Output) {
         for record in &mut output.records {
             let (past, future) = times_of_group(record);
@@ -57,7 +57,7 @@ impl Clock {
         }
     }
 
-    /// A record of the log on its way into the machine.
+    /// Converts the timestamps of a replayed group record to the steady clock.
     pub fn read_group(self, record: &mut GroupRecord) {
         let (past, future) = times_of_group(record);
         past.into_iter().for_each(|time_ms| self.of_past(time_ms));
@@ -84,7 +84,7 @@ impl Clock {
     }
 }
 
-/// When what a record says has happened, and when it ends.
+/// A record's event time and its expiration time.
 fn times_of_group(record: &mut GroupRecord) -> (Option<&mut i64>, Option<&mut i64>) {
     match record {
         GroupRecord::OffsetCommit { value: Some(value), .. }

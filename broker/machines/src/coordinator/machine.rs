@@ -10,25 +10,25 @@ use crate::defaults::BrokerDefaults;
 use crate::group::{self, Groups};
 use crate::txn::{self, Transactions};
 
-/// A question to a coordinator, complete but for who is answered.
+/// A request to a coordinator, which becomes an event once it has a [`Ticket`].
 pub enum Ask {
-    /// To one of groups.
+    /// For a group coordinator.
     Group(Box<dyn FnOnce(Ticket) -> group::Event + Send>),
-    /// To one of transactions.
+    /// For a transaction coordinator.
     Transaction(Box<dyn FnOnce(Ticket) -> txn::Event + Send>),
 }
 
-/// Something that happens to a coordinator.
+/// An input to a coordinator.
 #[derive(Debug)]
 pub enum Event {
-    /// To one of groups.
+    /// For a group coordinator.
     Group(group::Event),
-    /// To one of transactions.
+    /// For a transaction coordinator.
     Transaction(txn::Event),
 }
 
 impl Ask {
-    /// The question of the one with that ticket.
+    /// The event whose response will carry `ticket`.
     pub fn event(self, ticket: Ticket) -> Event {
         match self {
             Ask::Group(event) => Event::Group(event(ticket)),
@@ -55,7 +55,7 @@ impl Answer {
         }
     }
 
-    /// The answer of a coordinator of groups, which was asked.
+    /// Unwraps the response of a group coordinator.
     pub fn into_group(self) -> group::Response {
         match self {
             Answer::Group(response) => response,
@@ -63,7 +63,7 @@ impl Answer {
         }
     }
 
-    /// The answer of a coordinator of transactions, which was asked.
+    /// Unwraps the response of a transaction coordinator.
     pub fn into_transaction(self) -> txn::Response {
         match self {
             Answer::Transaction(response) => response,
@@ -72,7 +72,7 @@ impl Answer {
     }
 }
 
-/// What the world looks like to a coordinator at one moment.
+/// A coordinator's environment for one step: the time, the topics and the sources of ids.
 pub struct Around<'a> {
     /// What time it is.
     pub clock: Clock,
@@ -80,7 +80,7 @@ pub struct Around<'a> {
     pub topics: ImageView<'a>,
     /// Random ids.
     pub new_uuid: &'a mut dyn FnMut() -> Uuid,
-    /// Producer ids that nobody has; `None`: none are at hand now.
+    /// Allocates a producer id; `None` if none is available yet.
     pub next_producer_id: &'a mut dyn FnMut() -> Option<i64>,
 }
 
@@ -91,7 +91,7 @@ pub enum Command {
     Reply {
         /// The request to answer.
         to: Ticket,
-        /// With what.
+        /// The response.
         answer: Answer,
     },
     /// Markers go to the partitions of a transaction.
@@ -132,7 +132,7 @@ pub struct Decision {
 #[derive(Debug)]
 pub struct Machine {
     state: State,
-    /// As of the last event, or of the beginning.
+    /// The time of the last event, or of creation.
     clock: Clock,
 }
 
@@ -145,7 +145,7 @@ enum State {
 }
 
 impl Machine {
-    /// One that knows nothing yet.
+    /// An empty coordinator, ready to replay its log.
     pub fn new(kind: Kind, defaults: &BrokerDefaults, clock: Clock) -> Machine {
         let state = match kind {
             Kind::Groups => State::Groups(Box::new(Groups::new(group_config(defaults)))),
@@ -173,7 +173,7 @@ impl Machine {
         }
     }
 
-    /// From now on it may take so many. What it has already it keeps.
+    /// Sets the memory limit. Existing state is kept even if it exceeds the limit.
     pub fn limit_bytes(&mut self, bytes_max: usize) {
         match &mut self.state {
             State::Groups(groups) => groups.limit_bytes(bytes_max),
@@ -181,7 +181,7 @@ impl Machine {
         }
     }
 
-    /// Its log is read: it serves from now on, in the partition's leader epoch.
+    /// Ends the replay and starts serving in the partition's leader epoch.
     pub fn loaded(&mut self, around: Around<'_>, leader_epoch: i32) -> Decision {
         self.clock = around.clock;
         let now_ms = self.clock.now_ms;
@@ -193,7 +193,7 @@ impl Machine {
         }
     }
 
-    /// Something happens.
+    /// Handles one event.
     pub fn step(&mut self, event: Event, around: Around<'_>) -> Decision {
         let Around { clock, topics, new_uuid, next_producer_id } = around;
         self.clock = clock;
@@ -208,7 +208,7 @@ impl Machine {
         }
     }
 
-    /// What is due.
+    /// Handles expired timers.
     pub fn timer(&mut self, around: Around<'_>) -> Decision {
         let Around { clock, topics, next_producer_id, .. } = around;
         self.clock = clock;
@@ -232,7 +232,7 @@ impl Machine {
 /// Whether a coordinator of that kind can read a record.
 ///
 /// # Errors
-/// Why not.
+/// The reason why the record is unreadable.
 pub(super) fn check(kind: Kind, key: &[u8], value: Option<&[u8]>) -> Result<Read, String> {
     match kind {
         Kind::Groups => group_record(key, value).map(|(_, read)| read),

@@ -27,7 +27,7 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// Where transactions are kept.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// Bytes of memory that what is told of one id, or of all ids of one request, may take.
+/// The memory limit, in bytes, of the response for one id or for all ids of one request.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// What a coordinator coordinates.
@@ -54,7 +54,7 @@ impl Kind {
     }
 }
 
-/// Someone who waits for a coordinator's answer; answered exactly once.
+/// Identifies a request that waits for a coordinator; each is answered exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
@@ -130,7 +130,7 @@ pub fn partition_of(id: &str, partitions: i32) -> i32 {
     let hash = id
         .encode_utf16()
         .fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-    // Java's smallest number has no positive twin: it counts as 0.
+    // `i32::MIN` has no absolute value; Kafka maps it to 0.
     hash.checked_abs().unwrap_or(0) % partitions
 }
 

@@ -13,7 +13,7 @@ use ringlog_wire::batch::{Batch, BatchError, Codecs, Compression, INFLATED_BYTES
 /// How many unreadable records are reported individually for each replayed range of a log.
 const REPORTED_MAX: usize = 8;
 
-/// What a record is that could be read.
+/// The outcome of replaying a readable record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Read {
     /// A record type that this build supports.
@@ -41,7 +41,7 @@ pub trait Replayed {
     fn marker(&mut self, producer_id: i64, committed: bool, offset: i64);
 }
 
-/// A stretch of a log that was read.
+/// The result of replaying a range of a log.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Replay {
     /// The offset at which its whole batches end.
@@ -319,7 +319,7 @@ mod tests {
         assert_eq!((taken, done.next), (vec![0, 5], 6), "{done:?}");
     }
 
-    /// What is written again is what the coordinator believes, and what it does not know.
+    /// A rewritten log holds the coordinator's state and the records of unknown types.
     #[test]
     fn a_log_that_is_written_again_says_what_was_taken() {
         let (key, value) = commit(7);

@@ -6,7 +6,7 @@ use crate::group::assignor::Assignor;
 use crate::group::consumer::{ConsumerGroupConfig, MigrationPolicy};
 use crate::txn::TxnConfig;
 
-/// What groups live by.
+/// The group coordinator's settings.
 pub fn group_config(defaults: &BrokerDefaults) -> GroupConfig {
     let int = |name| i32::try_from(defaults.number(name)).unwrap_or(i32::MAX);
     let size = |name| usize::try_from(defaults.number(name)).unwrap_or(0);
@@ -23,7 +23,7 @@ pub fn group_config(defaults: &BrokerDefaults) -> GroupConfig {
     }
 }
 
-/// What consumer groups live by, unless they have settings of their own.
+/// The default settings of consumer groups, which a group may override.
 fn consumer_config(defaults: &BrokerDefaults) -> ConsumerGroupConfig {
     let int = |name| i32::try_from(defaults.number(name)).unwrap_or(i32::MAX);
     let size = |name| usize::try_from(defaults.number(name)).unwrap_or(0);
@@ -43,7 +43,7 @@ fn consumer_config(defaults: &BrokerDefaults) -> ConsumerGroupConfig {
     }
 }
 
-/// What transactions live by.
+/// The transaction coordinator's settings.
 pub fn transaction_config(defaults: &BrokerDefaults) -> TxnConfig {
     let int = |name| i32::try_from(defaults.number(name)).unwrap_or(i32::MAX);
     TxnConfig {

@@ -48,7 +48,7 @@ pub struct OwnedFiles {
     pub quorum_state: Option<Vec<u8>>,
 }
 
-/// What the root says.
+/// The parsed contents of the files at the root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Root {
     /// The cluster's id.
@@ -65,7 +65,7 @@ pub struct Root {
     pub high_watermarks: OffsetCheckpoint,
     /// The last epoch and leader this node knew.
     pub quorum_state: Option<QuorumState>,
-    /// To be carried out before any log is opened: the marker goes.
+    /// Steps to run before any log is opened; they remove the clean-shutdown marker.
     pub steps: Vec<Step>,
     /// What was malformed and is treated as absent.
     pub warnings: Vec<String>,

@@ -20,7 +20,7 @@ pub const STRAY_SUFFIX: &str = "-stray";
 /// Longest name of a directory.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Where a partition stands.
+/// A partition's offsets, as written to the checkpoint files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionEnd {
     /// The topic's name.
@@ -46,7 +46,7 @@ impl PartitionEnd {
             high_watermark: hint.high_watermark,
             flushed: hint.recovery_point,
             log_start: hint.log_start,
-            // Where its segments begin was not seen: the log's start is said in any case.
+            // The first segment is unknown, so always record the log start offset.
             first_segment: 0,
         }
     }

@@ -47,7 +47,7 @@ impl Groups {
         }
     }
 
-    /// A group and its offsets go, if nobody is in it.
+    /// Deletes an empty group and its offsets.
     pub(super) fn delete(&mut self, group_id: String, out: &mut Output) -> DeletableGroupResult {
         let checked = match self.groups.get(group_id.as_str()) {
             Some(group) => group.any().check_delete(),
@@ -79,7 +79,7 @@ impl Groups {
         let group = group.unwrap_or_default();
         let all = keys.len() + group.len();
         let ends: Vec<_> = ends.chain(group).map_while(&mut take).collect();
-        // What does not fit into one batch goes when the client asks again, as it does.
+        // Offsets that do not fit into one batch are deleted when the client retries.
         let complete = ends.len() == all;
         self.decide(ends, out);
         told(if complete { ErrorCode::None } else { ErrorCode::CoordinatorNotAvailable })

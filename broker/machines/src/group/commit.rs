@@ -20,7 +20,7 @@ use crate::coordinator::{Ticket, TopicsView};
 
 /// From this version topics are named by their ids.
 const COMMIT_VERSION_TOPIC_IDS: i16 = 10;
-/// From this version a group that is not there is called so.
+/// From this version on, an unknown group gives GROUP_ID_NOT_FOUND.
 const COMMIT_VERSION_GROUP_NOT_FOUND: i16 = 9;
 /// From this version topics are named by their ids, in transactions.
 const TXN_VERSION_TOPIC_IDS: i16 = 6;
@@ -32,7 +32,7 @@ const GROUP_BYTES: usize = 2_048;
 const GROUP_COPIES: usize = 6;
 
 /// One partition's commit, of either request.
-struct Asked {
+struct PartitionCommit {
     partition: i32,
     offset: i64,
     leader_epoch: i32,
@@ -40,20 +40,20 @@ struct Asked {
 }
 
 /// One topic's commits, of either request.
-struct AskedTopic {
+struct TopicCommit {
     name: String,
     id: Uuid,
     /// The id that it has, whether the request says it or not.
     known_id: Uuid,
     by_id: bool,
-    partitions: Vec<Asked>,
+    partitions: Vec<PartitionCommit>,
 }
 
-/// What one topic is told: name, id, and a code per partition.
-type Told = (String, Uuid, Vec<(i32, ErrorCode)>);
+/// One topic of a response: name, id, and an error code per partition.
+type TopicResult = (String, Uuid, Vec<(i32, ErrorCode)>);
 
-/// What a commit is about, beside its topics.
-struct Frame<'a> {
+/// The fields of a commit request other than its topics.
+struct CommitContext<'a> {
     now_ms: i64,
     group_id: &'a str,
     expire_ms: i64,
@@ -70,7 +70,7 @@ impl Groups {
         out: &mut Output,
     ) {
         let by_id = version >= COMMIT_VERSION_TOPIC_IDS;
-        let asked = request.topics.into_iter().map(|topic| AskedTopic {
+        let asked = request.topics.into_iter().map(|topic| TopicCommit {
             name: topic.name,
             id: topic.topic_id,
             known_id: Uuid::ZERO,
@@ -78,7 +78,7 @@ impl Groups {
             partitions: topic
                 .partitions
                 .into_iter()
-                .map(|p| Asked {
+                .map(|p| PartitionCommit {
                     partition: p.partition_index,
                     offset: p.committed_offset,
                     leader_epoch: p.committed_leader_epoch,
@@ -87,7 +87,7 @@ impl Groups {
                 .collect(),
         });
         let retention_ms = request.retention_time_ms;
-        let frame = Frame {
+        let context = CommitContext {
             now_ms,
             group_id: &request.group_id,
             expire_ms: if retention_ms == -1 { -1 } else { now_ms.saturating_add(retention_ms) },
@@ -99,8 +99,8 @@ impl Groups {
                 version,
             },
         };
-        let told = self.commit_topics(&frame, asked.collect(), topics, out);
-        let tell = |(name, topic_id, partitions): Told| OffsetCommitResponseTopic {
+        let responses = self.commit_topics(&context, asked.collect(), topics, out);
+        let tell = |(name, topic_id, partitions): TopicResult| OffsetCommitResponseTopic {
             name,
             topic_id,
             partitions: partitions
@@ -111,7 +111,7 @@ impl Groups {
                 })
                 .collect(),
         };
-        let topics = told.into_iter().map(tell).collect();
+        let topics = responses.into_iter().map(tell).collect();
         out.reply(to, Response::Commit(OffsetCommitResponse { topics, ..Default::default() }));
     }
 
@@ -124,7 +124,7 @@ impl Groups {
         out: &mut Output,
     ) {
         let by_id = version >= TXN_VERSION_TOPIC_IDS;
-        let asked = request.topics.into_iter().map(|topic| AskedTopic {
+        let asked = request.topics.into_iter().map(|topic| TopicCommit {
             name: topic.name,
             id: topic.topic_id,
             known_id: Uuid::ZERO,
@@ -132,7 +132,7 @@ impl Groups {
             partitions: topic
                 .partitions
                 .into_iter()
-                .map(|p| Asked {
+                .map(|p| PartitionCommit {
                     partition: p.partition_index,
                     offset: p.committed_offset,
                     leader_epoch: p.committed_leader_epoch,
@@ -140,7 +140,7 @@ impl Groups {
                 })
                 .collect(),
         });
-        let frame = Frame {
+        let context = CommitContext {
             now_ms,
             group_id: &request.group_id,
             expire_ms: -1,
@@ -153,11 +153,11 @@ impl Groups {
             },
         };
         out.transactional = Some((request.producer_id, request.producer_epoch));
-        let told = self.commit_topics(&frame, asked.collect(), topics, out);
+        let responses = self.commit_topics(&context, asked.collect(), topics, out);
         if out.records.is_empty() {
             out.transactional = None;
         }
-        let tell = |(name, topic_id, partitions): Told| TxnOffsetCommitResponseTopic {
+        let tell = |(name, topic_id, partitions): TopicResult| TxnOffsetCommitResponseTopic {
             name,
             topic_id,
             partitions: partitions
@@ -168,34 +168,34 @@ impl Groups {
                 })
                 .collect(),
         };
-        let topics = told.into_iter().map(tell).collect();
+        let topics = responses.into_iter().map(tell).collect();
         let response = TxnOffsetCommitResponse { topics, ..Default::default() };
         out.reply(to, Response::TxnCommit(response));
     }
 
-    /// Commits what may be committed, and says what of it was: as Kafka, topics with a partition
-    /// that is not there come first.
+    /// Commits the valid partitions and returns all results. As in Kafka, topics with an unknown
+    /// partition come first.
     fn commit_topics(
         &mut self,
-        frame: &Frame,
-        mut asked: Vec<AskedTopic>,
+        context: &CommitContext,
+        mut asked: Vec<TopicCommit>,
         topics: &dyn TopicsView,
         out: &mut Output,
-    ) -> Vec<Told> {
-        let mut told = Vec::new();
-        if frame.who.transactional && frame.group_id.is_empty() {
-            refuse(&mut told, asked, ErrorCode::InvalidGroupId);
-            return told;
+    ) -> Vec<TopicResult> {
+        let mut responses = Vec::new();
+        if context.who.transactional && context.group_id.is_empty() {
+            refuse(&mut responses, asked, ErrorCode::InvalidGroupId);
+            return responses;
         }
-        asked.retain_mut(|topic| keep_known(topic, topics, &mut told));
+        asked.retain_mut(|topic| keep_known(topic, topics, &mut responses));
         if asked.is_empty() {
-            return told;
+            return responses;
         }
-        if let Err(error) = self.check_committer(frame) {
-            refuse(&mut told, asked, error);
-            return told;
+        if let Err(error) = self.check_committer(context) {
+            refuse(&mut responses, asked, error);
+            return responses;
         }
-        self.committed_by(frame, out);
+        self.committed_by(context, out);
         let mut results = Vec::with_capacity(asked.len());
         let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let (mut group_bytes, mut bytes) = (0, 0);
@@ -209,7 +209,7 @@ impl Groups {
                     codes.push((at, ErrorCode::UnknownServerError));
                     continue;
                 }
-                let made = self.make_commit(frame, &topic, partition, &mut group_bytes);
+                let made = self.make_commit(context, &topic, partition, &mut group_bytes);
                 codes.push((at, made.as_ref().err().copied().unwrap_or(ErrorCode::None)));
                 bytes += made.as_ref().map_or(0, records::bytes);
                 out.records.extend(made.ok());
@@ -217,21 +217,21 @@ impl Groups {
             results.push((topic.name, topic.id, codes));
         }
         if bytes > room {
-            // As where Kafka's log refuses the batch.
+            // Fail as Kafka does when its log rejects the batch.
             out.records.clear();
             let codes = results.iter_mut().flat_map(|(_, _, codes)| codes);
             codes.for_each(|(_, code)| *code = ErrorCode::UnknownServerError);
         }
         let made = std::mem::take(&mut out.records);
         self.decide(made, out);
-        merge(&mut told, results);
-        told
+        merge(&mut responses, results);
+        responses
     }
 
-    fn check_committer(&self, frame: &Frame) -> Result<(), ErrorCode> {
-        let Some(group) = self.groups.get(frame.group_id) else {
+    fn check_committer(&self, context: &CommitContext) -> Result<(), ErrorCode> {
+        let Some(group) = self.groups.get(context.group_id) else {
             // A client that is not a member may commit to a group that only stores offsets.
-            return match frame.who {
+            return match context.who {
                 Committer { generation: ..0, .. } => Ok(()),
                 Committer { transactional: false, version, .. }
                     if version >= COMMIT_VERSION_GROUP_NOT_FOUND =>
@@ -241,26 +241,26 @@ impl Groups {
                 _ => Err(ErrorCode::IllegalGeneration),
             };
         };
-        group.any().check_commit(frame.who).map_err(|error| told_to(frame.who, error))
+        group.any().check_commit(context.who).map_err(|error| error_for_client(context.who, error))
     }
 
-    fn committed_by(&mut self, frame: &Frame, out: &mut Output) {
-        if frame.who.transactional {
+    fn committed_by(&mut self, context: &CommitContext, out: &mut Output) {
+        if context.who.transactional {
             return;
         }
         let Groups { config, timers, groups, .. } = self;
-        if let Some(Group::Classic(group)) = groups.get(frame.group_id) {
-            let mut turn = classic::Turn { now_ms: frame.now_ms, config, timers, out };
-            group.committed(&mut turn, frame.who.member_id);
+        if let Some(Group::Classic(group)) = groups.get(context.group_id) {
+            let mut turn = classic::Turn { now_ms: context.now_ms, config, timers, out };
+            group.committed(&mut turn, context.who.member_id);
         }
     }
 
     /// The record of one partition's commit. What is new needs room in memory.
     fn make_commit(
         &self,
-        frame: &Frame,
-        topic: &AskedTopic,
-        asked: Asked,
+        context: &CommitContext,
+        topic: &TopicCommit,
+        asked: PartitionCommit,
         added: &mut usize,
     ) -> Result<GroupRecord, ErrorCode> {
         let metadata = asked.metadata.unwrap_or_default();
@@ -268,17 +268,17 @@ impl Groups {
         if metadata.len() > max && metadata.encode_utf16().count() > max {
             return Err(ErrorCode::OffsetMetadataTooLarge);
         }
-        if let Some(group) = self.groups.get(frame.group_id) {
-            let checked = group.any().check_commit_of(frame.who, topic.known_id, asked.partition);
-            checked.map_err(|error| told_to(frame.who, error))?;
+        if let Some(group) = self.groups.get(context.group_id) {
+            let checked = group.any().check_commit_of(context.who, topic.known_id, asked.partition);
+            checked.map_err(|error| error_for_client(context.who, error))?;
         }
         // Also of a commit by name: the id tells it from offsets of a later topic of that name.
         let topic_id = topic.known_id;
         let topic = topic.name.as_str();
-        let known = self.offsets.get(frame.group_id, topic, asked.partition).is_some();
-        if !known || frame.who.transactional {
+        let known = self.offsets.get(context.group_id, topic, asked.partition).is_some();
+        if !known || context.who.transactional {
             let group =
-                if *added == 0 { GROUP_BYTES + GROUP_COPIES * frame.group_id.len() } else { 0 };
+                if *added == 0 { GROUP_BYTES + GROUP_COPIES * context.group_id.len() } else { 0 };
             let bytes = group + COMMIT_BYTES + 2 * topic.len() + metadata.len();
             if self.bytes() + *added + bytes > self.config.memory_bytes_for_new() {
                 return Err(ErrorCode::CoordinatorNotAvailable);
@@ -289,16 +289,16 @@ impl Groups {
             offset: asked.offset,
             leader_epoch: asked.leader_epoch,
             metadata,
-            commit_timestamp: frame.now_ms,
-            expire_timestamp: frame.expire_ms,
+            commit_timestamp: context.now_ms,
+            expire_timestamp: context.expire_ms,
             topic_id,
         };
-        Ok(records::offset(frame.group_id, topic, asked.partition, Some(value)))
+        Ok(records::offset(context.group_id, topic, asked.partition, Some(value)))
     }
 }
 
-/// Before a producer could be told of member epochs it was told of generations.
-fn told_to(who: Committer, error: ErrorCode) -> ErrorCode {
+/// Maps a member-epoch error to the generation error that older transactional clients expect.
+fn error_for_client(who: Committer, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::StaleMemberEpoch if who.transactional && who.version < TXN_VERSION_TOPIC_IDS => {
             ErrorCode::IllegalGeneration
@@ -307,31 +307,35 @@ fn told_to(who: Committer, error: ErrorCode) -> ErrorCode {
     }
 }
 
-fn refuse(told: &mut Vec<Told>, asked: Vec<AskedTopic>, error: ErrorCode) {
+fn refuse(responses: &mut Vec<TopicResult>, asked: Vec<TopicCommit>, error: ErrorCode) {
     let refused = asked.into_iter().map(|topic| {
         let codes = topic.partitions.iter().map(|asked| (asked.partition, error));
         (topic.name, topic.id, codes.collect())
     });
-    merge(told, refused.collect());
+    merge(responses, refused.collect());
 }
 
 /// Puts what was decided after what was refused; partitions of one topic stand together.
-fn merge(told: &mut Vec<Told>, results: Vec<Told>) {
-    let refused = told.iter().enumerate();
+fn merge(responses: &mut Vec<TopicResult>, results: Vec<TopicResult>) {
+    let refused = responses.iter().enumerate();
     let refused: HashMap<(String, Uuid), usize> =
         refused.map(|(place, (name, id, _))| ((name.clone(), *id), place)).collect();
     for (name, id, codes) in results {
         let key = (name, id);
         match refused.get(&key) {
-            Some(place) => told[*place].2.extend(codes),
-            None => told.push((key.0, key.1, codes)),
+            Some(place) => responses[*place].2.extend(codes),
+            None => responses.push((key.0, key.1, codes)),
         }
     }
 }
 
 /// Looks up a topic and keeps only its existing partitions; false if none remain. No topic id is
 /// stored if the request identified the topic by name.
-fn keep_known(topic: &mut AskedTopic, topics: &dyn TopicsView, told: &mut Vec<Told>) -> bool {
+fn keep_known(
+    topic: &mut TopicCommit,
+    topics: &dyn TopicsView,
+    responses: &mut Vec<TopicResult>,
+) -> bool {
     let (count, unknown) = if topic.by_id {
         match topics.with_id(topic.id) {
             Some((name, count)) => {
@@ -356,7 +360,7 @@ fn keep_known(topic: &mut AskedTopic, topics: &dyn TopicsView, told: &mut Vec<To
         known
     });
     if !codes.is_empty() {
-        told.push((topic.name.clone(), topic.id, codes));
+        responses.push((topic.name.clone(), topic.id, codes));
     }
     !topic.partitions.is_empty()
 }

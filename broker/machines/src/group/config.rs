@@ -26,9 +26,9 @@ pub struct GroupConfig {
     /// What a batch of the offsets topic may have (`max.message.bytes`). A commit or an assignment
     /// that would not fit is refused, because a decision cannot be taken back.
     pub batch_bytes_max: usize,
-    /// What the groups and offsets of one partition may take in memory, in about bytes. Beyond
-    /// three quarters of it nothing new is taken (COORDINATOR_NOT_AVAILABLE); what is there goes
-    /// on. The runtime moves it with what other partitions leave ([`super::Groups::limit_bytes`]).
+    /// The approximate memory limit of one partition's groups and offsets. Above three quarters of
+    /// it, new ones get COORDINATOR_NOT_AVAILABLE while existing ones keep working. The runtime
+    /// adjusts it to what other partitions use ([`super::Groups::limit_bytes`]).
     pub memory_bytes_max: usize,
     /// Settings of consumer groups.
     pub consumer: ConsumerGroupConfig,
@@ -55,7 +55,7 @@ impl GroupConfig {
     /// How long a member that has no heartbeats yet waits for its first rebalance.
     pub const NEW_MEMBER_TIMEOUT_MS: i64 = 5 * 60 * 1_000;
 
-    /// Where new groups, members and offsets are refused.
+    /// The memory use above which new groups, members and offsets are rejected.
     pub fn memory_bytes_for_new(&self) -> usize {
         self.memory_bytes_max / 4 * 3
     }

@@ -24,9 +24,9 @@ use super::records::{self, GroupRecord};
 use super::timers::{Timer, Timers};
 use super::{Groups, Now};
 
-/// What a new member takes in memory at least, beside what it says.
-const NEWCOMER_BYTES: usize = 2_048;
-/// How often what a member says is kept: by member, by topic, in tables of both.
+/// The minimum memory use of a new member, excluding its subscription.
+const NEW_MEMBER_BYTES: usize = 2_048;
+/// How many copies of a subscription the group's tables hold.
 const COPIES: usize = 4;
 /// What one text in a list takes beside its bytes.
 const TEXT_BYTES: usize = 64;
@@ -55,7 +55,7 @@ impl HeartbeatCall {
     }
 }
 
-/// As [`HeartbeatCall::subscription_bytes`], of what a member has said before.
+/// The approximate size of a member's stored subscription.
 fn known_bytes(member: &Member) -> usize {
     let others = [&member.instance_id, &member.rack_id, &member.regex, &member.assignor];
     let texts = member.topics.iter().chain(others.into_iter().flatten());
@@ -113,8 +113,7 @@ impl Groups {
         }
     }
 
-    /// Whether memory has room for what a heartbeat says. Newcomers leave a quarter to those who
-    /// are there.
+    /// Whether the heartbeat fits the memory limit; a quarter is reserved for existing members.
     fn has_room_for_heartbeat(&self, call: &HeartbeatCall) -> bool {
         let request = &call.request;
         if request.member_epoch <= EPOCH_LEAVE {
@@ -134,7 +133,7 @@ impl Groups {
             None => {
                 let Client { id, host } = &call.client;
                 let names = request.group_id.len() + request.member_id.len();
-                let bytes = NEWCOMER_BYTES + subscription + 8 * names + id.len() + host.len();
+                let bytes = NEW_MEMBER_BYTES + subscription + 8 * names + id.len() + host.len();
                 self.bytes() + bytes <= self.config.memory_bytes_for_new()
             }
         }
@@ -174,7 +173,7 @@ impl Groups {
             let code = ErrorCode::UnknownServerError;
             return Err(Refusal::new(code, "The group's change is larger than a batch may be."));
         }
-        self.make_way(now.now_ms, id, out);
+        self.retire(now.now_ms, id, out);
         let id: Arc<str> = id.into();
         set_timer(&mut self.timers, &id, &group);
         self.insert(id, Group::Consumer(Box::new(group)));
@@ -183,16 +182,17 @@ impl Groups {
         Ok(answer.response)
     }
 
-    /// A classic group goes, and who waits in it is told to join again.
-    fn make_way(&mut self, now_ms: i64, id: &str, out: &mut Output) {
+    /// Removes a classic group and tells its waiting members to rejoin.
+    fn retire(&mut self, now_ms: i64, id: &str, out: &mut Output) {
         let Some(group) = self.groups.remove(id) else { return };
         self.groups_bytes -= group.any().bytes();
         let Group::Classic(group) = group else { unreachable!("only classic groups make way") };
         let Groups { config, timers, .. } = self;
-        group.make_way(&mut Turn { now_ms, config, timers, out });
+        group.retire(&mut Turn { now_ms, config, timers, out });
     }
 
-    /// Does something to a consumer group that is there, hands its records out, and weighs it anew.
+    /// Runs a step on an existing consumer group, collects its records, and updates the memory
+    /// count.
     pub(super) fn on_consumer<R>(
         &mut self,
         now: Now<'_>,
@@ -227,7 +227,9 @@ impl Groups {
         out.records.push(records::group(&id, Some(group.written())));
         self.position += 1;
         self.insert(id.clone(), Group::Classic(Box::new(group)));
-        self.on_classic(now_ms, &id, out, |group, turn| group.follow(turn, rebalance));
+        self.on_classic(now_ms, &id, out, |group, turn| {
+            group.start_after_downgrade(turn, rebalance)
+        });
     }
 
     /// [`Timer::Consumer`]. True when that may have taken a while.
@@ -259,9 +261,8 @@ impl Groups {
         }
     }
 
-    /// A record of a consumer group, as the log has it. What is written of a group makes it, in the
-    /// place of one that only has offsets, or of one whose end was lost. An end of what is not
-    /// there is passed over.
+    /// Replays a consumer group's record. A value creates the group if necessary, replacing any
+    /// other group with this id. A tombstone for an unknown group is ignored.
     pub(super) fn apply_consumer(&mut self, record: &GroupRecord) {
         let Some((id, has_value)) = group_of(record) else { return };
         if !matches!(self.groups.get(id), Some(Group::Consumer(_))) {

@@ -53,7 +53,7 @@ pub struct Client {
     pub host: String,
 }
 
-/// A topic that is no more.
+/// A deleted topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedTopic {
     /// Its name.
@@ -286,7 +286,7 @@ pub struct Output {
     pub records: Vec<GroupRecord>,
     /// The records are a transaction's, of this producer id and epoch.
     pub transactional: Option<(i64, i16)>,
-    /// For afterwards, in this order.
+    /// Commands to run, in order, once the records are durable.
     pub commands: Vec<Command>,
 }
 

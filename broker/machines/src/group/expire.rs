@@ -15,12 +15,12 @@ use super::offsets::Committed;
 use super::records::{self, GroupRecord};
 use super::timers::Timer;
 
-/// Groups that one part of a walk looks at.
-const GROUPS_PER_PART: usize = 2_000;
+/// The groups visited in one step of a sweep.
+const GROUPS_PER_STEP: usize = 2_000;
 /// Topics whose deletion waits to be swept. Beyond it, their offsets stay until they expire.
 const DELETED_TOPICS_MAX: usize = 10_000;
 
-/// What is to be swept of a topic's name.
+/// The deleted topics that had one name.
 #[derive(Debug, Default)]
 struct Deleted {
     /// The ids of the topics that had it.
@@ -39,12 +39,12 @@ impl Deleted {
     }
 }
 
-/// Where the walk is.
+/// The progress of the expiration sweep.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
-    /// A walk is on its way.
-    walks: bool,
-    /// It goes on after this group.
+    /// Whether a sweep is in progress.
+    in_progress: bool,
+    /// The sweep resumes after this group.
     after: Option<Arc<str>>,
     /// The deleted topics that this walk looks for, by name.
     topics: HashMap<String, Deleted>,
@@ -61,10 +61,10 @@ impl Groups {
         self.timers.set(Timer::Sweep, now_ms);
     }
 
-    /// The next part of a walk.
+    /// Runs the next step of the sweep.
     pub(super) fn sweep(&mut self, now_ms: i64, out: &mut Output) {
-        if !self.sweep.walks {
-            self.sweep.walks = true;
+        if !self.sweep.in_progress {
+            self.sweep.in_progress = true;
             self.sweep.topics.clear();
             for (position, topic) in std::mem::take(&mut self.sweep.topics_next) {
                 let deleted = self.sweep.topics.entry(topic.name).or_default();
@@ -78,15 +78,15 @@ impl Groups {
             None => (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded),
         };
         let ids = self.groups.range::<Arc<str>, _>(from).map(|(id, _)| id.clone());
-        let ids: Vec<Arc<str>> = ids.take(GROUPS_PER_PART).collect();
-        let mut more = ids.len() == GROUPS_PER_PART;
+        let ids: Vec<Arc<str>> = ids.take(GROUPS_PER_STEP).collect();
+        let mut more = ids.len() == GROUPS_PER_STEP;
         let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let mut bytes: usize = out.records.iter().map(records::bytes).sum();
         let mut ends = Vec::new();
         let mut last = None;
         for id in ids {
             let mut full = false;
-            for record in self.what_ends(now_ms, &id) {
+            for record in self.expired_records(now_ms, &id) {
                 bytes += records::bytes(&record);
                 if bytes > room && !ends.is_empty() {
                     full = true;
@@ -106,14 +106,14 @@ impl Groups {
             self.sweep.after = last.or(after);
             return self.timers.set(Timer::Sweep, now_ms);
         }
-        self.sweep.walks = false;
+        self.sweep.in_progress = false;
         let again_ms = self.config.offsets_retention_check_ms.max(1);
         let due_ms = if self.sweep.topics_next.is_empty() { now_ms + again_ms } else { now_ms };
         self.timers.set(Timer::Sweep, due_ms);
     }
 
-    /// What is over of a group; the group itself last, when it has nothing left.
-    fn what_ends(&self, now_ms: i64, id: &Arc<str>) -> Vec<GroupRecord> {
+    /// The tombstones of a group's expired offsets, followed by the group's own if nothing remains.
+    fn expired_records(&self, now_ms: i64, id: &Arc<str>) -> Vec<GroupRecord> {
         let Some(group) = self.groups.get(id) else { return Vec::new() };
         let group = group.any();
         let retention = group.retention();
@@ -154,9 +154,8 @@ impl Groups {
         now_ms.saturating_sub(since_ms) >= self.config.offsets_retention_ms
     }
 
-    /// Whether all that open transactions have for a partition is of deleted topics. One tombstone
-    /// forgets all of a partition: where something is not, nothing is forgotten, and when its
-    /// transaction commits it takes the place of what was there.
+    /// Whether all pending transactional offsets of a partition belong to deleted topics. A
+    /// tombstone removes all of them, so none is written if any belongs to a live topic.
     fn is_pending_of(&self, deleted: &Deleted, (id, topic, at): (&str, &str, i32)) -> bool {
         self.offsets.pending(id, topic, at).all(|committed| deleted.has(committed))
     }

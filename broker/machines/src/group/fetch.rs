@@ -13,7 +13,7 @@ use crate::coordinator::{ANSWER_BYTES_MAX, TopicsView};
 /// From this version topics are named by their ids.
 const VERSION_TOPIC_IDS: i16 = 10;
 
-/// What there is of a partition that nothing was committed for, or that may not be told of.
+/// The response for a partition without a committed offset, or with an error.
 fn nothing(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index,
@@ -58,16 +58,16 @@ impl Groups {
         let checked =
             group.map(|group| group.any().check_fetch(member_id.as_deref(), member_epoch));
         // An unknown group has no committed offsets; that is not an error.
-        let is_there = checked.is_some();
+        let exists = checked.is_some();
         if let Some(Err(error_code)) = checked {
             return OffsetFetchResponseGroup { group_id, topics: Vec::new(), error_code };
         }
         let by_id = version >= VERSION_TOPIC_IDS;
         let topics = match asked {
             Some(asked) => {
-                self.fetch_topics(&group_id, is_there, require_stable, by_id, topics, asked)
+                self.fetch_topics(&group_id, exists, require_stable, by_id, topics, asked)
             }
-            None if is_there => Some(self.fetch_all(&group_id, require_stable, by_id, topics)),
+            None if exists => Some(self.fetch_all(&group_id, require_stable, by_id, topics)),
             None => Some(Vec::new()),
         };
         let Some(topics) = topics else {
@@ -83,7 +83,7 @@ impl Groups {
     fn fetch_topics(
         &self,
         group: &str,
-        is_there: bool,
+        exists: bool,
         require_stable: bool,
         by_id: bool,
         topics: &dyn TopicsView,
@@ -105,10 +105,10 @@ impl Groups {
             }
             let current_id = topics.named(&name).map(|(id, _)| id);
             let tell = |at: &i32| {
-                if require_stable && is_there && self.offsets.is_open(group, &name, *at) {
+                if require_stable && exists && self.offsets.is_open(group, &name, *at) {
                     return nothing(*at, ErrorCode::UnstableOffsetCommit);
                 }
-                let found = self.offsets.get(group, &name, *at).filter(|_| is_there);
+                let found = self.offsets.get(group, &name, *at).filter(|_| exists);
                 match found.filter(|committed| !is_of_deleted_topic(committed, current_id)) {
                     Some(committed) => something(*at, committed),
                     None => nothing(*at, ErrorCode::None),

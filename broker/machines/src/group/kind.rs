@@ -14,7 +14,7 @@ use super::records::{self, GroupRecord};
 pub(crate) struct Committer<'a> {
     /// The member's id; empty for none.
     pub member_id: &'a str,
-    /// Its static name.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,
     /// Its generation, or the member's epoch; negative for none.
     pub generation: i32,
@@ -33,7 +33,7 @@ pub(crate) enum Retention {
     Since(i64),
 }
 
-/// What every kind of group answers.
+/// The operations common to both group types.
 pub(crate) trait AnyGroup {
     /// Kafka's name of the kind.
     fn kind(&self) -> &'static str;
@@ -45,9 +45,9 @@ pub(crate) trait AnyGroup {
     fn is_empty(&self) -> bool;
     /// Members read the topic.
     fn reads(&self, topic: &str) -> bool;
-    /// Whether somebody may commit.
+    /// Checks that the client may commit to this group.
     fn check_commit(&self, who: Committer) -> Result<(), ErrorCode>;
-    /// Whether that somebody may commit for a partition of the topic of that id.
+    /// Checks that the client may commit this partition.
     fn check_commit_of(&self, who: Committer, topic: Uuid, partition: i32)
     -> Result<(), ErrorCode>;
     /// Whether somebody may fetch; `epoch` is -1 for a member of the classic protocol.
@@ -56,7 +56,7 @@ pub(crate) trait AnyGroup {
     fn check_delete_offsets(&self) -> Result<(), ErrorCode>;
     /// Whether it may be deleted.
     fn check_delete(&self) -> Result<(), ErrorCode>;
-    /// The records that end it, its offsets' not among them.
+    /// The tombstones that delete the group, excluding its offsets.
     fn tombstones(&self) -> Vec<GroupRecord>;
     /// Whether its offsets expire while it is as it is.
     fn retention(&self) -> Option<Retention>;
@@ -224,7 +224,7 @@ impl AnyGroup for ConsumerGroup {
     }
 
     fn retention(&self) -> Option<Retention> {
-        // Members or not: what they read does not expire.
+        // Offsets expire even while the group has members, except those of subscribed topics.
         Some(Retention::SinceCommit)
     }
 

@@ -21,7 +21,7 @@ use crate::coordinator::Ticket;
 /// Up to this version LeaveGroup names one member, and the answer has no list.
 const LEAVE_VERSION_ONE_MEMBER: i16 = 2;
 /// What a new group or member takes in memory at least, beside what it brings.
-const NEWCOMER_BYTES: usize = 2_048;
+const NEW_MEMBER_BYTES: usize = 2_048;
 
 impl Groups {
     pub(super) fn join(
@@ -49,22 +49,22 @@ impl Groups {
         }
         let group = self.groups.get(group_id.as_str());
         let is_consumers = matches!(group, Some(Group::Consumer(_)));
-        // A consumer group that nobody is in makes place for a classic one.
-        let is_there = group.is_some_and(|group| !is_consumers || !group.any().is_empty());
-        if !is_there && !id.is_empty() {
+        // An empty consumer group is replaced by a classic one.
+        let exists = group.is_some_and(|group| !is_consumers || !group.any().is_empty());
+        if !exists && !id.is_empty() {
             return out.reply(asks.to, refuse(ErrorCode::UnknownMemberId));
         }
         if !self.has_room_for(&group_id, &asks) {
             return out.reply(asks.to, refuse(ErrorCode::CoordinatorNotAvailable));
         }
-        if is_consumers && is_there {
+        if is_consumers && exists {
             return self.join_consumers(at, asks, ids, out);
         }
         if let Some(group) = self.groups.get(group_id.as_str()).filter(|_| is_consumers) {
             let ends = group.any().tombstones();
             self.decide(ends, out);
         }
-        if !is_there {
+        if !exists {
             let group = ClassicGroup::new(Arc::from(group_id.as_str()), Some(at.now_ms));
             // Kafka writes a new group before anybody is in it.
             out.records.push(records::group(&group_id, Some(group.written_new())));
@@ -94,7 +94,7 @@ impl Groups {
         out.reply(to, Response::Join(response));
     }
 
-    /// Whether memory has room for who joins. Newcomers leave a quarter to those who are there.
+    /// Whether the join fits the memory limit; a quarter is reserved for existing members.
     fn has_room_for(&self, group_id: &str, asks: &Joining) -> bool {
         let id = asks.request.member_id.as_str();
         let known = self.groups.get(group_id).and_then(|group| match group {
@@ -109,7 +109,7 @@ impl Groups {
                 bytes <= before || self.bytes() + bytes - before <= self.config.memory_bytes_max
             }
             None => {
-                let bytes = bytes + NEWCOMER_BYTES + 3 * group_id.len();
+                let bytes = bytes + NEW_MEMBER_BYTES + 3 * group_id.len();
                 self.bytes() + bytes <= self.config.memory_bytes_for_new()
             }
         }

@@ -60,7 +60,7 @@ use crate::coordinator::{Ticket, TopicsView};
 /// Timers that one call of [`Groups::timer`] handles; the rest is due at once again.
 const TIMERS_PER_TURN: usize = 1_000;
 
-/// When something happens, and what topics there are then.
+/// The time of an event, and the topics at that time.
 #[derive(Clone, Copy)]
 struct Now<'a> {
     now_ms: i64,
@@ -76,7 +76,7 @@ pub struct Groups {
     offsets: Offsets,
     timers: Timers,
     sweep: expire::Sweep,
-    /// Grows with the log.
+    /// The log position of the last applied record.
     position: i64,
 }
 
@@ -94,7 +94,7 @@ impl Groups {
         }
     }
 
-    /// One record of the log, in its order. `producer` is its batch's, when that is transactional.
+    /// Replays the log's next record. `producer` is set if its batch is transactional.
     pub fn replay(
         &mut self,
         record: GroupRecord,
@@ -107,14 +107,14 @@ impl Groups {
         self.apply(record, producer.map(|(producer_id, _)| producer_id));
     }
 
-    /// One marker of the log, in its order.
+    /// Replays the log's next transaction marker.
     pub fn replay_marker(&mut self, producer_id: i64, committed: bool, offset: i64) {
         assert!(offset > self.position, "a log is read in its order");
         self.position = offset;
         self.offsets.end_transaction(producer_id, committed);
     }
 
-    /// The log is read: the timers start.
+    /// Ends the replay and starts the timers.
     pub fn loaded(&mut self, now_ms: i64, topics: &dyn TopicsView) -> Output {
         let mut out = Output::default();
         let Groups { config, groups, timers, .. } = self;
@@ -136,7 +136,7 @@ impl Groups {
         out
     }
 
-    /// Something happens.
+    /// Handles one event.
     pub fn step(
         &mut self,
         now_ms: i64,
@@ -200,7 +200,7 @@ impl Groups {
         out
     }
 
-    /// What is due is done, or a bounded part of it.
+    /// Handles a bounded number of expired timers.
     pub fn timer(&mut self, now_ms: i64, topics: &dyn TopicsView) -> Output {
         let mut out = Output::default();
         let (mut bytes, mut counted) = (0, 0);
@@ -269,12 +269,12 @@ impl Groups {
         self.groups_bytes + self.offsets.bytes()
     }
 
-    /// From now on they may take so many ([`GroupConfig::memory_bytes_max`]).
+    /// Sets [`GroupConfig::memory_bytes_max`].
     pub fn limit_bytes(&mut self, bytes_max: usize) {
         self.config.memory_bytes_max = bytes_max;
     }
 
-    /// Records are decided: they hold at once.
+    /// Applies new records to the state and adds them to the output.
     fn decide(&mut self, records: Vec<GroupRecord>, out: &mut Output) {
         let producer_id = out.transactional.map(|(producer_id, _)| producer_id);
         for record in &records {
@@ -323,7 +323,7 @@ impl Groups {
         assert!(before.is_none(), "a group is there once");
     }
 
-    /// A group goes; its offsets are another matter. Nobody waits in one that may go.
+    /// Removes a group, but not its offsets. The group must have no pending requests.
     fn remove_group(&mut self, id: &str) {
         let Some(group) = self.groups.remove(id) else { return };
         self.groups_bytes -= group.any().bytes();
@@ -337,7 +337,7 @@ impl Groups {
         assert!(waiting.is_empty(), "who waits in a group keeps it");
     }
 
-    /// Does something to a classic group that is there, and weighs it anew.
+    /// Runs a step on a classic group, if it exists, and updates the memory count.
     fn on_classic(
         &mut self,
         now_ms: i64,

@@ -13,11 +13,11 @@ use ringlog_wire::Uuid;
 
 use super::records::OffsetCommitValue;
 
-/// What an offset takes in memory beside its metadata.
+/// The memory overhead of an offset, excluding its metadata.
 const OFFSET_OVERHEAD: usize = 160;
-/// What a topic of a group takes in memory beside its name.
+/// The memory overhead of a topic of a group, excluding its name.
 const TOPIC_OVERHEAD: usize = 160;
-/// What a group with offsets takes in memory beside its id.
+/// The memory overhead of a group with offsets, excluding its id.
 const GROUP_OVERHEAD: usize = 192;
 
 /// A committed offset.
@@ -40,7 +40,7 @@ pub(crate) struct Committed {
 }
 
 impl Committed {
-    /// As the log has it. What its version does not hold is not known here either.
+    /// Converts a log record; fields that its version lacks get their defaults.
     pub fn read(position: i64, value: OffsetCommitValue) -> Committed {
         let expires = value.expire_timestamp != -1;
         Committed {
@@ -89,7 +89,7 @@ fn get<'a, T>(map: &'a ByGroup<T>, group: &str, topic: &str, partition: i32) -> 
     map.get(group)?.get(topic)?.get(&partition)
 }
 
-/// Puts something in, and counts what it takes.
+/// Inserts a value and adds its size to the memory count.
 fn put<T: Weight>(
     map: &mut ByGroup<T>,
     (group, topic, partition): (&Arc<str>, &Arc<str>, i32),
@@ -110,7 +110,7 @@ fn put<T: Weight>(
     }
 }
 
-/// Takes something out, and what it took off the count.
+/// Removes a value and subtracts its size from the memory count.
 fn take<T: Weight>(
     map: &mut ByGroup<T>,
     (group, topic, partition): (&str, &str, i32),
@@ -234,7 +234,7 @@ impl Offsets {
         }
     }
 
-    /// A transaction ends: what it committed holds, or is as if it had never been.
+    /// Commits or discards a transaction's pending offsets.
     pub fn end_transaction(&mut self, producer_id: i64, committed: bool) {
         let Some(mut groups) = self.pending.remove(&producer_id) else { return };
         let mut keys = Vec::new();
@@ -264,13 +264,13 @@ impl Offsets {
         }
     }
 
-    /// Everything, for those who compare.
+    /// All offsets, for comparison in tests.
     #[cfg(test)]
     pub fn all(&self) -> (ByGroup<Committed>, BTreeMap<i64, ByGroup<Committed>>) {
         (self.committed.clone(), self.pending.clone())
     }
 
-    /// What the invariants say.
+    /// Asserts the module's invariants.
     #[cfg(test)]
     pub fn check(&self) {
         let mut bytes = weigh(&self.committed) + weigh(&self.open);

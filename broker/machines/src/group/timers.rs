@@ -10,11 +10,11 @@ use std::sync::Arc;
 pub(crate) enum Timer {
     /// Expired offsets, empty groups and offsets of deleted topics are looked for.
     Sweep,
-    /// A group's members had their time to join.
+    /// The deadline for a group's members to rejoin.
     Join(Arc<str>),
-    /// A group's members had their time to ask for their assignment.
+    /// The deadline for a group's members to send SyncGroup.
     Sync(Arc<str>),
-    /// A member, or one that was told its id, was not heard of: group, member.
+    /// The session timeout of a member or a pending member id: group id, member id.
     Member(Arc<str>, Arc<str>),
     /// The first of a consumer group's own timers.
     Consumer(Arc<str>),
@@ -51,7 +51,7 @@ impl Timers {
         }
     }
 
-    /// The first of what is due.
+    /// Removes and returns the earliest expired timer.
     pub fn pop(&mut self, now_ms: i64) -> Option<Timer> {
         if self.next_ms()? > now_ms {
             return None;

@@ -134,8 +134,8 @@ impl Transactions {
         out.reply(to, Response::Verify(told));
     }
 
-    /// The transactional id's state, if it is the producer who asks and the markers of the
-    /// transaction before are written.
+    /// The transactional id's state, if the claimed producer is current and the previous
+    /// transaction has completed.
     fn claimed(&self, claim: Claim<'_>) -> Result<(Arc<str>, &Transaction), ErrorCode> {
         if claim.transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
@@ -184,8 +184,8 @@ impl Transactions {
         if after.partition_count() > PARTITIONS_PER_TRANSACTION_MAX
             || record_bytes(&id, &after.partitions) > RECORD_BYTES_MAX
         {
-            // Kafka's log refuses such a record, and its clients of the first version are told so.
-            // Those of the second can at least give this transaction up and go on.
+            // The record would be too large. Clients of transaction version 1 get Kafka's error for
+            // that; those of version 2 can abort and continue.
             return Err(match version {
                 0 => ErrorCode::UnknownServerError,
                 _ => ErrorCode::TransactionAbortable,

@@ -11,7 +11,7 @@ use ringlog_wire::records::TransactionRecord;
 
 use crate::coordinator::Ticket;
 
-/// What a step asks for.
+/// The records and commands that one step produces.
 #[derive(Debug, Default)]
 pub struct Output {
     /// Appended to the log, as one batch.
@@ -26,21 +26,21 @@ impl Output {
     }
 }
 
-/// What is to be done.
+/// An action for the runtime.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// A request is answered.
     Reply {
-        /// Which.
+        /// The request to answer.
         to: Ticket,
-        /// With what.
+        /// The response.
         response: Response,
     },
     /// Markers are to be written. Each partition's outcome comes back as one
     /// [`super::Event::MarkerWritten`], whatever it is, and not before it is certain that nothing
     /// of this command can still be written there: a late marker would end the next transaction.
     WriteMarkers {
-        /// Whose.
+        /// The transactional id.
         transactional_id: String,
         /// The producer's id.
         producer_id: i64,
@@ -53,7 +53,7 @@ pub enum Command {
         /// How the epoch is judged at the partition: 0, or 2 when it must be a new one (rule 35 of
         /// `wire/PROTOCOL.md`).
         transaction_version: i8,
-        /// Where to.
+        /// The partitions that need the marker.
         partitions: Vec<(String, i32)>,
     },
 }

@@ -32,15 +32,15 @@ use super::state::{
     EPOCH_BUMP_SINCE, EPOCH_EXHAUSTED, Ending, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, State,
     Transaction,
 };
-use super::{NO_PRODUCER_ID_AT_HAND, ProducerIds, fenced_since};
+use super::{NO_PRODUCER_ID_AVAILABLE, ProducerIds, fenced_since};
 use crate::coordinator::Ticket;
 
-/// What an EndTxn comes to, when it is not refused.
+/// The outcome of a valid EndTxn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Decision {
-    /// It was done before.
+    /// A retry: the transaction has already ended.
     Done,
-    /// It is done now.
+    /// The transaction ends now.
     End,
 }
 
@@ -86,8 +86,8 @@ impl Transactions {
             self.find(&request.transactional_id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
         let second = version >= VERSION_OF_EPOCHS_MIN;
         let decision = match second {
-            true => decide_second(transaction, request)?,
-            false => decide_first(transaction, request)?,
+            true => decide_v2(transaction, request)?,
+            false => decide_v1(transaction, request)?,
         };
         if decision == Decision::Done {
             return Ok(transaction.identity());
@@ -113,7 +113,7 @@ impl Transactions {
     ) -> Result<(i64, i16), ErrorCode> {
         let before = &self.entries[id].transaction;
         let next_producer_id = match end.version >= EPOCH_BUMP_SINCE && before.is_exhausted() {
-            true => ids().ok_or(NO_PRODUCER_ID_AT_HAND)?,
+            true => ids().ok_or(NO_PRODUCER_ID_AVAILABLE)?,
             false => NO_PRODUCER_ID,
         };
         let prepared = before.prepared(end, next_producer_id, now_ms);
@@ -128,8 +128,8 @@ impl Transactions {
     }
 }
 
-/// The first transaction version.
-fn decide_first(transaction: &Transaction, request: &EndTxnRequest) -> Result<Decision, ErrorCode> {
+/// Validates an EndTxn of transaction version 1.
+fn decide_v1(transaction: &Transaction, request: &EndTxnRequest) -> Result<Decision, ErrorCode> {
     if transaction.producer_id != request.producer_id {
         return Err(ErrorCode::InvalidProducerIdMapping);
     }
@@ -144,11 +144,8 @@ fn decide_first(transaction: &Transaction, request: &EndTxnRequest) -> Result<De
     }
 }
 
-/// The second transaction version.
-fn decide_second(
-    transaction: &Transaction,
-    request: &EndTxnRequest,
-) -> Result<Decision, ErrorCode> {
+/// Validates an EndTxn of transaction version 2.
+fn decide_v2(transaction: &Transaction, request: &EndTxnRequest) -> Result<Decision, ErrorCode> {
     if transaction.state.is_prepared() {
         return Err(ErrorCode::ConcurrentTransactions);
     }

@@ -82,9 +82,9 @@ pub enum Event {
         producer_id: i64,
         /// The marker's epoch.
         producer_epoch: i16,
-        /// The coordinator's epoch, of the [`super::Command::WriteMarkers`] that this answers. Of
-        /// an earlier one the outcome says nothing: this coordinator's own marker is still on its
-        /// way, and must not be let loose on the next transaction.
+        /// The coordinator epoch of the [`super::Command::WriteMarkers`] that this answers. Results
+        /// from earlier epochs are ignored: this coordinator's own marker is still in flight and
+        /// must not arrive during the next transaction.
         coordinator_epoch: i32,
         /// The partition's topic.
         topic: String,
@@ -93,14 +93,14 @@ pub enum Event {
         /// The outcome. UNKNOWN_TOPIC_OR_PARTITION: there is no such partition where it was sought.
         result: ErrorCode,
     },
-    /// What is known of a transactional id?
+    /// One id of a DescribeTransactions request.
     Describe {
         /// The request to answer.
         to: Ticket,
-        /// Whose.
+        /// The transactional id.
         transactional_id: String,
     },
-    /// Which transactional ids are there?
+    /// A ListTransactions request.
     List {
         /// The request to answer.
         to: Ticket,
@@ -143,7 +143,7 @@ pub fn states_named(names: Vec<String>) -> (Option<HashSet<State>>, Vec<String>)
     (Some(states), unknown.into_iter().collect())
 }
 
-/// A test of transactional ids, compiled by who received the pattern: no regular expressions here.
+/// A predicate on transactional ids; the caller compiles it from the request's pattern.
 #[derive(Clone)]
 pub struct IdFilter(pub Arc<dyn Fn(&str) -> bool + Send + Sync>);
 

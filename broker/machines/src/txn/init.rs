@@ -14,7 +14,7 @@ use super::state::{
     EPOCH_EXHAUSTED, Ending, Given, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, State, TopicPartitions,
     Transaction,
 };
-use super::{NO_PRODUCER_ID_AT_HAND, ProducerIds, fenced_since};
+use super::{NO_PRODUCER_ID_AVAILABLE, ProducerIds, fenced_since};
 use crate::coordinator::Ticket;
 
 /// What a producer says it has: its id and epoch.
@@ -58,7 +58,7 @@ impl Transactions {
         };
         let timeout_ms = request.transaction_timeout_ms;
         let Some(id) = &request.transactional_id else {
-            return ids().map(|id| (id, 0)).ok_or(NO_PRODUCER_ID_AT_HAND);
+            return ids().map(|id| (id, 0)).ok_or(NO_PRODUCER_ID_AVAILABLE);
         };
         if id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
@@ -71,7 +71,7 @@ impl Transactions {
             None => self.first_seen(now_ms, id, timeout_ms, ids)?,
         };
         if before.state.is_prepared() {
-            // The producer may know the id or epoch that comes.
+            // The producer may already know its next id or epoch.
             return Err(ErrorCode::ConcurrentTransactions);
         }
         if !expected.is_none_or(|expected| holds(&before, expected)) {
@@ -109,7 +109,7 @@ impl Transactions {
         if full || !self.has_room(entry_bytes(id, &TopicPartitions::new())) {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
-        let producer_id = ids().ok_or(NO_PRODUCER_ID_AT_HAND)?;
+        let producer_id = ids().ok_or(NO_PRODUCER_ID_AVAILABLE)?;
         Ok((Arc::from(id), Transaction::new(producer_id, timeout_ms, now_ms)))
     }
 }
@@ -131,14 +131,14 @@ fn next(
     let epoch = before.producer_epoch;
     let keeps = expected.is_none_or(|(_, expected)| expected == epoch);
     if before.is_exhausted() && keeps {
-        let producer_id = ids().ok_or(NO_PRODUCER_ID_AT_HAND)?;
+        let producer_id = ids().ok_or(NO_PRODUCER_ID_AVAILABLE)?;
         let last_producer_epoch = expected.map_or(NO_PRODUCER_EPOCH, |_| epoch);
         return Ok(Given { producer_id, producer_epoch: 0, last_producer_epoch });
     }
     let (producer_epoch, last_producer_epoch) = match expected {
         None => (epoch + 1, NO_PRODUCER_EPOCH),
         Some(_) if keeps || epoch == NO_PRODUCER_EPOCH => (epoch + 1, epoch),
-        // The answer was lost: the same again.
+        // A retry after a lost response gets the same result.
         Some((_, expected)) if expected == before.last_producer_epoch => (epoch, expected),
         Some(_) => return Err(ErrorCode::ProducerFenced),
     };

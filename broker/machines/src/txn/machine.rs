@@ -35,7 +35,7 @@ pub struct Transactions {
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) transaction: Transaction,
-    /// While PREPARE_*: who still needs a marker, and who waits for them.
+    /// In PREPARE_*, the outstanding markers and the requests waiting for them.
     pub(super) markers: Option<Markers>,
     deadline_ms: Option<i64>,
     bytes: usize,
@@ -57,9 +57,9 @@ impl Transactions {
     ///
     /// # Errors
     ///
-    /// The record says what cannot be. It has changed nothing; the partition should not be served.
+    /// The record is invalid. Nothing was changed; the partition should not be served.
     pub fn replay(&mut self, record: TransactionRecord) -> Result<(), ReplayError> {
-        // What later versions may keep here, under keys of their own, is not about ids.
+        // Ignore record types of later versions.
         let TransactionRecord::TransactionLog { key, value } = record else { return Ok(()) };
         let id = key.transactional_id;
         match value {
@@ -86,7 +86,7 @@ impl Transactions {
         out
     }
 
-    /// Something happens.
+    /// Handles one event.
     pub fn step(&mut self, now_ms: i64, event: Event, ids: ProducerIds<'_>) -> Output {
         let mut out = Output::default();
         match event {
@@ -113,8 +113,8 @@ impl Transactions {
         out
     }
 
-    /// Does what is due, a bounded part of it: while more is, [`Transactions::next_deadline_ms`] is
-    /// past.
+    /// Handles a bounded number of expired deadlines. If more remain,
+    /// [`Transactions::next_deadline_ms`] is in the past.
     pub fn timer(&mut self, now_ms: i64, producer_ids: ProducerIds<'_>) -> Output {
         let mut out = Output::default();
         let mut bytes = 0;
@@ -181,7 +181,7 @@ impl Transactions {
         self.bytes
     }
 
-    /// From now on it may take so many ([`TxnConfig::state_bytes_max`]).
+    /// Sets [`TxnConfig::state_bytes_max`].
     pub fn limit_bytes(&mut self, bytes_max: usize) {
         self.config.state_bytes_max = bytes_max;
     }
@@ -197,7 +197,7 @@ impl Transactions {
         Some((id.clone(), &entry.transaction))
     }
 
-    /// Makes a change: it is written down, and so from now on.
+    /// Applies a transition and adds its record to the output.
     pub(super) fn change(
         &mut self,
         now_ms: i64,

@@ -120,8 +120,8 @@ impl Transactions {
             return;
         }
         match result {
-            // The partition has it; or has gone beyond this epoch, so that nothing of the
-            // transaction is open there; or never could have had a transaction.
+            // The partition needs no retry: it has the marker, has seen a newer epoch, or cannot
+            // hold transactions.
             ErrorCode::None
             | ErrorCode::InvalidProducerEpoch
             | ErrorCode::UnsupportedForMessageFormat
@@ -189,7 +189,7 @@ impl Transactions {
         self.set_deadline(id, now_ms);
     }
 
-    /// Every marker is written: COMPLETE_*, and who waited goes on.
+    /// Moves to COMPLETE_* once all markers are written, and resumes the waiting requests.
     pub(super) fn complete(&mut self, now_ms: i64, id: &Arc<str>, out: &mut Output) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let parked = entry.markers.take().map(|markers| markers.parked).unwrap_or_default();
@@ -214,7 +214,7 @@ impl Transactions {
     }
 }
 
-/// It has waited long enough, or too many do: the client tries again.
+/// Fails a waiting request with a retriable error, after a timeout or when too many wait.
 fn refuse(parked: Option<Parked>, out: &mut Output) {
     let Some(Parked { to, partitions, .. }) = parked else { return };
     let code = ErrorCode::ConcurrentTransactions;

@@ -55,7 +55,7 @@ pub use ringlog_wire::records::TransactionRecord;
 pub type ProducerIds<'a> = &'a mut dyn FnMut() -> Option<i64>;
 
 /// No producer id is at hand: Kafka's code for it, which clients retry.
-const NO_PRODUCER_ID_AT_HAND: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
+const NO_PRODUCER_ID_AVAILABLE: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
 
 /// Clients whose request is older than PRODUCER_FENCED know only INVALID_PRODUCER_EPOCH (rule 42 of
 /// `wire/PROTOCOL.md`).

@@ -9,12 +9,12 @@ use ringlog_wire::records::txn::{PartitionsSchema, TransactionLogKey, Transactio
 
 use super::state::{NO_PRODUCER_EPOCH, State, TopicPartitions, Transaction};
 
-/// A record that cannot be.
+/// Why a replayed record is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplayError {
     /// No such state.
     UnknownState {
-        /// Whose.
+        /// The transactional id.
         transactional_id: String,
         /// Its number.
         id: i8,

@@ -39,9 +39,9 @@ pub enum State {
     CompleteCommit = 4,
     /// It is aborted everywhere.
     CompleteAbort = 5,
-    /// The id is being forgotten. Never kept: here that is one step.
+    /// The id is expiring. Never stored, because expiration is a single step here.
     Dead = 6,
-    /// The producer is being fenced. Never kept: here that is one step.
+    /// The producer is being fenced. Never stored, because fencing is a single step here.
     PrepareEpochFence = 7,
 }
 
@@ -91,7 +91,7 @@ impl State {
 /// What is known of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// Where it stands.
+    /// The transaction's state.
     pub state: State,
     /// The producer's id.
     pub producer_id: i64,
@@ -192,7 +192,7 @@ impl Transaction {
             new.producer_epoch = self.producer_epoch.saturating_add(1);
         }
         if self.state != State::Ongoing {
-            // An abort of nothing: it needs a beginning all the same.
+            // Aborting an empty transaction still needs a start time.
             new.start_ms = now_ms;
         }
         new.next_producer_id = next_producer_id;
@@ -214,7 +214,7 @@ impl Transaction {
         new
     }
 
-    /// The producer id and epoch of now.
+    /// The current producer id and epoch.
     pub(super) fn identity(&self) -> (i64, i16) {
         (self.producer_id, self.producer_epoch)
     }
@@ -243,7 +243,7 @@ pub(super) struct Ending {
     pub(super) committed: bool,
     /// The transaction version: from 2 on, each transaction has an epoch of its own.
     pub(super) version: i16,
-    /// The coordinator's own doing: the producer is shut out, whatever the version.
+    /// Whether the coordinator initiated the end, which fences the producer in any version.
     pub(super) fence: bool,
 }
 

@@ -18,9 +18,9 @@ struct Builder<'a> {
     ids: Vec<&'a String>,
     /// Per topic, its subscribers, ascending.
     subscribers: BTreeMap<Uuid, Vec<usize>>,
-    /// Per topic and partition, who is to have it.
+    /// The assigned member of each partition, by topic.
     owners: BTreeMap<Uuid, Vec<Option<usize>>>,
-    /// Per member, how many it is to have.
+    /// The number of partitions assigned to each member.
     sizes: Vec<i64>,
 }
 
@@ -49,7 +49,7 @@ impl<'a> Builder<'a> {
             for (topic, partitions) in still_subscribed(group, member) {
                 let owners = owners.get_mut(&topic).expect("a subscribed topic");
                 for partition in partitions {
-                    // A target that was read may give a partition to two: the first has it.
+                    // A replayed target may assign a partition twice; the first member keeps it.
                     let owner = &mut owners[partition as usize];
                     if owner.is_none() {
                         *owner = Some(index);
@@ -223,7 +223,7 @@ impl Balancer {
         Some(self.sorted[self.most_next])
     }
 
-    /// Takes who was returned last out of the range: it has nothing to give.
+    /// Excludes the member returned last, which has no partition to give up.
     fn exclude_most_loaded(&mut self) {
         self.sorted.swap(self.most_next, self.most_end - 1);
         self.most_end -= 1;

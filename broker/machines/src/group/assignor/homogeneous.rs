@@ -21,7 +21,7 @@ pub(super) fn assign(group: &GroupSpec) -> BTreeMap<String, Partitions> {
     let mut unfilled: Vec<(&String, usize)> = Vec::new();
     for (index, (id, member)) in group.members.iter().enumerate() {
         let mut kept = still_subscribed(group, member);
-        // A target that was read may give a partition to two: the first has it.
+        // A replayed target may assign a partition twice; the first member keeps it.
         for (topic, partitions) in &mut kept {
             partitions.retain(|partition| owned.insert((*topic, *partition)));
         }

@@ -68,7 +68,7 @@ impl Assignor {
         Assignor::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
 
-    /// What each member is to have: an entry for every member, an empty one for who has nothing.
+    /// Computes the target assignment, with an entry (possibly empty) for every member.
     pub fn assign(self, group: &GroupSpec) -> BTreeMap<String, Partitions> {
         let subscribed = group.members.values().flat_map(|member| &member.subscribed);
         assert!(subscribed.clone().all(|topic| group.topics.contains_key(topic)));

@@ -19,7 +19,7 @@ use crate::group::timers::Timer;
 /// From this version a member must know its id before it is let in.
 const VERSION_MEMBER_ID_REQUIRED: i16 = 4;
 
-/// A JoinGroup on its way through a group.
+/// A JoinGroup request being processed.
 pub(crate) struct Joining {
     pub to: Ticket,
     pub client: Client,
@@ -47,8 +47,8 @@ impl Joining {
     }
 }
 
-/// `prefix` and an id, as Kafka names members. Of a very long prefix only the beginning, so that
-/// the member may use the id that it is given.
+/// Builds a member id from `prefix` and a UUID, as Kafka does. A long prefix is truncated to keep
+/// the id valid.
 fn member_id(prefix: &str, id: Uuid) -> Arc<str> {
     const PREFIX_BYTES_MAX: usize = MEMBER_ID_BYTES_MAX / 2;
     let mut text = format!("{}-", &prefix[..prefix.floor_char_boundary(PREFIX_BYTES_MAX)]);
@@ -61,7 +61,7 @@ fn member_id(prefix: &str, id: Uuid) -> Arc<str> {
     text.into()
 }
 
-/// Counts who supports which protocol: one more, or one less.
+/// Increments or decrements the number of supporters of each protocol.
 fn count(
     supported: &mut BTreeMap<String, usize>,
     protocols: &[JoinGroupRequestProtocol],
@@ -116,8 +116,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether one more may come in. While members join, those who wait count: the last to come
-    /// back to a group that is too large stay out.
+    /// Whether the group has room for this member. During a rebalance only members that have
+    /// rejoined count, so an oversized group rejects the last ones.
     fn has_room_for(&self, id: &str, config: &GroupConfig) -> bool {
         let member = self.members.get(id);
         match self.state {
@@ -132,7 +132,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether somebody with these protocols has one in common with everybody.
+    /// Whether one of these protocols is supported by all members.
     fn supports(&self, protocol_type: &str, protocols: &[JoinGroupRequestProtocol]) -> bool {
         if self.state == State::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -169,7 +169,7 @@ impl ClassicGroup {
         match self.state {
             State::PreparingRebalance => self.update_and_rebalance(turn, join),
             State::CompletingRebalance if same => {
-                // Its answer was lost on the way.
+                // The member is retrying because its response was lost.
                 let response = self.generation_for(&request.member_id);
                 turn.join_reply(join.to, response);
             }
@@ -185,7 +185,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What a member is told of the generation; the leader hears of all members.
+    /// The JoinGroup response for the current generation; the leader's lists all members.
     pub(super) fn generation_for(&self, id: &str) -> JoinGroupResponse {
         JoinGroupResponse {
             member_id: id.to_owned(),
@@ -208,7 +208,7 @@ impl ClassicGroup {
         self.members().map(tell).collect()
     }
 
-    /// A new member comes in, and everybody joins again.
+    /// Adds a member and starts a rebalance.
     fn add_and_rebalance(&mut self, turn: &mut Turn, join: Joining, id: Arc<str>) {
         let Joining { to, client, request, .. } = join;
         if self.state == State::PreparingRebalance && self.from_empty {
@@ -228,8 +228,8 @@ impl ClassicGroup {
             sync: None,
         };
         self.add(member, &request.protocol_type);
-        // It cannot heartbeat before it knows its generation, and its connection is held back, so
-        // nothing tells that it is gone. One that is still there will ask again.
+        // A new member cannot heartbeat yet, so only this timeout detects its failure. A live one
+        // will retry.
         let due_ms = turn.now_ms + GroupConfig::NEW_MEMBER_TIMEOUT_MS;
         turn.timers.set(Timer::Member(self.id.clone(), id), due_ms);
         self.rebalance_or_complete(turn);
@@ -260,8 +260,8 @@ impl ClassicGroup {
         assert!(before.is_none(), "a member comes in once");
     }
 
-    /// A member says anew what it can. A JoinGroup of it that still waits is told to come again:
-    /// Kafka forgets it, but here everybody is answered.
+    /// Updates a rejoining member. Its earlier JoinGroup, if still pending, gets a retriable error;
+    /// Kafka drops it, but here every request is answered.
     pub(super) fn update(
         &mut self,
         turn: &mut Turn,
@@ -282,7 +282,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Takes a member, or an id that was given out, away. What of it waits is told `error`.
+    /// Removes a member or a pending member id, and fails its pending requests with `error`.
     pub(super) fn remove(&mut self, turn: &mut Turn, id: &str, error: ErrorCode) {
         if let Some(pending) = self.pending_joins.take(id) {
             turn.timers.cancel(Timer::Member(self.id.clone(), pending));

@@ -31,8 +31,9 @@ impl ClassicGroup {
         }
     }
 
-    /// Another group takes its place: nothing of it is due any more, and who waits joins again.
-    pub fn make_way(&self, turn: &mut Turn) {
+    /// Prepares for replacement by another group: cancels timers and tells waiting members to
+    /// rejoin.
+    pub fn retire(&self, turn: &mut Turn) {
         for member in self.members() {
             if let Some(ticket) = member.join {
                 turn.join_error(ticket, &member.id, ErrorCode::RebalanceInProgress);
@@ -73,11 +74,11 @@ impl ClassicGroup {
         classic
     }
 
-    /// It takes a consumer group's place: members get a fresh session, and join again if they must.
-    pub fn follow(&mut self, turn: &mut Turn, rebalance: bool) {
+    /// Starts the group after a downgrade: restarts sessions, and rebalances if necessary.
+    pub fn start_after_downgrade(&mut self, turn: &mut Turn, rebalance: bool) {
         let ids: Vec<_> = self.members.keys().cloned().collect();
         for id in &ids {
-            self.heard_of(turn, id);
+            self.restart_session(turn, id);
         }
         if rebalance {
             self.prepare_rebalance(turn);

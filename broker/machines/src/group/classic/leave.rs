@@ -7,7 +7,7 @@ use ringlog_wire::api::leave_group::{LeaveGroupResponse, MemberIdentity, MemberR
 use super::{ClassicGroup, State, Turn};
 
 impl ClassicGroup {
-    /// A sign of life.
+    /// Handles a Heartbeat.
     pub fn heartbeat(&mut self, turn: &mut Turn, request: &HeartbeatRequest) -> ErrorCode {
         let instance_id = request.group_instance_id.as_deref();
         if let Err(error) = self.check_member(&request.member_id, instance_id) {
@@ -16,7 +16,7 @@ impl ClassicGroup {
         if request.generation_id != self.generation {
             return ErrorCode::IllegalGeneration;
         }
-        self.heard_of(turn, &request.member_id);
+        self.restart_session(turn, &request.member_id);
         match self.state {
             State::Empty => ErrorCode::UnknownMemberId,
             State::PreparingRebalance => ErrorCode::RebalanceInProgress,
@@ -24,7 +24,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Members leave, or are made to leave by their static name.
+    /// Handles a LeaveGroup, which names members by member id or instance id.
     pub fn leave(&mut self, turn: &mut Turn, who: Vec<MemberIdentity>) -> LeaveGroupResponse {
         let mut members = Vec::with_capacity(who.len());
         for MemberIdentity { member_id, group_instance_id, .. } in who {

@@ -7,9 +7,9 @@ use ringlog_wire::api::join_group::JoinGroupRequestProtocol;
 
 use crate::coordinator::Ticket;
 
-/// What a member takes in memory beside its strings and bytes.
+/// The memory overhead of a member, excluding its strings and bytes.
 const MEMBER_OVERHEAD: usize = 512;
-/// What a protocol takes in memory beside its name and metadata.
+/// The memory overhead of a protocol, excluding its name and metadata.
 const PROTOCOL_OVERHEAD: usize = 64;
 
 /// A member's identity, protocols, assignment and pending requests.
@@ -17,9 +17,9 @@ const PROTOCOL_OVERHEAD: usize = 64;
 pub(crate) struct Member {
     /// Its id; also its key in the group.
     pub id: Arc<str>,
-    /// The static member's name.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// What its connection called itself.
+    /// The client id from its request header.
     pub client_id: String,
     /// Where it connects from.
     pub client_host: String,
@@ -27,26 +27,27 @@ pub(crate) struct Member {
     pub rebalance_timeout_ms: i32,
     /// How long it may be silent.
     pub session_timeout_ms: i32,
-    /// What it can, the preferred first; each name once.
+    /// The supported protocols in order of preference, without duplicates.
     pub protocols: Vec<JoinGroupRequestProtocol>,
-    /// Its part in the last generation that was assigned.
+    /// The member's most recent assignment.
     pub assignment: Vec<u8>,
-    /// It has not been through a rebalance: it cannot heartbeat, so waiting is no sign of life.
+    /// Whether it has yet to complete a rebalance; until then a pending request does not keep it
+    /// alive.
     pub is_new: bool,
-    /// Its JoinGroup waits.
+    /// The pending JoinGroup.
     pub join: Option<Ticket>,
-    /// Its SyncGroup waits.
+    /// The pending SyncGroup.
     pub sync: Option<Ticket>,
 }
 
 impl Member {
-    /// What it says in a protocol; nothing if it cannot that one.
+    /// The member's metadata for a protocol; empty if it does not support it.
     pub fn metadata(&self, protocol: &str) -> &[u8] {
         let found = self.protocols.iter().find(|known| known.name == protocol);
         found.map_or(&[], |known| &known.metadata)
     }
 
-    /// The first of its protocols that everybody can.
+    /// The member's most preferred protocol among `candidates`.
     pub fn vote(&self, candidates: &BTreeSet<&str>) -> Option<&str> {
         self.protocols
             .iter()

@@ -45,12 +45,12 @@ use super::event::{Output, Response};
 use super::timers::{Timer, Timers};
 use crate::coordinator::Ticket;
 
-/// What a group takes in memory beside its members.
+/// The memory overhead of a group, excluding its members.
 const GROUP_OVERHEAD: usize = 768;
-/// What a name in one of the group's sets takes in memory beside its bytes.
+/// The memory overhead of a name in one of the group's sets, excluding its bytes.
 const NAME_OVERHEAD: usize = 128;
 
-/// Where a group is.
+/// The state of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
     /// Without members.
@@ -59,7 +59,7 @@ pub(crate) enum State {
     PreparingRebalance,
     /// The leader's assignment is awaited.
     CompletingRebalance,
-    /// Everybody knows its part.
+    /// The assignment is complete.
     Stable,
 }
 
@@ -75,7 +75,7 @@ impl State {
     }
 }
 
-/// What a step on a group has at hand.
+/// The context of one step of a classic group.
 pub(crate) struct Turn<'a> {
     /// The time.
     pub now_ms: i64,
@@ -106,7 +106,7 @@ impl Turn<'_> {
     }
 }
 
-/// The first wait of a group that was empty: it is prolonged by members that come meanwhile.
+/// The initial rebalance delay of an empty group, extended while new members arrive.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct InitialWait {
     delay_ms: i64,
@@ -118,7 +118,7 @@ struct InitialWait {
 pub(crate) struct ClassicGroup {
     pub(crate) id: Arc<str>,
     state: State,
-    /// Since when, where the log says it.
+    /// The time of the last state change, if known.
     state_since_ms: Option<i64>,
     protocol_type: Option<String>,
     protocol_name: Option<String>,
@@ -126,9 +126,9 @@ pub(crate) struct ClassicGroup {
     leader: Option<Arc<str>>,
     members: BTreeMap<Arc<str>, Member>,
     instances: BTreeMap<String, Arc<str>>,
-    /// Ids that were given out, and whose owners have not come back yet.
+    /// Member ids that were issued but not yet used to join.
     pending_joins: BTreeSet<Arc<str>>,
-    /// Members that were told of the generation, and have not asked for their part yet.
+    /// Members of this generation that have not sent SyncGroup yet.
     pending_syncs: BTreeSet<Arc<str>>,
     joining: usize,
     supported: BTreeMap<String, usize>,
@@ -223,7 +223,7 @@ impl ClassicGroup {
         i64::from(longest.unwrap_or(0).max(0))
     }
 
-    /// Whether somebody is a member, and the right one of its static name.
+    /// Checks that the member exists and has not been fenced by its instance id.
     pub fn check_member(&self, id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = instance_id {
             match self.instances.get(instance_id) {
@@ -260,15 +260,15 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// A commit is a sign of life, while members are not waiting for their assignment anyway.
+    /// Counts a commit as a heartbeat, except while members wait for their assignment.
     pub fn committed(&self, turn: &mut Turn, id: &str) {
         if matches!(self.state, State::Stable | State::PreparingRebalance) {
-            self.heard_of(turn, id);
+            self.restart_session(turn, id);
         }
     }
 
-    /// A member gets a fresh session.
-    fn heard_of(&self, turn: &mut Turn, id: &str) {
+    /// Restarts a member's session timer.
+    fn restart_session(&self, turn: &mut Turn, id: &str) {
         let Some(member) = self.members.get(id) else { return };
         let due_ms = turn.now_ms.saturating_add(i64::from(member.session_timeout_ms.max(1)));
         turn.timers.set(Timer::Member(self.id.clone(), member.id.clone()), due_ms);

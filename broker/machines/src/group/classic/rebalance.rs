@@ -19,7 +19,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A group that was empty waits its time in any case.
+    /// A group that was empty always waits out the initial delay.
     pub(super) fn complete_if_all_joined(&mut self, turn: &mut Turn) {
         let may = self.state == State::PreparingRebalance && !self.from_empty;
         if may && self.all_joined() {
@@ -27,7 +27,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Everybody has to join again.
+    /// Starts a rebalance, in which all members must rejoin.
     pub(super) fn prepare_rebalance(&mut self, turn: &mut Turn) {
         assert!(self.state != State::PreparingRebalance, "a rebalance is prepared once");
         if self.state == State::CompletingRebalance {
@@ -77,7 +77,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The members that joined are the next generation; the dynamic ones that did not are out.
+    /// Starts the next generation, removing dynamic members that did not rejoin.
     pub(super) fn complete_join(&mut self, turn: &mut Turn) {
         assert!(self.state == State::PreparingRebalance, "members join while a rebalance prepares");
         turn.timers.cancel(Timer::Join(self.id.clone()));
@@ -88,7 +88,7 @@ impl ClassicGroup {
             self.remove(turn, &id, ErrorCode::UnknownMemberId);
         }
         if !self.elect_leader_among_joined() && !self.members.is_empty() {
-            // Only static members are left, and none came back yet: until their sessions end.
+            // Only absent static members remain; wait until they rejoin or their sessions expire.
             return self.wait_for_joins(turn);
         }
         self.next_generation(turn.now_ms);
@@ -105,7 +105,7 @@ impl ClassicGroup {
                 self.joining -= 1;
                 turn.join_reply(ticket, response);
             }
-            self.heard_of(turn, &id);
+            self.restart_session(turn, &id);
             self.pending_syncs.insert(id);
         }
         let due_ms = turn.now_ms + self.rebalance_timeout_ms().max(1);
@@ -137,7 +137,7 @@ impl ClassicGroup {
         self.subscribed = self.read_subscriptions();
     }
 
-    /// The protocol that most members like best among those that all can. Kafka leaves open which
+    /// The protocol that most members prefer among those that all support. Kafka leaves open which
     /// one wins when votes are equal; here it is the first by name.
     pub(super) fn select_protocol(&self) -> String {
         let everybody = self.members.len();
@@ -173,7 +173,7 @@ impl ClassicGroup {
         self.state_since_ms = Some(now_ms);
     }
 
-    /// [`Timer::Sync`]: who did not ask for its part is out.
+    /// Handles [`Timer::Sync`]: removes members that did not send SyncGroup.
     pub fn sync_due(&mut self, turn: &mut Turn) {
         let waits = matches!(self.state, State::CompletingRebalance | State::Stable);
         if !waits || self.pending_syncs.is_empty() {
@@ -207,11 +207,11 @@ impl ClassicGroup {
         }
     }
 
-    /// The log is read: members get a fresh session, and too many of them rebalance.
+    /// Restarts sessions after the replay, and rebalances if the group is too large.
     pub fn loaded(&mut self, turn: &mut Turn) {
         let ids: Vec<_> = self.members.keys().cloned().collect();
         for id in &ids {
-            self.heard_of(turn, id);
+            self.restart_session(turn, id);
         }
         if ids.len() > turn.config.members_max {
             self.prepare_rebalance(turn);

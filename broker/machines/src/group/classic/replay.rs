@@ -8,7 +8,7 @@ use super::{ClassicGroup, Member, State};
 use crate::group::records::{GroupMetadataValue, MemberMetadata};
 
 impl ClassicGroup {
-    /// What the log is told of it. Of its protocols a member keeps only the chosen one.
+    /// The group's log record. It holds each member's metadata only for the selected protocol.
     pub fn written(&self) -> GroupMetadataValue {
         let protocol = self.protocol_name.as_deref().unwrap_or_default();
         let write = |member: &Member| MemberMetadata {
@@ -31,7 +31,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What the log is told of a group that is new: Kafka writes it before anybody is in.
+    /// The record of a new group, which Kafka writes before the first member joins.
     pub fn written_new(&self) -> GroupMetadataValue {
         GroupMetadataValue {
             current_state_timestamp: self.state_since_ms.unwrap_or(-1),
@@ -39,7 +39,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The group that the log tells of.
+    /// Rebuilds a group from its log record.
     pub fn read(id: Arc<str>, value: GroupMetadataValue) -> ClassicGroup {
         let since_ms =
             (value.current_state_timestamp >= 0).then_some(value.current_state_timestamp);

@@ -14,8 +14,8 @@ use crate::group::timers::Timer;
 const VERSION_SKIP_ASSIGNMENT: i16 = 9;
 
 impl ClassicGroup {
-    /// The member that is known by the instance's name makes place for its next life. In a stable
-    /// group nobody else hears of it, unless the chosen protocol would change.
+    /// Replaces a static member with its new instance. A stable group does not rebalance, unless
+    /// the selected protocol would change.
     pub(super) fn replace_static(
         &mut self,
         turn: &mut Turn,
@@ -30,8 +30,8 @@ impl ClassicGroup {
         self.rename(turn, &old_id, &new_id);
         let Joining { to, version, request, .. } = join;
         self.update(turn, &new_id, request, Some(to));
-        // In Kafka this is the session of the member's former life, which may have been shorter.
-        self.heard_of(turn, &new_id);
+        // Kafka uses the previous instance's session timeout here, which may be shorter.
+        self.restart_session(turn, &new_id);
         match self.state {
             State::Stable if self.protocol_name == Some(self.select_protocol()) => {
                 turn.out.records.push(records::group(&self.id, Some(self.written())));
@@ -41,7 +41,8 @@ impl ClassicGroup {
                 self.joining -= 1;
                 turn.join_reply(to, response);
             }
-            // While the leader assigns it still knows the old id: the part would be nobody's.
+            // A leader that is still assigning knows only the old id, whose assignment would be
+            // lost.
             State::Stable | State::CompletingRebalance => self.prepare_rebalance(turn),
             State::PreparingRebalance => self.complete_if_all_joined(turn),
             State::Empty => unreachable!("an empty group has no static members"),
@@ -93,8 +94,8 @@ impl ClassicGroup {
         self.members.insert(new_id.clone(), member);
     }
 
-    /// What the new life of a static member is told. Before version 9 a leader cannot be told that
-    /// nothing is to be assigned; it is told that its former life leads, so that it follows.
+    /// The response to a static member that rejoined without a rebalance. Before version 9 there is
+    /// no `skip_assignment`, so a leader is shown its old id as leader and acts as a follower.
     fn same_generation(
         &self,
         id: &str,

@@ -11,8 +11,7 @@ use crate::group::records;
 use crate::group::timers::Timer;
 
 impl ClassicGroup {
-    /// A member asks for its part; the leader brings everybody's. `room` is what assignments may
-    /// take in memory.
+    /// Handles a SyncGroup; the leader's carries all assignments. `room` is their memory limit.
     pub fn sync(&mut self, turn: &mut Turn, to: Ticket, request: SyncGroupRequest, room: usize) {
         if let Err(error) = self.check_sync(&request) {
             return turn.sync_error(to, error);
@@ -86,7 +85,7 @@ impl ClassicGroup {
             turn.out.records.push(record);
             return self.answer_syncs(turn, ErrorCode::None);
         }
-        // As where Kafka fails to write it: everybody is told, and joins again.
+        // As after a failed write in Kafka, all members get an error and rejoin.
         (self.state, self.state_since_ms) = (before, before_ms);
         for member in self.members.values_mut() {
             member.assignment = Vec::new();
@@ -108,7 +107,7 @@ impl ClassicGroup {
                 ErrorCode::None => turn.sync_reply(ticket, self.part_of(&id)),
                 error => turn.sync_error(ticket, error),
             }
-            self.heard_of(turn, &id);
+            self.restart_session(turn, &id);
         }
     }
 }

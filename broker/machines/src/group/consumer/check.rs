@@ -105,8 +105,8 @@ fn not_long(value: Option<&str>, field: &str) -> Result<(), Refusal> {
     }
 }
 
-/// A heartbeat's epoch against the member's. The epoch before is good too, as long as the member
-/// lists nothing that it has not: the answer that told it the new epoch may have been lost.
+/// Checks a heartbeat's epoch. The previous epoch is accepted if the member lists only partitions
+/// that it owns, because the response with the new epoch may have been lost.
 pub(super) fn member_epoch(
     member: &Member,
     received: i32,

@@ -24,7 +24,7 @@ use super::{Answer, Client, ConsumerGroup, MigrationPolicy, Refusal, check, migr
 /// The JoinGroup version from which on a dynamic member has its id before it joins.
 const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 
-/// A classic member's join, read.
+/// A classic member's parsed JoinGroup.
 struct Join<'a> {
     request: &'a JoinGroupRequest,
     client: &'a Client,
@@ -77,7 +77,7 @@ impl ConsumerGroup {
         }
         let decided = self.decide(at, update)?;
         self.check_batch(&decided.records, at.config)?;
-        let (records, member) = self.carry_out(at, decided);
+        let (records, member) = self.apply_step(at, decided);
         self.expect_classic(at.now_ms, &member, &join);
         Ok(Answer { records, response: join_response(&member), downgrade: None })
     }
@@ -150,7 +150,7 @@ impl ConsumerGroup {
         Ok(Answer { records, response, downgrade: Some(downgrade) })
     }
 
-    /// SyncGroup: the member fetches what it has. UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
+    /// SyncGroup: the member fetches its assignment. UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
     /// ILLEGAL_GENERATION, INCONSISTENT_GROUP_PROTOCOL, REBALANCE_IN_PROGRESS.
     pub fn classic_sync(
         &mut self,
@@ -195,8 +195,8 @@ impl ConsumerGroup {
             self.classic_member(&request.member_id, request.group_instance_id.as_deref())?.clone();
         check_generation(&member, request.generation_id)?;
         self.expect_session(at.now_ms, &member);
-        // There may be nobody of the new protocol whose heartbeat makes the target of a new epoch:
-        // then a join makes it, as soon as it may be made.
+        // Without a consumer-protocol member, no heartbeat computes the new target, so a rejoin
+        // must trigger it once the assignment interval allows.
         let is_behind = member.epoch < self.target_epoch
             || (member.epoch < self.epoch && !self.is_target_fresh(at));
         let must_join = is_behind

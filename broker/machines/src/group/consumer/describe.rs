@@ -15,8 +15,8 @@ use crate::coordinator::TopicsView;
 use crate::group::assignor::Partitions;
 
 impl ConsumerGroup {
-    /// The group, its members, and what they have and are to have. Topics that are gone are left
-    /// out.
+    /// The group, its members, and their current and target assignments. Topics that are gone are
+    /// left out.
     pub fn describe(&self, at: &Context<'_>) -> DescribedGroup {
         let default = *at.config.assignors.first().expect("there is at least one assignor");
         DescribedGroup {
@@ -31,7 +31,7 @@ impl ConsumerGroup {
     }
 
     fn described(&self, member: &Member, at: &Context<'_>) -> DescribedMember {
-        // What a member is still to give up is its own until it has.
+        // Partitions pending revocation still belong to the member.
         let mut held: Partitions = BTreeMap::new();
         for (topic, of_topic) in member.assigned.iter().chain(&member.revoking) {
             held.entry(*topic).or_default().extend(of_topic.keys());

@@ -49,8 +49,8 @@ impl ConsumerGroup {
         only.map(|(regex, _)| regex.to_string()).collect()
     }
 
-    /// After the log has been read: every member has its session's time from now on, and who has
-    /// partitions to give up has its rebalance timeout.
+    /// Starts every member's session timer after the replay, and the rebalance timer of those that
+    /// must revoke partitions.
     pub fn loaded(&mut self, now_ms: i64, session_timeout_ms: i32) {
         let members: Vec<Member> = self.members.values().cloned().collect();
         for member in members {
@@ -79,7 +79,7 @@ impl ConsumerGroup {
             return Answer { records: self.resolve_turn(at), response: (), downgrade: None };
         }
         self.fence(at, &due.keys().cloned().collect()).unwrap_or_else(|_| {
-            // Not even half a batch, in which they would fit: the log's settings are none.
+            // The batch limit is too small for these records; retry later.
             for (id, kind) in &due {
                 self.timers.set(id, *kind, at.now_ms + RETRY_MS);
             }
@@ -87,23 +87,23 @@ impl ConsumerGroup {
         })
     }
 
-    /// Members whose time is up, as many as have an end in half a batch; at least one. What of
-    /// them was due first.
+    /// Takes the expired members whose tombstones fit into half a batch (at least one), each with
+    /// its earliest timer.
     fn pop_due(&mut self, at: &Context<'_>) -> BTreeMap<String, TimerKind> {
         let (mut due, mut bytes) = (BTreeMap::new(), 0);
         while bytes < at.config.batch_bytes_max / 2
             && let Some((id, kind)) = self.timers.pop(at.now_ms)
         {
             if self.is_due(&id, kind) && !due.contains_key(&id) {
-                bytes += self.end_bytes(&self.members[&id]);
+                bytes += self.tombstone_bytes(&self.members[&id]);
                 due.insert(id, kind);
             }
         }
         due
     }
 
-    /// What a member's end takes in a batch at most: three records, and its expression's.
-    fn end_bytes(&self, member: &Member) -> usize {
+    /// The maximum size of the tombstones that remove a member and its regular expression.
+    fn tombstone_bytes(&self, member: &Member) -> usize {
         let key = RECORD_BYTES + self.id.len();
         3 * (key + member.id.len()) + member.regex().map_or(0, |regex| key + regex.len())
     }
@@ -118,7 +118,7 @@ impl ConsumerGroup {
     }
 }
 
-/// When members are to be fenced again whose end did not fit into a batch.
+/// The delay before fencing is retried when its records did not fit into a batch.
 const RETRY_MS: i64 = 1_000;
 /// What a record without a value takes in a batch beside the names in its key.
 const RECORD_BYTES: usize = 48;

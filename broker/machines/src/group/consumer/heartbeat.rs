@@ -23,19 +23,19 @@ pub(super) struct Decided {
     pub records: Vec<GroupRecord>,
     /// The member after it.
     pub member: Member,
-    /// The member's assignment is not the one before.
+    /// Whether the member's assignment changed.
     pub assignment_changed: bool,
     /// The member's current assignment was written.
     pub reconciled: bool,
     pub resolve: Option<Resolving>,
 }
 
-/// What a member is to be like, and what it says that it has.
+/// A requested change to a member, with the partitions that it reports as owned.
 pub(super) struct MemberUpdate<'a> {
     pub before: Member,
     pub after: Member,
     pub owned: Option<&'a [TopicPartitions]>,
-    /// Records that come before.
+    /// Records that must precede the update's own.
     pub records: Vec<GroupRecord>,
     /// Any change of the expression begins an epoch, be it resolved or not.
     pub regex_bumps: bool,
@@ -45,14 +45,14 @@ pub(super) struct MemberUpdate<'a> {
 pub(super) struct Subscribed {
     pub records: Vec<GroupRecord>,
     pub bumped: Bumped,
-    /// The member's subscription is another.
+    /// Whether the member's subscription changed.
     pub changed: bool,
     pub resolve: Option<Resolving>,
 }
 
 impl ConsumerGroup {
-    /// A heartbeat. A group made for it, and still not [`ConsumerGroup::is_recorded`] afterwards,
-    /// is to be forgotten. `ids` makes member ids, for members that speak version 0.
+    /// Handles a heartbeat. The caller must drop a newly created group that is not
+    /// [`ConsumerGroup::is_recorded`] afterwards. `ids` generates member ids for version 0.
     pub fn heartbeat(
         &mut self,
         at: &Context<'_>,
@@ -114,7 +114,7 @@ impl ConsumerGroup {
             assignment: tells.then(|| assignment(&member.assigned)),
             ..ConsumerGroupHeartbeatResponse::default()
         };
-        let (records, member) = self.carry_out(at, decided);
+        let (records, member) = self.apply_step(at, decided);
         let session_ms = i64::from(at.config.session_timeout_ms);
         self.timers.set(&member.id, TimerKind::Session, at.now_ms + session_ms);
         self.timers.cancel(&member.id, TimerKind::Join);
@@ -184,7 +184,7 @@ impl ConsumerGroup {
     }
 
     /// Applies a decided step, and sets its timers but for the member's session.
-    pub(super) fn carry_out(
+    pub(super) fn apply_step(
         &mut self,
         at: &Context<'_>,
         decided: Decided,
@@ -199,7 +199,7 @@ impl ConsumerGroup {
         (records, member)
     }
 
-    /// Sets or takes back the time that a member has to give partitions up.
+    /// Sets or cancels the member's deadline for revoking partitions.
     pub(super) fn expect_rebalance(&mut self, now_ms: i64, member: &Member) {
         let kind = TimerKind::Rebalance { epoch: member.epoch };
         if member.state == MemberState::UnrevokedPartitions {
@@ -296,7 +296,7 @@ impl ConsumerGroup {
             ..ConsumerGroupHeartbeatResponse::default()
         };
         if request.instance_id.is_some() && request.member_epoch == EPOCH_LEAVE_STATIC {
-            let records = vec![records::assignment(&self.id, &gone_for_a_while(member))];
+            let records = vec![records::assignment(&self.id, &after_static_leave(member))];
             self.apply(&records);
             return Ok(Answer { records, response, downgrade: None });
         }
@@ -337,7 +337,7 @@ pub(super) fn batch_bytes(records: &[GroupRecord]) -> usize {
 
 /// A static member that has left and means to come back keeps its partitions; those that it was to
 /// give up are free.
-fn gone_for_a_while(member: &Member) -> Member {
+fn after_static_leave(member: &Member) -> Member {
     let mut gone = member.clone();
     gone.epoch = LEAVE_GROUP_STATIC_EPOCH;
     gone.revoking.clear();

@@ -16,7 +16,7 @@ pub const LEAVE_GROUP_STATIC_EPOCH: i32 = -2;
 /// Partitions, and the epoch at which the member was given each.
 pub type Epochs = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 
-/// Where a member stands on its way to the target.
+/// A member's reconciliation state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
     /// It has what the target of its epoch gives it.
@@ -64,7 +64,7 @@ pub struct Member {
     pub state: MemberState,
     /// A static member's instance id.
     pub instance_id: Option<String>,
-    /// Where it runs.
+    /// The member's rack.
     pub rack_id: Option<String>,
     /// For how long it may take to give partitions up, in milliseconds; -1 before it has said so.
     pub rebalance_timeout_ms: i32,
@@ -78,16 +78,16 @@ pub struct Member {
     pub regex: Option<String>,
     /// The assignor that it would like.
     pub assignor: Option<String>,
-    /// What it has.
+    /// The partitions assigned to the member.
     pub assigned: Epochs,
-    /// What it has and must give up.
+    /// The partitions pending revocation.
     pub revoking: Epochs,
-    /// What a member of the classic protocol has said when it joined.
+    /// The join metadata of a classic-protocol member.
     pub classic: Option<ClassicMemberMetadata>,
 }
 
 impl Member {
-    /// A member that has said nothing yet.
+    /// A member without subscription or assignment.
     pub fn new(id: &str) -> Member {
         Member {
             id: id.to_string(),
@@ -128,7 +128,7 @@ impl Member {
         self.epoch == LEAVE_GROUP_STATIC_EPOCH
     }
 
-    /// How many bytes it has said in the classic protocol.
+    /// The size of its classic-protocol metadata.
     pub fn classic_bytes(&self) -> usize {
         let said = self.classic.iter().flat_map(|classic| &classic.supported_protocols);
         said.map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
@@ -140,7 +140,7 @@ impl Member {
         self.epoch = epoch;
     }
 
-    /// Whether the member has that partition, be it to give it up.
+    /// Whether the partition is assigned to the member or pending revocation.
     pub fn holds(&self, topic: Uuid, partition: i32) -> bool {
         self.held_since(topic, partition).is_some()
     }
@@ -151,7 +151,7 @@ impl Member {
         of(&self.assigned).or_else(|| of(&self.revoking))
     }
 
-    /// Takes over what its subscription's record says.
+    /// Applies a member metadata record.
     pub fn apply_metadata(&mut self, value: &ConsumerGroupMemberMetadataValue) {
         self.instance_id = value.instance_id.clone();
         self.rack_id = value.rack_id.clone();
@@ -164,7 +164,7 @@ impl Member {
         self.classic = value.classic_member_metadata.clone();
     }
 
-    /// Takes over what its assignment's record says.
+    /// Applies a current assignment record.
     pub fn apply_assignment(&mut self, value: &ConsumerGroupCurrentMemberAssignmentValue) {
         self.epoch = value.member_epoch;
         self.previous_epoch = value.previous_member_epoch;
@@ -181,7 +181,7 @@ impl Member {
         self.revoking.clear();
     }
 
-    /// What its subscription's record is to say.
+    /// The value of the member's metadata record.
     pub fn metadata_value(&self) -> ConsumerGroupMemberMetadataValue {
         ConsumerGroupMemberMetadataValue {
             instance_id: self.instance_id.clone(),
@@ -196,7 +196,7 @@ impl Member {
         }
     }
 
-    /// What its assignment's record is to say.
+    /// The value of the member's current assignment record.
     pub fn assignment_value(&self) -> ConsumerGroupCurrentMemberAssignmentValue {
         ConsumerGroupCurrentMemberAssignmentValue {
             member_epoch: self.epoch,

@@ -212,7 +212,7 @@ fn classic_member(member: &Member) -> Option<ClassicMember> {
     })
 }
 
-/// The protocol that all members can and most of them like best.
+/// The most preferred protocol among those that all members support.
 fn select_protocol(members: &[ClassicMember]) -> Option<String> {
     let can = |member: &ClassicMember, name: &str| member.protocols.iter().any(|p| p.name == name);
     let mut votes: BTreeMap<&str, usize> = BTreeMap::new();

@@ -61,7 +61,7 @@ pub use offsets::CommitCheck;
 pub use snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
 pub use step::{Answer, Context, Refusal};
 
-/// What an expression stood for when it was last resolved.
+/// The topics that a regular expression matched when it was last resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Resolved {
     topics: BTreeSet<String>,
@@ -101,7 +101,7 @@ pub struct ConsumerGroup {
     /// Whether the log has a record that Kafka wrote before 4.1, to be deleted.
     has_partition_metadata: bool,
 
-    // What follows from the members.
+    // Indexes derived from the members.
     static_members: BTreeMap<String, String>,
     /// The member that owns each partition, including partitions pending revocation.
     owners: HashMap<Uuid, BTreeMap<i32, Arc<str>>>,
@@ -112,7 +112,7 @@ pub struct ConsumerGroup {
     /// About how many bytes all of this takes.
     bytes: usize,
 
-    // What a restart forgets.
+    // State that is not stored in the log.
     /// The topics' version that `metadata_hash` was last compared at.
     compared_version: Option<i64>,
     resolving: Option<Resolving>,
@@ -196,7 +196,7 @@ impl ConsumerGroup {
         &self.members
     }
 
-    /// What each member is to have.
+    /// The target assignment, by member id.
     pub fn target(&self) -> &BTreeMap<String, Partitions> {
         &self.target
     }
@@ -212,7 +212,7 @@ impl ConsumerGroup {
         self.topics.contains_key(topic)
     }
 
-    /// About how many bytes of memory it takes: what its members have told, mostly.
+    /// The approximate memory use in bytes, mostly member metadata.
     pub fn memory_bytes(&self) -> usize {
         self.bytes + size_of::<ConsumerGroup>() + self.id.len()
     }

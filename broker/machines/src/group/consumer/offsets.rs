@@ -8,7 +8,7 @@ use super::{ConsumerGroup, Refusal};
 /// The OffsetCommit version that tells a member's epoch.
 const COMMIT_WITH_EPOCH_VERSION: i16 = 9;
 
-/// What a commit may be of.
+/// Which partitions a client may commit.
 #[derive(Clone, Copy, Debug)]
 pub enum CommitCheck<'a> {
     /// Any partition may be committed.
@@ -64,7 +64,7 @@ impl ConsumerGroup {
         if epoch < 0 && self.members.is_empty() {
             return Ok(CommitCheck::Any);
         }
-        // Producers need not tell who they are.
+        // A transactional commit may omit the member's identity.
         if transactional && epoch == -1 && member_id.is_empty() && instance_id.is_none() {
             return Ok(CommitCheck::Any);
         }

@@ -28,16 +28,15 @@ pub(super) struct Goal<'a> {
     pub subscribed: BTreeSet<Uuid>,
     /// Whether its subscription has changed in this step.
     pub subscription_changed: bool,
-    /// What the member says that it has; `None` is "as before".
+    /// The partitions that the member reports as owned; `None` means unchanged.
     pub owned: Option<&'a [TopicPartitions]>,
     /// Whether some member has a partition.
     pub is_held: &'a dyn Fn(Uuid, i32) -> bool,
 }
 
 impl Goal<'_> {
-    /// The step of a member that is not there yet, or whose subscription has changed.
-    /// FENCED_MEMBER_EPOCH if it is in a state that this build does not know, and has not given
-    /// everything up.
+    /// Reconciles a member that is behind its target or has changed its subscription. Fails with
+    /// FENCED_MEMBER_EPOCH if its state is unknown and it still owns partitions.
     pub fn reconcile(&self, member: &Member) -> Result<Member, Refusal> {
         Ok(match member.state {
             MemberState::Stable if member.epoch != self.epoch => self.next(member),
@@ -70,7 +69,7 @@ impl Goal<'_> {
         })
     }
 
-    /// Whether the member has said of none of these that it no longer has them.
+    /// Whether the member may still own any of these partitions.
     fn owns_any(&self, partitions: &Epochs) -> bool {
         let Some(owned) = self.owned else { return true };
         owned.iter().any(|topic| {
@@ -132,7 +131,7 @@ impl Goal<'_> {
         next
     }
 
-    /// Gives the member what the target gives it and nobody has. Says whether something is left.
+    /// Assigns the member's target partitions that are free; returns whether others remain.
     fn take_free(&self, member: &Member, assigned: &mut Epochs) -> bool {
         let mut waits = false;
         for (topic, partitions) in self.target {
@@ -143,7 +142,7 @@ impl Goal<'_> {
                 if assigned.get(topic).is_some_and(|of| of.contains_key(&partition)) {
                     continue;
                 }
-                // What the member itself was to give up, it may have back.
+                // A member may take back partitions that it was itself revoking.
                 let own = member.revoking.get(topic).is_some_and(|of| of.contains_key(&partition));
                 if (self.is_held)(*topic, partition) && !own {
                     waits = true;

@@ -27,7 +27,7 @@ fn group_epoch_tombstone(group: &str) -> GroupRecord {
     GroupRecord::ConsumerGroupMetadata { key, value: None }
 }
 
-/// Ends the record of Kafka before 4.1 that held what the hash stands for today.
+/// The tombstone of the partition metadata record, which the topic hash replaced in Kafka 4.1.
 pub(super) fn partition_metadata_tombstone(group: &str) -> GroupRecord {
     let key = ConsumerGroupPartitionMetadataKey { group_id: group.to_string() };
     GroupRecord::ConsumerGroupPartitionMetadata { key, value: None }
@@ -116,7 +116,7 @@ pub(super) fn regex_tombstone(group: &str, regex: &str) -> GroupRecord {
     GroupRecord::ConsumerGroupRegularExpression { key: regex_key(group, regex), value: None }
 }
 
-/// A member is gone.
+/// The tombstones that remove a member.
 pub(super) fn remove_member(group: &str, member: &str, records: &mut Vec<GroupRecord>) {
     records.push(assignment_tombstone(group, member));
     records.push(target_tombstone(group, member));

@@ -21,7 +21,7 @@ const STATE_BYTES: usize = 32;
 const UNICODE_CLASSES_MAX: usize = 16;
 /// How long `[:alpha:]` and its like may be; none is longer.
 const CLASS_NAME_BYTES_MAX: usize = 32;
-/// Memory for what matching makes of the program on its way, in bytes.
+/// The size limit of the lazy DFA's cache, in bytes.
 const DFA_BYTES_MAX: usize = 1 << 20;
 /// How often RE2 lets something be repeated by a count.
 const REPEAT_MAX: u32 = 1000;
@@ -177,8 +177,8 @@ fn class(text: &str, out: &mut String) -> Result<usize, String> {
     Err("missing closing ]".to_string())
 }
 
-/// Where the `:]` is that ends the name which `text` begins with. Not far: a search to the end of
-/// the text at each `[:` would take time in its square.
+/// Where the `:]` is that ends the name which `text` begins with. The search is bounded: a search
+/// to the end of the text at each `[:` would take quadratic time.
 fn class_name_end(text: &str) -> Option<usize> {
     let near = &text.as_bytes()[..text.len().min(CLASS_NAME_BYTES_MAX)];
     near.windows(2).position(|pair| pair == b":]")
@@ -217,7 +217,7 @@ fn repetition(text: &str, out: &mut String) -> Result<usize, String> {
 }
 
 /// The `{n}`, `{n,}` or `{n,m}` that `text` begins with. Read once, and no further than it goes: a
-/// search for the end of the text at each `{` would take time in its square.
+/// search for the end of the text at each `{` would take quadratic time.
 fn count(text: &str) -> Option<&str> {
     let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
     let mut end = 1 + digits(&text[1..]);

@@ -23,16 +23,17 @@ const STEPS_PER_TURN: usize = 4_000_000;
 /// What a step does to the group's expressions.
 #[derive(Default)]
 pub(super) struct RegexChange {
-    /// The member's expression is another.
+    /// Whether the member's expression changed.
     pub changed: bool,
-    /// What the new one stands for is known, or there is no new one.
+    /// Whether the new expression is already resolved, or absent.
     pub resolved: bool,
     /// Expressions are to be resolved.
     pub resolve: Option<Resolving>,
 }
 
 impl ConsumerGroup {
-    /// What follows from a member's new expression. INVALID_REGULAR_EXPRESSION if it is none.
+    /// Handles a change of a member's expression; INVALID_REGULAR_EXPRESSION if it does not
+    /// compile.
     pub(super) fn change_regex(
         &self,
         at: &Context<'_>,
@@ -75,7 +76,7 @@ impl ConsumerGroup {
         }
         let last = self.resolved.values().next();
         let last_ms = last.map_or(i64::MIN, |resolved| resolved.timestamp);
-        // One of the future was written by a process whose clock was wrong.
+        // A timestamp in the future came from a process with a wrong clock.
         if (last_ms..=last_ms.saturating_add(REFRESH_MS_MIN)).contains(&at.now_ms) {
             return None;
         }

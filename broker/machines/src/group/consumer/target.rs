@@ -63,7 +63,7 @@ impl ConsumerGroup {
         if !bump && hash == self.metadata_hash {
             return self.epoch;
         }
-        // Used up in 60 years at the earliest, but a log may say anything: then it stays.
+        // Overflow takes 60 years in practice, but a log may hold any epoch, so saturate.
         let epoch = self.epoch.saturating_add(1);
         records.push(records::group_epoch(&self.id, epoch, hash));
         epoch
@@ -72,13 +72,13 @@ impl ConsumerGroup {
     /// Whether it is too soon for another target.
     pub(super) fn is_target_fresh(&self, at: &Context<'_>) -> bool {
         let interval_ms = i64::from(at.config.assignment_interval_ms);
-        // One of the future was written by a process whose clock was wrong.
+        // A timestamp in the future came from a process with a wrong clock.
         let age_ms = at.now_ms.saturating_sub(self.target_ms);
         self.target_ms != 0 && (0..interval_ms).contains(&age_ms)
     }
 
-    /// The target's epoch and what it gives to the member that changes: computed anew when the
-    /// group's epoch is newer, and the last time is not too short ago.
+    /// Returns the target epoch and the changing member's target. The target is recomputed if the
+    /// group epoch is newer and the assignment interval has passed.
     pub(super) fn update_target(
         &self,
         at: &Context<'_>,

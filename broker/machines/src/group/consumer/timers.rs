@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a member is waited for.
+/// The action that a member must take before a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TimerKind {
-    /// A sign of life.
+    /// The member must send a heartbeat.
     Session,
     /// The member must revoke partitions and leave this epoch.
     Rebalance {

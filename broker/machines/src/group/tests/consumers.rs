@@ -299,18 +299,18 @@ fn rule_70_members_commit_in_their_epoch_and_what_they_had_before() {
     bench.good_beat(&first("one", &["a"]));
     bench.good_beat(&first("two", &["b"]));
     bench.good_beat(&alive("one", 2));
-    for (version, member, epoch, topic, code) in [
-        (9, "one", 3, "a", NONE),
-        (9, "one", 2, "a", NONE),
-        (9, "one", 2, "b", ErrorCode::StaleMemberEpoch),
-        (9, "one", 1, "a", ErrorCode::StaleMemberEpoch),
-        (9, "one", 4, "a", ErrorCode::StaleMemberEpoch),
-        (9, "who", 3, "a", ErrorCode::UnknownMemberId),
-        (9, "", -1, "a", ErrorCode::UnknownMemberId),
-        (8, "one", 3, "a", ErrorCode::UnsupportedVersion),
+    for (case, version, member, epoch, topic, code) in [
+        ("current epoch", 9, "one", 3, "a", NONE),
+        ("old epoch, owned", 9, "one", 2, "a", NONE),
+        ("old epoch, not owned", 9, "one", 2, "b", ErrorCode::StaleMemberEpoch),
+        ("before the assignment", 9, "one", 1, "a", ErrorCode::StaleMemberEpoch),
+        ("future epoch", 9, "one", 4, "a", ErrorCode::StaleMemberEpoch),
+        ("unknown member", 9, "who", 3, "a", ErrorCode::UnknownMemberId),
+        ("no member", 9, "", -1, "a", ErrorCode::UnknownMemberId),
+        ("old version", 8, "one", 3, "a", ErrorCode::UnsupportedVersion),
     ] {
         let told = bench.commit(version, commit_of(member, epoch, topic, 0));
-        assert_eq!(told, [(0, code)], "{version} {member} {epoch} {topic}");
+        assert_eq!(told, [(0, code)], "{case}");
     }
     let mut by_id = commit_of("one", 2, "", 1);
     by_id.topics[0].topic_id = uuid(1);
@@ -325,13 +325,13 @@ fn rule_41_producers_commit_for_members_of_consumer_groups() {
     bench.good_beat(&first("one", &["a"]));
     bench.good_beat(&first("two", &["b"]));
     bench.good_beat(&alive("one", 2));
-    for (version, member_id, generation_id, topic, code) in [
-        (5, "one", 3, "a", NONE),
-        (5, "", -1, "a", NONE),
-        (5, "one", 4, "a", ErrorCode::IllegalGeneration),
-        (5, "one", 2, "b", ErrorCode::IllegalGeneration),
-        (5, "one", 2, "a", NONE),
-        (5, "who", 2, "a", ErrorCode::UnknownMemberId),
+    for (case, version, member_id, generation_id, topic, code) in [
+        ("current epoch", 5, "one", 3, "a", NONE),
+        ("no member", 5, "", -1, "a", NONE),
+        ("future epoch", 5, "one", 4, "a", ErrorCode::IllegalGeneration),
+        ("old epoch, not owned", 5, "one", 2, "b", ErrorCode::IllegalGeneration),
+        ("old epoch, owned", 5, "one", 2, "a", NONE),
+        ("unknown member", 5, "who", 2, "a", ErrorCode::UnknownMemberId),
     ] {
         let to = bench.ticket();
         let partitions = vec![TxnOffsetCommitRequestPartition::default()];
@@ -348,7 +348,7 @@ fn rule_41_producers_commit_for_members_of_consumer_groups() {
             panic!("a commit is answered at once")
         };
         let told = told.topics[0].partitions[0].error_code;
-        assert_eq!(told, code, "{version} {member_id} {generation_id} {topic}");
+        assert_eq!(told, code, "{case}");
     }
 }
 
