@@ -10,6 +10,7 @@
 
 pub mod api;
 pub mod check;
+mod clocks;
 pub mod config;
 pub mod connections;
 pub mod http;

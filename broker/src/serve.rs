@@ -13,7 +13,6 @@ use std::path::Path;
 use std::sync::atomic::AtomicUsize;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 use ringlog_machines::datadir::{
     self, Kind, OwnedFiles, PRODUCER_HISTORIES, PartitionEnd, Root, Step,
@@ -34,6 +33,7 @@ use ringlog_wire::Uuid;
 use ringlog_wire::records::PartitionChangeRecord;
 
 use crate::api::topology;
+pub use crate::clocks::Clocks;
 use crate::config::{Advertise, Config, Executor, FetchPath, Io};
 use crate::connections::{self, Connections};
 use crate::http::{self, Http};
@@ -71,15 +71,6 @@ pub struct Server {
     http: Option<Http>,
     now_ms: fn() -> i64,
     _lock: Lock,
-}
-
-/// Clocks, given by `main`: this module asks no clock itself.
-#[derive(Clone, Copy, Debug)]
-pub struct Clocks {
-    /// Milliseconds since 1970.
-    pub wall_ms: fn() -> i64,
-    /// A steady clock.
-    pub now: fn() -> Instant,
 }
 
 /// Starts serving.

@@ -4,10 +4,16 @@
 
 #[path = "tidy/citations.rs"]
 mod citations;
+#[path = "tidy/imports.rs"]
+mod imports;
 #[path = "tidy/links.rs"]
 mod links;
 #[path = "tidy/source.rs"]
 mod source;
+#[path = "tidy/structure.rs"]
+mod structure;
+#[path = "tidy/tokens.rs"]
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -250,7 +256,7 @@ fn literals_and_comments_are_no_code() {
 fn functions_are_measured_with_their_signatures() {
     let text =
         "fn a(x: [u8; 2]) -> u8 {\n  \"}\";\n}\ntrait T { fn b(); fn c() {} }\ntype F = fn(u8);\n";
-    let source = Source { path: String::new(), text: text.into(), code: blanked(text) };
+    let source = Source::new("", text);
     let expected = [("a".to_string(), 1, 3), ("c".to_string(), 4, 1)];
     assert_eq!(functions(&source), expected);
 }

@@ -23,9 +23,9 @@ use request::{Page, Response};
 use ringlog_shard::{Remote, net};
 use shards::Shards;
 
+use crate::clocks::Clocks;
 use crate::config::Config;
 use crate::node::Message;
-use crate::serve::Clocks;
 
 /// Connections at once.
 const CONNECTIONS_MAX: usize = 16;

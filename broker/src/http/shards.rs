@@ -9,10 +9,10 @@ use ringlog_shard::{Remote, ShardId, process};
 use super::SNAPSHOT_KEPT;
 use super::health::{self, Verdict};
 use super::request::Response;
+use crate::clocks::Clocks;
 use crate::metrics::report::{self, ConfigSources, PARTITIONS_MAX};
 use crate::metrics::{Detail, Snapshot};
 use crate::node::Message;
-use crate::serve::Clocks;
 
 /// Longest that a shard may take to answer: it looks at its messages in every turn.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);

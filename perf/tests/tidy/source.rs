@@ -15,6 +15,11 @@ pub struct Source {
 }
 
 impl Source {
+    /// The file at `path` whose content is `text`.
+    pub fn new(path: &str, text: &str) -> Source {
+        Source { path: path.into(), text: text.into(), code: blanked(text) }
+    }
+
     /// All Rust files of the crates, without build outputs.
     pub fn all(root: &Path, crates: &[&str]) -> Vec<Source> {
         let mut paths: Vec<_> =
@@ -24,7 +29,7 @@ impl Source {
             let text = fs::read_to_string(path).expect("sources are readable");
             let relative = path.strip_prefix(root).expect("the walk began at the root");
             let path = relative.to_string_lossy().replace('\\', "/");
-            Source { path, code: blanked(&text), text }
+            Source::new(&path, &text)
         };
         paths.iter().map(read).collect()
     }
