@@ -1,5 +1,5 @@
-//! What the user asked for: flags, then `RINGLOG_…` in the environment, then a TOML file, then
-//! defaults.
+//! The configuration. In order of precedence: flags, `RINGLOG_…` environment variables, a TOML
+//! file, defaults.
 //!
 //! Invariant: a [`Config`] is complete and checked; nothing below `main` reads the environment.
 
@@ -68,7 +68,7 @@ pub enum DurabilityFlag {
     Memory,
     /// Its write completed: survives the death of the process.
     Written,
-    /// And it was flushed: survives power loss.
+    /// Its write was flushed: survives power loss.
     Synced,
 }
 
@@ -299,8 +299,8 @@ impl Machine {
     }
 }
 
-/// So many cores a control group may keep busy: of `cpu.max`, "200000 100000", or of a
-/// `cpu.cfs_quota_us` and the period that it has as a rule. `None` for no limit.
+/// The cgroup's CPU limit in cores, parsed from `cpu.max` ("200000 100000") or from
+/// `cpu.cfs_quota_us` with the default period. `None` if there is no limit.
 pub fn cores_of_quota(text: &str) -> Option<usize> {
     const PERIOD_US: u64 = 100_000;
     let mut words = text.split_whitespace().map(|word| word.parse::<u64>().ok());

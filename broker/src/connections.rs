@@ -1,12 +1,11 @@
-//! How many connections there may be: of the whole process (`max.connections`) and from one
-//! address (`max.connections.per.ip` and its overrides).
+//! Connection limits, for the process (`max.connections`) and per address (`max.connections.per.ip`
+//! and its overrides).
 //!
 //! Connections and logs share the process's file descriptors: each shard reserves some for its logs
 //! ([`Connections::reserve_descriptors`]), and connections may have the rest.
 //!
-//! Invariants: one table for all shards, for the connections of one address land on several; it is
-//! touched when a connection begins and when it ends, never in between; it has an entry only for
-//! addresses that are connected now, so it is as small as the connections are few.
+//! Invariants: all shards share one table, because an address may connect to several. It is used
+//! only when a connection opens or closes, and holds only currently connected addresses.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -20,7 +19,7 @@ use crate::metrics::Refused;
 /// The limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Of the whole process.
+    /// The limit for the whole process.
     pub all: usize,
     /// File descriptors for connections and logs together.
     pub descriptors: usize,
@@ -38,7 +37,7 @@ struct Counts {
     by_address: HashMap<IpAddr, usize>,
 }
 
-/// See the module's head.
+/// Counts the open connections of all shards and enforces the limits.
 #[derive(Debug)]
 pub struct Connections {
     /// The limits of the start.

@@ -65,7 +65,7 @@ fn main() -> ExitCode {
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let matches = matches.subcommand().map_or(&matches, |(_, matches)| matches);
     let outcome = match cli.command {
-        None => with_config(cli.broker, matches, serve_until_told),
+        None => with_config(cli.broker, matches, serve_until_signal),
         Some(Command::Check(args)) => with_config(*args, matches, |config| Ok(check::run(&config))),
         Some(Command::Topic(args)) => run_topic(&args),
     };
@@ -138,7 +138,7 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-fn serve_until_told(config: Config) -> Result<ExitCode, String> {
+fn serve_until_signal(config: Config) -> Result<ExitCode, String> {
     let xfsz = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(SIGXFSZ, xfsz).map_err(|error| format!("SIGXFSZ: {error}"))?;
     let mut signals =
@@ -206,7 +206,7 @@ fn begin_logging(format: LogFormat, filter: Option<&str>) -> Result<(), String> 
             "{origin}: expected a filter as info,ringlog_broker=debug, found {filter:?}: {error}"
         )
     })?;
-    // Who cannot write a line must not say so on the same stream: that would end the process.
+    // Do not report a failed log write on the same stream: that would end the process.
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)

@@ -48,7 +48,7 @@ const CONTROL_POOL_BYTES: usize = 32 << 20;
 /// File descriptors that are neither connections' nor segments': the HTTP port, and the files that
 /// helper threads open for a moment.
 const DESCRIPTORS_FIXED: u64 = 64;
-/// The same for each shard: its rings, listener and wake-up descriptors.
+/// The descriptors reserved for each shard: its rings, listener and wake-up descriptors.
 const DESCRIPTORS_PER_SHARD: u64 = 16;
 
 /// Logs that are opened at a time, where there are no more shards than that. After a crash each of

@@ -1,9 +1,9 @@
 //! AlterPartitionReassignments · key 45 · v0–1.  v1: a change of the number of replicas can be
 //! forbidden.
 //!
-//! One node keeps every replica and nothing moves (rule 65 of `wire/PROTOCOL.md`): a partition can
-//! be told to stay, there is never a move to end, and replicas elsewhere are refused. With
-//! `advertise = shard` a partition stays on its shard too.
+//! On a single node no replica can move (rule 65 of `wire/PROTOCOL.md`). A reassignment to the
+//! current replica succeeds, any other is rejected, and there is never one to cancel. With
+//! `advertise = shard` a partition cannot change its shard either.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! AlterReplicaLogDirs · key 34 · v1–2.
 //!
-//! There is one directory: a partition may be told to be in it, and any other is not found. As in
-//! Kafka, of a partition that is named under two directories the last one counts.
+//! There is one log directory; any other path is LOG_DIR_NOT_FOUND. As in Kafka, if a partition is
+//! listed under two directories, the last one counts.
 
 use std::collections::BTreeMap;
 use std::path::Path;

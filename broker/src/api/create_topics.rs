@@ -2,8 +2,7 @@
 //! describes the topic. v6: quota errors (never given).  v7: topic ids.
 //!
 //! The controller decides ([`ringlog_machines::metadata`]); this file carries the request there and
-//! the answer back. The broker ids of manual assignments are the outside's, those of the metadata
-//! log are nodes: translated here.
+//! the answer back. It also translates the advertised broker ids in manual assignments to node ids.
 
 use ringlog_machines::metadata::Reply;
 use ringlog_machines::metadata::request::ControlAsk;

@@ -2,7 +2,7 @@
 //!
 //! v2: flexible.  v3: the error in words.
 //!
-//! Only groups without members go (NON_EMPTY_GROUP).
+//! Only empty groups are deleted; others get NON_EMPTY_GROUP.
 
 use ringlog_machines::coordinator::{Answer, Ask, Kind};
 use ringlog_machines::group::{Event, Response};

@@ -1,8 +1,8 @@
 //! DeleteRecords · key 21 · v0–2.  v2: flexible.
 //!
-//! The log's start moves at once, what lies in segments wholly below it leaves the disk soon after
-//! (Kafka: at its next look for retention); the answer is the first offset that is left (rule 64 of
-//! `wire/PROTOCOL.md`). With one replica there is nobody to wait for, so the timeout is of no use.
+//! The log start offset moves at once and is returned (rule 64 of `wire/PROTOCOL.md`). Segments
+//! entirely below it are deleted soon after; Kafka waits for its next retention check. With one
+//! replica the timeout is unused.
 
 use ringlog_machines::metadata::names::is_internal;
 use ringlog_wire::api::delete_records::{

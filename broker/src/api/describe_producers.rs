@@ -1,8 +1,8 @@
 //! DescribeProducers · key 61 · v0.
 //!
-//! Who has produced idempotently, as the partition's table of producers remembers it (rule 43 of
-//! `wire/PROTOCOL.md`). An owner tells [`super::partitions::PRODUCERS_TOLD_MAX`] of them at most:
-//! the partitions beyond that get UNKNOWN_SERVER_ERROR, and are to be asked about apart.
+//! Lists a partition's idempotent producers (rule 43 of `wire/PROTOCOL.md`). Each shard reports a
+//! bounded number per request (`node/data/queries.rs`); further partitions get UNKNOWN_SERVER_ERROR
+//! and must be queried separately.
 
 use ringlog_machines::metadata::names::check_topic_name;
 use ringlog_wire::api::describe_producers::{

@@ -1,7 +1,7 @@
 //! DescribeTopicPartitions · key 75 · v0 (KIP-966, rule 66 of `wire/PROTOCOL.md`).
 //!
-//! Topics ascend by name, each once; a page ends after so many partitions and says where the next
-//! begins. A topic that does not exist costs the page nothing. Operations are always told.
+//! Topics are sorted by name, without duplicates. A page holds a limited number of partitions and a
+//! cursor to the next page; unknown topics do not count. Authorized operations are always included.
 //!
 //! Unlike Kafka, the empty name is an invalid topic's; Kafka fails on it with UNKNOWN_SERVER_ERROR
 //! for the whole request.
@@ -62,7 +62,7 @@ fn page_size(wanted: i32) -> usize {
 fn page(world: &World, view: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
     let begin = view.cursor.as_ref().map_or("", |cursor| cursor.topic_name.as_str());
     let asked: BTreeSet<&str> = view.topics.iter().map(|topic| topic.name.as_str()).collect();
-    // Of all topics, a page looks at its own alone.
+    // When listing all topics, visit only those of this page.
     let from = (Bound::Included(begin), Bound::Unbounded);
     let all = view.topics.is_empty().then(|| world.image.topic_ids.range::<str, _>(from));
     let names = all.into_iter().flatten().map(|(name, _)| &**name);

@@ -1,8 +1,8 @@
 //! ElectLeaders · key 43 · v0–2.  v1: unclean elections; an error for the whole answer.
 //!
-//! One node leads all that it keeps, so no election is ever needed (rule 65 of `wire/PROTOCOL.md`).
-//! As in Kafka, who asks for all partitions is told of none that needs none, and who names some is
-//! told of each.
+//! A single node leads all its partitions, so no election is ever needed (rule 65 of
+//! `wire/PROTOCOL.md`). As in Kafka, a request for all partitions omits those that need no
+//! election, while named partitions each get a result.
 
 use ringlog_machines::metadata::image::NO_LEADER;
 use ringlog_machines::metadata::{Image, PartitionImage, names};

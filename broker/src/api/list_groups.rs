@@ -1,6 +1,6 @@
 //! ListGroups · key 16 · v0–5.  v3: flexible.  v4: filtered by state.  v5: filtered by type.
 //!
-//! Tells the groups whose coordinators clients find at this broker (rule 74 of `wire/PROTOCOL.md`).
+//! Lists the groups that this broker coordinates (rule 74 of `wire/PROTOCOL.md`).
 
 use std::sync::Arc;
 

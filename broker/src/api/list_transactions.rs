@@ -1,8 +1,7 @@
 //! ListTransactions · key 66 · v0–2.  v1: by duration.  v2: by a regular expression over the
 //! transactional id (KIP-994, KIP-1152).
 //!
-//! Tells the transactions whose coordinators clients find at this broker (rule 43 of
-//! `wire/PROTOCOL.md`).
+//! Lists the transactions that this broker coordinates (rule 43 of `wire/PROTOCOL.md`).
 
 use std::sync::Arc;
 

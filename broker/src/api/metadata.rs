@@ -2,8 +2,8 @@
 //! (KIP-516).
 //!
 //! With `advertise = shard` every shard is listed as a broker. A topic that may be created
-//! automatically is created before the answer, so the client finds it at once. Nobody is refused
-//! anything yet: who asks for its operations is told all of them (v8, [`operations`]).
+//! automatically is created before the answer, so the client finds it at once. Without an
+//! authorizer, all operations are reported as authorized (v8, [`operations`]).
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -98,7 +98,7 @@ fn to_create(world: &World, version: i16, view: &MetadataRequest) -> Vec<String>
         .filter_map(|topic| topic.name.clone())
         .filter(|name| world.image.topic_named(name).is_none())
         .filter(|name| names::check_topic_name(name).is_ok())
-        // Nobody here would know what to do with it.
+        // Share groups are not supported, so their internal topic is not created.
         .filter(|name| name != names::SHARE_STATE_TOPIC)
         .collect();
     missing.sort_unstable();
@@ -159,7 +159,7 @@ fn answer(
         _ => world.image.topics_by_name().map(|topic| describe(world, topic)).collect(),
     };
     if view.include_topic_authorized_operations {
-        // Of a name that is not there too, as in Kafka: it may be created.
+        // As in Kafka, unknown topic names get operations too, since they could be created.
         for topic in topics.iter_mut().filter(|t| t.error_code != ErrorCode::UnknownTopicId) {
             topic.topic_authorized_operations = operations::TOPIC;
         }

@@ -1,9 +1,9 @@
 //! OffsetForLeaderEpoch · key 23 · v2–4.  v3: replica id.  v4: flexible.
 //!
-//! The end of the largest known epoch at or below the one asked for; of the present one that is the
-//! log's end, whoever asks. No such epoch: (-1, -1) without an error (rule 52 of
-//! `wire/PROTOCOL.md`). The leader's epoch is checked first (rule 51). The replica id decides
-//! nothing: there is nobody to be let in or kept out yet.
+//! Returns the end offset of the largest known epoch at or below the requested one; for the current
+//! epoch that is the log end. If there is none, the result is (-1, -1) without an error (rule 52 of
+//! `wire/PROTOCOL.md`). The current leader epoch is checked first (rule 51). The replica id is
+//! ignored.
 
 use ringlog_wire::api::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,

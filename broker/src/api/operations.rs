@@ -1,6 +1,5 @@
-//! What a client may do, as Kafka writes it: a bit for each operation (rule 60 of
-//! `wire/PROTOCOL.md`). Nobody is refused anything while there are no access rules, so everybody
-//! may do all that can be done.
+//! Authorized operations as Kafka encodes them, one bit each (rule 60 of `wire/PROTOCOL.md`).
+//! Without an authorizer, every operation is allowed.
 
 /// Not asked for.
 pub const UNKNOWN: i32 = ringlog_wire::api::metadata::OPERATIONS_UNKNOWN;

@@ -15,7 +15,7 @@ pub enum Question {
     EpochEnd { current_epoch: i32, epoch: i32 },
     /// Delete everything before this offset, -1 = the high watermark.
     DeleteRecords { before: i64 },
-    /// Who produces idempotently.
+    /// The partition's idempotent producers.
     Producers,
     /// Bytes of its segments.
     Size,
@@ -52,7 +52,7 @@ pub type Answers = Vec<Result<Answer, ErrorCode>>;
 pub struct OffsetAsk {
     /// Its place in the request.
     pub entry: u32,
-    /// Of which partition.
+    /// The partition.
     pub of: TopicPartition,
     /// The leader epoch that the client believes in, -1 = none.
     pub leader_epoch: i32,

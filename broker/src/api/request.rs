@@ -32,7 +32,7 @@ pub struct Request<'a> {
     pub correlation_id: i32,
     /// The client's address.
     pub peer: IpAddr,
-    /// Who asks, as it calls itself.
+    /// The name that the client gives itself.
     pub client_id: Option<&'a str>,
     /// What follows the header.
     pub body: &'a [u8],

@@ -3,7 +3,7 @@
 //! v3: static members.  v4: flexible.  v5: protocol type and name are checked (rule 69 of
 //! `wire/PROTOCOL.md`).
 //!
-//! Answered when the group's leader has said who does what.
+//! Answered once the group's leader has sent the assignment.
 
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};

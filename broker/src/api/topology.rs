@@ -1,5 +1,5 @@
-//! What clients are told of who leads what: the translation between the metadata log, which knows
-//! nodes, and the outside, which with `advertise = shard` sees every shard as a broker.
+//! Translates between node ids, which the metadata log uses, and the broker ids that clients see.
+//! With `advertise = shard` every shard appears as a broker.
 
 use std::collections::BTreeMap;
 

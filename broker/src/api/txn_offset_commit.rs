@@ -3,7 +3,7 @@
 //! v6: topic ids.
 //!
 //! The group's shard asks the transaction's coordinator first whether the transaction has the
-//! group's partition (`world/coordinators/offsets.rs`), then the group's coordinator takes the
+//! group's partition (`node/coordinators/offsets.rs`), then the group's coordinator takes the
 //! offsets. They count when the transaction's marker says so (rules 40, 41 of `wire/PROTOCOL.md`).
 
 use ringlog_machines::group::{Event, Response};

@@ -1,4 +1,4 @@
-//! One HTTP connection: a head comes in, one answer goes out, and it is over.
+//! One HTTP connection: reads a request head, sends one response, and closes.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::Shutdown;
@@ -9,9 +9,9 @@ use mio::net::TcpStream;
 use super::request::{self, HEAD_BYTES_MAX, Page, Refusal, Response};
 
 /// Longest that a request may take to arrive.
-const READ_PATIENCE: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest that an answer may take to leave; a page may have megabytes.
-const WRITE_PATIENCE: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most bytes that are read and thrown away behind a head, so that closing does not take the
 /// answer back.
 const DRAIN_BYTES_MAX: usize = 64 << 10;
@@ -47,7 +47,7 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn new(stream: TcpStream, now: Instant) -> Connection {
         let state = State::Reading(Vec::new());
-        Connection { stream, state, begun: now, deadline: now + READ_PATIENCE }
+        Connection { stream, state, begun: now, deadline: now + READ_TIMEOUT }
     }
 
     pub(super) fn begun(&self) -> Instant {
@@ -95,7 +95,7 @@ impl Connection {
     /// Has this to say.
     pub(super) fn answer(&mut self, response: Response, now: Instant) {
         self.state = State::Writing(response, 0);
-        self.deadline = now + WRITE_PATIENCE;
+        self.deadline = now + WRITE_TIMEOUT;
     }
 
     /// Writes what the peer takes.

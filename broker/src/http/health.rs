@@ -1,4 +1,4 @@
-//! From what the shards say to a verdict: alive, serving, or why not.
+//! Derives liveness and readiness from the shards' snapshots.
 
 use std::collections::BTreeMap;
 
@@ -172,8 +172,8 @@ mod tests {
         for (snapshots, healthy, is_ready, why) in cases {
             let (health, ready) = (health(2, &snapshots), ready(2, &snapshots));
             assert_eq!((health.is_good, ready.is_good), (healthy, is_ready), "{snapshots:?}");
-            let said = health.line() + &ready.line();
-            assert!(said.contains(why), "{said}");
+            let text = health.line() + &ready.line();
+            assert!(text.contains(why), "{text}");
             assert_eq!(ready.line().lines().count(), 1);
         }
     }

@@ -1,4 +1,4 @@
-//! What is asked, and how it is answered: pure functions over bytes.
+//! Parses HTTP requests and encodes responses, without I/O.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub enum Page {
 /// Why there is no page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// That is no HTTP.
+    /// The input is not valid HTTP.
     Malformed,
     /// The head is larger than [`HEAD_BYTES_MAX`] or has too many headers.
     TooLarge,

@@ -1,4 +1,4 @@
-//! Asking the shards: one question to each, one answer from each or none within a bound.
+//! Collects a snapshot from each shard, with a timeout.
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, OnceLock};
@@ -15,7 +15,7 @@ use crate::metrics::{Detail, Snapshot};
 use crate::node::Message;
 
 /// Longest that a shard may take to answer: it looks at its messages in every turn.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const JSON: &str = "application/json";
@@ -26,7 +26,7 @@ struct Kept<T> {
     what: T,
 }
 
-/// See the module's head.
+/// The control thread's handle for querying the shards.
 pub(super) struct Shards {
     remote: Arc<OnceLock<Remote<Message>>>,
     clocks: Clocks,
@@ -107,7 +107,7 @@ impl Shards {
             remote.post(ShardId(shard as u16), message);
         }
         drop(to);
-        let until = (self.clocks.now)() + ANSWER_PATIENCE;
+        let until = (self.clocks.now)() + SNAPSHOT_TIMEOUT;
         let mut found = Vec::new();
         while found.len() < remote.shards() {
             let left = until.saturating_duration_since((self.clocks.now)());

@@ -1,4 +1,4 @@
-//! What a shard counts while it works. Everything here only grows.
+//! A shard's counters, which only ever increase.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -24,11 +24,11 @@ pub struct TopicCounters {
     pub bytes_out: u64,
     /// Parts of produce requests.
     pub produce_requests: u64,
-    /// Those of them that were refused.
+    /// The produce requests that failed.
     pub produce_failed: u64,
     /// Parts of fetch requests.
     pub fetch_requests: u64,
-    /// Those of them that were answered with an error.
+    /// The fetch requests that failed.
     pub fetch_failed: u64,
 }
 
@@ -160,11 +160,11 @@ impl Refused {
 pub struct Closed {
     /// All.
     pub all: u64,
-    /// Those that had been silent for `connections.max.idle.ms`.
+    /// Connections closed for exceeding `connections.max.idle.ms`.
     pub idle: u64,
 }
 
-/// See the module's head.
+/// All counters of one shard.
 #[derive(Debug)]
 pub struct Counters {
     /// By API key.

@@ -10,7 +10,7 @@ pub const BOUNDS: usize = 41;
 const LAST_MICROS: u64 = 1 << (FIRST_POWER + (BOUNDS as u32 - 1) / 2);
 const _: () = assert!(LAST_MICROS > 60_000_000, "a minute is still told apart from for ever");
 
-/// See the module's head.
+/// Counts of durations, by bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Histogram {
     counts: [u64; BOUNDS + 1],

@@ -1,5 +1,5 @@
-//! What operators see: counters kept by each shard, copied out when somebody asks, and put into
-//! Prometheus' words on the control thread.
+//! Metrics: each shard keeps counters, and on a scrape the control thread copies them and renders
+//! them in Prometheus' format.
 //!
 //! ```text
 //! shard: Counters ──Message::Snapshot──► Snapshot ──► control thread: report ──► text

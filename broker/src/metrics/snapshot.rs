@@ -1,4 +1,4 @@
-//! What a shard answers when it is asked how it is: a plain copy of its figures.
+//! A copy of a shard's metrics and health.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -113,7 +113,7 @@ pub struct ControllerFigures {
     pub partitions: usize,
 }
 
-/// See the module's head.
+/// The state of one shard at one moment.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     /// Whose.
@@ -124,7 +124,7 @@ pub struct Snapshot {
     pub logs_opening: usize,
     /// Logs that the disk refuses.
     pub logs_failed: usize,
-    /// Those of them that only another process may open again: a flush has failed.
+    /// The offline logs whose flush failed; only a restart may reopen them.
     pub logs_lost: usize,
     /// Logs that can be used, or will be in a moment.
     pub logs_open: usize,

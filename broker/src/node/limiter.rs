@@ -4,11 +4,11 @@
 /// Lines of this kind in one tick.
 const LINES_PER_TICK_MAX: u32 = 20;
 
-/// Counts lines; see the module's head.
+/// Rate-limits log lines and counts the suppressed ones.
 #[derive(Debug, Default)]
 pub struct LogLimiter {
     written: u32,
-    withheld: u64,
+    suppressed: u64,
 }
 
 impl LogLimiter {
@@ -18,19 +18,19 @@ impl LogLimiter {
             self.written += 1;
             return true;
         }
-        self.withheld += 1;
+        self.suppressed += 1;
         false
     }
 
     /// Whether [`LogLimiter::report`] has something to say.
     pub fn is_withholding(&self) -> bool {
-        self.withheld > 0
+        self.suppressed > 0
     }
 
     /// Begins a new tick, and says how many lines the last one withheld.
     pub fn report(&mut self) {
-        if self.withheld > 0 {
-            tracing::warn!(withheld = self.withheld, "more refusals, not logged one by one");
+        if self.suppressed > 0 {
+            tracing::warn!(suppressed = self.suppressed, "more refusals, not logged one by one");
         }
         *self = LogLimiter::default();
     }

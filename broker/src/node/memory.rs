@@ -1,5 +1,4 @@
-//! The log's memory is the shard's: storage's seams, put on shard's aligned, pooled, counted
-//! buffers.
+//! Implements storage's memory interface with the shard's aligned, pooled buffers.
 
 use std::ops::Range;
 

@@ -14,12 +14,12 @@ use ringlog_wire::message::Message;
 use ringlog_wire::{Reader, header};
 
 /// Longest that a step may take: a connection, a request, an answer.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest answer that is read, bytes: a hundred thousand partitions take a tenth of it.
 const ANSWER_BYTES_MAX: usize = 100 << 20;
 const CLIENT_ID: &str = "ringlog-topic";
 
-/// See the module's head.
+/// A connection to a broker, with the API versions that it supports.
 #[derive(Debug)]
 pub struct Client {
     stream: TcpStream,
@@ -57,7 +57,7 @@ impl Client {
             .map_err(|error| format!("expected HOST:PORT of a broker: {error}"))?;
         let mut refusal = "the name has no address".to_string();
         for to in found {
-            match net::connect(to, PATIENCE) {
+            match net::connect(to, TIMEOUT) {
                 Ok(stream) => {
                     let (address, versions) = (address.to_string(), Vec::new());
                     let mut client = Client { stream, address, versions, correlation_id: 0 };

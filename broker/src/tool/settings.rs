@@ -1,4 +1,4 @@
-//! Settings of a topic: those that are its own, and changes of them.
+//! Describes and alters a topic's own settings.
 
 use ringlog_wire::api::describe_configs::{
     self, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,

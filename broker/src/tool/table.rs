@@ -1,4 +1,4 @@
-//! Columns for people.
+//! Prints tables with aligned columns.
 
 /// Lines of cells, each column as wide as its widest cell; numbers stand to the right.
 pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {

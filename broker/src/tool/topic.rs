@@ -44,7 +44,7 @@ pub struct TopicArgs {
     pub command: TopicCommand,
 }
 
-/// See the module's head.
+/// The subcommands of `ringlog topic`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum TopicCommand {
     /// Make a topic
@@ -74,7 +74,7 @@ pub enum TopicCommand {
     },
 }
 
-/// Of `ringlog topic create`.
+/// The arguments of `ringlog topic create`.
 #[derive(Args, Clone, Debug)]
 pub struct CreateArgs {
     /// The topic
@@ -94,7 +94,7 @@ pub struct CreateArgs {
     pub if_not_exists: bool,
 }
 
-/// Of `ringlog topic alter`.
+/// The arguments of `ringlog topic alter`.
 #[derive(Args, Clone, Debug)]
 pub struct AlterArgs {
     /// The topic

@@ -1,28 +1,28 @@
-//! Fair turns: what one connection may do before the others of the shard get theirs.
+//! Fair scheduling: limits the work for one connection before the shard serves the others.
 //!
 //! In a turn of the shard's loop each connection has a [`Share`]: some frames and bytes of what has
 //! arrived. What is left waits in the [`Rotation`]; at the turn's end those that wait get further
 //! shares, one after the other, until the [`Rotation`]'s own budget for the turn is spent. The rest
 //! goes on in the next turn, after what has newly arrived.
 //!
-//! Invariants: a connection that sends less than a share a turn never waits for one that sends
-//! more, but for one share of each such connection and one budget of the rotation; nobody waits
-//! while the shard is idle; a frame larger than any budget is handled all the same, alone.
+//! Invariants: a connection within its share is delayed by at most one share per busy connection
+//! plus one budget of the rotation. No connection waits while the shard is idle. A frame larger
+//! than any budget is still handled, alone.
 
 use std::collections::VecDeque;
 
 /// Frames of one connection that are handled before others get their turn.
 pub const SHARE_FRAMES: u32 = 16;
-/// Bytes of them; the last frame may exceed it.
+/// The byte limit of one share; its last frame may exceed it.
 pub const SHARE_BYTES: usize = 1 << 20;
 /// Frames that are handled at a turn's end for connections that have had their share.
 pub const ROTATION_FRAMES: u32 = 128;
-/// Bytes of them.
+/// The byte limit of the rotation in one turn.
 pub const ROTATION_BYTES: usize = 1 << 20;
 
 const _: () = assert!(ROTATION_FRAMES >= SHARE_FRAMES, "a rotation gives a whole share");
 
-/// What one connection has had of a turn.
+/// The frames and bytes that one connection has used in a turn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Share {
     turn: u64,
@@ -45,7 +45,7 @@ impl Share {
         true
     }
 
-    /// What was taken turned out to be `bytes` more: records that were opened.
+    /// Charges extra bytes to the share, for records that were decompressed.
     pub fn charge(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_add(bytes);
     }
@@ -73,7 +73,7 @@ impl<C> Default for Rotation<C> {
 }
 
 impl<C: Copy> Rotation<C> {
-    /// `conn` has more. It must not wait already.
+    /// Queues a connection that has more frames. It must not be queued already.
     pub fn push(&mut self, conn: C) {
         self.waiting.push_back(conn);
     }
@@ -83,15 +83,15 @@ impl<C: Copy> Rotation<C> {
         (self.frames, self.bytes) = (0, 0);
     }
 
-    /// Who gets the next share, if the turn's budget has room for one.
+    /// The connection that gets the next share, if the turn's budget allows one.
     pub fn next_turn(&mut self) -> Option<C> {
         let has_room = self.frames < ROTATION_FRAMES && self.bytes < ROTATION_BYTES;
         if has_room { self.waiting.pop_front() } else { None }
     }
 
-    /// What the share that was given last came to.
+    /// Charges the last share to the turn's budget.
     pub fn spend(&mut self, (frames, bytes): (u32, usize)) {
-        // At least one, so that a share which came to nothing ends as well.
+        // Charge at least one frame, so that empty shares also exhaust the budget.
         self.frames += frames.max(1);
         self.bytes += bytes;
     }

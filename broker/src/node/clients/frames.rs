@@ -32,7 +32,8 @@ enum Frame {
     Closed,
 }
 
-/// Replies behind an unanswered request that do not make their reader a stuck one, bytes.
+/// Up to this many bytes of replies may wait behind an unanswered request without the client
+/// counting as stuck.
 const READY_SMALL: usize = 64 << 10;
 /// Ticks without progress after which a reader counts as stuck.
 const STUCK_TICKS: u32 = 5;
@@ -75,8 +76,8 @@ impl Clients {
             return;
         }
         let Some(session) = self.sessions.get(&conn) else { return };
-        let goes_on = session.stalled.is_none() && !session.closing;
-        if goes_on && self.land(cx, conn, rest) {
+        let may_continue = session.stalled.is_none() && !session.closing;
+        if may_continue && self.land(cx, conn, rest) {
             return;
         }
         if let Some(session) = self.sessions.get_mut(&conn) {
@@ -223,7 +224,7 @@ impl Clients {
         bytes: usize,
     ) -> Option<Stall> {
         let session = self.sessions.get_mut(&conn)?;
-        let bytes = bytes + session.apart_bytes();
+        let bytes = bytes + session.landed_bytes();
         if session.inflight() >= INFLIGHT_PER_CONNECTION_MAX
             || session.is_held()
             || cx.core.queued_bytes(conn) + session.ready_bytes() >= OUTPUT_PER_CONNECTION_MAX
@@ -233,7 +234,7 @@ impl Clients {
         if !session.share.take(self.turn, bytes) {
             return Some(Stall::Turn);
         }
-        // Only records need memory: everything else is answered however short it is.
+        // Only Produce waits for memory; other requests are served even under memory pressure.
         if key != ringlog_wire::api::produce::API.key {
             return None;
         }
@@ -241,7 +242,7 @@ impl Clients {
         if bus.used > bus.budget {
             return Some(Stall::Memory);
         }
-        // Whoever waits already comes first: others have to leave something.
+        // Connections that are already waiting have priority, so others must leave memory for them.
         let is_next = self.stalled.front().is_none_or(|next| *next == conn);
         let left = if is_next { 0 } else { MEMORY_RESERVE };
         (!cx.make_room_for_records(bytes + left)).then_some(Stall::Memory)
@@ -305,7 +306,7 @@ impl Clients {
             let waiting = self.stalled.len();
             self.unstall(cx, parts, conn);
             self.stalled.pop_front();
-            // What it needs now is not there, and it is the last again: the next one's turn comes.
+            // The connection stalled again and went to the back of the queue.
             if self.stalled.len() == waiting {
                 return;
             }
@@ -385,9 +386,8 @@ impl Clients {
         cx.core.abort(conn);
     }
 
-    /// Closes connections whose clients take nothing of what is queued for them while a shard is
-    /// short of memory, or let it wait behind an earlier request: what they hold on to is missed by
-    /// everyone else. It may be another shard's: its records are sent from where they are.
+    /// While any shard is short of memory, closes connections whose queued replies make no
+    /// progress. Replies can pin another shard's memory, because records are sent without a copy.
     pub fn close_stuck_readers(&mut self, cx: &mut Context<'_>) {
         let has_refused = std::mem::take(&mut cx.disk.has_refused_reads);
         let is_short = has_refused || cx.core.pool().free_bytes() < 2 * MEMORY_RESERVE;
@@ -400,7 +400,7 @@ impl Clients {
         let short = cx.shared.short_shards.load(Ordering::Relaxed) > 0;
         let mut stuck = Vec::new();
         for (conn, session) in &mut self.sessions {
-            // A few short answers behind a slow write are not what is missed.
+            // A few small replies behind a slow write hold too little memory to matter.
             let ready = Some(session.ready_bytes()).filter(|bytes| *bytes > READY_SMALL);
             let held = cx.core.queued_bytes(*conn) + ready.unwrap_or(0);
             let (seen, ticks) = session.output_seen;

@@ -1,12 +1,10 @@
-//! Memory for what has arrived of requests and is not handled yet: on one shard, of all connections
-//! together.
+//! Backpressure on the memory that a shard's connections hold for unhandled request bytes.
 //!
-//! Invariants: beyond the budget (an eighth of the shard's memory) a connection that holds more
-//! than [`INPUT_SMALL`] receives no more and waits, as it does for everything else here. Those that
-//! wait go on in their order, each until its request is whole, as long as what they lack fits into
-//! twice the budget; one of them goes on in any case, so somebody always does. Any other connection
-//! that would grow beyond twice the budget is refused. While somebody waits, a client that takes
-//! its time over a request is refused too.
+//! Invariants: above the budget (an eighth of the shard's memory), a connection that holds more
+//! than [`INPUT_SMALL`] is paused. Paused connections resume in order, each until its request is
+//! complete, while their missing bytes fit into twice the budget. One always resumes, which
+//! prevents deadlock. Any other connection that would exceed twice the budget is closed, and so are
+//! slow senders while others wait.
 
 use std::collections::VecDeque;
 
@@ -19,9 +17,9 @@ use crate::node::parts::Parts;
 
 /// A connection may hold this much whatever others hold, bytes.
 const INPUT_SMALL: usize = 16 << 10;
-/// Whoever sends less than this of a request in a second takes its time, bytes.
+/// A client that sends fewer bytes of an incomplete request per second counts as slow.
 const SLOW_BYTES: usize = 16 << 10;
-/// And after so many such seconds in a row has taken too much.
+/// The consecutive slow seconds after which a client is disconnected.
 const SLOW_TICKS: u32 = 5;
 
 /// The memory of a shard's unfinished requests.
@@ -33,7 +31,7 @@ pub struct Input {
     pub waiting: VecDeque<ConnId>,
     /// Requests whose records are received apart, or wait so; see [`super::landing`].
     pub landings: usize,
-    /// Bytes set aside for those that have waited and go on.
+    /// Bytes reserved for resumed connections to complete their requests.
     reserved: usize,
 }
 
@@ -53,7 +51,8 @@ impl Clients {
         self.sessions.get(&conn).map_or(0, Session::input_bytes)
     }
 
-    /// `conn` held `before` bytes: keeps what all hold within the budget.
+    /// Accounts for a change of `conn`'s buffered input from `before` bytes, and enforces the
+    /// budget.
     pub fn input_changed(&mut self, cx: &mut Context<'_>, conn: ConnId, before: usize) {
         let Some(session) = self.sessions.get(&conn) else { return };
         let now = session.input_bytes();
@@ -61,7 +60,7 @@ impl Clients {
         if now <= before || now <= INPUT_SMALL || session.reserved > 0 {
             return;
         }
-        // One that is alone may send a request larger than the budget.
+        // A connection may exceed the budget if it is the only one that holds input.
         let (held, budget) = (self.input_held(cx), self.input_budget(cx));
         let has_others = held > now;
         if has_others && held > 2 * budget {
@@ -83,7 +82,7 @@ impl Clients {
     /// The connection of `session` is gone.
     pub fn input_left(&mut self, session: &Session<impl std::ops::Deref<Target = [u8]>>) {
         self.input.bytes -= session.input_bytes();
-        self.input.landings -= usize::from(session.apart.is_some());
+        self.input.landings -= usize::from(session.landed_records.is_some());
         self.input.reserved -= session.reserved;
     }
 
@@ -99,7 +98,7 @@ impl Clients {
             }
             self.input.waiting.pop_front();
             if let Some(session) = self.sessions.get_mut(&conn) {
-                // Never nothing: it says that the connection has waited.
+                // At least 1, because a nonzero value marks a connection that has waited.
                 session.reserved = missing.max(1);
                 self.input.reserved += session.reserved;
             }
@@ -107,8 +106,8 @@ impl Clients {
         }
     }
 
-    /// Closes connections that take their time over a request while others wait for the memory.
-    /// To be called every second.
+    /// Closes connections that send a request slowly while others wait for the memory. To be called
+    /// every second.
     pub fn close_slow_writers(&mut self, cx: &mut Context<'_>) {
         let somebody_waits = !self.input.waiting.is_empty();
         let mut slow = Vec::new();

@@ -4,8 +4,8 @@
 //! The request's first bytes say where its records belong. They stay in the session, changed to say
 //! that there are no records; [`Clients::take_landed`] has these when the request is handled.
 //!
-//! Invariants: what is received apart takes a sixteenth of the chunk memory at most, however slowly
-//! it comes; a request without a place there goes the usual way.
+//! Invariants: such buffers take at most a sixteenth of the chunk memory, however slow the clients
+//! are. A request that gets none is received normally.
 
 use ringlog_machines::topics::Place;
 use ringlog_shard::ConnId;
@@ -15,11 +15,11 @@ use ringlog_wire::frame::{self, frame_size};
 use ringlog_wire::header::{self, RequestHeader};
 
 use crate::node::clients::Clients;
-use crate::node::clients::session::Apart;
+use crate::node::clients::session::LandedRecords;
 use crate::node::context::Context;
 use crate::node::parts::Parts;
 
-/// A request that lacks less than this is received as others are, bytes.
+/// A request with fewer missing bytes is received normally.
 const MISSING_BYTES_MIN: usize = 64 << 10;
 /// What may stand before the records (names), and after them (tagged fields), bytes.
 const AROUND_BYTES_MAX: usize = 4 << 10;
@@ -37,8 +37,8 @@ struct Plan<'a> {
 }
 
 impl Clients {
-    /// Has the rest of the frame that begins with `bytes` received apart, if that is worth it. Says
-    /// whether it was: `bytes` are taken then.
+    /// Receives the rest of the frame that begins with `bytes` directly into log memory, if that is
+    /// worthwhile. Returns true if so; `bytes` is then consumed.
     pub fn land(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) -> bool {
         let Some(plan) = self.plan_landing(cx, bytes) else { return false };
         let Some(landing) = self.landing_for(cx, &plan) else { return false };
@@ -47,7 +47,7 @@ impl Clients {
         head.extend_from_slice(Opening::no_records(plan.version));
         frame::end(&mut head, 0, plan.after_bytes);
         session.keep(&head);
-        session.apart = Some(Apart::Coming(plan.records_bytes));
+        session.landed_records = Some(LandedRecords::Receiving(plan.records_bytes));
         self.input.landings += 1;
         cx.core.land(conn, landing);
         true
@@ -82,8 +82,8 @@ impl Clients {
         })
     }
 
-    /// Memory for the records, in which they lie as the log is to have them if nobody else appends
-    /// before they have come.
+    /// Allocates memory for the records, aligned as the log will need them unless another append
+    /// comes first.
     fn landing_for(&mut self, cx: &mut Context<'_>, plan: &Plan<'_>) -> Option<Landing> {
         let Place::Open(slot) = plan.place else { return None };
         let start = cx.logs.get(slot)?.partition.log.last_block_bytes();
@@ -111,14 +111,14 @@ impl Clients {
         mut landing: Landing,
     ) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
-        let Some(Apart::Coming(records_bytes)) = session.apart else { return };
+        let Some(LandedRecords::Receiving(records_bytes)) = session.landed_records else { return };
         if landing.missing() > 0 {
             session.active_ms = cx.core.steady_ms();
             return cx.core.land(conn, landing);
         }
         let after = landing[records_bytes..].to_vec();
         landing.truncate(records_bytes);
-        session.apart = Some(Apart::Here(landing));
+        session.landed_records = Some(LandedRecords::Here(landing));
         self.on_bytes(cx, parts, conn, &after);
     }
 
@@ -127,11 +127,11 @@ impl Clients {
         if self.input.landings == 0 {
             return None; // as for most requests: without a look for the session
         }
-        let apart = self.sessions.get_mut(&conn)?.apart.take()?;
+        let landed_records = self.sessions.get_mut(&conn)?.landed_records.take()?;
         self.input.landings -= 1;
-        match apart {
-            Apart::Here(landing) => Some(landing),
-            Apart::Coming(_) => None,
+        match landed_records {
+            LandedRecords::Here(landing) => Some(landing),
+            LandedRecords::Receiving(_) => None,
         }
     }
 }

@@ -44,7 +44,7 @@ impl Clients {
             false => cx.shared.connections.enter(peer.ip()),
         };
         if let Err(why) = entered {
-            self.turned_away(cx, peer, why);
+            self.count_rejected(cx, peer, why);
             return false;
         }
         cx.counters.connections_opened += 1;
@@ -52,8 +52,8 @@ impl Clients {
         true
     }
 
-    /// A connection was not taken in.
-    fn turned_away(&mut self, cx: &mut Context<'_>, peer: SocketAddr, why: Refused) {
+    /// Counts and logs a rejected connection.
+    fn count_rejected(&mut self, cx: &mut Context<'_>, peer: SocketAddr, why: Refused) {
         cx.counters.refused(why);
         if cx.lines.allow() {
             let why = match why {

@@ -35,7 +35,7 @@ pub struct Started {
 #[derive(Debug)]
 enum Slot<S> {
     Waiting(Started),
-    /// `None`: answered by silence (Produce with acks = 0). With the bytes that count as waiting.
+    /// The reply, or `None` for a Produce with acks = 0, and the bytes that it counts as queued.
     Ready(Option<Reply<S>>, usize),
 }
 
@@ -55,10 +55,10 @@ pub enum Stall {
 
 /// Records that are received where their log can keep them.
 #[derive(Debug)]
-pub enum Apart {
-    /// They are on their way: so many bytes.
-    Coming(usize),
-    /// They are there.
+pub enum LandedRecords {
+    /// This many bytes are being received.
+    Receiving(usize),
+    /// The records have arrived.
     Here(Landing),
 }
 
@@ -76,12 +76,12 @@ pub struct Session<S> {
     /// What it has had of the current turn.
     pub share: Share,
     /// The records of the first request held, where they came apart from it.
-    pub apart: Option<Apart>,
+    pub landed_records: Option<LandedRecords>,
     /// Set while requests are not looked at.
     pub stalled: Option<Stall>,
     /// No request is read any more; the connection closes when its replies are out.
     pub closing: bool,
-    /// A request that nothing is handled behind before it is answered: its answer may be large.
+    /// A request that must be answered before the next is handled, because its reply may be large.
     alone: Option<u64>,
 
     /// Bytes of output that were held at the last tick, and for how many ticks that did not
@@ -104,7 +104,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         Session {
             input: Vec::new(),
             handled: 0,
-            apart: None,
+            landed_records: None,
             share: Share::default(),
             slots: VecDeque::new(),
             first: 0,
@@ -127,14 +127,14 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     }
 
     /// Bytes of the first request held that came apart from it.
-    pub fn apart_bytes(&self) -> usize {
-        match &self.apart {
-            Some(Apart::Here(landing)) => landing.len(),
+    pub fn landed_bytes(&self) -> usize {
+        match &self.landed_records {
+            Some(LandedRecords::Here(landing)) => landing.len(),
             _ => 0,
         }
     }
 
-    /// Bytes that the first frame held lacks; 0 if it is whole, or its size is no size.
+    /// Bytes that the first frame held lacks; 0 if it is whole, or its size is invalid.
     pub fn missing_bytes(&self) -> usize {
         match frame_size(&self.input[self.handled..], u32::MAX) {
             Ok(size) => size.unwrap_or(SIZE_BYTES).saturating_sub(self.input_bytes()),
@@ -163,7 +163,8 @@ impl<S: Deref<Target = [u8]>> Session<S> {
                 return;
             }
         } else if handled > buffer.len() / 2 {
-            // Not at once: of thousands of small frames, each would move all that follow it.
+            // Compact only occasionally, or each of thousands of small frames would move all the
+            // others.
             buffer.drain(..handled);
             handled = 0;
         }
@@ -197,7 +198,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         self.slots.len()
     }
 
-    /// Nothing is handled behind request `sequence` before it is answered, if it is not already.
+    /// Blocks later requests until request `sequence` is answered.
     pub fn hold_behind(&mut self, sequence: u64) {
         let index = sequence.checked_sub(self.first).and_then(|index| usize::try_from(index).ok());
         if matches!(index.and_then(|index| self.slots.get(index)), Some(Slot::Waiting(_))) {
@@ -227,7 +228,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     pub fn answer(&mut self, sequence: u64, reply: Option<Reply<S>>) -> Started {
         self.alone.take_if(|alone| *alone == sequence);
         let index = sequence.checked_sub(self.first).expect("a request is answered once");
-        // One in turn leaves at once.
+        // The oldest request's reply is sent at once, so it does not count as queued.
         let bytes = if index == 0 { 0 } else { reply.as_ref().map_or(0, Reply::size) };
         self.ready_bytes += bytes;
         let slot = &mut self.slots[usize::try_from(index).expect("a small index")];

@@ -1,5 +1,5 @@
-//! Storage's blocking seam put on the shard's blocking file functions: used when logs are opened,
-//! closed and removed, on helper threads, never on a shard's own.
+//! Implements storage's blocking disk interface with the shard crate's file functions. It opens,
+//! closes and removes logs on helper threads, never on a shard's thread.
 
 use std::io;
 use std::path::Path;
@@ -12,7 +12,7 @@ use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind};
 #[derive(Clone, Debug)]
 pub struct BlockingDisk(pub DataDir);
 
-/// What became of taking space ahead: a disk that has none may still have what is written.
+/// Ignores a full disk during preallocation, since the writes themselves may still fit.
 pub fn ignore_no_space<T: Default>(taken: io::Result<T>) -> io::Result<T> {
     match taken {
         Err(error) if disk_error(&error).kind == DiskErrorKind::NoSpace => Ok(T::default()),
@@ -37,13 +37,13 @@ pub fn disk_error(error: &io::Error) -> DiskError {
     DiskError { kind, os_code: error.raw_os_error() }
 }
 
-fn told<T>(result: io::Result<T>) -> Result<T, DiskError> {
+fn disk_result<T>(result: io::Result<T>) -> Result<T, DiskError> {
     result.map_err(|error| disk_error(&error))
 }
 
 impl Disk for BlockingDisk {
     fn list(&mut self, dir: &Path) -> Result<Vec<DirEntry>, DiskError> {
-        let entries = told(self.0.list(dir))?;
+        let entries = disk_result(self.0.list(dir))?;
         let entry = |e: ringlog_shard::fs::Entry| DirEntry {
             name: e.name,
             is_dir: e.is_dir,
@@ -53,54 +53,54 @@ impl Disk for BlockingDisk {
     }
 
     fn size(&mut self, path: &Path) -> Result<u64, DiskError> {
-        told(self.0.size(path))
+        disk_result(self.0.size(path))
     }
 
     fn read_at(&mut self, path: &Path, at: u64, into: &mut [u8]) -> Result<usize, DiskError> {
-        told(self.0.read_at(path, at, into))
+        disk_result(self.0.read_at(path, at, into))
     }
 
     fn read_file(&mut self, path: &Path) -> Result<Vec<u8>, DiskError> {
-        told(self.0.read_file(path))
+        disk_result(self.0.read_file(path))
     }
 
     fn write_at(&mut self, path: &Path, at: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        told(self.0.write_at(path, at, bytes))
+        disk_result(self.0.write_at(path, at, bytes))
     }
 
     fn forget(&mut self, path: &Path) -> Result<(), DiskError> {
-        told(self.0.forget(path))
+        disk_result(self.0.forget(path))
     }
 
     fn sync(&mut self, path: &Path) -> Result<(), DiskError> {
-        told(self.0.sync_file(path))
+        disk_result(self.0.sync_file(path))
     }
 
     fn truncate(&mut self, path: &Path, size: u64) -> Result<(), DiskError> {
-        told(self.0.truncate(path, size))
+        disk_result(self.0.truncate(path, size))
     }
 
     fn replace(&mut self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
-        told(self.0.replace(path, bytes))
+        disk_result(self.0.replace(path, bytes))
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> Result<(), DiskError> {
-        told(self.0.rename(from, to))
+        disk_result(self.0.rename(from, to))
     }
 
     fn remove(&mut self, path: &Path) -> Result<(), DiskError> {
-        told(self.0.remove(path))
+        disk_result(self.0.remove(path))
     }
 
     fn create_dir(&mut self, dir: &Path) -> Result<(), DiskError> {
         match self.0.create_dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-            created => told(created),
+            created => disk_result(created),
         }
     }
 
     fn sync_dir(&mut self, dir: &Path) -> Result<(), DiskError> {
-        told(self.0.sync_dir(dir))
+        disk_result(self.0.sync_dir(dir))
     }
 }
 

@@ -17,7 +17,7 @@ use crate::node::memory::LogWrite;
 /// How an operation affects others on the same volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpClass {
-    /// It does not.
+    /// It affects no other operation.
     Exempt,
     /// A direct write, which a flush would delay.
     DirectWrite,
@@ -86,8 +86,7 @@ impl FlushGate {
     }
 }
 
-/// Has an operation ask for no space ahead: writes take what they need. Says whether it has more to
-/// do.
+/// Removes the preallocation from an operation; returns whether any work remains.
 pub fn skip_preallocation(kind: &mut DiskKind<LogWrite>) -> bool {
     if let DiskKind::Create { size, .. } = kind {
         *size = 0;

@@ -1,7 +1,7 @@
 //! Open segment files are a bounded cache, so that a shard serves more partitions than it has file
 //! descriptors, and no consumer can use them up.
 //!
-//! Handles for reading are closed oldest first, and after [`READ_HANDLE_LIFE`] in any case. Handles
+//! Handles for reading are closed oldest first, and after [`READ_HANDLE_TTL`] in any case. Handles
 //! for writing stay open until another log waits for one; then an idle log gives up its own.
 //!
 //! Invariant: a lack of descriptors delays a log's operation and never fails it, unless the broker
@@ -29,7 +29,7 @@ const SPARE_LOGS: usize = 32;
 /// A shard with more logs opens no second handle for buffered writes.
 const BUFFERED_LOGS_MAX: usize = 1024;
 /// A read handle is closed this long after it was opened; opening it again costs microseconds.
-const READ_HANDLE_LIFE: Duration = Duration::from_secs(10);
+const READ_HANDLE_TTL: Duration = Duration::from_secs(10);
 
 /// File system work of a log for a helper thread. It can be repeated.
 pub type FileJob = Box<dyn Fn() -> io::Result<Option<SegmentFile>> + Send>;
@@ -91,7 +91,7 @@ impl Handles {
 
     /// Closes old read handles, or all of them if descriptors have run out.
     pub fn expire_readers(&mut self, now: Instant, have_run_out: bool) {
-        let life = if have_run_out { Duration::ZERO } else { READ_HANDLE_LIFE };
+        let life = if have_run_out { Duration::ZERO } else { READ_HANDLE_TTL };
         while self.opened.front().is_some_and(|(at, _)| *at + life <= now) {
             self.close_oldest_reader();
         }

@@ -1,4 +1,4 @@
-//! A read from the disk on its way through its steps.
+//! The state of a multi-step disk read.
 
 use std::io;
 
@@ -15,7 +15,7 @@ pub const READING_SHARE: usize = 2;
 /// Most bytes of one read: a read buffer holds no more.
 pub const READ_BYTES_MAX: usize = 1 << 20;
 
-/// Who a read is for.
+/// The request that a read serves.
 #[derive(Clone, Copy, Debug)]
 
 pub enum ReadFor {
@@ -43,18 +43,18 @@ impl ReadFor {
 pub struct ColdRead {
     /// The log.
     pub slot: Key,
-    /// Who wants it.
+    /// The request that the read serves.
     pub purpose: ReadFor,
     /// The next step.
     pub plan: ReadPlan<Slice>,
 }
 
-/// Whom the disk reads for.
+/// The recipient of a disk read.
 #[derive(Debug)]
 pub enum ReadOwner {
-    /// Somebody who waits.
+    /// A request is waiting for the read.
     Asking(ColdRead),
-    /// Nobody yet: this part is read ahead.
+    /// A read-ahead that no request has asked for yet.
     Ahead(Key),
 }
 

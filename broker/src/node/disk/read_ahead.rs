@@ -1,11 +1,10 @@
-//! Reading ahead: while a part of a log's files is sent to a reader who catches up, the disk reads
-//! the next one.
+//! Read-ahead: while one range of a log is sent to a lagging consumer, the disk reads the next.
 //!
-//! A reader catches up when a cold read begins where another one ended. Each has one part
-//! ahead, which is what hides the disk behind the network, or the other way round.
+//! A consumer counts as sequential when its cold read begins where another ended. One range is
+//! prefetched for each, which overlaps disk and network time.
 //!
-//! Invariants: what was read ahead is given back within two seconds if nobody comes for it, and at
-//! once if anybody else lacks memory; it never takes more than a share of the pool.
+//! Invariants: unclaimed data is freed within two seconds, and immediately under memory pressure.
+//! Read-ahead uses at most a fixed share of the pool.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -43,7 +42,7 @@ pub struct Prefetch {
 
 #[derive(Debug)]
 pub enum State {
-    /// The disk is at it; perhaps somebody waits for it already.
+    /// The read is in flight, possibly with a request waiting for it.
     Reading(Option<ColdRead>),
     Read(Slice, Instant),
 }
@@ -87,12 +86,12 @@ impl ReadAhead {
         }
     }
 
-    /// Gives back what nobody came for. To be called once a second.
+    /// Frees unclaimed prefetches. Call it once a second.
     pub fn expire(&mut self, now: Instant) {
         self.drop_read(|since| now >= since + UNCLAIMED_MAX);
     }
 
-    /// Gives back all that nobody waits for.
+    /// Frees all prefetches that no request is waiting for.
     pub fn give_up(&mut self) {
         self.drop_read(|_| true);
     }

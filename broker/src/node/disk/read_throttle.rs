@@ -1,18 +1,16 @@
-//! Who reads from the disk next, so that those who write do not wait for those who catch up.
+//! Throttles disk reads so that lagging consumers do not delay producers.
 //!
-//! A disk that is given several large reads at a time serves small writes last: here a write took
-//! 0.5 ms beside one read of 1 MiB after the other (p99.9: 3 ms), 13 ms beside two at a time
-//! (30 ms). So while a shard writes past the page cache, what it reads at a time is bounded, and
-//! after a read the disk is left to the writers for some times as long as they had to wait.
-//! Who writes without waiting costs readers nothing, and readers rest only while they get more than
-//! twice what is written, or nobody would catch up on a slow disk. `perf/DECISIONS.md` has the
-//! figures.
+//! Concurrent large reads starve small writes: a write took 0.5 ms beside one 1 MiB read at a time
+//! (p99.9: 3 ms), and 13 ms beside two (30 ms). So while a shard issues direct writes, its read
+//! bytes in flight are bounded, and each read is followed by a pause proportional to the delay that
+//! writes suffered. Reads pause only while they get more than twice the write throughput; otherwise
+//! consumers could never catch up on a slow disk. `perf/DECISIONS.md` has the figures.
 //!
-//! A coordinator that reads its log goes before all others and rests for nobody: whole groups wait
-//! for it. Nor does a read that has waited for long, or its client would give up and ask again.
+//! Loading a coordinator has priority and never pauses, because whole groups wait for it. A read
+//! that has waited long also skips the pause, before its client times out.
 //!
-//! Invariant: reads wait only while others are in flight, whose end lets them go on, or while the
-//! disk is left to writers, which the shard's timer ends.
+//! Invariant: a waiting read is always resumed, by the completion of another read or by the timer
+//! that ends the pause.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -25,40 +23,40 @@ use crate::node::disk::read::{ColdRead, ReadFor};
 const BYTES_BESIDE_WRITES: usize = 1 << 20;
 /// A shard counts as writing for so long after each write.
 const WRITES_LAST: Duration = Duration::from_millis(100);
-/// After a read the disk is the writers' for so many times what their slowest write took, or the
-/// read itself if that was less.
-const REST_TIMES: u32 = 5;
-/// But for no longer than this.
-const REST_MAX: Duration = Duration::from_millis(50);
-/// A read that has waited for so long rests no more: clients wait 30 s for all of a request.
+/// The pause after a read, as a multiple of the slowest write's duration or the read's own,
+/// whichever is shorter.
+const PAUSE_FACTOR: u32 = 5;
+/// The longest pause after a read.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// A read that has waited this long skips pauses; clients time out after 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// Readers have a right to so many bytes for each that is written.
+/// The bytes that reads are guaranteed for each byte written.
 const READ_PER_WRITTEN: i64 = 2;
-/// Most that they are ahead of it or behind, bytes: what was long ago does not count.
+/// The bound on the reads' credit or debt in bytes, so that old history does not count.
 const AHEAD_MAX: i64 = 64 << 20;
 const BEHIND_MAX: i64 = 8 << 20;
 
 /// A read that has its turn.
 #[derive(Debug)]
 struct First {
-    /// Not while the disk is left to writers.
-    rests: bool,
+    /// Whether the read must respect the current pause.
+    obeys_pause: bool,
 }
 
 /// Admission control for reads from the disk.
 #[derive(Debug, Default)]
 pub struct ReadThrottle {
     bytes_in_flight: usize,
-    /// In the order in which they came, and since when.
+    /// Waiting reads with their arrival times, oldest first.
     waiting: VecDeque<(Instant, ColdRead)>,
-    /// The first of them is being begun.
+    /// Set while the oldest waiting read is being started.
     first: Option<First>,
     written_at: Option<Instant>,
-    /// Since the last read ended.
+    /// The longest write since the last read completed.
     slowest_write: Duration,
-    /// Until then the disk is the writers'.
-    rests_until: Option<Instant>,
-    /// Bytes that readers have a right to and did not get; negative: that they got beyond it.
+    /// The end of the current pause.
+    paused_until: Option<Instant>,
+    /// The reads' unused guaranteed bytes; negative if they have had more.
     behind: i64,
 }
 
@@ -74,9 +72,9 @@ impl ReadThrottle {
         self.behind = (self.behind + bytes as i64 * READ_PER_WRITTEN).min(BEHIND_MAX);
     }
 
-    /// When reads that wait may go on, if it is time that they wait for.
+    /// When the pause ends, if reads are waiting for that.
     pub fn resumes_at(&self) -> Option<Instant> {
-        self.rests_until.filter(|_| !self.waiting.is_empty())
+        self.paused_until.filter(|_| !self.waiting.is_empty())
     }
 
     fn is_written(&self, now: Instant) -> bool {
@@ -89,27 +87,27 @@ impl ReadThrottle {
     }
 
     fn is_resting(&self, now: Instant) -> bool {
-        self.is_written(now) && self.rests_until.is_some_and(|until| now < until)
+        self.is_written(now) && self.paused_until.is_some_and(|until| now < until)
     }
 
-    fn is_free(&self, now: Instant, bytes: usize, rests: bool) -> bool {
-        self.has_room(now, bytes) && !(rests && self.is_resting(now))
+    fn is_free(&self, now: Instant, bytes: usize, obeys_pause: bool) -> bool {
+        self.has_room(now, bytes) && !(obeys_pause && self.is_resting(now))
     }
 
-    /// Whether a read that nobody asked for may begin.
+    /// Whether a read-ahead may start.
     pub fn is_idle(&self, now: Instant, bytes: usize) -> bool {
         self.waiting.is_empty() && self.is_free(now, bytes, true)
     }
 
-    /// The read, if it is its turn; if not, it is kept until it is.
+    /// Returns the read if it may start now; otherwise queues it.
     pub fn take(&mut self, now: Instant, read: ColdRead, plan: &DiskPlan) -> Option<ColdRead> {
         let is_urgent = is_urgent(&read);
         // Small ones must not overtake a large one for ever.
-        let (is_next, rests) = match self.first.take() {
-            Some(First { rests }) => (true, rests),
+        let (is_next, obeys_pause) = match self.first.take() {
+            Some(First { obeys_pause }) => (true, obeys_pause),
             None => (is_urgent || self.waiting.is_empty(), !is_urgent),
         };
-        if is_next && self.is_free(now, plan.bytes, rests) {
+        if is_next && self.is_free(now, plan.bytes, obeys_pause) {
             return Some(read);
         }
         match is_urgent {
@@ -126,11 +124,11 @@ impl ReadThrottle {
                 let ReadPlan::Disk(plan) = &read.plan else {
                     unreachable!("it waits for the disk")
                 };
-                let rests = !is_urgent(read) && now < *since + WAIT_MAX;
-                if !self.is_free(now, plan.bytes, rests) {
+                let obeys_pause = !is_urgent(read) && now < *since + WAIT_MAX;
+                if !self.is_free(now, plan.bytes, obeys_pause) {
                     return None;
                 }
-                self.first = Some(First { rests });
+                self.first = Some(First { obeys_pause });
                 return self.waiting.pop_front().map(|(_, read)| read);
             }
             self.waiting.pop_front();
@@ -150,7 +148,7 @@ impl ReadThrottle {
 
     /// Ends the pause after a read if its time is over; says whether it did.
     pub fn end_pause(&mut self, now: Instant) -> bool {
-        self.rests_until.take_if(|until| *until <= now).is_some()
+        self.paused_until.take_if(|until| *until <= now).is_some()
     }
 
     /// The disk has completed a read.
@@ -158,9 +156,9 @@ impl ReadThrottle {
         self.bytes_in_flight -= bytes;
         let waited = std::mem::take(&mut self.slowest_write).min(took);
         self.behind = (self.behind - bytes as i64).max(-AHEAD_MAX);
-        let rest = if self.behind >= 0 { Duration::ZERO } else { waited * REST_TIMES };
-        // Another read that ends meanwhile does not cut a rest short.
-        self.rests_until = self.rests_until.max(Some(now + rest.min(REST_MAX)));
+        let rest = if self.behind >= 0 { Duration::ZERO } else { waited * PAUSE_FACTOR };
+        // A read that completes during a pause does not shorten it.
+        self.paused_until = self.paused_until.max(Some(now + rest.min(PAUSE_MAX)));
     }
 }
 
@@ -228,7 +226,7 @@ mod tests {
 
         let of = |wrote, read, rest| (millis(wrote), millis(read), rest);
         for (wrote, read, rest) in
-            [of(2, 900, millis(10)), of(900, 2, millis(10)), of(900, 900, REST_MAX)]
+            [of(2, 900, millis(10)), of(900, 2, millis(10)), of(900, 900, PAUSE_MAX)]
         {
             turns.begun(1);
             turns.write_ended(wrote, 0);
@@ -263,8 +261,8 @@ mod tests {
         let end = |turns: &mut ReadThrottle, now| {
             turns.written(now);
             turns.begun(1);
-            turns.write_ended(REST_MAX, 0);
-            turns.ended(now, REST_MAX, 1);
+            turns.write_ended(PAUSE_MAX, 0);
+            turns.ended(now, PAUSE_MAX, 1);
         };
         end(&mut turns, start);
         let (fetch, plan) = read(FETCH);
@@ -275,7 +273,7 @@ mod tests {
         turns.begun(plan.bytes);
         let (load, plan) = read(LOAD);
         assert!(turns.take(start, load, &plan).is_none(), "one large read at a time");
-        turns.ended(start, REST_MAX, plan.bytes);
+        turns.ended(start, PAUSE_MAX, plan.bytes);
         let next = turns.next(start, |_| true).expect("before the other, and at once");
         assert!(matches!(next.purpose, ReadFor::Load { .. }));
         assert!(turns.take(start, next, &plan).is_some());

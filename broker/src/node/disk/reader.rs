@@ -36,8 +36,8 @@ pub struct DiskReader {
 }
 
 impl DiskReader {
-    /// Whether readers may have so many bytes more. One that is alone may have any number: the
-    /// largest batch must get through.
+    /// Whether reads may use this much more memory. A single read always may, so that the largest
+    /// batch can be fetched.
     fn may_read(&mut self, cx: &mut Context<'_>, bytes: usize) -> bool {
         let is_allowed = |pool: &mut Pool| {
             let reading = pool.reading_bytes();
@@ -90,8 +90,8 @@ impl DiskReader {
         cx.make_room(plan.bytes);
         let may_read = self.may_read(cx, plan.bytes);
         let Some(buffer) = may_read.then(|| cx.core.pool().read_buf(plan.bytes)).flatten() else {
-            // All that readers may have is waiting to be sent: the client asks again, a reader as
-            // it does anyway, a search because it is told so.
+            // Unsent replies hold all read memory. A fetch returns empty and a search fails with a
+            // retriable error.
             return end_read(cx, read.purpose, Ok(Vec::new()));
         };
         self.read_file(cx, ReadOwner::Asking(read), &file, plan, buffer);
@@ -169,7 +169,7 @@ impl DiskReader {
             BlockingRead::Searched(_) => {
                 unreachable!("it was just handled")
             }
-            // Its space would not be free before this handle goes.
+            // Do not cache the handle of a deleted segment: it would keep the space allocated.
             BlockingRead::File(id, Ok(_)) if hosted.partition.log.is_retired(id) => {
                 self.read_again(cx, read);
             }
@@ -181,7 +181,9 @@ impl DiskReader {
                 hosted.partition.log.load_index(id, &index, &timeindex);
                 self.read_again(cx, read);
             }
-            BlockingRead::Large(plan, Ok(bytes)) => self.read_came(cx, read, &plan, &bytes, None),
+            BlockingRead::Large(plan, Ok(bytes)) => {
+                self.on_bytes_read(cx, read, &plan, &bytes, None)
+            }
             BlockingRead::File(_, Err(error))
             | BlockingRead::Index(_, Err(error))
             | BlockingRead::Large(_, Err(error)) => {
@@ -201,7 +203,7 @@ impl DiskReader {
         match (result, buffer, &read.plan) {
             (Ok(_), Some(buffer), ReadPlan::Disk(plan)) => {
                 let (plan, whole) = (plan.clone(), buffer.freeze());
-                self.read_came(cx, read, &plan, &whole, Some(&whole));
+                self.on_bytes_read(cx, read, &plan, &whole, Some(&whole));
             }
             (Err(error), ..) => self.read_failed(cx, &read, &error),
             _ => panic!("a read on the ring has a plan and a buffer"),
@@ -220,7 +222,7 @@ impl DiskReader {
         end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
     }
 
-    /// Whether the log has moved on behind the segment that was to be read.
+    /// Whether the segment to be read has been deleted from the log.
     fn is_retired(&self, cx: &Context<'_>, read: &ColdRead) -> bool {
         let Some(hosted) = cx.logs.get(read.slot) else { return false };
         let file = match &read.plan {
@@ -231,8 +233,8 @@ impl DiskReader {
         hosted.partition.log.is_retired(file)
     }
 
-    /// Bytes of a plan came: what they hold is found, or more is read.
-    pub fn read_came(
+    /// Handles the bytes that a plan requested: completes the read or plans the next step.
+    pub fn on_bytes_read(
         &mut self,
         cx: &mut Context<'_>,
         mut read: ColdRead,
@@ -245,7 +247,7 @@ impl DiskReader {
         };
         let log = &hosted.partition.log;
         let Some((from, upto, bytes_max)) = read.purpose.range() else {
-            return self.time_read_came(cx, read, plan, raw);
+            return self.on_search_bytes_read(cx, read, plan, raw);
         };
         match log.finish_read(plan, from, upto, bytes_max, true, raw) {
             Ok(found) => {

@@ -1,17 +1,14 @@
-//! The handles of an open segment, and which way a log's writes go: past the page cache or
-//! through it.
+//! The handles of an open segment, and the choice between direct and buffered writes.
 //!
-//! A direct write costs least per byte, but each waits for the disk, and a log of small records
-//! rewrites its last block with every one of them. A write through the page cache is answered from
-//! memory (all that `written` promises is to outlive the process), but costs more per byte, and
-//! once the kernel writes back as fast as a shard writes, both wait for each other. So with
-//! `--io auto` writes go through the page cache while they are small and little comes to their log
-//! and to all such logs of the shard, by wider [`Limits`] while the disk keeps direct writes
-//! waiting; every other write goes past it.
-//! `perf/DECISIONS.md` has the figures.
+//! Direct writes cost least per byte, but each waits for the disk, and small ones rewrite the log's
+//! last block every time. Buffered writes complete in memory (`written` only promises to survive
+//! the process), but cost more per byte and stall once write-back cannot keep up. So with `--io
+//! auto` a write is buffered if it is small and the write rate is low, both for its log and for all
+//! such logs of the shard. Wider [`Limits`] apply while direct writes are slow. `perf/DECISIONS.md`
+//! has the figures.
 //!
-//! A small write is a copy in memory, and the shard makes it itself as long as that is quick: a
-//! file system that will not promise not to wait (ext4) has the ring wake a worker for each.
+//! The shard makes small buffered writes inline while they are fast, because on ext4 io_uring would
+//! wake a worker thread for each.
 //!
 //! Both ways may meet in one file: before a direct read or write of a range the kernel writes back
 //! what it has cached of it, and two writes in flight never share a block (see
@@ -30,16 +27,16 @@ use ringlog_storage::{DiskKind, DiskOp, Durability};
 use crate::config::Io;
 use crate::node::memory::LogWrite;
 
-/// What goes through the page cache.
+/// The limits below which writes are buffered.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
-    /// Of what a log writes at a time; bytes.
+    /// The most bytes that a log may write at once.
     write_bytes: usize,
-    /// Of what a log takes in a [`WINDOW`], and of what all that take less do together.
+    /// The most bytes per [`WINDOW`], for one log and for all low-rate logs together.
     window_bytes: u64,
 }
 
-/// 64 MB/s.
+/// The normal limits: 64 MB/s.
 const LIMITS: Limits = Limits { write_bytes: 64 << 10, window_bytes: 3_200_000 };
 /// 120 MB/s, while the disk is one that keeps writes waiting: more CPU for a flat tail.
 const LIMITS_OF_SLOW_DISK: Limits = Limits { write_bytes: 256 << 10, window_bytes: 6_000_000 };
@@ -49,15 +46,15 @@ const WINDOW: Duration = Duration::from_millis(50);
 const SLOW_WRITE: Duration = Duration::from_millis(10);
 /// The disk counts as slow for this many times as long as that write took: such waits take 0.1 %
 /// of the time at most.
-const SLOWNESS: u32 = 1000;
+const SLOW_PERIOD_FACTOR: u32 = 1000;
 
 /// What a log may write through the page cache before the kernel is told to begin writing back: a
 /// flush that finds more holds up the writes behind it, and a disk that fails is noticed late.
 const WRITE_BACK_BYTES: u64 = 1 << 20;
-/// The same for all logs of a shard together.
+/// The dirty bytes that all logs of a shard may have together before write-back starts.
 const WRITE_BACK_ALL_BYTES: u64 = 64 << 20;
-/// A shard does not wait for a write through the page cache again soon after one that took longer.
-const PROMPT_WRITE: Duration = Duration::from_millis(1);
+/// An inline write that takes longer suspends inline writes for a while.
+const INLINE_WRITE_MAX: Duration = Duration::from_millis(1);
 /// After a slow inline write, writes go through the ring for this many times as long: such waits
 /// take 1 % of the time at most.
 const INLINE_BACKOFF: u32 = 100;
@@ -86,9 +83,9 @@ impl Drop for Lease {
 /// An open segment.
 #[derive(Clone, Debug)]
 pub struct SegmentFile {
-    /// For everything.
+    /// The primary handle, used for all other operations.
     pub main: File,
-    /// For writes through the page cache, where the other is direct and these are wanted.
+    /// A second handle for buffered writes, if the primary one is direct.
     cached: Option<File>,
     write_back: WriteBack,
     _lease: Arc<Lease>,
@@ -115,7 +112,7 @@ impl SegmentFile {
         self.cached.is_some() || !self.main.is_direct()
     }
 
-    /// The way that a write goes which is meant to go that way.
+    /// The path that a write actually takes, given the handles that are open.
     pub fn way(&self, wanted: WritePath) -> WritePath {
         if self.cached.is_some() { wanted } else { WritePath::Main }
     }
@@ -125,13 +122,12 @@ impl SegmentFile {
         self.cached.as_ref().filter(|_| way != WritePath::Main)
     }
 
-    /// A write went that way while the kernel shall not write back: it is asked to later.
+    /// Notes a write made while write-back is suspended, so that it is written back later.
     pub fn leave_cached(&mut self, way: WritePath) {
         self.write_back.has_more |= way != WritePath::Main;
     }
 
-    /// What the kernel shall write back now that a write at `at` went that way, on a shard of so
-    /// many logs.
+    /// The range to write back after a write at `at`. The threshold depends on the number of logs.
     pub fn take_write_back(&mut self, way: WritePath, at: u64, logs: usize) -> Option<Range<u64>> {
         self.cached.as_ref()?;
         let step = WRITE_BACK_BYTES.min(WRITE_BACK_ALL_BYTES / logs.max(1) as u64);
@@ -144,15 +140,15 @@ impl SegmentFile {
 struct WriteBack {
     /// Everything before it has reached the disk.
     confirmed: u64,
-    /// Everything before it is on its way there.
+    /// Write-back has been started for everything before this position.
     asked: u64,
-    /// Something behind that went through the page cache.
+    /// Whether there are buffered writes after `asked`.
     has_more: bool,
 }
 
 impl WriteBack {
-    /// Each step is asked for once more with the next one, to learn how it went. Once writes go
-    /// past the cache, what is left there follows at once: no failure is learned of a minute later.
+    /// The next range to write back. It includes the previous one, to collect its errors. When
+    /// writes become direct, the remainder is written back at once so that failures surface early.
     fn next(&mut self, way: WritePath, at: u64, step: u64) -> Option<Range<u64>> {
         let is_cached = way != WritePath::Main;
         let to = if is_cached || self.has_more { at.max(self.asked) } else { self.asked };
@@ -182,12 +178,12 @@ pub enum WritePath {
     Main,
     /// Through the page cache.
     Cached,
-    /// The same, and the shard may wait for it: no write or flush of the log is in its way.
+    /// Buffered, and may be made inline because the log has no write or flush in flight.
     CachedNow,
 }
 
 impl WritePath {
-    /// The way of all that a log asks for at once, when it had `in_flight` operations before.
+    /// Chooses the path for a log's next operations, given how many it already has in flight.
     pub fn of(
         ops: &[DiskOp<LogWrite>],
         in_flight: usize,
@@ -224,17 +220,16 @@ impl InlineWrites {
 
     /// A write kept the shard for so long.
     pub fn waited(&mut self, now: Instant, took: Duration) {
-        if took > PROMPT_WRITE {
+        if took > INLINE_WRITE_MAX {
             self.not_before = Some(now + took * INLINE_BACKOFF);
         }
     }
 }
 
-/// How much a shard's logs take, as far as the way of their writes depends on it.
+/// The write rates that decide between direct and buffered writes.
 #[derive(Debug, Default)]
 pub struct WriteRates {
-    /// What the slow ones among them take together: a fast one goes past the page cache anyway, and
-    /// does not take the others with it.
+    /// The combined rate of the low-rate logs. Fast logs write directly anyway and are not counted.
     slow_logs: RateWindow,
     disk_is_slow_until: Option<Instant>,
 }
@@ -252,7 +247,7 @@ impl WriteRates {
     /// A write past the page cache took so long.
     pub fn disk_took(&mut self, took: Duration, now: Instant) {
         if took > SLOW_WRITE {
-            let until = now + took * SLOWNESS;
+            let until = now + took * SLOW_PERIOD_FACTOR;
             self.disk_is_slow_until = self.disk_is_slow_until.max(Some(until));
         }
     }
@@ -266,15 +261,15 @@ impl WriteRates {
         if self.disk_is_slow(now) { LIMITS_OF_SLOW_DISK } else { LIMITS }
     }
 
-    /// Whether too much comes for the page cache, to that log or to all slow ones.
+    /// Whether the rate of this log, or of all low-rate logs, is too high for buffered writes.
     pub fn is_fast(&mut self, log: &mut RateWindow, now: Instant) -> bool {
         let limit = self.limits(now).window_bytes;
         log.is_fast(limit, now) || self.slow_logs.is_fast(limit, now)
     }
 }
 
-/// The bytes of a [`WINDOW`], and whether they are many: from the moment at which they are until a
-/// window in which they are not.
+/// Counts bytes per [`WINDOW`]. The rate is high from the moment the limit is exceeded until a
+/// whole window stays below it.
 #[derive(Debug, Default)]
 pub struct RateWindow {
     since: Option<Instant>,
@@ -362,7 +357,7 @@ mod tests {
     fn a_slow_write_is_not_waited_for_again_soon() {
         let base = Instant::now();
         let mut inline = InlineWrites::default();
-        inline.waited(base, PROMPT_WRITE);
+        inline.waited(base, INLINE_WRITE_MAX);
         assert!(inline.is_allowed(base));
         inline.waited(base, Duration::from_millis(20));
         assert!(!inline.is_allowed(at(base, 1999)));

@@ -1,16 +1,15 @@
-//! Which log writes to the disk next, so that many logs that each take a little share a few large
-//! writes instead of queueing many small ones.
+//! Throttles the writes of idle logs, so that many low-rate logs issue a few large writes instead
+//! of many small ones.
 //!
-//! A direct write costs the same whether it holds one request or ten, and a disk serves only so
-//! many at a time. So of the logs that are at rest few begin to write at once; to the others come
-//! more requests meanwhile, and one write takes them all. A log that writes already goes on: what
-//! may join, the log itself decides. `perf/DECISIONS.md` has the figures.
+//! A direct write costs the same for one request or ten, and a disk's queue is limited. So only a
+//! few idle logs may start writing at once; the others accumulate requests for one group commit. A
+//! log that is already writing is not throttled. `perf/DECISIONS.md` has the figures.
 //!
-//! With `durability=memory` nobody waits for a write. Such a log writes once in a while what it has
-//! taken, or a small request's answer would wait behind a write of its own.
+//! With `durability=memory` no request waits for a write, so such a log writes periodically instead
+//! of delaying each response with a write.
 //!
-//! Invariant: logs wait only while writes that had a turn are in flight, whose end lets them go on,
-//! or for a time that the shard's timer ends.
+//! Invariant: a waiting log is always resumed, by the completion of a throttled write or by a
+//! timer.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -21,10 +20,10 @@ use ringlog_storage::Durability;
 use crate::config::Io;
 use crate::node::context::Context;
 
-/// So many logs begin to write at a time.
+/// How many idle logs may start writing at once.
 const TURNS: usize = 16;
 
-/// For so long a log that nobody waits for gathers what it writes.
+/// How long a log with `durability=memory` accumulates data before it writes.
 const GATHER: Duration = Duration::from_millis(1);
 
 /// Admission control for the writes of idle logs.
@@ -33,17 +32,17 @@ pub struct WriteThrottle {
     in_flight: usize,
     /// In the order in which they came, each once; some may be gone.
     waiting: VecDeque<Key>,
-    /// Those that nobody waits for, and when they write.
+    /// The logs with `durability=memory`, and when each writes next.
     gathering: VecDeque<(Instant, Key)>,
 }
 
 impl WriteThrottle {
-    /// A log that was at rest writes past the page cache.
+    /// Records that an idle log has started a direct write.
     pub fn begun(&mut self) {
         self.in_flight += 1;
     }
 
-    /// Such a write has ended.
+    /// Records the completion of a throttled write.
     pub fn ended(&mut self) {
         self.in_flight -= 1;
     }
@@ -82,7 +81,7 @@ impl WriteThrottle {
             self.gathering.push_back((cx.core.now() + GATHER, slot));
             return true;
         }
-        // Who writes to the page cache does not wait for the disk.
+        // Buffered writes do not occupy the disk, so they are not throttled.
         let is_direct = match cx.shared.config.io {
             Io::Auto => is_fast,
             Io::Direct => true,

@@ -123,7 +123,7 @@ impl DiskWriter {
         self.start_op(cx, slot, op, way, token);
     }
 
-    /// Has the ring or a helper thread do it. Its end bears the token.
+    /// Starts an operation on the ring or a helper thread; its completion carries the token.
     fn start_op(
         &mut self,
         cx: &mut Context<'_>,

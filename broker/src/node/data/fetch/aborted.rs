@@ -1,8 +1,8 @@
-//! What readers of committed records are told beside them: the aborted transactions that these
-//! records meet (rule 39 of `wire/PROTOCOL.md`). They lie in memory, or in the index of the segment
-//! that holds their markers, which is read on the helper thread.
+//! Finds the aborted transactions that overlap the records of a read_committed fetch (rule 39 of
+//! `wire/PROTOCOL.md`). They come from memory, or from the transaction index of the segment that
+//! holds their markers, which the helper thread reads.
 //!
-//! Invariant: records leave only with all that was aborted among them, or not at all.
+//! Invariant: records are returned only with the complete list of their aborted transactions.
 
 use std::io;
 
@@ -20,7 +20,7 @@ use crate::node::message::Completion;
 
 /// The next step of a search.
 pub type Next = (AbortedSearch, AbortedPlan);
-/// Whose: (fetch, pass, entry).
+/// The entry that a search belongs to: (fetch, pass, entry).
 type Whose = (Key, u32, usize);
 
 impl Fetches {
@@ -61,7 +61,7 @@ impl Fetches {
         hosted.partition.log.find_aborted(search).map_err(read_error)
     }
 
-    /// The same for records that were read from files.
+    /// Finds the aborted transactions for records that were read from files.
     pub fn search_aborted(&mut self, cx: &mut Context<'_>, (request, pass, at): Whose) {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;

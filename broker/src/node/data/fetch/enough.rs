@@ -12,9 +12,9 @@ const LAST_OFFSET_DELTA_AT: usize = 23;
 const LOOKED_AT_BYTES: usize = LAST_OFFSET_DELTA_AT + size_of::<i32>();
 const _: () = assert!(LENGTH_AT + size_of::<i32>() == OVERHEAD_BYTES);
 
-/// Bytes that count towards `min_bytes`, of a partition that has brought `fetched`: what there is,
-/// up to the most that is wanted of it. Only whole batches are brought, so that may be more: a
-/// reader whose limit is full does not wait for what it cannot be given.
+/// The bytes of a partition that count towards `min_bytes`: those available, up to its limit. This
+/// can exceed `fetched`, which holds only whole batches, so a consumer never waits for bytes that
+/// would not fit.
 pub(super) fn bytes_available(ask: &FetchAsk, fetched: &Fetched, isolation: Isolation) -> usize {
     let bytes = fetched.bytes();
     let upto = end_of(fetched).unwrap_or(ask.offset);

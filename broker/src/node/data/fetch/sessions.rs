@@ -1,9 +1,7 @@
-//! Fetches of readers that have a session ([`ringlog_machines::fetch_session`]): what a request
-//! changes in it, what a pass looks at, what of that is told, and who wakes it.
+//! Runs fetches that use a session ([`ringlog_machines::fetch_session`]).
 //!
-//! A pass looks at the session's active partitions only. The others are watched, here or on their
-//! owner's shard, for as long as nothing moves: not by the fetch, which comes and goes, but by the
-//! session.
+//! A pass reads only the session's active partitions. The session itself watches the idle ones, on
+//! this shard or their owner's, so the watches outlive each fetch.
 
 use std::sync::Arc;
 
@@ -33,8 +31,8 @@ fn named(by_id: bool, name: &str, id: ringlog_wire::Uuid) -> Named {
 }
 
 impl Fetches {
-    /// Takes an incremental request into its session. `None`: the session is over with it, and the
-    /// request stands for itself.
+    /// Applies an incremental request to its session. `None` if that ends the session; the request
+    /// is then served without one.
     ///
     /// # Errors
     /// The whole answer's code.
@@ -45,7 +43,7 @@ impl Fetches {
     ) -> Result<Option<Key>, ErrorCode> {
         let by_id = view.version() >= 13;
         let key = self.sessions.find(view.session_id(), view.session_epoch(), by_id)?;
-        // A reader that asks again does not wait for the answer before.
+        // A new request supersedes the session's waiting fetch.
         let waiting = self.sessions.get_mut(key).and_then(|session| session.waiting.take());
         if let Some(fetch) = waiting {
             self.hurry_fetch(cx, fetch);
@@ -118,7 +116,7 @@ impl Fetches {
         }
     }
 
-    /// Nothing is enough yet: whatever moves makes itself known, and what has no news rests.
+    /// Waits for more data: watches the partitions and marks the unchanged ones idle.
     pub(super) fn watch_session(&mut self, cx: &mut Context<'_>, fetch: Key, session: Key) {
         let Some(pending) = self.pending.get_mut(fetch) else { return };
         let looked_at = std::mem::take(&mut pending.asks);
@@ -151,7 +149,7 @@ impl Fetches {
         }
     }
 
-    /// These places of a session have moved.
+    /// Activates the session's partitions that have changed.
     pub fn session_moved(&mut self, cx: &mut Context<'_>, session: Key, places: &[u32]) {
         let mut waiting = None;
         for place in places {
@@ -162,7 +160,7 @@ impl Fetches {
         }
     }
 
-    /// The answer of a fetch that goes on with a session: what is news. Says the session's id.
+    /// Reduces an incremental response to the changed partitions, and returns the session's id.
     pub(super) fn tell_session(
         &mut self,
         cx: &mut Context<'_>,
@@ -198,7 +196,7 @@ impl Fetches {
         (group(names.into_iter()), told, id)
     }
 
-    /// A session begins with the answer that says all of it. Its id, or 0 when there is no room.
+    /// Creates a session from a full response. Returns its id, or 0 if the cache is full.
     pub(super) fn begin_session(
         &mut self,
         cx: &Context<'_>,

@@ -24,11 +24,11 @@ impl DiskReader {
         let part = cx.disk.read_ahead.prefetches.get_mut(key).expect("it was just found");
         match &mut part.state {
             State::Reading(Some(_)) => return Some(read),
-            State::Reading(nobody) => *nobody = Some(read),
+            State::Reading(waiter) => *waiter = Some(read),
             State::Read(whole, _) => {
                 let (plan, whole) = (part.plan.clone(), whole.clone());
                 cx.disk.read_ahead.prefetches.remove(key);
-                self.read_came(cx, read, &plan, &whole, Some(&whole));
+                self.on_bytes_read(cx, read, &plan, &whole, Some(&whole));
             }
         }
         None
@@ -62,7 +62,7 @@ impl DiskReader {
         self.read_file(cx, by, &file, &plan, buffer);
     }
 
-    /// The disk has read a part, or has failed to.
+    /// Handles the completion or failure of a prefetch.
     pub fn ahead_came(
         &mut self,
         cx: &mut Context<'_>,
@@ -76,14 +76,14 @@ impl DiskReader {
         let whole = result.map(|_| buffer.expect("a read on the ring has a buffer").freeze());
         match (whole, waits) {
             (Ok(whole), Some(read)) => {
-                self.read_came(cx, read, &part.plan, &whole, Some(&whole));
+                self.on_bytes_read(cx, read, &part.plan, &whole, Some(&whole));
             }
             (Ok(whole), None) => {
                 let state = State::Read(whole, cx.core.now());
                 cx.disk.read_ahead.prefetches.insert(Prefetch { state, ..part });
             }
             (Err(error), Some(read)) => self.read_failed(cx, &read, &error),
-            // Whoever comes for it reads for itself, and is told what is wrong.
+            // Drop the failed prefetch; a later fetch repeats the read and gets the error.
             (Err(_), None) => {}
         }
     }

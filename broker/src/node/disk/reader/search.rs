@@ -39,7 +39,7 @@ impl DiskReader {
     }
 
     /// Bytes for a search by time came.
-    pub fn time_read_came(
+    pub fn on_search_bytes_read(
         &mut self,
         cx: &mut Context<'_>,
         mut read: ColdRead,
@@ -75,8 +75,8 @@ impl DiskReader {
         }
     }
 
-    /// Opens a compressed batch for a search by time: on the helper thread, so that it delays
-    /// nobody's records, and few at a time, so that they delay no new segment for long.
+    /// Decompresses a batch for a timestamp search. It runs on the helper thread so that the shard
+    /// is not blocked, and only a few run at once so that segment rolls are not delayed.
     pub fn search_batch(&mut self, cx: &mut Context<'_>, read: ColdRead, batch: OpenBatch) {
         if self.searches_running == SEARCHES_MAX {
             // The bytes are found again when it has its turn.
@@ -107,7 +107,7 @@ impl DiskReader {
                 read.purpose = ReadFor::Offsets { request, at, target, from, upto };
                 cx.emit(Event::Search(read));
             }
-            // Stored unopened, by a topic whose rules ask for no more than its header.
+            // The batch is corrupt: its topic validates only headers, so it was stored unchecked.
             Err(_) => end_read(cx, read.purpose, Err(ErrorCode::CorruptMessage)),
         }
     }
