@@ -3,8 +3,7 @@
 //!
 //! AlterConfigs replaces all the settings of a resource, IncrementalAlterConfigs changes some. The
 //! controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard works by
-//! the new settings. The broker ids of requests are the outside's, those of the metadata log are
-//! nodes: translated here.
+//! the new settings. This file translates advertised broker ids to node ids.
 
 use ringlog_machines::metadata;
 use ringlog_machines::metadata::alter::{

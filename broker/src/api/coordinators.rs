@@ -1,4 +1,4 @@
-//! What the APIs share that a coordinator answers.
+//! Helpers shared by the APIs that a coordinator answers.
 
 use std::collections::HashSet;
 

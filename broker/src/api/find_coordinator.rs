@@ -27,7 +27,7 @@ const KEYS_MAX: usize = 100_000;
 const MALFORMED: &str = "This most likely occurs because of a request being malformed by the \
                          client library or the message was sent to an incompatible broker. See \
                          the broker logs for more details.";
-/// And for a coordinator that cannot be found.
+/// Kafka's message for a coordinator that cannot be found.
 const NOT_AVAILABLE: &str = "The coordinator is not available.";
 /// What stands where an error's words would be, up to version 3.
 const NO_ERROR: &str = "NONE";

@@ -34,13 +34,13 @@ use crate::node::memory::LogMemory;
 /// A shard's core with our messages.
 pub type ShardCore = ringlog_shard::Core<Message>;
 
-/// Who waits for the parts of a produce request.
+/// The recipient of a produce request's results.
 #[derive(Clone, Copy, Debug)]
 pub enum ProduceFor {
     /// The request under this key, with acks = 1 or all.
     Request(Key, Acks),
-    /// Nobody, but this connection ends if any part is refused: acks = 0 (rule 11 of
-    /// `wire/PROTOCOL.md`).
+    /// No response is sent, but this connection is closed if any part is refused: acks = 0 (rule 11
+    /// of `wire/PROTOCOL.md`).
     Nobody(ConnId),
 }
 
@@ -208,7 +208,7 @@ pub enum Message {
     Fetched { request: Key, pass: u32, results: Vec<Fetched> },
     /// A fetch's partitions have more.
     Wake { request: Key },
-    /// These places of a fetch session have moved.
+    /// The partitions at these positions of a fetch session have changed.
     Moved { session: Key, places: Vec<u32> },
     /// Find these offsets, for as long as somebody holds `wanted`.
     Offsets { request: Key, asks: Vec<OffsetAsk>, wanted: Weak<()> },

@@ -1,7 +1,7 @@
 //! Collects the figures of all parts of a shard for `/metrics` and `/health`.
 //!
-//! Invariant: a topic's counts stand with the partition where that is open here, so that the hot
-//! path adds to what it has in hand; what cannot stand there is kept apart until the topic goes.
+//! Invariant: a topic's counters are stored with its open partitions, so the hot path needs no
+//! lookup. Counts without an open partition are kept separately until the topic is deleted.
 
 use std::collections::HashMap;
 

@@ -90,7 +90,7 @@ impl LocalController {
         }
     }
 
-    /// How the controller is.
+    /// The controller's metrics.
     pub fn figures(&self, image: &Image) -> ControllerFigures {
         ControllerFigures {
             is_serving: self.machine.is_serving(),
@@ -163,7 +163,7 @@ impl LocalController {
         let slot = self.slot;
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let log = &mut hosted.partition.log;
-        // What is written already is read by nobody.
+        // Nothing reads the metadata log's written chunks, so do not cache them.
         log.evict(u64::MAX);
         match append_batch(log, now_ms, &mut PoolMemory(&mut self.pool), append) {
             Ok(()) => cx.logs.touch(slot),

@@ -1,8 +1,7 @@
-//! From a log to its coordinator, and from a long log to a short one.
+//! Loads a coordinator from its log, and shortens long logs by rewriting their live records.
 //!
-//! Invariants: a coordinator serves only when its log has been read to the end; what is written
-//! again is the last value of each key up to that very place in the log, when no transaction is
-//! open there.
+//! Invariants: a coordinator serves only after its whole log has been replayed. A rewrite appends
+//! the latest value of each key as of that position, and only if no transaction is open there.
 
 use std::collections::VecDeque;
 
@@ -20,14 +19,14 @@ use crate::node::event::Event;
 
 /// Bytes of a log that are read at a time.
 const LOAD_BYTES: usize = 1 << 20;
-/// After so long a log that could not be read is read anew, milliseconds: a disk may get well.
+/// The delay before an unreadable log is loaded again, in case the disk has recovered.
 const RELOAD_MS: i64 = 30_000;
-/// A log that is not larger is not looked at for what can be left out.
+/// Logs up to this size are not rewritten.
 const REWRITE_BYTES_MIN: u64 = 16 << 20;
-/// A log that has grown so far is not kept long by transactions: none begins in it before it is
-/// short again (COORDINATOR_LOAD_IN_PROGRESS, which is tried again).
+/// Above this size, new transactions get the retriable COORDINATOR_LOAD_IN_PROGRESS until the log
+/// is rewritten, so that they cannot postpone the rewrite forever.
 const SETTLE_BYTES: u64 = 16 * REWRITE_BYTES_MIN;
-/// Instead of a size: the log is left as it is.
+/// A size threshold that disables rewriting.
 const UNREADABLE: u64 = u64::MAX;
 /// Bytes of one batch when a log's content is written again.
 const REWRITE_BATCH_BYTES: usize = 256 << 10;
@@ -38,14 +37,13 @@ impl Coordinator {
         self.fresh_bytes > self.rewrite_at_bytes
     }
 
-    /// Whether no transaction may begin in its log until that has been done. Not where it could
-    /// not be done: whoever waits for it would wait for ever.
+    /// Whether new transactions must wait for a rewrite. Never true for a log that cannot be
+    /// rewritten.
     pub fn must_settle(&self) -> bool {
         self.is_long() && self.fresh_bytes > SETTLE_BYTES
     }
 
-    /// It did not come to writing the log again: reading it takes time, so not before it has grown
-    /// by a part.
+    /// Postpones the rewrite until the log has grown further, because each attempt reads all of it.
     fn postpone_rewrite(&mut self) {
         let part = (self.fresh_bytes / 4).max(REWRITE_BYTES_MIN / 16);
         self.rewrite_at_bytes = self.fresh_bytes + part;
@@ -97,13 +95,13 @@ impl Coordinators {
             if from >= end {
                 return self.read_to_the_end(cx, slot);
             }
-            // What is not durable yet counts only for those who append behind it.
+            // Only a rewrite must include records that are not durable yet.
             let upto = match reader.live {
                 Some(_) => end,
                 None => hosted.partition.high_watermark(),
             };
             if from >= upto {
-                // Progress comes back here.
+                // Reading resumes when the log advances.
                 return;
             }
             match log.read(from, upto, LOAD_BYTES, true) {
@@ -175,7 +173,7 @@ impl Coordinators {
         }
     }
 
-    /// Says what was in a log and could not be made use of.
+    /// Logs the records that the replay skipped.
     fn tell_passed_over(&self, cx: &Context<'_>, slot: Key, replayed: &Replay) {
         let Replay { unknown, unreadable, why, .. } = replayed;
         if *unknown == 0 && *unreadable == 0 {
@@ -206,8 +204,7 @@ impl Coordinators {
         }
     }
 
-    /// Those whose logs could not be read, those that wait for memory to read theirs into, and
-    /// logs that have grown beyond what they say.
+    /// Retries loads that failed or lacked memory, and starts rewriting logs that have grown long.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.core.steady_ms();
         let due = self.unread.extract_if(.., |(again_ms, _)| *again_ms <= now_ms);
@@ -251,15 +248,14 @@ impl Coordinators {
         }
     }
 
-    /// A coordinator's log has been read while it served: what still holds is written once more,
-    /// and stands for all that came before.
+    /// Appends the live records of a serving coordinator's log, which supersede all earlier ones.
     fn rewrite(&mut self, cx: &mut Context<'_>, slot: Key, live: Live) {
         let Some(hosted) = cx.logs.get(slot) else { return };
         let from = hosted.partition.log.end_offset();
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
         let live_bytes = live.bytes();
         if !live.is_settled() {
-            // What a transaction has open must not come before what is written now.
+            // Rewritten values must not follow, and so override, those of an open transaction.
             return coordinator.postpone_rewrite();
         }
         coordinator.rewrite_at_bytes = (live_bytes as u64 * 4).max(REWRITE_BYTES_MIN);
@@ -311,7 +307,7 @@ impl Coordinators {
         tracing::error!(partition = ?dir, why, "a coordinator's log cannot be read");
         let coordinator = self.by_log.get_mut(&slot);
         match coordinator.filter(|coordinator| coordinator.is_serving()) {
-            // It knows what it knows; only its log stays as long as it is.
+            // The state in memory is intact; only the rewrite is abandoned.
             Some(serving) => {
                 serving.reader = None;
                 serving.rewrite_at_bytes = UNREADABLE;
@@ -324,7 +320,7 @@ impl Coordinators {
         }
     }
 
-    /// A coordinator is no more, or not now: whoever waits for it asks again elsewhere or later.
+    /// Unloads a coordinator, and answers its pending requests with NOT_COORDINATOR.
     pub fn unload(&mut self, cx: &mut Context<'_>, slot: Key) {
         if !self.remove(slot) {
             return;
@@ -336,7 +332,7 @@ impl Coordinators {
         }
     }
 
-    /// All of them: the shard stops.
+    /// Unloads all coordinators, at shutdown.
     pub fn unload_all(&mut self, cx: &mut Context<'_>) {
         for slot in self.by_log.keys().copied().collect::<Vec<_>>() {
             self.unload(cx, slot);

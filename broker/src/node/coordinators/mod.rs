@@ -45,7 +45,7 @@ const BATCH_BYTES_MAX: usize = 64 << 20;
 /// One coordinator.
 struct Coordinator {
     of: TopicPartition,
-    /// How many there were on this shard before it.
+    /// Distinguishes this coordinator from earlier ones of the same log.
     incarnation: u64,
     machine: Machine,
     /// The clocks by which the timestamps in its log were read.
@@ -56,11 +56,10 @@ struct Coordinator {
     /// What is done when everything below the offset is durable; ascending.
     held: VecDeque<(i64, Vec<Command>)>,
 
-    /// All that still holds of what lies before the first offset was written again, before the
-    /// second. The old goes when the new is flushed: it may have survived a loss of power for long.
+    /// The offset range of a rewrite. The log before it is deleted only once the range is flushed,
+    /// so that a power loss cannot lose old state.
     rewritten: Option<(i64, i64)>,
-    /// Bytes of the log that came since it was last written again, and with how many of them it is
-    /// looked at for what can be left out.
+    /// The bytes appended since the last rewrite, and the threshold for the next one.
     fresh_bytes: u64,
     rewrite_at_bytes: u64,
     /// Its place in the order of deadlines, on the steady clock, milliseconds.
@@ -72,8 +71,8 @@ struct Reader {
     next: i64,
     /// A read is under way.
     reading: bool,
-    /// What is read goes there, while the coordinator serves; else into the machine itself, which
-    /// does not serve before the end.
+    /// During a rewrite, collects the live records. If `None`, records are replayed into the
+    /// machine.
     live: Option<Live>,
 }
 
@@ -83,7 +82,7 @@ impl Coordinator {
     }
 }
 
-/// Who waits for an answer.
+/// A request that waits for a coordinator's answer.
 struct Asker {
     shard: usize,
     caller: CoordinatorCaller,
@@ -159,7 +158,7 @@ impl Coordinators {
         self.by_log.get(&slot).map(|coordinator| coordinator.machine.kind())
     }
 
-    /// Looks at how much a machine takes now.
+    /// Updates the memory count of a coordinator.
     fn weigh(&mut self, slot: Key) {
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
         let bytes = coordinator.machine.bytes();
@@ -242,7 +241,7 @@ impl Coordinators {
         }
     }
 
-    /// Lets a coordinator decide, and sees to what it decides.
+    /// Runs one step of a coordinator, appends its records and queues its commands.
     fn decide(
         &mut self,
         cx: &mut Context<'_>,
@@ -270,7 +269,7 @@ impl Coordinators {
         coordinator.machine.limit_bytes(bytes_max);
         let decision = event(&mut coordinator.machine, around);
         let deadline = coordinator.machine.next_deadline_ms();
-        // What is overdue has its turn again, but not in this one.
+        // An overdue timer runs again in a later turn, not in this one.
         let deadline = deadline.map(|at| at.max(cx.core.steady_ms() + 1));
         self.set_deadline(slot, deadline);
         self.weigh(slot);
@@ -337,7 +336,7 @@ impl Coordinators {
         }
     }
 
-    /// The log of a coordinator has moved: what waits for that is done.
+    /// Runs the commands whose records have become durable.
     pub fn progress(&mut self, cx: &mut Context<'_>, slot: Key) {
         loop {
             let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
@@ -447,7 +446,7 @@ impl Coordinators {
         Some(cx.core.now() + Duration::from_millis(wait))
     }
 
-    /// Topics are gone: so is what coordinators know of them.
+    /// Tells the coordinators that topics were deleted.
     pub fn topics_deleted(&mut self, cx: &mut Context<'_>, topics: &[Arc<TopicName>]) {
         let serving = self.by_log.iter().filter(|(_, it)| it.is_serving());
         let slots: Vec<_> = serving.map(|(slot, it)| (*slot, it.machine.kind())).collect();

@@ -1,8 +1,8 @@
-//! Offsets in a transaction: they are the producer's records in the log of the group's coordinator,
-//! and wait as any other record of a transaction does until the transaction's coordinator has said
-//! that it will end it here (rules 33, 34 of `wire/PROTOCOL.md`).
+//! Transactional offset commits. Like other transactional records, they are appended only after the
+//! transaction coordinator has confirmed that this partition belongs to the transaction (rules 33,
+//! 34 of `wire/PROTOCOL.md`).
 //!
-//! Invariant: they are appended in the very turn in which the answer is found to be still true.
+//! Invariant: the offsets are appended in the same turn in which the confirmation is rechecked.
 
 use ringlog_machines::coordinator::{Answer, Ask, Event, Kind, Ticket};
 use ringlog_machines::partition::Guard;
@@ -122,7 +122,8 @@ fn verified(answer: Result<Answer, ErrorCode>, version: i16) -> Result<(), Error
     };
     match code {
         ErrorCode::None => Ok(()),
-        // This one is of transactions: the client would look for the group's anew.
+        // These errors concern the transaction coordinator, but the client would rediscover the
+        // group's.
         ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => {
             Err(ErrorCode::CoordinatorLoadInProgress)
         }

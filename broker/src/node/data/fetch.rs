@@ -46,7 +46,7 @@ const REST_PER_PARTITION: Duration = Duration::from_micros(1);
 /// How long a fetch waits for memory to read into, before it looks again.
 const SHORT_REST: Duration = Duration::from_millis(20);
 
-/// Who wants the records.
+/// The requester of a fetch.
 #[derive(Clone, Copy, Debug)]
 enum Origin {
     Client(ReplyTo),
@@ -59,14 +59,14 @@ enum Origin {
     },
 }
 
-/// How much of what it asks for the reader wants to be told (rule 49 of `wire/PROTOCOL.md`).
+/// Which partitions the response includes (rule 49 of `wire/PROTOCOL.md`).
 #[derive(Clone, Copy, Debug)]
 enum Reader {
-    /// All of it.
+    /// All requested partitions.
     Sessionless,
-    /// All of it, and it would have a session from then on.
+    /// All requested partitions; the client also asks for a new session.
     New { by_id: bool },
-    /// What is news to this session.
+    /// Only the partitions that changed in this session.
     Session(Key),
 }
 
@@ -79,7 +79,7 @@ enum Cold {
 
 /// What one pass over a fetch's entries has found.
 struct Pass {
-    /// Of each entry, as far as memory goes.
+    /// Each entry's result, as far as it could be read from memory.
     results: Vec<Fetched>,
     /// The entry, its most bytes, and what is left to be read.
     colds: Vec<(usize, usize, Cold)>,
@@ -104,11 +104,11 @@ pub struct PendingFetch {
     /// Which records it wants to see; one of committed records is told of aborted transactions.
     isolation: Isolation,
     deadline: Instant,
-    /// No pass begins before, but for the deadline's.
+    /// No pass starts before this time, except at the deadline.
     rests_until: Instant,
     /// There is more since this pass began.
     woken: bool,
-    /// Something was not read in this pass, for readers hold all the memory that they may have.
+    /// Whether this pass skipped a read for lack of read memory.
     is_short: bool,
 }
 
@@ -149,7 +149,7 @@ fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -
         woken: false,
         is_short: false,
     };
-    // With a session, each pass asks that what it wants.
+    // With a session, each pass takes its partitions from the session.
     if !matches!(reader, Reader::Session(_)) {
         (pending.topics, pending.asks) = fetch::plan(cx.world, view);
     }
@@ -200,7 +200,7 @@ pub struct Fetches {
 impl Fetches {
     /// Begins a client's fetch.
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, view: &RequestView<'_>) {
-        // No topic is called so, and no session remembers it.
+        // A name that no topic can have is not cached in a session.
         let is_odd = view.topics().any(|topic| topic.name.len() > TOPIC_NAME_BYTES_MAX);
         let reader = match view.session_epoch() {
             epoch if is_odd || matches!(epoch, EPOCH_FIRST | EPOCH_LAST) => {
@@ -470,7 +470,7 @@ impl Fetches {
             && !cx.world.stopping
             && pending.results.iter().all(|result| result.error.is_none() && result.bytes() == 0)
         {
-            // Answered with nothing, the client would only ask again, at once.
+            // An empty response would only make the client retry immediately.
             let again = pending.rests_until.max(now + SHORT_REST);
             self.deadlines.insert((pending.deadline.min(again), key));
             return;
@@ -551,7 +551,7 @@ impl Fetches {
         }
     }
 
-    /// The client asks for something else already: it gets what there is.
+    /// Answers a waiting fetch early, because its client has sent another request.
     fn hurry_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
         let now = cx.core.now();
         let Some(pending) = self.pending.get_mut(key) else { return };

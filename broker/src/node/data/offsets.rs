@@ -21,7 +21,7 @@ use crate::node::disk::read::{ColdRead, ReadFor};
 use crate::node::event::Event;
 use crate::node::message::Message;
 
-/// Who asks. The reference is alive for as long as the client is connected.
+/// The requester of a lookup. The reference is alive for as long as the client is connected.
 enum Origin {
     Client(ReplyTo, Respond<Vec<OffsetFound>>, Arc<()>),
     Shard(usize, Key, Weak<()>),
@@ -104,7 +104,8 @@ impl OffsetLookups {
                 }
             }
         }
-        // One more than there is, so that nothing that ends at once answers too early.
+        // Count one extra part, so that a part that completes at once cannot trigger the reply
+        // early.
         let outstanding = remote.len() + searches.len() + 1;
         let wanted = match &origin {
             Origin::Client(.., wanted) => Arc::downgrade(wanted),

@@ -2,10 +2,10 @@
 //!
 //! The path: walk the request in place → for each partition, check the batch, append it to its log
 //! (here, or on the owner's shard over the bus) → wait until each is durable → answer in one piece.
-//! acks = 0 is answered by silence, and by closing the connection when anything went wrong (rule 11
-//! of `wire/PROTOCOL.md`). What all batches of a request open to is bounded on each shard by
-//! [`INFLATED_BYTES_MAX`], and counts as the connection's share of the turn. A batch that begins a
-//! transaction in its partition waits for the transaction's coordinator first ([`verify`]).
+//! acks = 0 gets no response; an error closes the connection (rule 11 of `wire/PROTOCOL.md`). The
+//! decompressed size of a request's batches is bounded on each shard by [`INFLATED_BYTES_MAX`], and
+//! counts as the connection's share of the turn. A batch that begins a transaction in its partition
+//! waits for the transaction's coordinator first ([`verify`]).
 
 mod verify;
 
@@ -56,7 +56,7 @@ struct PendingProduce {
     deadline: Instant,
 }
 
-/// On which terms a request's partitions are appended.
+/// The parameters and state shared by all appends of one request.
 struct Terms {
     acks: Acks,
     version: i16,
@@ -88,7 +88,7 @@ struct Plan {
     key: Key,
     terms: Terms,
     refusal: Option<Refusal>,
-    /// The reason, if it goes before whether a partition is there.
+    /// Whether the request's error takes precedence over an unknown partition.
     refused_first: bool,
     /// Kafka's own tools may write to the coordinators' topics (rule 24 of `wire/PROTOCOL.md`).
     is_admin: bool,
@@ -241,7 +241,7 @@ impl Produces {
         for partition in view.partitions() {
             let index = partition.index;
             let place = topic.as_ref().and_then(|topic| topic.place(index));
-            // What is not there is not there, whatever else is wrong.
+            // An unknown partition takes precedence over other errors.
             let entry = match (place, &refusal) {
                 (_, Some(refusal)) if plan.refused_first => {
                     Entry::refused_for(index, refusal.clone())
@@ -314,7 +314,7 @@ impl Produces {
         }
     }
 
-    /// The log of `to` is not open: notes whose records that keeps out, and says why.
+    /// Rejects records for a log that is not open, and remembers their producer.
     fn refuse_early(
         &mut self,
         cx: &Context<'_>,
@@ -350,7 +350,7 @@ impl Produces {
         let left = self.codecs.left();
         let appended = self.check_and_append(cx, slot, terms, records, waiter, verified);
         if self.codecs.left() != left || appended.is_err() {
-            // The log has taken the batch: what it was opened in may go.
+            // The log has the batch, so the decompression buffers can be released.
             self.codecs.trim();
         }
         if let Err(refusal) = &appended {
@@ -379,7 +379,7 @@ impl Produces {
         let around = Around { rules, produce_version, now_ms, problems_max };
         let batch = validate::check(records, around, &mut self.codecs)?;
         let header = *batch.header();
-        // A log that knows the producer sees for itself what is missing.
+        // A log that knows the producer detects sequence gaps itself.
         if self.early.must_wait(hosted.of, &header)
             && partition.log.producers().get(header.producer_id).is_none()
         {

@@ -23,10 +23,10 @@ use crate::node::event::Event;
 use crate::node::memory::PoolMemory;
 use crate::node::message::{Answered, Completion, Message, Query};
 
-/// Most producers that one owner tells in one answer: about 10 MiB.
+/// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_TOLD_MAX: usize = 1 << 18;
 
-/// Who gets the answers.
+/// The recipient of the answers.
 enum Origin {
     Client(ReplyTo, Respond<Answers>),
     /// Another shard's query, and the place of each question there.

@@ -1,13 +1,12 @@
-//! Recovery points and log starts, on their way to the checkpoint files at the root of the data
+//! Writes recovery points and log start offsets to the checkpoint files at the root of the data
 //! directory.
 //!
 //! Each shard tells shard 0 when those of its logs have moved; shard 0 writes the files,
 //! at most once a second, on its helper thread. A checkpoint that is late costs a longer scan after
 //! a crash, no more.
 //!
-//! Invariant: the files name partitions by topic and index, so a line outlives its topic unless it
-//! is taken out: a change that deletes topics is not applied before the files are without them.
-//! A topic of the same name would begin where the old one's log did.
+//! Invariant: a topic's deletion counts as applied only once the files no longer list it. They
+//! identify partitions by name, so a new topic of that name would inherit the old log start offset.
 
 use std::collections::HashMap;
 use std::io;
@@ -35,8 +34,8 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// The files say this already. Whatever is written has all of it: a log that nobody has told of
-    /// yet would begin at 0 after a crash, with what was deleted of it.
+    /// Starts from the files' current contents. Every write must include them, or a log that has
+    /// not reported yet would lose its start offset in a crash.
     pub fn begin(&mut self, ends: Vec<(TopicPartition, PartitionEnd)>) {
         self.ends = ends.into_iter().collect();
     }
@@ -85,7 +84,7 @@ impl Checkpoints {
         self.dirty = false;
         self.writes_deletions = std::mem::take(&mut self.has_deletions);
         self.writing = true;
-        // A shard may have told of a topic before it knew of its end.
+        // A shard may have reported a topic before it learned of its deletion.
         let image = &cx.world.image;
         self.ends.retain(|of, _| image.topic(of.topic).is_some());
         let ends: Vec<_> = self.ends.values().cloned().collect();

@@ -1,7 +1,8 @@
 //! Storage's blocking seam while the logs of a shard are closed: ten thousand logs with six flushes
 //! each take minutes, so the volume is flushed as a whole instead.
 //!
-//! Invariant: a file gets its name only when what it says, and all that it vouches for, is durable.
+//! Invariant: a file is renamed into place only when it, and all data that it describes, is
+//! durable.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,18 +15,18 @@ use crate::node::disk::blocking::{BlockingDisk, disk_error, partition_dir};
 use crate::node::logs::table::Hosted;
 use crate::node::shared::{ClosedLog, Shared};
 
-/// See the module's head. What was closed through it counts when [`ClosingDisk::finish`] says so.
+/// A disk that defers flushes. Its changes are durable only once [`ClosingDisk::finish`] succeeds.
 struct ClosingDisk {
     disk: BlockingDisk,
     volume: Arc<Volume>,
     replaced: Vec<PathBuf>,
     removed: Vec<PathBuf>,
-    /// Nothing has been asked of it.
+    /// Whether no operation has been requested yet.
     is_untouched: bool,
 }
 
 impl ClosingDisk {
-    /// Begins. What the volume did not write since it was opened is told at the end.
+    /// Starts closing. Write-back errors since the volume was opened are reported at the end.
     pub fn new(data: DataDir, volume: Arc<Volume>) -> ClosingDisk {
         let disk = BlockingDisk(data);
         let (replaced, removed) = (Vec::new(), Vec::new());
@@ -48,7 +49,7 @@ impl ClosingDisk {
             }
             self.volume.sync().map_err(|error| disk_error(&error))?;
         }
-        // Should a crash bring them back, they are still true.
+        // These files are still valid if a crash undoes their removal.
         for path in &self.removed {
             match self.disk.remove(path) {
                 Err(error) if error.kind != DiskErrorKind::NotFound => return Err(error),

@@ -27,18 +27,18 @@ use crate::node::message::{Completion, ControllerCaller, Opened};
 use crate::node::shared::ClosedLog;
 use crate::offline::Cause;
 
-/// Logs that a shard has opened at once: what others want of the same helper threads, a new segment
-/// for one, waits behind these.
+/// How many logs a shard opens concurrently; other helper jobs, such as segment rolls, queue behind
+/// them.
 const OPENS_MAX: usize = 4;
 
-/// How long a failed log rests before it is opened anew.
+/// The delay before a failed log is reopened.
 const REOPEN_AFTER_MS: i64 = 1000;
 
 /// A log that was opened before its shard started.
 pub struct OpenedLog {
     /// Whose log it is.
     pub of: TopicPartition,
-    /// What was known of it: what the disk refused is tried again.
+    /// The checkpointed offsets, kept for a retry if opening failed.
     pub hint: RecoveryHint,
     /// The log, or why there is none.
     pub opened: Opened,
@@ -51,7 +51,7 @@ struct OpeningLog {
     of_image: bool,
     /// It could not be opened; the shard's clock, milliseconds, from which it is tried again.
     failed_ms: Option<i64>,
-    /// Shard 0 knows the hint.
+    /// Whether the hint has been reported to shard 0.
     told: bool,
 }
 
@@ -60,9 +60,9 @@ struct OpeningLog {
 pub struct Lifecycle {
     /// Logs that are being opened, or that the disk refused to open.
     opening: FxHashMap<TopicPartition, OpeningLog>,
-    /// Those that wait for a helper thread.
+    /// The logs that wait for a helper thread.
     to_open: VecDeque<TopicPartition>,
-    /// How many the helper threads have.
+    /// How many logs the helper threads are opening.
     opens: usize,
     /// Logs that a change of metadata has added or dropped, and that are not open or gone yet.
     changing: usize,
@@ -228,7 +228,7 @@ impl Lifecycle {
         }
     }
 
-    /// What to do with a log beside its work: say that it failed, remove it.
+    /// After a commit, reports a failed log or removes a deleted one.
     pub fn after_commit(&mut self, cx: &mut Context<'_>, slot: Key) {
         let now_ms = cx.core.steady_ms();
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
@@ -250,9 +250,9 @@ impl Lifecycle {
         }
     }
 
-    /// Whether a failed log has lost what readers may have seen (`durability=memory`) and is still
-    /// led in the epoch in which they saw it. What comes in its place would bear the same offsets:
-    /// the controller is asked for another epoch first.
+    /// Whether a failed log needs a new leader epoch before it reopens. With `durability=memory` it
+    /// may have lost records that consumers saw, and new ones would reuse their offsets in that
+    /// epoch.
     fn must_lead_again(&mut self, cx: &mut Context<'_>, slot: Key) -> bool {
         let Some(hosted) = cx.logs.get(slot) else { return false };
         let (partition, of) = (&hosted.partition, hosted.of);
@@ -298,8 +298,8 @@ impl Lifecycle {
             hosted.failed_ms.is_some_and(|at| at <= before)
                 && hosted.partition.log.ops_in_flight() == 0
                 && !hosted.deleted
-                // A flush that failed is not tried again as if it could succeed: the kernel may
-                // have dropped what it could not write. Only a new process looks again.
+                // A failed flush is never retried, because the kernel may have dropped the dirty
+                // pages. Only a restart reopens such a log.
                 && !hosted.partition.log.failure().is_some_and(|failure| failure.is_flush())
         };
         let slots: Vec<Key> = cx.logs.keys().collect();
@@ -344,7 +344,7 @@ impl Lifecycle {
                 Place::Open(slot) | Place::Follower(slot) => slot,
                 Place::Opening | Place::Failed => {
                     self.changing += 1;
-                    // Whoever opens it again is done before the helper comes to this.
+                    // The helper runs jobs in order, so a pending reopen finishes first.
                     self.remove_dir(cx, name, index);
                     continue;
                 }
@@ -360,8 +360,8 @@ impl Lifecycle {
         }
     }
 
-    /// Removes a deleted log that is quiet: renamed first, as Kafka does, so that a crash leaves no
-    /// half of it. Its name may be used then; how long its files take holds nobody up.
+    /// Removes a deleted log with nothing in flight. As in Kafka, the directory is renamed first,
+    /// which is atomic and frees the name; the files are deleted in the background.
     fn remove_log(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(hosted) = cx.logs.remove(slot) else { return };
 

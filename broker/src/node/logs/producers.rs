@@ -1,5 +1,5 @@
-//! What the logs of a shard know of idempotent producers has a budget, and what they do about it
-//! once a minute is spread over time: expiry, and the snapshots that go with recovery points.
+//! Keeps the producer state of a shard's logs within a memory budget, and spreads its periodic work
+//! (expiration and snapshots) over many turns.
 //!
 //! Invariant: after each turn the tables of all logs together are within the budget. Only producers
 //! with an open transaction may go beyond it, and these are bounded by their coordinators' memory.
@@ -25,7 +25,7 @@ const EVICTED_SHARE: usize = 16;
 pub struct ProducerUpkeep {
     /// When the last round of checkpoints began, on the steady clock, milliseconds.
     pub round_ms: i64,
-    /// How many forgotten ones the log has told.
+    /// How many evictions have been logged.
     evicted_told: u64,
     /// Logs to make room next, in rotation.
     to_evict: VecDeque<Key>,
@@ -96,8 +96,8 @@ impl ProducerUpkeep {
         }
     }
 
-    /// Every log's recovery point is to move up, one after the other during half of the interval:
-    /// each costs a flush, and all at once would hold up whoever writes.
+    /// Starts a round that advances every log's recovery point. Each costs a flush, so the round is
+    /// spread over half the interval to avoid stalling producers.
     fn begin_checkpoints(&mut self, cx: &Context<'_>) {
         let evicted = cx.counters.producers_evicted;
         let forgotten = evicted - std::mem::replace(&mut self.evicted_told, evicted);

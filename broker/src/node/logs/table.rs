@@ -17,13 +17,13 @@ use crate::node::message::ShardCore;
 
 /// The part of a shard's memory that chunks may fill which are written already: one in this many.
 const TAIL_CACHE_SHARE: usize = 4;
-/// And no more than this: a tenth of a second of a shard at full speed, for consumers at the tail.
-/// Those further behind read from the disk.
+/// The cache's maximum size: a tenth of a second of a shard at full speed, enough for tail
+/// consumers. Lagging consumers read from the disk.
 const TAIL_CACHE_BYTES_MAX: usize = 128 << 20;
 /// Least bytes given up at a time when the cache is over its share.
 const EVICT_BYTES_MIN: usize = 1 << 20;
 
-/// After a walk over all logs that freed nothing.
+/// The backoff after an eviction pass that freed nothing.
 const EVICT_REST: Duration = Duration::from_millis(1);
 
 /// A partition and the handles of its open segments.
@@ -33,9 +33,9 @@ pub struct Hosted {
     /// Which one it is.
     pub of: TopicPartition,
     pub files: Vec<(FileId, SegmentFile)>,
-    /// Whether it stands in the list of logs to look at.
+    /// Whether it is marked for the commit at the end of the turn.
     listed: bool,
-    /// Whether it stands in line for the disk.
+    /// Whether it is queued in the write throttle.
     pub waits_to_write: bool,
     /// Its topic was deleted: its directory goes when nothing is in flight.
     pub deleted: bool,
@@ -43,17 +43,17 @@ pub struct Hosted {
     pub failed_ms: Option<i64>,
     /// In which epoch it was led then.
     pub failed_epoch: i32,
-    /// The controller is being asked for the next.
+    /// Whether a request for a new leader epoch is in flight.
     pub awaits_epoch: bool,
     /// What went through it since it was opened.
     pub counts: TopicCounters,
-    /// What comes in these milliseconds.
+    /// The log's current write rate.
     pub write_rate: RateWindow,
     /// Producers that its log knew when they were last counted.
     pub producers_counted: usize,
     /// The recovery point that shard 0 was last told.
     pub reported_recovery_point: i64,
-    /// And the log start.
+    /// The log start offset last reported to shard 0.
     pub reported_log_start: i64,
 }
 

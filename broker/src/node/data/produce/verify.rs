@@ -1,5 +1,5 @@
-//! Transactional batches that begin something in their partition: they wait until the transaction's
-//! coordinator has said that the partition is part of it (rules 33 and 34 of `wire/PROTOCOL.md`).
+//! Transaction verification: a transaction's first batch in a partition waits until the coordinator
+//! confirms that the partition was added (rules 33 and 34 of `wire/PROTOCOL.md`).
 //!
 //! Invariants: batches of one producer for one partition are appended in the order in which they
 //! came, for those that come later wait for the same answer; what waits is bounded by
@@ -46,7 +46,7 @@ pub struct PendingVerification {
     waiting: Vec<(Unverified, Owner)>,
 }
 
-/// Of which request a batch that waits is.
+/// The request that a waiting batch belongs to.
 #[derive(Clone, Copy, Debug)]
 struct Owner {
     on_behalf: ProduceFor,
