@@ -13,7 +13,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::common::client::{Client, Topic, fetch_request, produce_request};
-use crate::common::exposition::scrape_anew;
+use crate::common::exposition::scrape_fresh;
 use crate::common::process::Launch;
 use crate::common::records::{self, batch};
 use crate::common::{Broker, Dir, Options, eventually};
@@ -449,7 +449,7 @@ fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
     commit_offset(&mut clients[0], &topic);
     let held = || {
         let of = [("use", "offsets")];
-        let page = scrape_anew(&broker);
+        let page = scrape_fresh(&broker);
         ["ringlog_memory_used_bytes", "ringlog_memory_budget_bytes"].map(|name| page.sum(name, &of))
     };
     let frozen = Frozen::new(&mount);

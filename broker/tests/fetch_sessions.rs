@@ -250,7 +250,7 @@ fn rule_45_a_session_waits_for_its_min_bytes() {
             reader.client.stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
             assert!(reader.client.stream.peek(&mut [0]).is_err(), "not before min_bytes");
         }
-        reader.client.stream.set_read_timeout(Some(crate::common::PATIENCE)).unwrap();
+        reader.client.stream.set_read_timeout(Some(crate::common::TIMEOUT)).unwrap();
         writer.append(&topic, 2, one.clone());
         let response: FetchResponse = reader.client.receive(&fetch::API, 12, id);
         let mut told = told(&response);

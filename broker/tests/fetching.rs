@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::common::client::{Client, Topic, fetch_request, produce_request};
-use crate::common::exposition::scrape_anew;
+use crate::common::exposition::scrape_fresh;
 use crate::common::records::{self, batch, batch_of_size};
 use crate::common::{Broker, Options, eventually};
 use ringlog_broker::config::Advertise;
@@ -77,7 +77,7 @@ fn rule_45_a_fetch_waits_for_its_min_bytes() {
             let early = reader.stream.peek(&mut [0]);
             assert!(early.is_err(), "not before min_bytes");
         }
-        reader.stream.set_read_timeout(Some(crate::common::PATIENCE)).unwrap();
+        reader.stream.set_read_timeout(Some(crate::common::TIMEOUT)).unwrap();
         writer.append(&topic, 0, one.clone());
         let response: FetchResponse = reader.receive(&fetch::API, 12, id);
         assert!(begun.elapsed() < SOON);
@@ -330,7 +330,7 @@ fn cold_records_are_those_that_were_produced() {
 
 /// What the disk has read: operations and bytes.
 fn disk_reads(broker: &Broker) -> (f64, f64) {
-    let page = scrape_anew(broker);
+    let page = scrape_fresh(broker);
     let of = |name| page.sum(name, &[("op", "read")]);
     (of("ringlog_disk_operations_total"), of("ringlog_disk_bytes_total"))
 }
@@ -388,7 +388,7 @@ fn what_is_read_ahead_for_nobody_is_given_back() {
     let mut client = broker.client();
     fetch_four(&mut client, &topic, 0);
     fetch_four(&mut client, &topic, 4);
-    let used = || scrape_anew(&broker).sum("ringlog_memory_used_bytes", &[("use", "reads")]);
+    let used = || scrape_fresh(&broker).sum("ringlog_memory_used_bytes", &[("use", "reads")]);
     assert!(used() >= 200_000.0, "a part waits for its reader");
     eventually("its memory to be free", || (used() == 0.0).then_some(()));
     fetch_four(&mut client, &topic, 8);
@@ -397,7 +397,7 @@ fn what_is_read_ahead_for_nobody_is_given_back() {
 #[test]
 fn readers_who_read_nothing_leave_the_disk_to_others() {
     let (broker, topic) = cold_partitions(10);
-    let share = |name: &str| scrape_anew(&broker).sum(name, &[("use", "reads")]);
+    let share = |name: &str| scrape_fresh(&broker).sum(name, &[("use", "reads")]);
     let all: Vec<_> = (0..10).map(|index| (index, 0)).collect();
     let mut lazy = Vec::new();
     // Until the next of them would get nothing.

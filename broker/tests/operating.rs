@@ -6,9 +6,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use crate::common::client::Client;
-use crate::common::exposition::{Page, exchange, get, scrape, scrape_anew};
+use crate::common::exposition::{Page, exchange, get, scrape, scrape_fresh};
 use crate::common::records::{batch, batch_of_size};
-use crate::common::{Broker, Options, PATIENCE, eventually};
+use crate::common::{Broker, Options, TIMEOUT, eventually};
 use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_topics::{self, DeleteTopicsRequest, DeleteTopicsResponse};
@@ -43,7 +43,7 @@ fn the_figures_are_those_of_what_was_done() {
                 fetched += client.fetch(&topic, index, 0).records.expect("records").len();
             }
         }
-        let after = scrape_anew(&broker);
+        let after = scrape_fresh(&broker);
         before.check_monotonic(&after);
         let bytes = 100 * sent.len();
         assert_eq!(fetched, 2 * bytes);
@@ -117,7 +117,7 @@ fn errors_are_counted_under_kafkas_names() {
     // Whatever answers, its errors are counted, each as often as it was said.
     let unknown: DeleteTopicsResponse = client.call(&delete_topics::API, 5, &request);
     assert_eq!(unknown.responses.len(), 2);
-    let page = scrape_anew(&broker);
+    let page = scrape_fresh(&broker);
     let errors = "kafka_network_requestmetrics_errors_total";
     let of = |request, code: ErrorCode| {
         page.get(errors, &[("request", request), ("error", code.name())])
@@ -144,7 +144,7 @@ fn a_topic_that_goes_takes_its_series_but_not_the_sums() {
     }
     let before = scrape(&broker);
     client.delete("brief");
-    let after = scrape_anew(&broker);
+    let after = scrape_fresh(&broker);
     assert_eq!(after.get(IN, &[("topic", "brief")]), None);
     for name in [IN, BYTES_IN, BYTES_OUT] {
         assert_eq!(after.get(name, &[]), before.get(name, &[]), "{name}");
@@ -195,7 +195,7 @@ fn bad_http_hurts_nobody() {
     assert!(begun.elapsed() < Duration::from_millis(1500), "the oldest gives way at once");
     // They end by themselves.
     for mut stream in idle {
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         let mut rest = Vec::new();
         let ended = stream.read_to_end(&mut rest);
         assert!(rest.is_empty(), "{ended:?}");
@@ -214,7 +214,7 @@ fn an_address_that_was_asked_for_and_is_taken_is_an_error() {
 /// Whether the broker serves a new connection.
 fn is_served(to: SocketAddr) -> Option<Client> {
     let mut stream = TcpStream::connect(to).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     // ApiVersions v0, correlation id 7.
     let request = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255];
     stream.write_all(&request).ok()?;
@@ -235,7 +235,7 @@ fn connections_of_one_address_are_limited_over_all_shards() {
     for _ in 0..4 {
         assert!(is_served(broker.address(0)).is_none(), "one too many");
     }
-    let page = scrape_anew(&broker);
+    let page = scrape_fresh(&broker);
     let refused =
         page.get("ringlog_connections_refused_total", &[("reason", "max.connections.per.ip")]);
     assert_eq!(refused, Some(4.0));
@@ -271,7 +271,7 @@ fn connections_are_limited_over_all_shards() {
     let held: Vec<Client> = (0..5).filter_map(|_| is_served(broker.address(0))).collect();
     assert_eq!(held.len(), 5);
     assert!(is_served(broker.address(0)).is_none(), "one too many");
-    let page = scrape_anew(&broker);
+    let page = scrape_fresh(&broker);
     let refused = [("reason", "max.connections")];
     assert_eq!(page.get("ringlog_connections_refused_total", &refused), Some(1.0));
 }
@@ -282,7 +282,7 @@ fn a_silent_connection_is_closed_after_connections_max_idle_ms() {
     let broker = Broker::start_with(Options { set, ..options(1) });
     let mut idle = is_served(broker.address(0)).expect("it is served");
     assert!(idle.is_closed());
-    let page = scrape_anew(&broker);
+    let page = scrape_fresh(&broker);
     let killed = "kafka_server_socketservermetrics_expired_connections_killed_total";
     assert_eq!(page.sum(killed, &[]), 1.0);
     assert_eq!(page.sum("kafka_server_socketservermetrics_connections", &[]), 0.0);

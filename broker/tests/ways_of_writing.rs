@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::common::client::{Client, Topic, fetch_request, produce_request};
-use crate::common::exposition::scrape_anew;
+use crate::common::exposition::scrape_fresh;
 use crate::common::records::{self, batch};
 use crate::common::{Broker, Options};
 use ringlog_broker::config::{Executor, Io};
@@ -57,7 +57,7 @@ fn check(client: &mut Client, topic: &Topic, end: i64) {
 
 /// Bytes written past the page cache, and through it.
 fn written(broker: &Broker) -> (f64, f64) {
-    let page = scrape_anew(broker);
+    let page = scrape_fresh(broker);
     let of = |op| page.sum("ringlog_disk_bytes_total", &[("op", op)]);
     (of("write"), of("write_cached"))
 }

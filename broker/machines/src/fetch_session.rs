@@ -62,7 +62,7 @@ pub struct Seen {
     /// Whether there are records.
     pub has_records: bool,
     /// Whether there is an error, or the reader's log has diverged.
-    pub is_told_always: bool,
+    pub must_be_sent: bool,
     /// The high watermark.
     pub high_watermark: i64,
     /// The log's first offset.
@@ -86,16 +86,16 @@ pub struct Entry {
 
 impl Entry {
     /// Whether the response must include this partition.
-    pub fn has_news(&self, seen: &Seen) -> bool {
+    pub fn has_changed(&self, seen: &Seen) -> bool {
         let known = self.told == (seen.high_watermark, seen.log_start);
-        seen.has_records || seen.is_told_always || !known
+        seen.has_records || seen.must_be_sent || !known
     }
 
     /// Whether the partition can become idle after this response. It cannot if it has records that
     /// did not fit.
-    pub fn may_rest(&self, seen: &Seen) -> bool {
+    pub fn may_become_idle(&self, seen: &Seen) -> bool {
         let is_behind = self.wanted.offset < seen.high_watermark;
-        !seen.has_records && !seen.is_told_always && !is_behind
+        !seen.has_records && !seen.must_be_sent && !is_behind
     }
 }
 
@@ -202,7 +202,7 @@ impl FetchSession {
     }
 
     /// Marks a partition idle until it changes.
-    pub fn rest(&mut self, place: u32) {
+    pub fn mark_idle(&mut self, place: u32) {
         if let Some(turn) = self.entry(place).map(|entry| entry.turn) {
             self.active.remove(&(turn, place));
         }
@@ -210,14 +210,14 @@ impl FetchSession {
 
     /// Records what the response says of a partition. A partition with records or an error moves to
     /// the back of the order, so that none is starved.
-    pub fn tell(&mut self, place: u32, seen: &Seen) {
+    pub fn mark_sent(&mut self, place: u32, seen: &Seen) {
         let Some(Some(entry)) = self.entries.get_mut(place as usize) else { return };
         entry.told = (seen.high_watermark, seen.log_start);
-        if seen.is_told_always {
+        if seen.must_be_sent {
             // Report the partition again when the error clears.
             entry.told.0 = NEVER_SENT;
         }
-        if seen.has_records || seen.is_told_always {
+        if seen.has_records || seen.must_be_sent {
             let was_active = self.active.remove(&(entry.turn, place));
             entry.turn = self.turns;
             self.turns += 1;
@@ -378,7 +378,7 @@ impl Sessions {
 
     /// Applies an incremental fetch's added and forgotten partitions. Returns false and closes the
     /// session if it becomes empty or too large.
-    pub fn go_on(
+    pub fn update(
         &mut self,
         key: Key,
         now_ms: i64,
@@ -447,7 +447,7 @@ mod tests {
     }
 
     fn seen(records: bool, high_watermark: i64) -> Seen {
-        Seen { has_records: records, is_told_always: false, high_watermark, log_start: 0 }
+        Seen { has_records: records, must_be_sent: false, high_watermark, log_start: 0 }
     }
 
     #[test]
@@ -461,7 +461,7 @@ mod tests {
         for (epoch, next) in [(1, 2), (2, 3), (i32::MAX, 1)] {
             sessions.get_mut(key).unwrap().epoch = epoch;
             assert_eq!(sessions.find(id, epoch, true), Ok(key));
-            assert!(sessions.go_on(key, 0, &[], &NONE));
+            assert!(sessions.update(key, 0, &[], &NONE));
             assert_eq!(sessions.get(key).unwrap().epoch, next);
         }
         sessions.close(id);
@@ -475,21 +475,24 @@ mod tests {
         let key = create(&mut sessions, 0, &[0, 1, 2]).expect("room");
         let session = sessions.get_mut(key).unwrap();
         for place in 0..3 {
-            assert!(session.entry(place).unwrap().has_news(&seen(false, 5)), "never told");
-            session.tell(place, &seen(false, 5));
-            assert!(!session.entry(place).unwrap().has_news(&seen(false, 5)));
-            assert!(session.entry(place).unwrap().has_news(&seen(false, 6)));
-            assert!(session.entry(place).unwrap().has_news(&seen(true, 5)));
-            assert!(session.entry(place).unwrap().may_rest(&seen(false, 0)));
-            assert!(!session.entry(place).unwrap().may_rest(&seen(false, 1)), "no room, not idle");
-            session.rest(place);
+            assert!(session.entry(place).unwrap().has_changed(&seen(false, 5)), "never told");
+            session.mark_sent(place, &seen(false, 5));
+            assert!(!session.entry(place).unwrap().has_changed(&seen(false, 5)));
+            assert!(session.entry(place).unwrap().has_changed(&seen(false, 6)));
+            assert!(session.entry(place).unwrap().has_changed(&seen(true, 5)));
+            assert!(session.entry(place).unwrap().may_become_idle(&seen(false, 0)));
+            assert!(
+                !session.entry(place).unwrap().may_become_idle(&seen(false, 1)),
+                "no room, not idle"
+            );
+            session.mark_idle(place);
         }
         assert!(active(&sessions, key).is_empty());
         assert_eq!(sessions.activate(key, 2), None);
         assert_eq!(sessions.activate(key, 9), None);
         assert_eq!(active(&sessions, key), [2]);
         // What is named again is looked at again, in its old place.
-        assert!(sessions.go_on(key, 0, &asked(&[1]), &NONE));
+        assert!(sessions.update(key, 0, &asked(&[1]), &NONE));
         assert_eq!(active(&sessions, key), [1, 2]);
     }
 
@@ -498,11 +501,11 @@ mod tests {
         let mut sessions = Sessions::default();
         let key = create(&mut sessions, 0, &[0, 1, 2]).expect("room");
         let session = sessions.get_mut(key).unwrap();
-        session.tell(0, &seen(true, 5));
-        session.tell(1, &Seen { is_told_always: true, ..seen(false, -1) });
+        session.mark_sent(0, &seen(true, 5));
+        session.mark_sent(1, &Seen { must_be_sent: true, ..seen(false, -1) });
         assert_eq!(active(&sessions, key), [2, 0, 1]);
         let entry = sessions.get(key).unwrap().entry(1).unwrap();
-        assert!(entry.has_news(&seen(false, 0)), "the error is gone");
+        assert!(entry.has_changed(&seen(false, 0)), "the error is gone");
     }
 
     #[test]
@@ -511,14 +514,14 @@ mod tests {
         let key = create(&mut sessions, 0, &[0, 1]).expect("room");
         let topic = Named::Id(Uuid([1; 16]));
         let gone = [(topic.clone(), 0), (topic.clone(), 7), (Named::Name("t".into()), 1)];
-        assert!(sessions.go_on(key, 0, &asked(&[2]), &gone));
+        assert!(sessions.update(key, 0, &asked(&[2]), &gone));
         assert_eq!((active(&sessions, key), sessions.partitions), (vec![1, 2], 2));
-        assert!(!sessions.go_on(key, 0, &[], &[(topic.clone(), 1), (topic, 2)]));
+        assert!(!sessions.update(key, 0, &[], &[(topic.clone(), 1), (topic, 2)]));
         assert_eq!((sessions.count(), sessions.partitions), (0, 0));
         // Beyond the bound there is no session.
         assert_eq!(create(&mut sessions, 0, &[0, 1, 2, 3, 4]), None);
         let key = create(&mut sessions, 0, &[0, 1]).expect("room");
-        assert!(!sessions.go_on(key, 0, &asked(&[2, 3, 4]), &NONE));
+        assert!(!sessions.update(key, 0, &asked(&[2, 3, 4]), &NONE));
         assert_eq!((sessions.count(), sessions.partitions), (0, 0));
     }
 
@@ -531,13 +534,13 @@ mod tests {
         assert_eq!(create(&mut sessions, EVICT_AFTER_MS, &[0, 1]), None);
         let later = EVICT_AFTER_MS + 1;
         for key in [small, large] {
-            assert!(sessions.go_on(key, later, &[], &NONE));
+            assert!(sessions.update(key, later, &[], &NONE));
         }
         assert_eq!(create(&mut sessions, later, &[0]), None);
         let larger = create(&mut sessions, later, &[0, 1]).expect("the small one goes");
         assert!(sessions.get(small).is_none() && sessions.get(large).is_some());
         // One that nobody uses goes for anybody, and for room.
-        assert!(sessions.go_on(larger, later + 1, &[], &NONE));
+        assert!(sessions.update(larger, later + 1, &[], &NONE));
         assert!(create(&mut sessions, 2 * later, &[]).is_some());
         assert!(sessions.get(large).is_none() && sessions.get(larger).is_some());
         let mut sessions = Sessions::new(9, 4);
@@ -546,7 +549,7 @@ mod tests {
         assert_eq!(create(&mut sessions, 9 * EVICT_AFTER_MS, &[0, 1, 2, 3, 4]), None);
         let c = create(&mut sessions, EVICT_AFTER_MS + 1, &[0]).expect("the oldest goes");
         assert!(sessions.get(a.unwrap()).is_none() && sessions.get(b.unwrap()).is_some());
-        assert!(sessions.go_on(c, 2 * EVICT_AFTER_MS, &asked(&[1, 2, 3]), &NONE), "so does b");
+        assert!(sessions.update(c, 2 * EVICT_AFTER_MS, &asked(&[1, 2, 3]), &NONE), "so does b");
         assert_eq!((sessions.count(), sessions.partitions), (1, 4));
     }
 

@@ -10,7 +10,7 @@ use super::SNAPSHOT_KEPT;
 use super::health::{self, Verdict};
 use super::request::Response;
 use crate::clocks::Clocks;
-use crate::metrics::report::{self, ConfigSources, PARTITIONS_MAX};
+use crate::metrics::report::{self, PARTITIONS_MAX, ProcessInfo};
 use crate::metrics::{Detail, Snapshot};
 use crate::node::Message;
 
@@ -66,7 +66,7 @@ impl Shards {
                 "a shard does not answer\n".into(),
             );
         }
-        let around = ConfigSources {
+        let around = ProcessInfo {
             process: process::stats(),
             started_seconds: self.started_seconds,
             node_id: self.node_id,

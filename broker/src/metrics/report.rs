@@ -25,7 +25,7 @@ pub const OTHER: &str = "(other)";
 
 /// What is known beside the shards' figures.
 #[derive(Clone, Debug)]
-pub struct ConfigSources {
+pub struct ProcessInfo {
     /// The process, as the kernel sees it.
     pub process: ProcessStats,
     /// When it started, seconds since 1970.
@@ -35,7 +35,7 @@ pub struct ConfigSources {
 }
 
 /// The page; `snapshots` are those of the shards that answered.
-pub fn page(snapshots: &[Snapshot], around: &ConfigSources) -> String {
+pub fn page(snapshots: &[Snapshot], around: &ProcessInfo) -> String {
     let mut text = Text::default();
     let shards: Vec<Shard<'_>> = snapshots
         .iter()
@@ -423,7 +423,7 @@ fn disks(text: &mut Text, shards: &[Shard<'_>]) {
     }
 }
 
-fn process(text: &mut Text, around: &ConfigSources) {
+fn process(text: &mut Text, around: &ProcessInfo) {
     let process = &around.process;
     let mut gauge = |name, help, value: Option<u64>| {
         if let Some(value) = value {

@@ -250,7 +250,7 @@ pub enum Completion {
     Read(ColdRead, BlockingRead),
     /// An index of aborted transactions of the log in `slot`, for (fetch, pass, entry).
     AbortedIndex {
-        whose: (Key, u32, usize),
+        entry_ref: (Key, u32, usize),
         slot: Key,
         step: (AbortedSearch, AbortedPlan),
         bytes: io::Result<Vec<u8>>,

@@ -250,8 +250,8 @@ impl Parts {
                     self.search(cx, read);
                 }
             }
-            Completion::AbortedIndex { whose, slot, step, bytes } => {
-                self.fetches.aborted_came(cx, whose, slot, step, bytes);
+            Completion::AbortedIndex { entry_ref, slot, step, bytes } => {
+                self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
             }
             Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
             Completion::LogRemoved(marked) => self.lifecycle.log_removed(cx, marked),
@@ -282,7 +282,7 @@ impl Parts {
                 self.resume_reads(cx);
                 match by {
                     ReadOwner::Asking(read) => self.reader.read_done(cx, read, result, buffer),
-                    ReadOwner::Ahead(key) => self.reader.ahead_came(cx, key, result, buffer),
+                    ReadOwner::Ahead(key) => self.reader.on_prefetch_done(cx, key, result, buffer),
                 }
             }
             None => tracing::error!(token, "a disk operation ended that nobody began"),

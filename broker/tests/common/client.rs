@@ -24,7 +24,7 @@ use ringlog_wire::client::encode_request;
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Reader, Uuid, header};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
 /// A topic's two names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,8 +42,8 @@ pub struct Client {
 impl Client {
     pub fn connect(to: SocketAddr) -> Client {
         let stream = TcpStream::connect(to).expect("the broker listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-        stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        stream.set_write_timeout(Some(TIMEOUT)).expect("a timeout");
         stream.set_nodelay(true).expect("no delay");
         Client::of(stream)
     }
@@ -103,7 +103,7 @@ impl Client {
         match got {
             Ok(()) => Some(frame),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
-                panic!("neither an answer nor an end within {PATIENCE:?}")
+                panic!("neither an answer nor an end within {TIMEOUT:?}")
             }
             Err(_) => None,
         }
@@ -172,7 +172,7 @@ impl Client {
     pub fn append_to_all(&mut self, topic: &Topic, partitions: Range<i32>, records: &[u8]) {
         let data = |index| PartitionProduceData { index, records: Some(records.to_vec()) };
         let mut request = produce_request(-1, topic, 0, Vec::new());
-        request.timeout_ms = PATIENCE.as_millis() as i32;
+        request.timeout_ms = TIMEOUT.as_millis() as i32;
         request.topic_data[0].partition_data = partitions.map(data).collect();
         let response: ProduceResponse = self.call(&api::produce::API, 10, &request);
         for result in &response.responses[0].partition_responses {

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use super::{Broker, PATIENCE};
+use super::{Broker, TIMEOUT};
 
 /// A sample's name and labels, sorted.
 pub type Series = (String, BTreeMap<String, String>);
@@ -160,7 +160,7 @@ fn quoted(text: &str) -> (String, &str) {
 /// Sends `request` and reads to the end: status line and headers, and body.
 pub fn exchange(to: SocketAddr, request: &[u8]) -> (String, String) {
     let mut stream = TcpStream::connect(to).expect("the control thread listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     stream.write_all(request).expect("it reads");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).expect("an answer, then an end");
@@ -185,7 +185,7 @@ pub fn scrape(broker: &Broker) -> Page {
 }
 
 /// A page that shows what was done before the call.
-pub fn scrape_anew(broker: &Broker) -> Page {
+pub fn scrape_fresh(broker: &Broker) -> Page {
     std::thread::sleep(Duration::from_millis(120));
     scrape(broker)
 }

@@ -1,6 +1,6 @@
 //! A real broker in this process, and a client that speaks to it over TCP.
 //!
-//! Every wait has an end: a client whose answer does not come within [`PATIENCE`] fails its test.
+//! Every wait has an end: a client whose answer does not come within [`TIMEOUT`] fails its test.
 #![allow(dead_code, reason = "each test file uses its own part of this")]
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
@@ -23,7 +23,7 @@ use ringlog_shard::ShardId;
 pub use client::Client;
 
 /// Longest that anything may take.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A directory of its own for a test, removed at the end.
 #[derive(Debug)]
@@ -270,7 +270,7 @@ pub fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
         if let Some(found) = check() {
             return found;
         }
-        assert!(begun.elapsed() < PATIENCE, "{what} did not happen");
+        assert!(begun.elapsed() < TIMEOUT, "{what} did not happen");
         std::thread::sleep(Duration::from_millis(10));
     }
 }

@@ -451,8 +451,8 @@ fn take_fresh<C: Chunk>(
 /// Whether so much waits for its flush that the next write waits too, and the flush for those that
 /// are under way: with nothing written beside it, it is quicker and covers more.
 fn owes_flush(config: &LogConfig, writer: &Writer) -> bool {
-    let owed = writer.written_mark.position - writer.synced_mark.position;
-    config.durability == Durability::Synced && owed >= config.flush_alone_bytes
+    let unflushed = writer.written_mark.position - writer.synced_mark.position;
+    config.durability == Durability::Synced && unflushed >= config.flush_alone_bytes
 }
 
 /// Flights that may be under way when another one, the rewrite excluded, joins them.

@@ -163,7 +163,7 @@ impl Coordinators {
             Ok(replayed) => {
                 reader.next = replayed.next;
                 self.weigh(slot);
-                self.tell_passed_over(cx, slot, &replayed);
+                self.log_skipped(cx, slot, &replayed);
                 true
             }
             Err(why) => {
@@ -174,7 +174,7 @@ impl Coordinators {
     }
 
     /// Logs the records that the replay skipped.
-    fn tell_passed_over(&self, cx: &Context<'_>, slot: Key, replayed: &Replay) {
+    fn log_skipped(&self, cx: &Context<'_>, slot: Key, replayed: &Replay) {
         let Replay { unknown, unreadable, why, .. } = replayed;
         if *unknown == 0 && *unreadable == 0 {
             return;

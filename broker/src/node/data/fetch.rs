@@ -44,7 +44,7 @@ const PARTITIONS_AT_ONCE: usize = 1000;
 const REST_PER_PARTITION: Duration = Duration::from_micros(1);
 
 /// How long a fetch waits for memory to read into, before it looks again.
-const SHORT_REST: Duration = Duration::from_millis(20);
+const MEMORY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// The requester of a fetch.
 #[derive(Clone, Copy, Debug)]
@@ -211,7 +211,7 @@ impl Fetches {
                     _ => Reader::Sessionless,
                 }
             }
-            _ => match self.go_on_with_session(cx, view) {
+            _ => match self.update_session(cx, view) {
                 Ok(Some(session)) => Reader::Session(session),
                 Ok(None) => Reader::Sessionless,
                 Err(code) => {
@@ -471,7 +471,7 @@ impl Fetches {
             && pending.results.iter().all(|result| result.error.is_none() && result.bytes() == 0)
         {
             // An empty response would only make the client retry immediately.
-            let again = pending.rests_until.max(now + SHORT_REST);
+            let again = pending.rests_until.max(now + MEMORY_BACKOFF);
             self.deadlines.insert((pending.deadline.min(again), key));
             return;
         }
@@ -589,7 +589,9 @@ impl Fetches {
                 let session = self.begin_session(cx, &pending, &results, by_id);
                 (pending.topics, results, session)
             }
-            Reader::Session(session) => self.tell_session(cx, (session, key), &pending, results),
+            Reader::Session(session) => {
+                self.incremental_response(cx, (session, key), &pending, results)
+            }
         };
         let gone = session == 0 && matches!(pending.reader, Reader::Session(_));
         let error = if gone { ErrorCode::FetchSessionIdNotFound } else { ErrorCode::None };
@@ -617,7 +619,7 @@ impl Fetches {
             outstanding: 0,
             pass: 0,
             bytes_min: 0,
-            deadline: cx.core.now() + SHORT_REST,
+            deadline: cx.core.now() + MEMORY_BACKOFF,
             rests_until: cx.core.now(),
             woken: false,
             is_short: false,

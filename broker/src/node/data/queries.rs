@@ -24,7 +24,7 @@ use crate::node::memory::PoolMemory;
 use crate::node::message::{Answered, Completion, Message, Query};
 
 /// The most producers that one shard lists in a response: about 10 MiB.
-const PRODUCERS_TOLD_MAX: usize = 1 << 18;
+const PRODUCERS_LISTED_MAX: usize = 1 << 18;
 
 /// The recipient of the answers.
 enum Origin {
@@ -272,7 +272,7 @@ impl Queries {
             Question::Producers => {
                 let producers = partition.log.producers();
                 *told += producers.count();
-                if *told > PRODUCERS_TOLD_MAX {
+                if *told > PRODUCERS_LISTED_MAX {
                     return Err(ErrorCode::UnknownServerError);
                 }
                 let mut found: Vec<_> =

@@ -26,7 +26,7 @@ pub struct ProducerUpkeep {
     /// When the last round of checkpoints began, on the steady clock, milliseconds.
     pub round_ms: i64,
     /// How many evictions have been logged.
-    evicted_told: u64,
+    evictions_logged: u64,
     /// Logs to make room next, in rotation.
     to_evict: VecDeque<Key>,
     /// Logs whose recovery point moves in this interval.
@@ -100,7 +100,7 @@ impl ProducerUpkeep {
     /// spread over half the interval to avoid stalling producers.
     fn begin_checkpoints(&mut self, cx: &Context<'_>) {
         let evicted = cx.counters.producers_evicted;
-        let forgotten = evicted - std::mem::replace(&mut self.evicted_told, evicted);
+        let forgotten = evicted - std::mem::replace(&mut self.evictions_logged, evicted);
         if forgotten > 0 {
             tracing::warn!(
                 forgotten,

@@ -24,7 +24,7 @@ const TAIL_CACHE_BYTES_MAX: usize = 128 << 20;
 const EVICT_BYTES_MIN: usize = 1 << 20;
 
 /// The backoff after an eviction pass that freed nothing.
-const EVICT_REST: Duration = Duration::from_millis(1);
+const EVICT_BACKOFF: Duration = Duration::from_millis(1);
 
 /// A partition and the handles of its open segments.
 pub struct Hosted {
@@ -186,7 +186,7 @@ impl Logs {
             }
         }
         let nothing = missing == bytes as u64;
-        self.evict_after = nothing.then(|| core.now() + EVICT_REST);
+        self.evict_after = nothing.then(|| core.now() + EVICT_BACKOFF);
     }
 }
 

@@ -21,7 +21,7 @@ use crate::node::message::Completion;
 /// The next step of a search.
 pub type Next = (AbortedSearch, AbortedPlan);
 /// The entry that a search belongs to: (fetch, pass, entry).
-type Whose = (Key, u32, usize);
+type EntryRef = (Key, u32, usize);
 
 impl Fetches {
     /// Adds what was aborted among records that were just read. Gives back the next step when
@@ -62,7 +62,7 @@ impl Fetches {
     }
 
     /// Finds the aborted transactions for records that were read from files.
-    pub fn search_aborted(&mut self, cx: &mut Context<'_>, (request, pass, at): Whose) {
+    pub fn search_aborted(&mut self, cx: &mut Context<'_>, (request, pass, at): EntryRef) {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
@@ -81,10 +81,10 @@ impl Fetches {
     }
 
     /// An index that a search wants has been read.
-    pub fn aborted_came(
+    pub fn on_index_read(
         &mut self,
         cx: &mut Context<'_>,
-        (request, pass, at): Whose,
+        (request, pass, at): EntryRef,
         slot: Key,
         (mut search, plan): (AbortedSearch, AbortedPlan),
         bytes: io::Result<Vec<u8>>,
@@ -130,11 +130,11 @@ impl Fetches {
 }
 
 /// Reads the index that a search wants next, on the helper thread.
-pub(super) fn read_index(cx: &mut Context<'_>, whose: Whose, slot: Key, step: Next) {
+pub(super) fn read_index(cx: &mut Context<'_>, entry_ref: EntryRef, slot: Key, step: Next) {
     let path = cx.logs.get(slot).map(|it| it.partition.log.dir().join(&step.1.path));
     let data = cx.shared.data.clone();
     cx.spawn(move || {
         let bytes = path.map_or(Err(io::ErrorKind::NotFound.into()), |path| data.read_file(path));
-        Completion::AbortedIndex { whose, slot, step, bytes }
+        Completion::AbortedIndex { entry_ref, slot, step, bytes }
     });
 }

@@ -20,7 +20,7 @@ use crate::node::context::Context;
 fn seen(fetched: &Fetched) -> Seen {
     Seen {
         has_records: fetched.bytes() > 0,
-        is_told_always: !fetched.error.is_none() || fetched.diverging.is_some(),
+        must_be_sent: !fetched.error.is_none() || fetched.diverging.is_some(),
         high_watermark: fetched.high_watermark,
         log_start: fetched.log_start,
     }
@@ -36,7 +36,7 @@ impl Fetches {
     ///
     /// # Errors
     /// The whole answer's code.
-    pub(super) fn go_on_with_session(
+    pub(super) fn update_session(
         &mut self,
         cx: &mut Context<'_>,
         view: &RequestView<'_>,
@@ -67,7 +67,7 @@ impl Fetches {
             let named = named(by_id, topic.name, topic.topic_id);
             forgotten.extend(topic.partitions().map(|index| (named.clone(), index)));
         }
-        let goes_on = self.sessions.go_on(key, cx.core.steady_ms(), &asked, &forgotten);
+        let goes_on = self.sessions.update(key, cx.core.steady_ms(), &asked, &forgotten);
         Ok(goes_on.then_some(key))
     }
 
@@ -127,9 +127,9 @@ impl Fetches {
             if let Some(session) = self.sessions.get_mut(session)
                 && session
                     .entry(ask.place)
-                    .is_some_and(|entry| !entry.has_news(&seen) && entry.may_rest(&seen))
+                    .is_some_and(|entry| !entry.has_changed(&seen) && entry.may_become_idle(&seen))
             {
-                session.rest(ask.place);
+                session.mark_idle(ask.place);
             }
         }
     }
@@ -161,7 +161,7 @@ impl Fetches {
     }
 
     /// Reduces an incremental response to the changed partitions, and returns the session's id.
-    pub(super) fn tell_session(
+    pub(super) fn incremental_response(
         &mut self,
         cx: &mut Context<'_>,
         (key, fetch): (Key, Key),
@@ -175,14 +175,15 @@ impl Fetches {
             let seen = seen(&fetched);
             let Some(session) = self.sessions.get_mut(key) else { continue };
             let Some(entry) = session.entry(ask.place) else { continue };
-            let (has_news, may_rest) = (entry.has_news(&seen), entry.may_rest(&seen));
+            let (has_changed, may_become_idle) =
+                (entry.has_changed(&seen), entry.may_become_idle(&seen));
             let name = Arc::clone(&entry.topic);
-            session.tell(ask.place, &seen);
-            if is_as_seen && may_rest {
-                session.rest(ask.place);
+            session.mark_sent(ask.place, &seen);
+            if is_as_seen && may_become_idle {
+                session.mark_idle(ask.place);
                 self.watch_place(cx, key, ask, *place);
             }
-            if has_news {
+            if has_changed {
                 names.push(name);
                 told.push(fetched);
             }
@@ -230,7 +231,7 @@ impl Fetches {
         };
         for ((named, index), fetched) in places.iter().zip(results) {
             if let Some(place) = session.place_of(named, *index) {
-                session.tell(place, &seen(fetched));
+                session.mark_sent(place, &seen(fetched));
             }
         }
         session.id()

@@ -63,7 +63,7 @@ impl DiskReader {
     }
 
     /// Handles the completion or failure of a prefetch.
-    pub fn ahead_came(
+    pub fn on_prefetch_done(
         &mut self,
         cx: &mut Context<'_>,
         key: Key,
