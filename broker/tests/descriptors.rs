@@ -4,7 +4,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use ringlog_wire::ErrorCode;
+use ringlog_wire::api::delete_topics::{self, DeleteTopicsRequest};
 
+use crate::common::eventually;
 use crate::common::process::Launch;
 use crate::common::records::{self, batch, batch_of_size};
 
@@ -74,4 +76,19 @@ fn more_partitions_than_descriptors_take_records() {
             assert_eq!(records::values(&data.records.unwrap()), [b"one", b"two"], "{flags}");
         }
     }
+}
+
+#[test]
+fn a_stop_does_not_wait_for_a_deletion_that_has_no_descriptors() {
+    let mut broker = Launch { flags: "--shards 1 --memory 64M", ..Launch::default() }.start();
+    let mut client = broker.client();
+    let topic = client.create("deleted", 1);
+    client.append(&topic, 0, batch(&[b"old"]));
+    broker.limit_descriptors(3);
+    let request = DeleteTopicsRequest { topic_names: vec![topic.name], ..Default::default() };
+    client.send(&delete_topics::API, 5, &request);
+    eventually("the failure", || broker.lines_with("checkpoint files cannot be written").pop());
+    broker.restart("TERM");
+    let topic = broker.client().create("deleted", 1);
+    assert_eq!(broker.client().append(&topic, 0, batch(&[b"new"])), 0);
 }

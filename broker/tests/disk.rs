@@ -555,3 +555,30 @@ fn producers_wait_for_the_memory_of_another_shard() {
         });
     }
 }
+
+#[test]
+fn a_first_batch_that_the_disk_refused_is_not_overtaken_by_the_second() {
+    let mount = match Mount::make("overtaken", &std::env::temp_dir(), 64, &[]) {
+        Ok(mount) => mount,
+        Err(why) => return println!("skipped: no file system of our own: {why}"),
+    };
+    let (flags, data) = ("--shards 1 --memory 64M", Some(mount.at.join("data")));
+    let broker = Launch { flags, data, ..Launch::default() }.start();
+    let mut client = broker.client();
+    let topic = client.create("full", 1);
+    let send = |client: &mut Client, producer, sequence| {
+        client.produce(&topic, 0, records::idempotent(producer, 0, sequence, 20_000)).error_code
+    };
+    fill_up(&mount.at.join("filler"));
+    // The write of the first producer fails; the second finds the log failed.
+    for producer in [1, 2] {
+        assert_eq!(send(&mut client, producer, 0), ErrorCode::KafkaStorageError);
+    }
+    std::fs::remove_file(mount.at.join("filler")).expect("the filler");
+    resumed(&mut client, &topic, Instant::now());
+    for producer in [1, 2] {
+        assert_eq!(send(&mut client, producer, 20_000), ErrorCode::OutOfOrderSequenceNumber);
+        assert_eq!(send(&mut client, producer, 0), ErrorCode::None);
+        assert_eq!(send(&mut client, producer, 20_000), ErrorCode::None);
+    }
+}

@@ -7,6 +7,7 @@
 //!
 //! To add an API: describe its messages in `wire/src/api` and list it in `wire/src/api.rs`, write a
 //! file here (`heartbeat.rs` and `describe_cluster.rs` are small), and add a line to `dispatch.rs`.
+//! If its reply can be large and comes later, list it in `may_answer_much` there too.
 
 pub mod acls;
 pub mod add_offsets_to_txn;

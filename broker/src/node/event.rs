@@ -18,6 +18,8 @@ pub enum Event {
     Elected(Key),
     /// A leadership has ended: its epoch is over, or the log has failed or is being deleted.
     Resigned(Key),
+    /// An operation of the log in this slot has failed.
+    LogFailed(Key),
     /// Batches are wanted from the disk.
     Read(ColdRead),
     /// A read from the disk has ended. No slices mean that there was no memory for them.

@@ -296,6 +296,7 @@ impl Parts {
                 Event::Advanced(slot, mut advanced) => self.notify(cx, slot, &mut advanced),
                 Event::Elected(slot) => self.coordinators.schedule_load(slot),
                 Event::Resigned(slot) => self.coordinators.unload(cx, slot),
+                Event::LogFailed(slot) => self.produces.log_failed(cx, slot),
                 Event::Read(read) => self.reader.start_read(cx, read),
                 Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
                 Event::Search(read) => self.search(cx, read),

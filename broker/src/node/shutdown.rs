@@ -61,14 +61,16 @@ impl Shutdown {
             cx.logs.get(slot).is_some_and(writes)
         };
         let idle =
-            !cx.logs.has_dirty() && !parts.publisher.is_applying() && !cx.logs.keys().any(busy);
+            !cx.logs.has_dirty() && parts.lifecycle.is_settled() && !cx.logs.keys().any(busy);
         if parts.produces.is_empty() {
             self.note_answered(cx);
         }
         // Clients that wait for an answer get it: an acknowledgement that is lost costs them a
-        // retry. One that does not read is waited for no longer than this.
+        // retry. Neither one that does not read nor a checkpoint that cannot be written holds the
+        // stop up for longer than this.
         let deadline = *self.waits_until.get_or_insert(cx.core.now() + STOP_WAIT_MAX);
         let unsent = cx.shared.answering.load(Ordering::Acquire) > 0
+            || parts.publisher.is_applying()
             || cx.outbox.messages_held() > 0
             || clients.connections().any(|conn| cx.core.queued_bytes(conn) > 0);
         let unsent = unsent && cx.core.now() < deadline;

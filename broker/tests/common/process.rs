@@ -77,7 +77,7 @@ impl Process {
     pub fn restart(&mut self, signal: &str) -> Duration {
         let kill = format!("kill -{signal} {}", self.child.id());
         assert!(Command::new("sh").args(["-c", &kill]).status().expect("a shell").success());
-        self.child.wait().expect("it ends");
+        eventually("the stop", || self.child.try_wait().expect("it is our child"));
         // The kernel releases a ring's sockets some time after its process has ended.
         self.address = free_ports(2);
         let begun = Instant::now();

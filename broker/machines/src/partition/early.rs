@@ -1,4 +1,5 @@
-//! Idempotent producers whose batches came while a partition's log was not open, or had no memory.
+//! Idempotent producers whose batches a log did not take: it was not open, had no memory, or
+//! failed.
 //!
 //! A log takes any sequence from a producer that it does not know, as Kafka's does: what it knew
 //! may have been deleted. So of two batches in flight the first could be refused while the log is
@@ -9,6 +10,7 @@
 
 use std::collections::HashMap;
 
+use ringlog_storage::producer::ProducerTable;
 use ringlog_wire::batch::BatchHeader;
 
 use crate::partition::TopicPartition;
@@ -32,18 +34,38 @@ pub struct EarlyProducers(HashMap<(TopicPartition, i64), Refused>);
 impl EarlyProducers {
     /// The log of `of` could not take a batch of this header.
     pub fn refused(&mut self, of: TopicPartition, header: &BatchHeader, now_ms: i64) {
-        if header.producer_id < 0 {
-            return;
+        if header.producer_id >= 0 {
+            let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
+            self.remember((of, header.producer_id), Refused { epoch, sequence, at_ms: now_ms });
         }
-        let known = self.0.get(&(of, header.producer_id));
-        let is_later = known.is_some_and(|known| {
-            known.epoch == header.producer_epoch && known.sequence <= header.base_sequence
-        });
-        if is_later || (known.is_none() && self.0.len() >= PRODUCERS_MAX) {
-            return;
+    }
+
+    /// The log of `of` has failed. Its batches from `high_watermark` on are answered with an error,
+    /// and may be gone when it is reopened.
+    pub fn log_failed(
+        &mut self,
+        of: TopicPartition,
+        producers: &ProducerTable,
+        high_watermark: i64,
+        now_ms: i64,
+    ) {
+        for (id, producer) in producers.iter() {
+            let mut batches = producer.batches().iter();
+            if let Some(batch) = batches.find(|batch| batch.last_offset >= high_watermark) {
+                let (epoch, sequence) = (producer.epoch, batch.first_sequence());
+                self.remember((of, id), Refused { epoch, sequence, at_ms: now_ms });
+            }
         }
-        let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
-        self.0.insert((of, header.producer_id), Refused { epoch, sequence, at_ms: now_ms });
+    }
+
+    fn remember(&mut self, key: (TopicPartition, i64), refused: Refused) {
+        let is_first = match self.0.get(&key) {
+            Some(known) => known.epoch != refused.epoch || refused.sequence < known.sequence,
+            None => self.0.len() < PRODUCERS_MAX,
+        };
+        if is_first {
+            self.0.insert(key, refused);
+        }
     }
 
     /// Whether a batch for an open log has one before it that was refused and has not come again.

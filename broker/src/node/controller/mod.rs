@@ -191,7 +191,8 @@ impl LocalController {
         }
         tracing::error!(
             why,
-            "the metadata log failed: no topic changes until the broker is restarted"
+            "the metadata log failed: mend the disk and restart the broker; until then topics and \
+             settings cannot change, and producer ids run out"
         );
         self.machine.failed();
         let current = self.current.take().map(|origin| (origin.shard, origin.caller));

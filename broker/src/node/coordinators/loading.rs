@@ -53,6 +53,9 @@ impl Coordinator {
 impl Coordinators {
     /// Begins the scheduled loads, for the partitions that this node still leads.
     pub fn load_opened(&mut self, cx: &mut Context<'_>) {
+        if cx.world.stopping {
+            return;
+        }
         for slot in std::mem::take(&mut self.opened) {
             let Some(hosted) = cx.logs.get(slot) else { continue };
             let Some(kind) = Kind::of_topic(&hosted.partition.topic.name) else { continue };

@@ -38,6 +38,7 @@ use crate::api::{ReplyTo, Request};
 use crate::config::Config;
 use crate::metrics::snapshot::MemoryUse;
 use crate::node::context::Context;
+use crate::node::logs::table::Hosted;
 use crate::node::memory::{LogChunk, LogMemory, PoolMemory};
 use crate::node::message::{Forwarded, Message, OnBus, ProduceFor, ProducePart, Produced};
 use crate::node::outbox::ToClient;
@@ -408,7 +409,7 @@ impl Produces {
             Some(guard) => partition.append_verified((guard, origin), now_ms, memory, &batch),
         };
         let appended = appended.map_err(|error| {
-            if error == ErrorCode::RequestTimedOut {
+            if matches!(error, ErrorCode::RequestTimedOut | ErrorCode::KafkaStorageError) {
                 self.early.refused(hosted.of, &header, cx.core.steady_ms());
             }
             (error, "The log did not take the batch.")
@@ -540,6 +541,14 @@ impl Produces {
     fn answer_produce(&mut self, cx: &mut Context<'_>, request: Key) {
         let Some(pending) = self.pending.remove(request) else { return };
         reply(cx, &pending);
+    }
+
+    /// The log in `slot` has failed: the retries of its unacknowledged batches must not be
+    /// overtaken.
+    pub fn log_failed(&mut self, cx: &Context<'_>, slot: Key) {
+        let Some(Hosted { of, partition, .. }) = cx.logs.get(slot) else { return };
+        let (producers, now_ms) = (partition.log.producers(), cx.core.steady_ms());
+        self.early.log_failed(*of, producers, partition.high_watermark(), now_ms);
     }
 
     /// Answers requests whose clients have given up: what is not acknowledged by now may still

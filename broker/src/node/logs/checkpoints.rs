@@ -3,7 +3,7 @@
 //!
 //! Each shard tells shard 0 when those of its logs have moved; shard 0 writes the files,
 //! at most once a second, on its helper thread. A checkpoint that is late costs a longer scan after
-//! a crash, no more.
+//! a crash and, as in Kafka, brings back what DeleteRecords deleted since the last one.
 //!
 //! Invariant: a topic's deletion counts as applied only once the files no longer list it. They
 //! identify partitions by name, so a new topic of that name would inherit the old log start offset.

@@ -242,6 +242,7 @@ impl Lifecycle {
             let known = cx.world.image.partition(of.topic, of.index);
             hosted.failed_epoch = known.map_or(0, |partition| partition.leader_epoch);
             self.outages.went_offline(cx, of, Cause::of_failure(&failure), &failure);
+            cx.emit(Event::LogFailed(slot));
             cx.emit(Event::Resigned(slot));
         }
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
