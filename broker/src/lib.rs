@@ -17,5 +17,6 @@ pub mod http;
 pub mod metrics;
 pub mod node;
 pub mod offline;
+pub mod planted;
 pub mod serve;
 pub mod tool;

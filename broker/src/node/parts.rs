@@ -34,6 +34,7 @@ use crate::node::logs::lifecycle::Lifecycle;
 use crate::node::logs::producers::ProducerUpkeep;
 use crate::node::message::{Answered, Completion, ControllerCaller, CoordinatorCaller, Message};
 use crate::node::publish::Publisher;
+use crate::planted::Bug;
 
 /// The parts of a shard behind its connections.
 #[derive(Default)]
@@ -170,6 +171,7 @@ impl Parts {
             Message::Fetched { request, pass, results } => {
                 fetches.fetched(cx, request, pass, results);
             }
+            Message::Wake { .. } if Bug::DropRemoteWake.is_planted() => {}
             Message::Wake { request } => fetches.wake_fetch(cx, request),
             Message::Moved { session, places } => fetches.session_moved(cx, session, &places),
             Message::Offsets { request, asks, wanted } => {

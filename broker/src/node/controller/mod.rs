@@ -32,6 +32,7 @@ use crate::node::context::{Context, random_uuid};
 use crate::node::logs::table::Hosted;
 use crate::node::memory::{LogMemory, PoolMemory};
 use crate::node::message::{ControllerCaller, Message};
+use crate::planted::Bug;
 
 /// The metadata topic's own id (`broker/KRAFT.md` A6).
 pub const METADATA_TOPIC_ID: Uuid = Uuid(1u128.to_be_bytes());
@@ -178,7 +179,8 @@ impl LocalController {
             let why = failure.to_string();
             return self.fail(cx, &why);
         }
-        let durable = hosted.partition.log.durable_offset();
+        let (log, is_early) = (&hosted.partition.log, Bug::PublishEarly.is_planted());
+        let durable = if is_early { log.written_offset() } else { log.durable_offset() };
         let commands = self.machine.committed(durable);
         self.run_commands(cx, commands);
         self.run_queued(cx);

@@ -35,6 +35,7 @@ use crate::node::controller::producer_ids::ProducerIdPool;
 use crate::node::event;
 use crate::node::memory::PoolMemory;
 use crate::node::message::{CoordinatorCaller, Message};
+use crate::planted::Bug;
 
 /// Memory for records that must be free before a coordinator is asked anything: a decision of a
 /// full batch (`max.message.bytes`), and some more.
@@ -290,6 +291,7 @@ impl Coordinators {
             return self.schedule_load(slot);
         };
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+        let end = if Bug::DecideEarly.is_planted() { 0 } else { end };
         coordinator.held.push_back((end, commands));
         self.progress(cx, slot);
     }
@@ -390,6 +392,7 @@ impl Coordinators {
         let Some(kind) = self.kind_of(slot) else { return };
         if kind == Kind::Groups {
             let Marker { producer_id, producer_epoch, committed, .. } = *marker;
+            let committed = committed || Bug::CommitAbortedOffsets.is_planted();
             let event = group::Event::EndTransaction { producer_id, producer_epoch, committed };
             let event = Event::Group(event);
             self.decide(cx, slot, |machine, around| machine.step(event, around));
@@ -410,6 +413,7 @@ impl Coordinators {
             return;
         }
         for ((topic, partition), answer) in markers.partitions.into_iter().zip(answers) {
+            let error = answer.err().filter(|_| !Bug::IgnoreMarkerError.is_planted());
             let event = txn::Event::MarkerWritten {
                 transactional_id: markers.transactional_id.clone(),
                 producer_id,
@@ -417,7 +421,7 @@ impl Coordinators {
                 coordinator_epoch,
                 topic,
                 partition,
-                result: answer.err().unwrap_or(ErrorCode::None),
+                result: error.unwrap_or(ErrorCode::None),
             };
             let event = Event::Transaction(event);
             self.decide(cx, slot, |machine, around| machine.step(event, around));

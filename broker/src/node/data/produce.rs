@@ -42,6 +42,7 @@ use crate::node::logs::table::Hosted;
 use crate::node::memory::{LogChunk, LogMemory, PoolMemory};
 use crate::node::message::{Forwarded, Message, OnBus, ProduceFor, ProducePart, Produced};
 use crate::node::outbox::ToClient;
+use crate::planted::Bug;
 
 /// A produce request that waits for its partitions. Most have one, and need no memory besides.
 #[derive(Debug)]
@@ -422,7 +423,9 @@ impl Produces {
             log_append_time: appended.log_append_time,
             ..waiter
         };
-        partition.wait(acks, appended.last_offset + 1, waiter);
+        let is_early = Bug::AcknowledgeEarly.is_planted();
+        let end = if is_early { appended.base_offset } else { appended.last_offset + 1 };
+        partition.wait(acks, end, waiter);
         cx.logs.touch(slot);
         Ok(())
     }

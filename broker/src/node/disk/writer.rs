@@ -25,6 +25,7 @@ use crate::node::disk::write_throttle::WriteThrottle;
 use crate::node::event::Event;
 use crate::node::memory::LogWrite;
 use crate::node::message::Completion;
+use crate::planted::Bug;
 
 /// Logs that are asked for their handle in one turn: bounds the turn while none is idle.
 const EVICTIONS_PER_TURN: usize = 64;
@@ -246,6 +247,7 @@ impl DiskWriter {
     }
 
     fn log_done(&mut self, cx: &mut Context<'_>, slot: Key, id: u64, result: io::Result<u32>) {
+        let result = if Bug::IgnoreDiskError.is_planted() { Ok(0) } else { result };
         let result = result.map(|_| ()).map_err(|error| disk_error(&error));
         self.log_settled(cx, slot, DiskDone { id, result });
     }

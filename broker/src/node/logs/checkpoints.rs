@@ -18,6 +18,7 @@ use ringlog_machines::slab::Key;
 use crate::node::context::Context;
 use crate::node::disk::blocking::carry_out;
 use crate::node::message::{Completion, Message};
+use crate::planted::Bug;
 
 /// What shard 0 knows of every partition's recovery point.
 #[derive(Debug, Default)]
@@ -97,6 +98,9 @@ impl Checkpoints {
 
     /// Topics were deleted: their lines have to go before their names are used again.
     pub fn forget_deleted(&mut self, cx: &mut Context<'_>) {
+        if Bug::KeepDeletedCheckpoints.is_planted() {
+            return;
+        }
         (self.dirty, self.has_deletions) = (true, true);
         self.write(cx);
     }

@@ -26,6 +26,7 @@ use crate::node::memory::LogMemory;
 use crate::node::message::{Completion, ControllerCaller, Opened};
 use crate::node::shared::ClosedLog;
 use crate::offline::Cause;
+use crate::planted::Bug;
 
 /// How many logs a shard opens concurrently; other helper jobs, such as segment rolls, queue behind
 /// them.
@@ -257,7 +258,7 @@ impl Lifecycle {
     fn must_lead_again(&mut self, cx: &mut Context<'_>, slot: Key) -> bool {
         let Some(hosted) = cx.logs.get(slot) else { return false };
         let (partition, of) = (&hosted.partition, hosted.of);
-        let has_lost = partition.has_exposed_unwritten();
+        let has_lost = partition.has_exposed_unwritten() && !Bug::ReopenInSameEpoch.is_planted();
         if !has_lost || cx.world.leader_epoch(of.topic, of.index) > hosted.failed_epoch {
             return false;
         }
@@ -458,7 +459,7 @@ fn open_or_replace(
 ) -> Opened {
     let dir = partition_dir(&topic.name, index);
     match Log::open(&mut disk, &dir, config.clone(), hint, topic.id) {
-        Err(OpenError::TopicId { found, .. }) => {
+        Err(OpenError::TopicId { found, .. }) if !Bug::KeepLeftoverDirectory.is_planted() => {
             let stray = datadir::stray_dir(&topic.name, index, random_uuid());
             tracing::warn!(dir, found, stray, "a directory of another topic is set aside");
             let renamed = disk.rename(dir.as_ref(), stray.as_ref());

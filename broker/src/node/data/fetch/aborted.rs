@@ -17,6 +17,7 @@ use super::enough::end_of;
 use crate::api::fetch::{FetchAsk, Fetched};
 use crate::node::context::Context;
 use crate::node::message::Completion;
+use crate::planted::Bug;
 
 /// The next step of a search.
 pub type Next = (AbortedSearch, AbortedPlan);
@@ -122,6 +123,7 @@ impl Fetches {
             return;
         };
         match found {
+            Ok(_) if Bug::IgnoreAbortedIndex.is_planted() => {}
             Ok(aborted) => pending.results[at].aborted = aborted,
             Err(code) => pending.results[at] = Fetched::error(&pending.asks[at].0, code),
         }
