@@ -35,6 +35,9 @@ pub fn check(history: &History) {
             is_own(commit)
                 && done_at(commit).is_some_and(|done| done <= at.start)
                 && !history.may_lose(commit.sent..at.end)
+                // A coordinator that was allowed to lose its state gives out an epoch twice, and
+                // the commit may then join the forgotten transaction, which gets no marker.
+                && !(commit.transaction.is_some() && history.may_have_lost(commit.sent))
         };
         let (found, latest) = (fetched.commit, history.commits.iter().rposition(is_binding));
         assert!(
