@@ -17,13 +17,14 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("tool", &[]),
     ("check", &["config"]),
     ("http", &["node", "metrics", "config", "offline", "clocks"]),
-    ("node", &["api", "connections", "metrics", "config", "offline"]),
+    ("node", &["api", "connections", "metrics", "config", "offline", "planted"]),
     ("api", &["config", "offline"]),
     ("connections", &["metrics"]),
     ("metrics", &["offline"]),
     ("config", &[]),
     ("offline", &[]),
     ("clocks", &[]),
+    ("planted", &[]),
 ];
 
 #[test]
