@@ -128,9 +128,10 @@ impl NodeShard {
             || parts.produces.has_backlog()
             || parts.writer.has_waiting_segments()
             || (is_serving && clients.waits_for_memory());
-        let is_busy = is_serving && (clients.has_backlog() || parts.producers.is_busy());
+        let is_busy = is_serving && clients.has_backlog();
         let soon = [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL)];
-        let later = [parts.deadline(&cx), self.next_tick];
+        let upkeep = parts.producers.deadline(now).filter(|_| is_serving);
+        let later = [parts.deadline(&cx), upkeep, self.next_tick];
         cx.core.wake_at(soon.into_iter().chain(later).flatten().min());
     }
 }

@@ -5,6 +5,7 @@
 //! with an open transaction may go beyond it, and these are bounded by their coordinators' memory.
 
 use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use ringlog_machines::slab::Key;
 use ringlog_storage::producer::PRODUCER_BYTES;
@@ -31,8 +32,10 @@ pub struct ProducerUpkeep {
     to_evict: VecDeque<Key>,
     /// Logs whose recovery point moves in this interval.
     due: VecDeque<Key>,
-    /// How many of them may begin before the next tick.
-    due_now: usize,
+    /// When the next of them begins, and the time between two. Each checkpoint takes several
+    /// flushes, and writes would queue behind a burst of them.
+    next_at: Option<Instant>,
+    spacing: Duration,
     /// Logs that are taking a snapshot of many producers.
     encoding: Vec<Key>,
 }
@@ -46,9 +49,12 @@ impl ProducerUpkeep {
         MemoryUse { name: "producers", used, budget }
     }
 
-    /// Whether the next turn has something to do here.
-    pub fn is_busy(&self) -> bool {
-        !self.encoding.is_empty() || (self.due_now > 0 && !self.due.is_empty())
+    /// When [`ProducerUpkeep::step`] has something to do.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        match self.encoding.is_empty() {
+            true => self.next_at.filter(|_| !self.due.is_empty()),
+            false => Some(now),
+        }
     }
 
     /// Counts a log's producers after something was done with it.
@@ -112,16 +118,17 @@ impl ProducerUpkeep {
         self.due = cx.logs.keys().collect();
     }
 
-    /// Once a tick: begins a round of checkpoints when it is due, and lets the next logs begin.
+    /// Once a tick: begins a round of checkpoints when it is due.
     pub fn tick(&mut self, cx: &Context<'_>) {
         let now_ms = cx.core.steady_ms();
         let interval_ms = cx.shared.config.defaults.log_flush_offset_checkpoint_interval_ms;
         if now_ms - self.round_ms >= interval_ms {
             self.round_ms = now_ms;
             self.begin_checkpoints(cx);
+            let span = Duration::from_millis(interval_ms.max(0) as u64 / 2);
+            self.spacing = TICK.min(span / self.due.len().max(1) as u32);
+            self.next_at = Some(cx.core.now());
         }
-        let ticks = (interval_ms / 2 / TICK.as_millis() as i64).max(1) as usize;
-        self.due_now = cx.logs.len().div_ceil(ticks);
     }
 
     /// Once a turn: goes on with what is spread over turns.
@@ -137,7 +144,7 @@ impl ProducerUpkeep {
         let now_ms = cx.core.wall_ms();
         let mut looks = LOOKS_PER_TURN;
         while looks > 0
-            && self.due_now > 0
+            && let Some(at) = self.next_at.filter(|at| *at <= cx.core.now())
             && self.encoding.len() < SNAPSHOTS_MAX
             && let Some(slot) = self.due.pop_front()
         {
@@ -150,7 +157,7 @@ impl ProducerUpkeep {
                 break;
             }
             log.checkpoint();
-            self.due_now -= 1;
+            self.next_at = Some(at + self.spacing);
             cx.logs.touch(slot);
         }
     }
