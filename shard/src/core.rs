@@ -95,6 +95,7 @@ pub struct Core<M> {
     pool: Pool,
     helper: Helper,
     helpers: Arc<Helper>,
+    background: Helper,
     pub(crate) clock: Clock,
 }
 
@@ -107,6 +108,8 @@ pub(crate) struct Parts<M> {
     pub(crate) helper: Helper,
     /// The thread pool that all shards share, which runs jobs in any order.
     pub(crate) helpers: Arc<Helper>,
+    /// This shard's thread of the lowest CPU priority.
+    pub(crate) background: Helper,
     pub(crate) pool: Pool,
     pub(crate) listening: Vec<Listening>,
     pub(crate) limits: Limits,
@@ -132,6 +135,7 @@ impl<M: Send + 'static> Core<M> {
             pool: parts.pool,
             helper: parts.helper,
             helpers: parts.helpers,
+            background: parts.background,
             clock: Clock::new(),
         }
     }
@@ -327,6 +331,12 @@ impl<M: Send + 'static> Core<M> {
     /// Like [`Core::blocking`], but on the shared thread pool: jobs run concurrently, in any order.
     pub fn blocking_unordered(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
         self.helpers.give(&self.mailbox, job);
+    }
+
+    /// Like [`Core::blocking`], but on a thread of the lowest CPU priority. A stop waits only for
+    /// the job that is running, so jobs should be short.
+    pub fn blocking_in_background(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
+        self.background.give(&self.mailbox, job);
     }
 
     /// Asks for [`crate::Service::timer`] at this time; the last call counts.

@@ -2,7 +2,8 @@
 //!
 //! Each shard has one for jobs that run one after the other, in order; all shards share several
 //! for jobs that may run in any order, because a disk takes many small flushes at once in the time
-//! of one. None is pinned. Each result reaches its shard through its mailbox.
+//! of one. Each shard also has one of the lowest CPU priority, for work that nobody waits for.
+//! None is pinned. Each result reaches its shard through its mailbox.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -30,6 +31,15 @@ pub(crate) struct Threads {
 impl Helper {
     /// One thread runs its jobs in the order in which they were given.
     pub(crate) fn start(name: &str, threads: usize) -> io::Result<Helper> {
+        Helper::start_with(name, threads, || {})
+    }
+
+    /// One thread of the lowest CPU priority.
+    pub(crate) fn start_background(name: &str) -> io::Result<Helper> {
+        Helper::start_with(name, 1, crate::uring::run_in_background)
+    }
+
+    fn start_with(name: &str, threads: usize, prepare: fn()) -> io::Result<Helper> {
         let (jobs, queue) = channel::<Job>();
         let queue = Arc::new(Mutex::new(queue));
         let mut helper = Threads { jobs: Some(jobs), threads: Vec::new() };
@@ -37,6 +47,7 @@ impl Helper {
             let queue = queue.clone();
             let thread = std::thread::Builder::new().name(name.to_owned());
             helper.threads.push(thread.spawn(move || {
+                prepare();
                 while let Some(job) = next(&queue) {
                     job();
                 }

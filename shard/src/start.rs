@@ -149,6 +149,7 @@ struct ShardSetup<M> {
     mailbox: Arc<Mailbox<M>>,
     helper: Helper,
     helpers: Arc<Helper>,
+    background: Helper,
     listening: Vec<Listening>,
 }
 
@@ -177,9 +178,11 @@ where
         let mailbox = mailboxes[id.index()].clone();
         let helper = Helper::start(&format!("ringlog-help-{id}"), 1);
         let helper = helper.map_err(|error| StartError::Shard(id, error))?;
+        let background = Helper::start_background(&format!("ringlog-back-{id}"));
+        let background = background.map_err(|error| StartError::Shard(id, error))?;
         let listening = std::mem::take(&mut listening[id.index()]);
         let (config, helpers) = (config.clone(), helpers.clone());
-        let setup = ShardSetup { id, config, bus, mailbox, helper, helpers, listening };
+        let setup = ShardSetup { id, config, bus, mailbox, helper, helpers, background, listening };
         let (gate, opened) = channel();
         let (make, told) = (make.clone(), told.clone());
         let thread = std::thread::Builder::new()
@@ -343,7 +346,7 @@ fn pin(config: &ShardConfig, id: ShardId) {
 }
 
 fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> io::Result<Core<M>> {
-    let ShardSetup { config, bus, mailbox, helper, helpers, listening, .. } = setup;
+    let ShardSetup { config, bus, mailbox, helper, helpers, background, listening, .. } = setup;
     let mut ring = Ring::new(RingConfig {
         entries: config.ring_entries,
         large: (config.receive_buffers, config.receive_buffer_bytes),
@@ -354,5 +357,15 @@ fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> io::Result<Core<M>> {
     ring.register_pool(&pool, config.registered_bytes_max);
     bus.publish_ring(ring.duplicate_descriptor()?);
     let (ring, limits) = (seam::Ring::Kernel(ring), Limits::of(&config));
-    Ok(Core::new(Parts { ring, bus, mailbox, helper, helpers, pool, listening, limits }))
+    Ok(Core::new(Parts {
+        ring,
+        bus,
+        mailbox,
+        helper,
+        helpers,
+        background,
+        pool,
+        listening,
+        limits,
+    }))
 }

@@ -127,6 +127,18 @@ impl Context<'_> {
         self.core.blocking_unordered(Box::new(|| Message::Completed(Box::new(job()))));
     }
 
+    /// Runs a short blocking `job`, which moves about `bytes` to or from the disk, with the least
+    /// share of disk and CPU. Jobs run in order. Those that have not begun when the shard stops are
+    /// dropped.
+    #[allow(dead_code, reason = "for compaction and retention")]
+    pub fn run_background(
+        &mut self,
+        _bytes: u64,
+        job: impl FnOnce() -> Completion + Send + 'static,
+    ) {
+        self.core.blocking_in_background(Box::new(|| Message::Completed(Box::new(job()))));
+    }
+
     /// Sends the controller a request that holds about `bytes`; `caller` gets the answer.
     pub fn ask_controller(&mut self, caller: ControllerCaller, ask: ControlAsk, bytes: usize) {
         self.post(0, Message::Control { caller, ask, bytes });
