@@ -19,6 +19,8 @@ pub enum Bug {
     PublishEarly,
     /// A deleted topic's name is used again while the checkpoint files still have its log start.
     KeepDeletedCheckpoints,
+    /// DeleteRecords is answered before the log start offset is checkpointed.
+    AnswerDeletionEarly,
     /// A directory that a deleted topic left behind keeps its successor's log from opening.
     KeepLeftoverDirectory,
     /// A log that has lost records which were read is opened again in the same leader epoch.
@@ -40,6 +42,7 @@ impl Bug {
         Bug::IgnoreAbortedIndex,
         Bug::PublishEarly,
         Bug::KeepDeletedCheckpoints,
+        Bug::AnswerDeletionEarly,
         Bug::KeepLeftoverDirectory,
         Bug::ReopenInSameEpoch,
         Bug::DecideEarly,

@@ -149,9 +149,12 @@ fn rule_63_what_is_not_there_is_not_described() {
         assert!(result.error_message.is_some_and(|message| message.contains(text)), "{name}");
         assert!(result.configs.is_empty());
     }
-    for (kind, name, count) in
-        [(BROKER_LOGGER, "1", 1), (CLIENT_METRICS, "x", 0), (GROUP, "x", 17), (BROKER, "01", 92)]
-    {
+    for (kind, name, count) in [
+        (BROKER_LOGGER, "1", 1),
+        (CLIENT_METRICS, "x", 0),
+        (GROUP, "x", 17),
+        (BROKER, "01", ringlog_machines::metadata::broker_config::SETTINGS.len()),
+    ] {
         let result = describe(&mut client, 4, kind, name, None);
         assert_eq!(
             (result.error_code, result.configs.len()),

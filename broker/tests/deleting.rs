@@ -64,12 +64,12 @@ fn delete_as(
     told.map(|p| (p.partition_index, p.low_watermark, p.error_code)).collect()
 }
 
-fn delete(client: &mut Client, topic: &Topic, index: i32, before: i64) -> (i64, ErrorCode) {
+pub fn delete(client: &mut Client, topic: &Topic, index: i32, before: i64) -> (i64, ErrorCode) {
     let told = delete_as(client, 2, &topic.name, &[(index, before)]);
     (told[0].1, told[0].2)
 }
 
-fn create_with(client: &mut Client, name: &str, configs: &[(&str, &str)]) -> Topic {
+pub fn create_with(client: &mut Client, name: &str, configs: &[(&str, &str)]) -> Topic {
     let config = |(name, value): &(&str, &str)| CreatableTopicConfig {
         name: name.to_string(),
         value: Some(value.to_string()),
@@ -148,7 +148,7 @@ fn rule_64_policies() {
 }
 
 /// The bases of a partition's segments, by the files that are there.
-fn bases(root: &Path, dir: &str) -> Vec<i64> {
+pub fn bases(root: &Path, dir: &str) -> Vec<i64> {
     let mut found: Vec<i64> = std::fs::read_dir(root.join(dir))
         .expect("the partition's directory")
         .filter_map(|entry| {
@@ -164,7 +164,11 @@ fn bases(root: &Path, dir: &str) -> Vec<i64> {
 fn rule_64_segments_below_the_start_leave_the_disk_and_it_survives_a_restart() {
     let broker = Broker::start();
     let mut client = broker.client();
-    let topic = create_with(&mut client, "t", &[("segment.bytes", "1048576")]);
+    let topic = create_with(
+        &mut client,
+        "t",
+        &[("segment.bytes", "1048576"), ("file.delete.delay.ms", "0")],
+    );
     for _ in 0..50 {
         client.append(&topic, 0, batch_of_size(100_000));
     }

@@ -24,6 +24,7 @@ mod producer_state;
 mod producing;
 mod protocol;
 mod records;
+mod retention;
 mod security;
 mod tool;
 mod transactional_log;

@@ -14,6 +14,35 @@ pub enum Durability {
     Synced,
 }
 
+/// `cleanup.policy`. With neither flag, records stay until DeleteRecords removes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CleanupPolicy {
+    /// Old segments are deleted by [`Retention`].
+    pub delete: bool,
+    /// Only the latest record of each key is kept, so offsets may have gaps.
+    pub compact: bool,
+}
+
+/// How much of a log is kept when its [`CleanupPolicy`] deletes. `None` is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retention {
+    /// `retention.ms`: a segment expires when its largest timestamp is older than this.
+    pub ms: Option<i64>,
+    /// `retention.bytes`: a segment expires when the log has at least this size without it.
+    pub bytes: Option<u64>,
+    /// `file.delete.delay.ms`: how long a file renamed to `.deleted` stays, under any policy.
+    pub file_delete_delay_ms: i64,
+}
+
+/// Flushes beyond those that the [`Durability`] needs. `None` is never.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FlushPolicy {
+    /// `flush.messages`: the batch that completes this many unflushed records waits for a flush.
+    pub messages: Option<i64>,
+    /// `flush.ms`: how long after an append the log's owner calls [`crate::Log::flush`].
+    pub ms: Option<i64>,
+}
+
 /// Settings of one log.
 #[derive(Clone, Debug)]
 pub struct LogConfig {
@@ -21,6 +50,8 @@ pub struct LogConfig {
     pub segment_bytes: u64,
     /// `segment.ms`: the log rolls when a batch is this much younger than the segment's first.
     pub segment_ms: i64,
+    /// `segment.jitter.ms`: each segment rolls up to this much earlier than `segment.ms` says.
+    pub segment_jitter_ms: i64,
     /// `index.interval.bytes`: bytes between two index entries.
     pub index_interval_bytes: u64,
     /// `segment.index.bytes`: the log rolls when an index would grow past it.
@@ -44,8 +75,12 @@ pub struct LogConfig {
     pub producer_expiration_ms: i64,
     /// Producers remembered by one log.
     pub producers_max: usize,
-    /// Offsets may have gaps above the recovery point (`cleanup.policy` contains `compact`).
-    pub compacted: bool,
+    /// `cleanup.policy`.
+    pub cleanup: CleanupPolicy,
+    /// The limits of age and size.
+    pub retention: Retention,
+    /// `flush.messages` and `flush.ms`.
+    pub flush: FlushPolicy,
     /// A bug planted on purpose; the simulator must find it.
     #[cfg(test)]
     pub planted: Option<Planted>,
@@ -63,6 +98,7 @@ impl Default for LogConfig {
         LogConfig {
             segment_bytes: SEGMENT_BYTES_DEFAULT,
             segment_ms: 7 * 24 * 3600 * 1000,
+            segment_jitter_ms: 0,
             index_interval_bytes: 4096,
             segment_index_bytes: 10 << 20,
             allocate_bytes: 64 << 20,
@@ -74,7 +110,9 @@ impl Default for LogConfig {
             flush_alone_bytes: 64 << 10,
             producer_expiration_ms: 24 * 3600 * 1000,
             producers_max: 100_000,
-            compacted: false,
+            cleanup: CleanupPolicy { delete: true, compact: false },
+            retention: Retention::default(),
+            flush: FlushPolicy::default(),
             #[cfg(test)]
             planted: None,
         }
@@ -92,7 +130,10 @@ impl LogConfig {
             segment_index_bytes: new.segment_index_bytes,
             durability: new.durability,
             producer_expiration_ms: new.producer_expiration_ms,
-            compacted: new.compacted,
+            segment_jitter_ms: new.segment_jitter_ms,
+            cleanup: new.cleanup,
+            retention: new.retention,
+            flush: new.flush,
             ..self.clone()
         }
     }
@@ -149,6 +190,12 @@ pub enum Planted {
     RetryFailedSync,
     /// A segment is removed when the log starts inside it.
     RetireAtStart,
+    /// Retention judges a segment by its first timestamp, not by its largest.
+    ExpireByFirstTimestamp,
+    /// Retention deletes records above the high watermark.
+    ExpireAboveHighWatermark,
+    /// The last segment with records is deleted before its empty successor has a file.
+    RetireWithoutSuccessor,
     /// The index of aborted transactions is not written with the other indexes.
     ForgetAborted,
     /// Recovery takes every transaction's end for a commit.

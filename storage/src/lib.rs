@@ -35,10 +35,13 @@ pub mod transaction;
 
 #[cfg(test)]
 pub use config::Planted;
-pub use config::{Durability, LogConfig, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX};
+pub use config::{
+    CleanupPolicy, Durability, FlushPolicy, LogConfig, Retention, SEGMENT_BYTES_DEFAULT,
+    SEGMENT_BYTES_MAX,
+};
 pub use log::{
-    AbortedPlan, AbortedSearch, AppendError, Appended, Batches, Cut, CutReason, DiskPlan, Failure,
-    IndexPlan, Log, LookBack, OpenBatch, OpenError, ReadError, ReadPlan, RecoveryHint,
+    AbortedPlan, AbortedSearch, AppendError, Appended, Batches, Cut, CutReason, DiskPlan, Expired,
+    Failure, IndexPlan, Log, LookBack, OpenBatch, OpenError, ReadError, ReadPlan, RecoveryHint,
     RecoveryReport, SEALED_INDEXES_MAX, TimeAnswer, TimePlan, TimeStep,
 };
 pub use ops::*;

@@ -8,7 +8,8 @@
 //! One file per verb: [`append`](append), [`roll`](roll), [`write`](write) (group commit),
 //! [`settle`](settle) (what an op's end means), [`read`](read), [`time`](time),
 //! [`transactions`](transactions), [`open`](open) and [`scan`](scan) (recovery), [`close`](close),
-//! [`truncate`](truncate) (the end), [`retire`](retire) (the start), [`follow`](follow).
+//! [`truncate`](truncate) (the end), [`retire`](retire) (the start), [`follow`](follow),
+//! [`retention`](retention), [`flush`](flush).
 //!
 //! Invariants: there is always a last segment, the active one, and it alone is appended to;
 //! segments are dense: each ends where the next begins (a compacted log may have gaps); segments
@@ -17,11 +18,13 @@
 
 mod append;
 mod close;
+mod flush;
 mod follow;
 mod look_back;
 mod open;
 mod read;
 mod recover;
+mod retention;
 mod retire;
 mod roll;
 mod scan;
@@ -42,6 +45,7 @@ pub use append::{AppendError, Appended};
 pub use look_back::LookBack;
 pub use open::{Cut, CutReason, OpenError, RecoveryHint, RecoveryReport};
 pub use read::{Batches, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};
+pub use retention::Expired;
 pub use time::{OpenBatch, TimeAnswer, TimePlan, TimeStep};
 pub use transactions::{AbortedPlan, AbortedSearch};
 
@@ -120,8 +124,6 @@ pub struct Log<M: Memory> {
     topic_id: Uuid,
     segments: VecDeque<Segment<M::Chunk>>,
     epochs: EpochCache,
-    epochs_dirty: bool,
-    epochs_in_flight: bool,
     producers: ProducerTable,
     /// In the order of their markers.
     decided: VecDeque<Decided>,
@@ -132,12 +134,20 @@ pub struct Log<M: Memory> {
     /// The files are as a clean stop leaves them.
     as_closed: bool,
     checkpoints: Checkpoints,
-    /// Files to remove.
-    removals: Vec<PathBuf>,
+    removals: Removals,
     pending: Vec<Pending>,
     next_id: u64,
     next_file: u32,
     failure: Option<Failure>,
+}
+
+/// Files that the log no longer needs.
+#[derive(Debug, Default)]
+struct Removals {
+    /// Small files that the log removes itself, relative to its directory.
+    immediate: Vec<PathBuf>,
+    /// See [`Log::take_deleted_files`].
+    delayed: Vec<PathBuf>,
 }
 
 /// The points from which recovery can start after a crash.
@@ -148,6 +158,10 @@ struct Checkpoints {
     requested: bool,
     /// Offsets of producer snapshots that are not segment bases, oldest first.
     mid_snapshots: VecDeque<i64>,
+    /// The leader epochs have changed since their file was last written.
+    epochs_dirty: bool,
+    /// That file is being written.
+    epochs_in_flight: bool,
 }
 
 impl<M: Memory> Log<M> {
@@ -173,11 +187,12 @@ impl<M: Memory> Log<M> {
 
     /// Everything below it is durable in the configured sense: what may be acknowledged.
     pub fn durable_offset(&self) -> i64 {
-        match self.config.durability {
+        let durable = match self.config.durability {
             Durability::Memory => self.end,
             Durability::Written => self.written,
             Durability::Synced => self.flushed,
-        }
+        };
+        self.first_awaiting_flush().map_or(durable, |offset| offset.min(durable))
     }
 
     /// Everything below it need not be scanned after an unclean stop: what belongs into
@@ -236,6 +251,11 @@ impl<M: Memory> Log<M> {
         self.segments.len()
     }
 
+    /// The base offsets of the segments, oldest first.
+    pub fn segment_offsets(&self) -> impl Iterator<Item = i64> {
+        self.segments.iter().map(|segment| segment.base_offset)
+    }
+
     /// Ops handed out and not answered yet. [`Log::close`] wants none.
     pub fn ops_in_flight(&self) -> usize {
         self.pending.len()
@@ -249,7 +269,7 @@ impl<M: Memory> Log<M> {
     /// A new leader epoch begins at the end of the log, even if it never gets a batch.
     pub fn begin_epoch(&mut self, epoch: i32) {
         if self.epochs.latest().is_none_or(|latest| latest.epoch < epoch) {
-            self.epochs_dirty |= self.epochs.assign(epoch, self.end);
+            self.checkpoints.epochs_dirty |= self.epochs.assign(epoch, self.end);
             self.as_closed = false;
         }
     }

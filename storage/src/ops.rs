@@ -131,12 +131,20 @@ pub enum DiskKind<W> {
         /// The file.
         path: PathBuf,
     },
-    /// Remove a closed segment's files, one after the other, then make the directory durable. A
-    /// file that is not there is success.
+    /// Give each of a closed segment's files its [`deleted_name`], one after the other. The
+    /// directory is made durable before, so that a crash cannot lose the next segment's name too,
+    /// and after. A file that is not there is success.
     Retire {
         /// The files, in the order in which they go.
         paths: Vec<PathBuf>,
     },
+}
+
+/// The name under which a file of a deleted segment waits for its removal, as in Kafka.
+pub fn deleted_name(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".deleted");
+    name.into()
 }
 
 /// The end of a [`DiskOp`].
@@ -211,6 +219,8 @@ pub struct DirEntry {
     pub is_dir: bool,
     /// A file's size.
     pub size: u64,
+    /// When it was last changed, in milliseconds since 1970.
+    pub modified_ms: i64,
 }
 
 /// The blocking seam: used by open, recovery, clean close and truncation only.

@@ -6,6 +6,7 @@
 //! disk never share a block; `marks` holds every batch end above `written`.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::path::PathBuf;
 
 use ringlog_wire::batch::BatchHeader;
@@ -62,6 +63,8 @@ pub(crate) struct Segment<C: Chunk> {
     pub first_timestamp: i64,
     /// When the first batch came, by the clock; unknown after a reopen.
     pub created_ms: Option<i64>,
+    /// When the last batch came, by the clock; after a reopen, the file's modification time.
+    pub modified_ms: i64,
     /// The producers' state at its base is durable in a snapshot of its own.
     pub has_snapshot: bool,
     pub tail: Tail<C>,
@@ -82,9 +85,19 @@ impl<C: Chunk> Segment<C> {
             aborted: AbortedIndex::Loaded(Vec::new()),
             first_timestamp: -1,
             created_ms: None,
+            modified_ms: 0,
             has_snapshot: false,
             tail: Tail::new(0, Vec::new()),
             writer: Some(Writer::new(0, base_offset)),
+        }
+    }
+
+    /// The time by which the segment ages: its largest timestamp or, if no batch has one, the time
+    /// of its last change (Kafka's `LogSegment.largestTimestamp`).
+    pub fn largest_timestamp(&self) -> i64 {
+        match self.max_timestamp.timestamp {
+            ..0 => self.modified_ms,
+            timestamp => timestamp,
         }
     }
 
@@ -256,6 +269,9 @@ pub(crate) struct Writer {
     /// Batch ends above `written`, oldest first.
     pub marks: VecDeque<BatchAt>,
     pub syncing: bool,
+    /// Requested flushes, oldest first; some may be done. Each has to reach the end of its range,
+    /// and the offsets in the range are not acknowledged before it.
+    pub flushes: VecDeque<Range<i64>>,
     /// The last batch end that is flushed.
     pub synced_mark: BatchAt,
     /// Bytes of `written` at the last recovery point.
@@ -279,11 +295,18 @@ impl Writer {
             written_mark: mark,
             marks: VecDeque::new(),
             syncing: false,
+            flushes: VecDeque::new(),
             synced_mark: mark,
             checkpointed: size,
             checkpoint: None,
             seal: None,
         }
+    }
+
+    /// Whether a requested flush is not done, and all that it has to cover is written.
+    pub fn is_flush_due(&self) -> bool {
+        let next = self.flushes.iter().find(|flush| flush.end > self.synced_mark.offset);
+        next.is_some_and(|flush| flush.end <= self.written_mark.offset)
     }
 
     /// Whether a write of this block is with the disk.

@@ -18,7 +18,9 @@ use std::sync::Arc;
 
 use ringlog_storage::producer::{Origin, ProducerError};
 use ringlog_storage::transaction::Marker;
-use ringlog_storage::{AppendError, Appended, Chunk, Log, LogConfig, Memory, ReadError, ReadPlan};
+use ringlog_storage::{
+    AppendError, Appended, Chunk, Expired, Log, LogConfig, Memory, ReadError, ReadPlan,
+};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::delete_records::HIGH_WATERMARK;
 use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
@@ -593,6 +595,12 @@ impl<M: Memory> Partition<M> {
         self.log.read(from, upto, bytes_max, min_one).map_err(read_error)
     }
 
+    /// Deletes the segments that have expired at wall clock time `now_ms`, on a leader or a
+    /// follower. Waiting fetches are woken, because their offset may be gone.
+    pub fn apply_retention(&mut self, now_ms: i64, out: &mut Advanced) -> Option<Expired> {
+        self.log.apply_retention(now_ms, self.high_watermark).inspect(|_| self.wake_all(out))
+    }
+
     /// Deletes every record before `before`, -1 = the high watermark; gives back the first offset
     /// that is left. Whoever waits for more is woken: its offset may be gone (rule 64 of
     /// `wire/PROTOCOL.md`).
@@ -605,7 +613,8 @@ impl<M: Memory> Partition<M> {
         if self.log.is_failed() {
             return Err(ErrorCode::KafkaStorageError);
         }
-        if self.rules.compacted && !self.rules.deletes {
+        let cleanup = self.log.config().cleanup;
+        if cleanup.compact && !cleanup.delete {
             return Err(ErrorCode::PolicyViolation);
         }
         let before = match before {

@@ -4,7 +4,7 @@
 //! Values in the image were checked when they were set ([`topic_config::check`]); one that an older
 //! or foreign log holds and that cannot be read counts as the default.
 
-use ringlog_storage::{Durability, LogConfig};
+use ringlog_storage::{CleanupPolicy, Durability, FlushPolicy, LogConfig, Retention};
 use ringlog_wire::batch::{Compression, TimestampType};
 
 use crate::coordinator::Kind;
@@ -48,8 +48,6 @@ pub struct TopicRules {
     pub recompress: Recompress,
     /// `cleanup.policy` contains `compact`: every record needs a key.
     pub compacted: bool,
-    /// `cleanup.policy` contains `delete` (or nothing).
-    pub deletes: bool,
     /// `ringlog.validation`.
     pub validation: Validation,
     /// The broker's `transaction.partition.verification.enable`: a transaction's coordinator is
@@ -67,7 +65,6 @@ impl Default for TopicRules {
             timestamp_after_max_ms: i64::MAX,
             recompress: Recompress::Never,
             compacted: false,
-            deletes: true,
             validation: Validation::Records,
             verifies_transactions: true,
         }
@@ -104,16 +101,23 @@ impl Values<'_> {
         }
     }
 
-    fn is_compacted(&self) -> bool {
-        self.text("cleanup.policy").split(',').any(|part| trim(part) == "compact")
+    fn cleanup(&self) -> CleanupPolicy {
+        let policy = self.text("cleanup.policy");
+        let has = |word: &str| policy.split(',').any(|part| trim(part) == word);
+        CleanupPolicy { delete: has("delete"), compact: has("compact") }
+    }
+
+    /// A limit that negative values and the largest one switch off.
+    fn limit(&self, name: &str) -> Option<i64> {
+        Some(self.number(name)).filter(|limit| (0..i64::MAX).contains(limit))
     }
 
     /// The durability that the topic requests, through Ringlog's setting or Kafka's
-    /// `flush.messages`.
+    /// `flush.messages=1`.
     fn own_durability(&self) -> Durability {
         match self.number(FLUSH_MESSAGES) {
-            i64::MAX => durability_of(&self.text(topic_config::DURABILITY)),
-            _ => Durability::Synced,
+            1 => Durability::Synced,
+            _ => durability_of(&self.text(topic_config::DURABILITY)),
         }
     }
 
@@ -127,8 +131,7 @@ impl Values<'_> {
         // A name that no topic has yields the default durability.
         let own = own.max(Values { topic: "", ..*self }.own_durability());
         let image = self.sources.image;
-        let asks_for_flushes =
-            |value: &str| value.parse().is_ok_and(|count: i64| count != i64::MAX);
+        let asks_for_flushes = |value: &str| value.parse().is_ok_and(|count: i64| count == 1);
         if image.topic_config_values(FLUSH_MESSAGES).any(asks_for_flushes) {
             return Durability::Synced;
         }
@@ -149,8 +152,6 @@ impl TopicRules {
     /// The rules of `topic`.
     pub fn of(sources: ConfigSources<'_>, topic: &str) -> TopicRules {
         let values = Values { sources, topic };
-        let policy = values.text("cleanup.policy");
-        let has = |word: &str| policy.split(',').any(|part| trim(part) == word);
         TopicRules {
             message_bytes_max: usize::try_from(values.number("max.message.bytes")).unwrap_or(0),
             timestamp_type: match values.text("message.timestamp.type").as_str() {
@@ -160,8 +161,7 @@ impl TopicRules {
             timestamp_before_max_ms: values.number("message.timestamp.before.max.ms"),
             timestamp_after_max_ms: values.number("message.timestamp.after.max.ms"),
             recompress: values.recompress(),
-            compacted: values.is_compacted(),
-            deletes: has("delete") || !values.is_compacted(),
+            compacted: values.cleanup().compact,
             validation: match values.text(topic_config::VALIDATION).as_str() {
                 "header" => Validation::Header,
                 _ => Validation::Records,
@@ -186,7 +186,17 @@ pub fn log_config(sources: ConfigSources<'_>, defaults: &BrokerDefaults, topic: 
         segment_ms: values.number("segment.ms"),
         index_interval_bytes: at_least("index.interval.bytes", 0),
         durability: values.durability(),
-        compacted: values.is_compacted(),
+        cleanup: values.cleanup(),
+        segment_jitter_ms: values.number("segment.jitter.ms"),
+        retention: Retention {
+            ms: values.limit("retention.ms"),
+            bytes: values.limit("retention.bytes").map(|bytes| bytes as u64),
+            file_delete_delay_ms: values.number("file.delete.delay.ms"),
+        },
+        flush: FlushPolicy {
+            messages: values.limit(FLUSH_MESSAGES).filter(|count| *count > 1),
+            ms: values.limit("flush.ms"),
+        },
         producer_expiration_ms: sources
             .broker_value("producer.id.expiration.ms")
             .and_then(|value| trim(value).parse().ok())
@@ -218,7 +228,10 @@ mod tests {
     #[test]
     fn a_log_may_have_gaps_where_it_is_compacted() {
         let image = image(&[("both", "cleanup.policy", "delete, compact")]);
-        assert!(config_of(&image, "both").compacted && !config_of(&image, "other").compacted);
+        assert!(
+            config_of(&image, "both").cleanup.compact
+                && !config_of(&image, "other").cleanup.compact
+        );
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! DeleteRecords · key 21 · v0–2.  v2: flexible.
 //!
-//! The log start offset moves at once and is returned (rule 64 of `wire/PROTOCOL.md`). Segments
-//! entirely below it are deleted soon after; Kafka waits for its next retention check. With one
-//! replica the timeout is unused.
+//! The log start offset moves at once (rule 64 of `wire/PROTOCOL.md`), and is returned when it is
+//! in `log-start-offset-checkpoint`, so that no crash undoes it. If that file cannot be written the
+//! answer is KAFKA_STORAGE_ERROR, though the deletion goes on. Segments entirely below the offset
+//! are deleted right away; Kafka waits for its next retention check. The timeout is unused.
 
 use ringlog_machines::metadata::names::is_internal;
 use ringlog_wire::api::delete_records::{

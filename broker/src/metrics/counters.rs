@@ -183,6 +183,8 @@ pub struct Counters {
     pub slowest_disk_operation: Option<(Duration, DiskKindOf)>,
     /// Logs that failed, or could not be opened.
     pub log_failures: u64,
+    /// What retention has deleted.
+    pub expired: ringlog_storage::Expired,
     /// Idempotent producers that were forgotten for lack of memory.
     pub producers_evicted: u64,
     /// Counts of a topic that stand with none of this shard's open partitions. Bounded by topics:
@@ -203,6 +205,7 @@ impl Default for Counters {
             connections_refused: [0; Refused::ALL.len()],
             slowest_disk_operation: None,
             log_failures: 0,
+            expired: Default::default(),
             producers_evicted: 0,
             apart: HashMap::new(),
             gone: TopicCounters::default(),

@@ -314,6 +314,12 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<Controller
     let failures = total(shards, |figures| figures.log_failures);
     let help = "Logs that failed, or could not be opened.";
     text.single("ringlog_log_failures_total", Kind::Counter, help, failures);
+    let segments = total(shards, |figures| figures.expired.by_size + figures.expired.by_time);
+    let help = "Segments deleted by retention.ms or retention.bytes.";
+    text.single("ringlog_retention_deleted_segments_total", Kind::Counter, help, segments);
+    let bytes = total(shards, |figures| figures.expired.bytes);
+    let help = "Bytes of the segments deleted by retention.";
+    text.single("ringlog_retention_deleted_bytes_total", Kind::Counter, help, bytes);
     let evicted = total(shards, |figures| figures.producers_evicted);
     let help = "Idempotent producers forgotten for lack of memory; what they send again is new.";
     text.single("ringlog_producers_evicted_total", Kind::Counter, help, evicted);

@@ -86,6 +86,8 @@ pub struct Figures {
     pub memory: Vec<MemoryUse>,
     /// Logs that failed, or could not be opened, since the start.
     pub log_failures: u64,
+    /// What retention has deleted since the start.
+    pub expired: ringlog_storage::Expired,
     /// Idempotent producers that were forgotten for lack of memory, since the start.
     pub producers_evicted: u64,
     /// Partitions that are led here and can be used.

@@ -7,6 +7,7 @@
 
 use std::io;
 use std::ops::Deref;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Weak};
@@ -164,6 +165,15 @@ pub struct Answered {
     pub result: Result<Answer, ErrorCode>,
 }
 
+/// The DeleteRecords questions of one query that have succeeded in memory.
+#[derive(Debug)]
+pub struct RecordDeletions {
+    /// The query on the asking shard.
+    pub request: Key,
+    /// The places of the questions in it.
+    pub entries: Vec<u32>,
+}
+
 /// Which part of the asking shard gets a coordinator's answer.
 #[derive(Clone, Copy, Debug)]
 pub enum CoordinatorCaller {
@@ -234,6 +244,9 @@ pub enum Message {
     DeltaApplied,
     /// Recovery points have moved.
     RecoveryPoints(Vec<(TopicPartition, PartitionEnd)>),
+    /// Write the checkpoint files now. Answer with [`Message::Answers`], which has an error for
+    /// each entry if that failed, and is empty otherwise.
+    SaveLogStarts(RecordDeletions),
     /// A job of this shard on a helper thread has ended.
     Completed(Box<Completion>),
     /// The HTTP thread asks for health or metrics.
@@ -259,6 +272,8 @@ pub enum Completion {
     LogOpened(TopicPartition, Box<Opened>),
     /// A deleted partition's directory has been renamed to this.
     LogRemoved(String),
+    /// An attempt to remove these files of deleted segments.
+    FilesRemoved(Vec<PathBuf>, io::Result<()>),
     /// An attempt to write the checkpoint files.
     CheckpointsWritten(io::Result<()>),
     /// The size of the volume, for that query.

@@ -8,7 +8,7 @@
 //! | `coordinators` | the group and transaction coordinators of this shard's partitions |
 //! | `controller` | the controller, on shard 0 |
 //! | `publish` | changes of metadata, applied to this shard |
-//! | `logs` | opening, checkpointing and closing logs |
+//! | `logs` | opening, checkpointing and closing logs; retention |
 //! | `disk` | their reads and writes |
 //!
 //! `context.rs` is what they all work with; `parts.rs` routes between them.
@@ -131,7 +131,8 @@ impl NodeShard {
         let is_busy = is_serving && clients.has_backlog();
         let soon = [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL)];
         let upkeep = parts.producers.deadline(now).filter(|_| is_serving);
-        let later = [parts.deadline(&cx), upkeep, self.next_tick];
+        let logs = parts.log_timers_deadline(&cx).filter(|_| is_serving);
+        let later = [parts.deadline(&cx), upkeep, logs, self.next_tick];
         cx.core.wake_at(soon.into_iter().chain(later).flatten().min());
     }
 }
@@ -144,6 +145,7 @@ impl Service for NodeShard {
         self.run(core, |cx, _, parts| {
             cx.disk.handles.reserve(cx.shared, logs.len());
             parts.producers.round_ms = cx.core.steady_ms();
+            parts.retention.start(cx);
             Publisher::start(cx);
             logs.into_iter().for_each(|log| parts.lifecycle.adopt(cx, log));
             if let Some(ControllerStart { controller, log, pool, ends }) = controller {
@@ -215,6 +217,10 @@ impl Service for NodeShard {
             clients.rotate(cx, parts);
             parts.coordinators.load_opened(cx);
             parts.producers.step(cx);
+            if !cx.world.stopping {
+                parts.retention.step(cx);
+                parts.flushes.step(cx);
+            }
             parts.commit(cx);
             clients.send_replies(cx);
             // The commit may have freed memory and descriptors that others wait for.

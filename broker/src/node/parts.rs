@@ -2,7 +2,7 @@
 //! nothing itself.
 
 use std::io;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
 use ringlog_machines::partition::{Advanced, WaitsFor};
@@ -30,8 +30,10 @@ use crate::node::disk::state::DiskWork;
 use crate::node::disk::writer::DiskWriter;
 use crate::node::event::Event;
 use crate::node::logs::checkpoints::Checkpoints;
+use crate::node::logs::flushes::FlushTimers;
 use crate::node::logs::lifecycle::Lifecycle;
 use crate::node::logs::producers::ProducerUpkeep;
+use crate::node::logs::retention::RetentionChecks;
 use crate::node::message::{Answered, Completion, ControllerCaller, CoordinatorCaller, Message};
 use crate::node::publish::Publisher;
 use crate::planted::Bug;
@@ -51,6 +53,8 @@ pub struct Parts {
     pub controller_calls: Slab<(ReplyTo, Respond<ControlAnswer>)>,
     pub publisher: Publisher,
     pub lifecycle: Lifecycle,
+    pub retention: RetentionChecks,
+    pub flushes: FlushTimers,
     pub checkpoints: Checkpoints,
     pub producers: ProducerUpkeep,
     pub writer: DiskWriter,
@@ -139,6 +143,8 @@ impl Parts {
         if !self.writer.throttle.must_wait(cx, slot) {
             self.writer.submit(cx, slot);
         }
+        self.flushes.after_commit(cx, slot);
+        RetentionChecks::after_commit(cx, slot);
         self.producers.count_producers(cx, slot);
         self.producers.note_encoding(cx, slot);
         self.lifecycle.after_commit(cx, slot);
@@ -216,6 +222,7 @@ impl Parts {
                 }
             }
             Message::RecoveryPoints(ends) => self.checkpoints.reported(ends),
+            Message::SaveLogStarts(of) => self.checkpoints.save_log_starts(cx, from, of),
             Message::Completed(completion) => self.completed(cx, *completion),
             Message::Snapshot { .. } | Message::Stop => {
                 unreachable!("these are for the whole node")
@@ -256,6 +263,7 @@ impl Parts {
                 self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
             }
             Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
+            Completion::FilesRemoved(paths, result) => self.retention.removed(cx, paths, result),
             Completion::LogRemoved(marked) => self.lifecycle.log_removed(cx, marked),
             Completion::CheckpointsWritten(result) => self.checkpoints.written(cx, result),
             Completion::VolumeMeasured(key, answer) => {
@@ -359,6 +367,15 @@ impl Parts {
         let requests = [self.fetches.deadline(), self.coordinators.deadline(cx)];
         let disk = [cx.disk.read_throttle.resumes_at(), self.writer.throttle.resumes_at()];
         requests.into_iter().chain(disk).flatten().min()
+    }
+
+    /// When retention or `flush.ms` has something to do.
+    pub fn log_timers_deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        let flush_ms = self.flushes.next_due_ms().unwrap_or(i64::MAX);
+        let wait_ms = flush_ms.min(self.retention.next_due_ms(cx)) - cx.core.steady_ms();
+        // Settings may be as large as `i64::MAX`, which no clock can add.
+        let wait_ms = u32::try_from(wait_ms.max(0)).ok()?;
+        Some(cx.core.now() + Duration::from_millis(wait_ms.into()))
     }
 
     /// Does what is due.

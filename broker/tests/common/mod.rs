@@ -79,6 +79,9 @@ impl Drop for Dir {
     }
 }
 
+/// Most tests' records have timestamps of 1970, and must not expire when a test runs slowly.
+const NO_RETENTION_CHECK: &str = "log.initial.task.delay.ms=86400000";
+
 /// How a broker is to be started.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -230,7 +233,7 @@ fn resolve(path: &Path, options: &Options) -> Config {
         memory: Some(options.memory.into()),
         io: Some(options.io),
         executor: Some(options.executor),
-        set: options.set.iter().map(|line| line.to_string()).collect(),
+        set: [NO_RETENTION_CHECK].iter().chain(&options.set).map(|line| line.to_string()).collect(),
         ..Flags::default()
     };
     let machine = Machine { cpus: vec![0, 1], cpu_quota: None, memory_bytes: 1 << 30 };

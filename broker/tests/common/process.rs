@@ -54,6 +54,7 @@ impl Launch {
             .arg(self.data.clone().unwrap_or(scratch.path().join("data")))
             .args(["--listen", &address.to_string()])
             .args(["--http-listen", &http_of(address).to_string()])
+            .args(["--set", super::NO_RETENTION_CHECK])
             .args(self.flags.split_whitespace())
             .envs(self.environment.clone())
             .stdout(log.try_clone().expect("a handle"))

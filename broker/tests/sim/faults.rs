@@ -100,7 +100,10 @@ async fn strike(node: &Node, fault: Fault, random: &mut Random) {
         Fault::Partition => sim::partition(machine.ip(), CLIENT_IP, span),
         // Less than the day after which idempotent producers are rightly forgotten.
         Fault::ClockJump => {
-            machine.set_clock_skew(random.pick(&[-7_200_000, -9000, 0, 9000, 7_200_000]))
+            let skew_ms: i64 = random.pick(&[-7_200_000, -9000, 0, 9000, 7_200_000]);
+            let lead = Duration::from_millis(skew_ms.max(0) as u64);
+            node.history.borrow_mut().clock_leads.push((sim::elapsed(), lead));
+            machine.set_clock_skew(skew_ms)
         }
     }
 }

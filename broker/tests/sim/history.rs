@@ -22,6 +22,10 @@ pub struct Partition {
 pub struct History {
     /// The node's `--durability`.
     pub durability: Durability,
+    /// The node's `log.retention.ms`, if records can get that old in a run.
+    pub retention: Option<Duration>,
+    /// When the node's wall clock was set, and how far ahead of the true time.
+    pub clock_leads: Vec<(Duration, Duration)>,
     pub losses: Vec<Loss>,
     /// A batch's index here is the key of its records.
     pub batches: Vec<SentBatch>,
@@ -115,12 +119,16 @@ pub struct RecordDeletion {
     pub before: i64,
     /// It cannot have reached a later topic of the same name.
     pub is_topic_certain: bool,
+    /// When it was answered without an error.
+    pub acknowledged: Option<Duration>,
 }
 
 impl History {
     pub fn new(durability: Durability) -> History {
         History {
             durability,
+            retention: None,
+            clock_leads: Vec::new(),
             losses: Vec::new(),
             batches: Vec::new(),
             transactions: Vec::new(),

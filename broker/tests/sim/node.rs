@@ -40,7 +40,15 @@ impl Node {
             1..5 => (DurabilityFlag::Written, Durability::Written),
             _ => (DurabilityFlag::Synced, Durability::Synced),
         };
+        let retention_ms = random.percent(30).then(|| random.pick(&[2000, 15_000]));
+        let retention = retention_ms.map(Duration::from_millis);
         let settings = [
+            ("log.retention.ms", retention_ms.unwrap_or(i64::MAX as u64)),
+            ("log.retention.check.interval.ms", random.pick(&[1300, 5000])),
+            ("log.initial.task.delay.ms", random.pick(&[0, 2000])),
+            ("log.segment.delete.delay.ms", random.pick(&[0, 3000])),
+            ("log.flush.interval.messages", random.pick(&[4, 1000, 1000, 1000])),
+            ("log.flush.interval.ms", random.pick(&[20, 600_000, 600_000, 600_000])),
             ("offsets.topic.num.partitions", random.range(1..3)),
             ("transaction.state.log.num.partitions", random.range(1..3)),
             ("transaction.abort.timed.out.transaction.cleanup.interval.ms", 2000),
@@ -61,7 +69,7 @@ impl Node {
         };
         Node {
             machine,
-            history: RefCell::new(History::new(durability)),
+            history: RefCell::new(History { retention, ..History::new(durability) }),
             clients: Cell::new(0),
             planned_crash: Cell::new(None),
             had_flush_faults: Cell::new(false),

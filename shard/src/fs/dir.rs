@@ -22,6 +22,8 @@ pub struct Entry {
     pub is_dir: bool,
     /// Bytes of a file.
     pub bytes: u64,
+    /// When it was last changed, in milliseconds since 1970.
+    pub modified_ms: i64,
 }
 
 /// How large a volume is.
@@ -138,7 +140,9 @@ impl DataDir {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 Err(error) => return Err(error),
             };
-            entries.push(Entry { name, is_dir: found.is_dir(), bytes: found.len() });
+            let since_1970 = found.modified()?.duration_since(std::time::UNIX_EPOCH);
+            let modified_ms = since_1970.map_or(0, |span| span.as_millis() as i64);
+            entries.push(Entry { name, is_dir: found.is_dir(), bytes: found.len(), modified_ms });
         }
         entries.sort();
         Ok(entries)

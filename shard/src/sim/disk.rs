@@ -183,6 +183,8 @@ impl Disk {
             name: name.clone(),
             is_dir: matches!(inode, Inode::Dir(_)),
             bytes: self.bytes_of(*inode),
+            // This disk keeps no times: every file looks just written.
+            modified_ms: super::EPOCH_MS + (NOW.get() / 1000) as i64,
         };
         Ok(self.dirs[self.find_dir(path)?].visible.iter().map(entry).collect())
     }

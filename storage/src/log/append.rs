@@ -282,14 +282,16 @@ impl<M: Memory> Log<M> {
         segment.note(header, index_interval_bytes);
         assert!(segment.tail.end() == segment.size, "the tail ends where the segment does");
         segment.created_ms.get_or_insert(now_ms);
+        segment.modified_ms = now_ms;
         let mark = BatchAt { offset: header.next_offset(), position: segment.size };
         let writer = segment.writer.as_mut().expect("the active segment has a writer");
         writer.marks.push_back(mark);
         if leader_epoch >= 0 && self.epochs.latest().is_none_or(|e| e.epoch < leader_epoch) {
-            self.epochs_dirty |= self.epochs.assign(leader_epoch, header.base_offset);
+            self.checkpoints.epochs_dirty |= self.epochs.assign(leader_epoch, header.base_offset);
         }
         self.end = header.next_offset();
         self.as_closed = false;
+        self.flush_by_count(previous_end);
         if let Some(completed) = note_producer(&mut self.producers, header, marker) {
             self.completed(completed);
         }

@@ -22,7 +22,7 @@ impl<M: Memory> Log<M> {
             return Ok(());
         }
         self.write_out(disk)?;
-        if self.size_bytes() > 0 {
+        if self.size_bytes() > 0 || self.producers.count() > 0 {
             let path = self.dir.join(file_name(self.end, "snapshot"));
             disk.replace(&path, &self.producers.encode_snapshot())?;
         }
@@ -31,7 +31,7 @@ impl<M: Memory> Log<M> {
         while let Some(offset) = self.checkpoints.mid_snapshots.pop_front() {
             self.remove_snapshot(offset);
         }
-        for path in std::mem::take(&mut self.removals) {
+        for path in std::mem::take(&mut self.removals.immediate) {
             remove_if_there(disk, &self.dir.join(path))?;
         }
         disk.sync_dir(&self.dir)

@@ -30,7 +30,7 @@ impl<M: Memory> Log<M> {
         let next = header.base_offset.checked_add(i64::from(header.last_offset_delta) + 1);
         let next = next.ok_or(AppendError::Malformed)?;
         // A new segment begins at the log's end, and indexes hold 32-bit distances from there.
-        let is_allowed_gap = self.config.compacted
+        let is_allowed_gap = self.config.cleanup.compact
             && header.base_offset > self.end
             && next - self.end <= i64::from(i32::MAX);
         if header.base_offset != self.end && !is_allowed_gap {

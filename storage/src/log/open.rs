@@ -9,7 +9,7 @@
 //! then the data is flushed, then the files that vouch for it are replaced. So a crash while
 //! opening leaves something that opens again, and the recovery point is true once this returns.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 
 use ringlog_wire::Uuid;
@@ -17,7 +17,7 @@ use ringlog_wire::Uuid;
 use super::look_back::LookBack;
 use super::recover::{Attempt, Outcome};
 pub use super::scan::CutReason;
-use super::{Checkpoints, EPOCHS_NAME, Log};
+use super::{Checkpoints, EPOCHS_NAME, Log, Removals};
 use crate::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use crate::config::LogConfig;
 use crate::epochs::EpochCache;
@@ -180,6 +180,7 @@ fn forget_unflushed(
 pub(super) struct SegmentFiles {
     pub base_offset: i64,
     pub size: u64,
+    pub modified_ms: i64,
     pub index_size: Option<u64>,
     pub timeindex_size: Option<u64>,
     pub txnindex_size: Option<u64>,
@@ -219,6 +220,11 @@ impl<M: Memory> Log<M> {
         config.assert_valid();
         let dir = PathBuf::from(dir);
         let listing = list_or_create(disk, &dir, topic_id)?;
+        // First, because recovery may need their space.
+        for name in listing.strays.iter().filter(|name| name.ends_with(".deleted")) {
+            let path = dir.join(name);
+            at(&path, remove_if_there(disk, &path))?;
+        }
         if !hint.clean {
             forget_unflushed(disk, &dir, &listing, hint.recovery_point)?;
         }
@@ -248,8 +254,6 @@ impl<M: Memory> Log<M> {
             topic_id,
             segments: outcome.segments,
             epochs: outcome.epochs,
-            epochs_dirty: false,
-            epochs_in_flight: false,
             producers: outcome.producers,
             decided: VecDeque::new(),
             log_start: hint.log_start.max(first_base),
@@ -261,8 +265,10 @@ impl<M: Memory> Log<M> {
                 recovery_point: outcome.end,
                 requested: false,
                 mid_snapshots: outcome.kept_snapshots,
+                epochs_dirty: false,
+                epochs_in_flight: false,
             },
-            removals: Vec::new(),
+            removals: Removals::default(),
             pending: Vec::new(),
             next_id: 1,
             next_file: outcome.files,
@@ -271,8 +277,8 @@ impl<M: Memory> Log<M> {
         log.as_closed &= !log.segments.is_empty();
         log.begin_active(disk, &outcome.snapshots)?;
         let first = log.first_segment_offset();
-        log.epochs_dirty = log.epochs.truncate_from_start(first);
-        log.as_closed &= !log.epochs_dirty;
+        log.checkpoints.epochs_dirty = log.epochs.truncate_from_start(first);
+        log.as_closed &= !log.checkpoints.epochs_dirty;
         log.load_tail(disk)?;
         let report = outcome.report;
         if outcome.dirty {
@@ -337,8 +343,10 @@ impl<M: Memory> Log<M> {
         }
         let end = self.end;
         (self.written, self.flushed, self.checkpoints.recovery_point) = (end, end, end);
+        // An empty segment behind others was found in the directory, and need not be created.
+        let has_entry = self.segments.len() > 1 && self.active().size == 0;
         let active = self.active_mut();
-        active.writer = Some(Writer::new(active.size, end));
+        active.writer = Some(Writer { has_entry, ..Writer::new(active.size, end) });
         Ok(())
     }
 
@@ -481,9 +489,13 @@ fn list_or_create(disk: &mut dyn Disk, dir: &Path, topic_id: Uuid) -> Result<Lis
     let (indexes, timeindexes) = (names("index"), names("timeindex"));
     let txnindexes = names("txnindex");
     let logs = names("log");
+    let modified =
+        entries.iter().filter_map(|it| Some((parse_name(&it.name, "log")?, it.modified_ms)));
+    let modified: BTreeMap<_, _> = modified.collect();
     let segments = logs.iter().map(|&(base_offset, size)| SegmentFiles {
         base_offset,
         size,
+        modified_ms: modified[&base_offset],
         index_size: find(&indexes, base_offset),
         timeindex_size: find(&timeindexes, base_offset),
         txnindex_size: find(&txnindexes, base_offset),

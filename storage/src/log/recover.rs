@@ -294,13 +294,14 @@ impl<'a> Attempt<'a> {
     ) -> Result<Step<C>, OpenError> {
         let base_offset = files.base_offset;
         // Compaction leaves gaps, but never behind a segment that had to be cut.
-        let gap_is_allowed = whole && (self.config.compacted || base_offset < self.trusted);
+        let gap_is_allowed = whole && (self.config.cleanup.compact || base_offset < self.trusted);
         if base_offset < end || (base_offset > end && !gap_is_allowed && !self.gaps_planted()) {
             return Ok(Step::Gone(CutReason::Gap { expected: end, found: base_offset }));
         }
         let file = next_file(&mut self.files);
         let mut segment = Segment::empty(file, base_offset, self.config.segment_index_bytes);
         segment.writer = None;
+        segment.modified_ms = files.modified_ms;
         segment.has_snapshot = self.listing.snapshots.contains(&base_offset);
         // A recovery point behind the next base was made after this segment was sealed. One right
         // at it may have been made before, and the file may still have its unwritten space.
@@ -443,7 +444,7 @@ impl<'a> Attempt<'a> {
         position: u64,
     ) -> Result<ScanEnd, OpenError> {
         let base_offset = files.base_offset;
-        let gaps_below = if self.config.compacted || self.gaps_planted() || self.clean {
+        let gaps_below = if self.config.cleanup.compact || self.gaps_planted() || self.clean {
             i64::MAX
         } else {
             self.trusted

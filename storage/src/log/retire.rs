@@ -1,5 +1,6 @@
 //! The start of the log moves up (DeleteRecords, retention), and segments that lie wholly below it
-//! leave the disk.
+//! leave the disk. Their files are renamed to `.deleted`, which is quick; the log's owner removes
+//! them later, in the background, and opening removes those that are left.
 //!
 //! One segment at a time, the oldest first, each durably gone before the next: whatever a crash
 //! takes back, what is left is dense, and opening takes it up again. The active segment stays
@@ -11,11 +12,15 @@
 //! back what was not removed yet, as in Kafka. For that the leader epochs are kept from the first
 //! segment on, and looked up as if they began where the log does.
 
+use std::path::PathBuf;
+
 use super::write::WriteOf;
 use super::{Log, Purpose};
-use crate::ops::{DiskKind, DiskOp, FileId, Memory};
-use crate::segment::{FileState, SEGMENT_SUFFIXES, file_name};
+use crate::ops::{DiskKind, DiskOp, FileId, Memory, deleted_name};
+use crate::segment::{FileState, file_name};
 
+/// What is renamed, in this order: indexes can be rebuilt from a log, but not the other way round.
+const RENAMED: [&str; 3] = ["index", "timeindex", "log"];
 /// What goes when the log is surely gone: until then recovery begins with the snapshot at its base,
 /// and what the segment says was aborted is nowhere else.
 const AFTER_LOG: [&str; 2] = ["txnindex", "snapshot"];
@@ -41,15 +46,19 @@ impl<M: Memory> Log<M> {
         }
     }
 
+    /// The files that were renamed to `.deleted` since the last call, relative to the data
+    /// directory. The caller removes them after `file.delete.delay.ms`; some may not exist.
+    pub fn take_deleted_files(&mut self) -> Vec<PathBuf> {
+        std::mem::take(&mut self.removals.delayed)
+    }
+
     /// Hands out the removal of the oldest segment, if the log starts behind it.
     pub(super) fn take_retirement(&mut self, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         if !self.may_retire() {
             return;
         }
         let base = self.segments[0].base_offset;
-        // The log goes after the files that help it: they are rebuilt, a log is not.
-        let suffixes = SEGMENT_SUFFIXES.into_iter().filter(|suffix| !AFTER_LOG.contains(suffix));
-        let paths = suffixes.map(|suffix| file_name(base, suffix)).collect();
+        let paths = RENAMED.map(|suffix| file_name(base, suffix)).into();
         self.hand_out(0, Purpose::Retire, DiskKind::Retire { paths }, out);
     }
 
@@ -59,14 +68,18 @@ impl<M: Memory> Log<M> {
         };
         // What comes after a crash begins at the second segment: it has to be there.
         let is_there = match &second.writer {
+            Some(writer) if writer.state == FileState::Absent && writer.has_entry => true,
             Some(writer) => writer.state == FileState::Open || writer.written > 0,
             None => true,
         };
+        #[cfg(test)]
+        let is_there = is_there || self.config.planted(crate::Planted::RetireWithoutSuccessor);
         let busy = self.pending.iter().any(|pending| pending.file == first.file);
         // Nor may what only the first segment knows of the producers be lost with it, however far
         // back the log is cut later: a snapshot where it starts or before has to say it.
-        let mut can_start = self.segments.iter().skip(1);
-        let is_known = can_start.any(|it| it.has_snapshot && it.base_offset <= self.log_start);
+        let later = self.segments.iter().skip(1);
+        let is_known =
+            later.take_while(|it| it.base_offset <= self.log_start).any(|it| it.has_snapshot);
         #[cfg(test)]
         if self.config.planted(crate::Planted::RetireAtStart) {
             return first.base_offset < self.log_start && first.writer.is_none() && !busy;
@@ -79,9 +92,11 @@ impl<M: Memory> Log<M> {
     pub(super) fn retired(&mut self, index: usize) {
         assert!(index == 0, "the oldest segment goes first");
         let gone = self.segments.pop_front().expect("the removal was of a segment");
-        self.removals.extend(AFTER_LOG.map(|suffix| file_name(gone.base_offset, suffix)));
+        self.removals.immediate.extend(AFTER_LOG.map(|suffix| file_name(gone.base_offset, suffix)));
+        let renamed = |suffix| deleted_name(&self.dir.join(file_name(gone.base_offset, suffix)));
+        self.removals.delayed.extend(RENAMED.map(renamed));
         self.checkpoints.mid_snapshots.retain(|&offset| offset != gone.base_offset);
         let first = self.segments.front().expect("the active segment stays").base_offset;
-        self.epochs_dirty |= self.epochs.truncate_from_start(first);
+        self.checkpoints.epochs_dirty |= self.epochs.truncate_from_start(first);
     }
 }

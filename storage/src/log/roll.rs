@@ -5,6 +5,8 @@
 //! writes, the cut to its true length, a flush, its index files and the producer snapshot at the
 //! next base, and the end of its handle. Appends go on meanwhile.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use ringlog_wire::batch::BatchHeader;
 
 use super::Log;
@@ -28,16 +30,36 @@ impl<M: Memory> Log<M> {
         if last_offset - segment.base_offset > i64::from(i32::MAX) {
             return true;
         }
-        let waited_ms = if segment.first_timestamp >= 0 && header.max_timestamp >= 0 {
+        let waited_ms = if segment.first_timestamp >= 0 {
             header.max_timestamp.saturating_sub(segment.first_timestamp)
         } else {
             segment.created_ms.map_or(0, |created| now_ms.saturating_sub(created))
         };
-        waited_ms > self.config.segment_ms
+        waited_ms > self.config.segment_ms - self.jitter_ms()
             || segment.loaded().is_some_and(|indexes| {
                 indexes.is_full() || !indexes.fit(self.config.segment_index_bytes)
             })
             || segment.aborted().is_some_and(|aborted| aborted.len() >= ABORTED_PER_SEGMENT_MAX)
+    }
+
+    /// How much earlier than `segment.ms` the active segment rolls. Kafka draws a random number for
+    /// each segment; a hash of its identity spreads the rolls as well, and is deterministic.
+    fn jitter_ms(&self) -> i64 {
+        let bound = self.config.segment_jitter_ms.min(self.config.segment_ms);
+        if bound <= 0 {
+            return 0;
+        }
+        let mut hasher = DefaultHasher::new();
+        (self.dir.as_os_str(), self.active().base_offset).hash(&mut hasher);
+        (hasher.finish() % bound as u64) as i64
+    }
+
+    /// Begins a new segment without waiting for the next batch, unless the active one is empty.
+    pub fn roll_now(&mut self) {
+        if self.active().size > 0 && self.failure.is_none() {
+            self.roll();
+            self.as_closed = false;
+        }
     }
 
     pub(super) fn roll(&mut self) {

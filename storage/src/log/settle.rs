@@ -79,7 +79,7 @@ impl<M: Memory> Log<M> {
                 self.keep_aborted(file);
             }
             Purpose::CheckpointFile => self.checkpointed_file(index),
-            Purpose::Epochs => self.epochs_in_flight = false,
+            Purpose::Epochs => self.checkpoints.epochs_in_flight = false,
             Purpose::Remove => {}
             Purpose::Retire => self.retired(index),
         }
@@ -131,7 +131,7 @@ impl<M: Memory> Log<M> {
                 true
             }
             Purpose::Epochs if writers.all(|writer| writer.seal.is_none()) => {
-                (self.epochs_dirty, self.epochs_in_flight) = (true, false);
+                (self.checkpoints.epochs_dirty, self.checkpoints.epochs_in_flight) = (true, false);
                 let writer = self.active_mut().writer.as_mut();
                 let writer = writer.expect("the active segment has a writer");
                 // One whose files are on their way had the epochs that it needs.

@@ -4,6 +4,7 @@ mod append;
 mod follow;
 mod open;
 mod read;
+mod retention;
 mod transactions;
 mod write;
 

@@ -23,7 +23,7 @@ impl<M: Memory> Log<M> {
         assert!(self.failure.is_none(), "a failed log is reopened first");
         if offset >= self.end {
             // An epoch without batches goes too: the leader may send more of an older one.
-            self.epochs_dirty |= self.epochs.truncate_from_end(self.end);
+            self.checkpoints.epochs_dirty |= self.epochs.truncate_from_end(self.end);
             return Ok(RecoveryReport::default());
         }
         let written = self.write_out(disk);

@@ -58,7 +58,7 @@ impl<M: Memory> Log<M> {
             self.take_segment_ops(index, oldest, out);
         }
         self.take_epochs(first_open, out);
-        for path in std::mem::take(&mut self.removals) {
+        for path in std::mem::take(&mut self.removals.immediate) {
             let kind = DiskKind::Remove { path };
             self.hand_out(self.segments.len() - 1, Purpose::Remove, kind, out);
         }
@@ -70,10 +70,13 @@ impl<M: Memory> Log<M> {
     fn take_epochs(&mut self, first_open: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         let mut writers = self.segments.range(first_open..).filter_map(|it| it.writer.as_ref());
         let is_wanted = |writer: &Writer| writer.checkpoint.is_some() || writer.seal.is_some();
-        if !self.epochs_dirty || self.epochs_in_flight || !writers.any(is_wanted) {
+        if !self.checkpoints.epochs_dirty
+            || self.checkpoints.epochs_in_flight
+            || !writers.any(is_wanted)
+        {
             return;
         }
-        (self.epochs_dirty, self.epochs_in_flight) = (false, true);
+        (self.checkpoints.epochs_dirty, self.checkpoints.epochs_in_flight) = (false, true);
         let bytes = self.epochs.render().into_bytes();
         let kind = DiskKind::Replace { path: PathBuf::from(EPOCHS_NAME), bytes };
         self.hand_out(self.segments.len() - 1, Purpose::Epochs, kind, out);
@@ -83,11 +86,19 @@ impl<M: Memory> Log<M> {
         // Files appear in order: a process that dies never leaves a segment without the one before.
         let before = index.checked_sub(1).and_then(|at| self.segments[at].writer.as_ref());
         let follows = before.is_none_or(|before| before.state == FileState::Open);
+        let follows_sealed = index > 0 && before.is_none();
         let size_before = index.checked_sub(1).map_or(0, |at| self.segments[at].size);
         let segment = &mut self.segments[index];
         let writer = segment.writer.as_mut().expect("an open segment has a writer");
         if writer.state == FileState::Absent && !follows {
             return;
+        }
+        if segment.size == 0 && follows_sealed && !writer.has_entry {
+            // The log has rolled without a batch. Once the earlier segments are deleted, only the
+            // name of this file says where the log ends.
+            (writer.state, writer.has_entry) = (FileState::Opening, true);
+            let kind = DiskKind::Create { path: segment.log_name(), size: 0, durable: true };
+            return self.hand_out(index, Purpose::Create, kind, out);
         }
         if segment.size == 0
             || (writer.state == FileState::Absent && !is_wanted(&self.config, writer))
@@ -96,12 +107,15 @@ impl<M: Memory> Log<M> {
         }
         if writer.state == FileState::Absent {
             writer.state = FileState::Opening;
-            let size = allocation_for(&self.config, segment.size, size_before);
+            let size = match writer.seal {
+                Some(_) => block_ceil(segment.size),
+                None => allocation_for(&self.config, segment.size, size_before),
+            };
             writer.allocated = size;
             // A flush here would hold up the log for as long as the disk takes to end all that it
             // has begun. Recovery cuts the log where a segment is missing, but cannot tell that
             // from what compaction leaves, nor that the first one is.
-            let durable = !writer.has_entry && (index == 0 || self.config.compacted);
+            let durable = !writer.has_entry && (index == 0 || self.config.cleanup.compact);
             writer.has_entry |= durable;
             let kind = DiskKind::Create { path: segment.log_name(), size, durable };
             return self.hand_out(index, Purpose::Create, kind, out);
@@ -143,7 +157,9 @@ impl<M: Memory> Log<M> {
                 && checkpoint.at.position <= writer.written_mark.position
                 && checkpoint.at.position > writer.synced_mark.position
         });
-        let wanted = checkpoint_waits || (config.durability == Durability::Synced && behind);
+        let wanted = checkpoint_waits
+            || writer.is_flush_due()
+            || (config.durability == Durability::Synced && behind);
         // Once the segment is being cut, sealing brings its own flush.
         let cutting = writer.seal.as_ref().is_some_and(|seal| seal.step != SealStep::Draining);
         let writing = !writer.flights.is_empty() && owes_flush(config, writer);
@@ -166,7 +182,8 @@ impl<M: Memory> Log<M> {
         oldest: bool,
         out: &mut Vec<DiskOp<WriteOf<M>>>,
     ) {
-        let epochs_are_on_disk = !self.epochs_dirty && !self.epochs_in_flight;
+        let epochs_are_on_disk =
+            !self.checkpoints.epochs_dirty && !self.checkpoints.epochs_in_flight;
         let Log { segments, producers, .. } = self;
         let segment = &mut segments[index];
         let writer = segment.writer.as_mut().expect("an open segment has a writer");
@@ -215,7 +232,11 @@ impl<M: Memory> Log<M> {
                 self.hand_out(index, Purpose::SealSync, DiskKind::Sync { entry }, out);
             }
             // Oldest first: a recovery point behind this segment vouches for all before it.
-            SealStep::Synced if oldest && !self.epochs_dirty && !self.epochs_in_flight => {
+            SealStep::Synced
+                if oldest
+                    && !self.checkpoints.epochs_dirty
+                    && !self.checkpoints.epochs_in_flight =>
+            {
                 let files = segment.index_files();
                 #[cfg(test)]
                 let files = forget_aborted(&self.config, files);
@@ -304,7 +325,7 @@ impl<M: Memory> Log<M> {
     /// Removes a snapshot unless a segment starts there.
     pub(super) fn remove_snapshot(&mut self, offset: i64) {
         if !self.segments.iter().any(|segment| segment.base_offset == offset) {
-            self.removals.push(file_name(offset, "snapshot"));
+            self.removals.immediate.push(file_name(offset, "snapshot"));
         }
     }
 
@@ -340,6 +361,7 @@ fn is_wanted(config: &LogConfig, writer: &Writer) -> bool {
     !writer.marks.is_empty()
         || writer.seal.is_some()
         || writer.checkpoint.is_some()
+        || writer.is_flush_due()
         || (config.durability == Durability::Synced && is_unflushed)
 }
 

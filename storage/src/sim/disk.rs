@@ -118,6 +118,8 @@ pub struct SimDisk {
     ops: u64,
     faults_struck: u64,
     pub(super) lost_flush: bool,
+    /// The modification time that every file is listed with, milliseconds.
+    pub modified_ms: i64,
 }
 
 impl SimDisk {
@@ -139,6 +141,7 @@ impl SimDisk {
             ops: 0,
             faults_struck: 0,
             lost_flush: false,
+            modified_ms: 0,
         }
     }
 
@@ -325,9 +328,10 @@ impl Disk for SimDisk {
         if !self.has_dir(dir) {
             return Err(DiskError::new(DiskErrorKind::NotFound));
         }
+        let modified_ms = self.modified_ms;
         let entry = |path: &Path, is_dir, size| {
             let name = path.file_name()?.to_str()?.to_owned();
-            (path.parent() == Some(dir)).then_some(DirEntry { name, is_dir, size })
+            (path.parent() == Some(dir)).then_some(DirEntry { name, is_dir, size, modified_ms })
         };
         let files = self.files();
         let files = files.iter().filter_map(|(path, size)| entry(path, false, *size));

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use super::crash::torn;
 use super::disk::{Change, Fault, SECTOR_BYTES, SimDisk};
 use super::memory::SimWrite;
-use crate::ops::{BLOCK_BYTES, DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, FileId};
+use crate::ops::{
+    BLOCK_BYTES, DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, FileId, deleted_name,
+};
 
 /// A file the log has opened.
 #[derive(Debug)]
@@ -161,7 +163,7 @@ impl SimDisk {
                 }
             }
             DiskKind::Retire { paths } => {
-                self.unlink(paths);
+                self.mark_deleted(paths);
                 let dir = self.queue.dir.clone();
                 self.sync_names(&dir);
             }
@@ -169,11 +171,12 @@ impl SimDisk {
         Ok(())
     }
 
-    fn unlink(&mut self, paths: Vec<PathBuf>) {
+    fn mark_deleted(&mut self, paths: Vec<PathBuf>) {
+        self.sync_names(&self.queue.dir.clone());
         for path in paths {
             let path = self.queue.dir.join(path);
-            if self.names.contains_key(&path) {
-                self.rename_all(vec![(path, None)]);
+            if let Ok(node) = self.node(&path) {
+                self.rename_all(vec![(deleted_name(&path), Some(node)), (path, None)]);
             }
         }
     }
@@ -257,7 +260,7 @@ impl SimDisk {
             }
             DiskKind::Retire { mut paths } => {
                 paths.truncate(self.random.index(paths.len() + 1));
-                self.unlink(paths);
+                self.mark_deleted(paths);
             }
             DiskKind::Truncate { .. } | DiskKind::Close | DiskKind::Remove { .. } => {}
         }

@@ -27,12 +27,22 @@ fn run(plan: &Plan) -> Outcome<Figures> {
 }
 
 fn report(what: &str, figures: &Figures, runs: u64, started: std::time::Duration) {
-    let Figures { batches, duplicates, markers, reads, opens, crashes, faults, ops, calls } =
-        figures;
+    let Figures {
+        batches,
+        duplicates,
+        markers,
+        reads,
+        opens,
+        crashes,
+        faults,
+        ops,
+        calls,
+        expired,
+    } = figures;
     println!(
         "{what}: {runs} runs in {:.1} s: {batches} batches, {duplicates} duplicates, \
          {markers} markers, {reads} reads, {opens} opens, {crashes} crashes, {faults} faults, \
-         {ops} ops, {calls} calls",
+         {ops} ops, {calls} calls, {expired} segments expired",
         started.as_secs_f64()
     );
 }
@@ -104,6 +114,7 @@ fn exhaust(what: &str, points: impl Fn(&Figures) -> Vec<(FaultPoint, Fault, Cras
         }
     }
     report(what, &total, runs, cpu_time() - started);
+    assert!(total.expired > 0, "retention was not among the steps");
 }
 
 fn all_points(whole: &Figures) -> Vec<FaultPoint> {
@@ -165,6 +176,9 @@ planted! {
     finds_forget_tail_on_roll ForgetTailOnRoll
     finds_retry_failed_sync RetryFailedSync
     finds_retire_at_start RetireAtStart
+    finds_expire_by_first_timestamp ExpireByFirstTimestamp
+    finds_expire_above_high_watermark ExpireAboveHighWatermark
+    finds_retire_without_successor RetireWithoutSuccessor
     finds_forget_aborted ForgetAborted
     finds_forget_aborts ForgetAborts
     finds_stable_before_replicated StableBeforeReplicated

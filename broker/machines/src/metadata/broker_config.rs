@@ -114,6 +114,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "log.flush.scheduler.interval.ms", Long(i64::MIN, LONG_MAX), LONG_MAX_TEXT, Static;
     "log.index.interval.bytes", Int(0, INT_MAX), "4096", Dynamic;
     "log.index.size.max.bytes", Int(4, INT_MAX), "10485760", Dynamic;
+    "log.initial.task.delay.ms", Long(0, LONG_MAX), "30000", Static;
     "log.local.retention.bytes", Long(-2, LONG_MAX), "-2", Dynamic;
     "log.local.retention.ms", Long(-2, LONG_MAX), "-2", Dynamic;
     "log.message.timestamp.after.max.ms", Long(0, LONG_MAX), "3600000", Dynamic;
@@ -121,6 +122,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "log.message.timestamp.type", Word(TIMESTAMPS), "CreateTime", Dynamic;
     "log.preallocate", Boolean, "false", Dynamic;
     "log.retention.bytes", Long(i64::MIN, LONG_MAX), "-1", Dynamic;
+    "log.retention.check.interval.ms", Long(1, LONG_MAX), "300000", Static;
     "log.retention.hours", Int(i32::MIN, INT_MAX), "168", Static;
     "log.retention.minutes", Int(i32::MIN, INT_MAX), NONE, Static;
     "log.retention.ms", Long(i64::MIN, LONG_MAX), NONE, Dynamic;

@@ -122,6 +122,8 @@ const BROKERS: &[(&str, &str)] = &[
     ("log.dirs", "Where the data is: --data-dir."),
     ("log.flush.offset.checkpoint.interval.ms",
      "How often recovery points are written; milliseconds."),
+    ("log.initial.task.delay.ms", "The wait before the first retention check; milliseconds."),
+    ("log.retention.check.interval.ms", "How often expired segments are looked for; milliseconds."),
     ("max.connections", "Most connections of the whole process."),
     ("max.connections.per.ip", "Most connections from one address."),
     ("max.connections.per.ip.overrides",

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use super::config_value::trim;
 use super::delta::Delta;
 use super::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use super::{broker_config, topic_config};
@@ -14,7 +13,7 @@ use crate::coordinator;
 /// Most settings that one warning names: a single request may set thousands.
 const NAMED_MAX: usize = 10;
 
-const NO_CLEANUP: &str = "not acted on yet: data stays until it or its topic is deleted";
+const NO_CLEANUP: &str = "not acted on yet: nothing is compacted";
 const NO_SECURITY: &str = "has no effect: TLS and SASL are not served";
 const NO_GROUP_TYPE: &str = "has no effect: share and streams groups are not served";
 const UNUSED: &str = "has no effect in this broker";
@@ -23,25 +22,20 @@ const UNKNOWN: &str = "has no effect: Kafka 4.3 has no broker setting of this na
 /// Why a topic setting has no effect; `None` if the broker behaves as it says.
 fn of_topic(name: &str, value: &str) -> Option<&'static str> {
     match name {
-        "retention.bytes" | "retention.ms" if trim(value) == "-1" => None,
+        "cleanup.policy" if !value.contains("compact") => None,
         "cleanup.policy"
         | "delete.retention.ms"
-        | "local.retention.bytes"
-        | "local.retention.ms"
         | "max.compaction.lag.ms"
         | "min.cleanable.dirty.ratio"
-        | "min.compaction.lag.ms"
-        | "retention.bytes"
-        | "retention.ms" => Some(NO_CLEANUP),
+        | "min.compaction.lag.ms" => Some(NO_CLEANUP),
         "compression.lz4.level"
-        | "file.delete.delay.ms"
-        | "flush.ms"
         | "follower.replication.throttled.replicas"
         | "leader.replication.throttled.replicas"
+        | "local.retention.bytes"
+        | "local.retention.ms"
         | "preallocate"
         | "remote.log.copy.disable"
-        | "remote.log.delete.on.disable"
-        | "segment.jitter.ms" => Some(UNUSED),
+        | "remote.log.delete.on.disable" => Some(UNUSED),
         _ => None,
     }
 }

@@ -122,7 +122,6 @@ pub const STATIC: &[&str] = &[
     "internal.metadata.max.batch.size.in.bytes", "kafka.metrics.polling.interval.secs",
     "kafka.metrics.reporters", "leader.imbalance.check.interval.seconds", "log.cleaner.enable",
     "log.dir.failure.timeout.ms", "log.flush.start.offset.checkpoint.interval.ms",
-    "log.initial.task.delay.ms", "log.retention.check.interval.ms",
     "max.request.partition.size.limit", "metadata.log.dir",
     "metadata.log.max.record.bytes.between.snapshots", "metadata.log.max.snapshot.interval.ms",
     "metadata.log.segment.bytes", "metadata.log.segment.ms", "metadata.max.idle.interval.ms",

@@ -2,8 +2,10 @@
 //! gathered, and when the last has come they are handed on in the order of the questions.
 //!
 //! Invariants: every question gets one answer; an owner answers at once, from memory, but for
-//! markers, which are answered when every replica has them; one message per owner and request,
-//! whatever the number of partitions.
+//! markers, which are answered when every replica has them, and DeleteRecords, which waits for the
+//! checkpoint; one message per owner and request, whatever the number of partitions.
+
+use std::collections::BTreeSet;
 
 use ringlog_machines::coordinator::Markers;
 use ringlog_machines::partition::{Acks, Advanced, Waiter, WaitsFor};
@@ -21,7 +23,8 @@ use crate::node::context::Context;
 use crate::node::coordinators::Coordinators;
 use crate::node::event::Event;
 use crate::node::memory::PoolMemory;
-use crate::node::message::{Answered, Completion, Message, Query};
+use crate::node::message::{Answered, Completion, Message, Query, RecordDeletions};
+use crate::planted::Bug;
 
 /// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
@@ -160,6 +163,7 @@ impl Queries {
         let key = self.pending.insert(Pending { answers, outstanding: 1, origin });
         let mut remote: Vec<Vec<Query>> = vec![Vec::new(); cx.shared.config.shards];
         let mut told = 0;
+        let mut deletions = Vec::new();
         for (entry, question) in (0..).zip(questions) {
             let answer = match question {
                 Err(code) => Some(Err(code)),
@@ -171,7 +175,13 @@ impl Queries {
                     .write_marker(cx, coordinators, (key, entry), place, question)
                     .err()
                     .map(Err),
-                Ok((_, place, question)) => Some(self.answer_here(cx, place, question, &mut told)),
+                Ok((_, place, question)) => {
+                    let answer = self.answer_here(cx, place, question, &mut told);
+                    if let (Ok(Answer::LowWatermark(_)), Place::Open(slot)) = (&answer, place) {
+                        deletions.push((entry, slot));
+                    }
+                    Some(answer)
+                }
             };
             if let (Some(answer), Some(pending)) = (answer, self.pending.get_mut(key)) {
                 pending.answers[entry as usize] = answer;
@@ -185,7 +195,21 @@ impl Queries {
                 cx.post(shard, Message::Ask { request: key, asks });
             }
         }
+        if !deletions.is_empty() && !Bug::AnswerDeletionEarly.is_planted() {
+            self.await_checkpoint(cx, key, deletions);
+        }
         key
+    }
+
+    /// Holds a query back until the log start offsets of its (entry, slot) pairs are on disk.
+    fn await_checkpoint(&mut self, cx: &mut Context<'_>, request: Key, deletions: Vec<(u32, Key)>) {
+        let Some(pending) = self.pending.get_mut(request) else { return };
+        pending.outstanding += 1;
+        let (entries, slots): (Vec<_>, BTreeSet<_>) = deletions.into_iter().unzip();
+        let report = |slot| Some(cx.logs.get_mut(slot)?.report_offsets());
+        let ends = slots.into_iter().filter_map(report).collect();
+        cx.post(0, Message::RecoveryPoints(ends));
+        cx.post(0, Message::SaveLogStarts(RecordDeletions { request, entries }));
     }
 
     /// Writes a marker, and answers the question `entry` of `key` when every replica has it.

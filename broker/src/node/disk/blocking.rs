@@ -2,11 +2,11 @@
 //! closes and removes logs on helper threads, never on a shard's thread.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ringlog_machines::datadir::Step;
 use ringlog_shard::fs::DataDir;
-use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind};
+use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind, deleted_name};
 
 /// The data directory as storage sees it.
 #[derive(Clone, Debug)]
@@ -48,6 +48,7 @@ impl Disk for BlockingDisk {
             name: e.name,
             is_dir: e.is_dir,
             size: e.bytes,
+            modified_ms: e.modified_ms,
         };
         Ok(entries.into_iter().map(entry).collect())
     }
@@ -102,6 +103,22 @@ impl Disk for BlockingDisk {
     fn sync_dir(&mut self, dir: &Path) -> Result<(), DiskError> {
         disk_result(self.0.sync_dir(dir))
     }
+}
+
+/// Renames files of `dir` to `.deleted`, as [`ringlog_storage::DiskKind::Retire`] asks. A file is
+/// removed at once if the disk is too full for its new name.
+pub fn mark_deleted(data: &DataDir, dir: &Path, names: &[PathBuf]) -> io::Result<()> {
+    data.sync_dir(dir)?;
+    for path in names.iter().map(|name| dir.join(name)) {
+        if let Err(error) = data.rename(&path, deleted_name(&path)) {
+            match disk_error(&error).kind {
+                DiskErrorKind::NotFound => {}
+                DiskErrorKind::NoSpace => data.remove(&path)?,
+                _ => return Err(error),
+            }
+        }
+    }
+    data.sync_dir(dir)
 }
 
 /// Does what a step says, durably.

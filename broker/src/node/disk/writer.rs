@@ -16,7 +16,7 @@ use super::state::LogOp;
 use crate::config::Io;
 use crate::metrics::DiskKindOf;
 use crate::node::context::Context;
-use crate::node::disk::blocking::{disk_error, ignore_no_space};
+use crate::node::disk::blocking::{disk_error, ignore_no_space, mark_deleted};
 use crate::node::disk::flush_gate::{OpClass, skip_preallocation};
 use crate::node::disk::handles::FileJob;
 use crate::node::disk::segment_file::{InlineWrites, Lease, SegmentFile, WritePath};
@@ -412,12 +412,7 @@ fn run_blocking(
         }
         DiskKind::Replace { path: name, bytes } => data.replace(path(name), bytes).map(|()| None),
         DiskKind::Remove { path: name } => remove_if_there(data, &path(name)).map(|()| None),
-        DiskKind::Retire { paths } => {
-            for name in paths {
-                remove_if_there(data, &path(name))?;
-            }
-            data.sync_dir(dir).map(|()| None)
-        }
+        DiskKind::Retire { paths } => mark_deleted(data, dir, paths).map(|()| None),
         DiskKind::Close => Ok(None),
         DiskKind::Write { .. }
         | DiskKind::Sync { .. }

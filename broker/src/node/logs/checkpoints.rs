@@ -3,7 +3,7 @@
 //!
 //! Each shard tells shard 0 when those of its logs have moved; shard 0 writes the files,
 //! at most once a second, on its helper thread. A checkpoint that is late costs a longer scan after
-//! a crash and, as in Kafka, brings back what DeleteRecords deleted since the last one.
+//! a crash. DeleteRecords has the files written at once, and its answer waits for that.
 //!
 //! Invariant: a topic's deletion counts as applied only once the files no longer list it. They
 //! identify partitions by name, so a new topic of that name would inherit the old log start offset.
@@ -14,10 +14,11 @@ use std::io;
 use ringlog_machines::datadir::{self, PartitionEnd};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::slab::Key;
+use ringlog_wire::ErrorCode;
 
 use crate::node::context::Context;
 use crate::node::disk::blocking::carry_out;
-use crate::node::message::{Completion, Message};
+use crate::node::message::{Answered, Completion, Message, RecordDeletions};
 use crate::planted::Bug;
 
 /// What shard 0 knows of every partition's recovery point.
@@ -32,6 +33,10 @@ pub struct Checkpoints {
     has_deletions: bool,
     /// The write in flight removes deleted topics.
     writes_deletions: bool,
+    /// The DeleteRecords requests that wait for the next write, each with its shard.
+    waiting: Vec<(usize, RecordDeletions)>,
+    /// Those that wait for the write in flight.
+    in_write: Vec<(usize, RecordDeletions)>,
 }
 
 impl Checkpoints {
@@ -53,17 +58,7 @@ impl Checkpoints {
             if Some(slot) == metadata || hosted.deleted || told == (flushed, log_start) {
                 continue;
             }
-            (hosted.reported_recovery_point, hosted.reported_log_start) = (flushed, log_start);
-            let first_segment = hosted.partition.log.first_segment_offset();
-            let end = PartitionEnd {
-                topic: hosted.partition.topic.name.to_string(),
-                partition: hosted.of.index,
-                high_watermark: hosted.partition.high_watermark(),
-                flushed,
-                log_start,
-                first_segment,
-            };
-            ends.push((hosted.of, end));
+            ends.push(hosted.report_offsets());
         }
 
         if !ends.is_empty() {
@@ -77,6 +72,13 @@ impl Checkpoints {
         self.ends.extend(ends);
     }
 
+    /// Writes the log start offsets that shard `from` has just reported, and answers it then.
+    pub fn save_log_starts(&mut self, cx: &mut Context<'_>, from: usize, of: RecordDeletions) {
+        self.waiting.push((from, of));
+        self.dirty = true;
+        self.write(cx);
+    }
+
     /// Writes the checkpoint files, if something has moved.
     pub fn write(&mut self, cx: &mut Context<'_>) {
         if self.writing || !self.dirty {
@@ -85,6 +87,7 @@ impl Checkpoints {
         self.dirty = false;
         self.writes_deletions = std::mem::take(&mut self.has_deletions);
         self.writing = true;
+        self.in_write = std::mem::take(&mut self.waiting);
         // A shard may have reported a topic before it learned of its deletion.
         let image = &cx.world.image;
         self.ends.retain(|of, _| image.topic(of.topic).is_some());
@@ -113,6 +116,11 @@ impl Checkpoints {
     /// A write has ended. One that failed is repeated at the next tick.
     pub fn written(&mut self, cx: &mut Context<'_>, result: io::Result<()>) {
         self.writing = false;
+        for (shard, RecordDeletions { request, entries }) in self.in_write.drain(..) {
+            let refusal = |entry| Answered { entry, result: Err(ErrorCode::KafkaStorageError) };
+            let answers = entries.into_iter().filter(|_| result.is_err()).map(refusal).collect();
+            cx.post(shard, Message::Answers { request, answers });
+        }
         let had_deletions = std::mem::take(&mut self.writes_deletions);
         let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());
         if let Err(error) = result {
@@ -121,7 +129,7 @@ impl Checkpoints {
             }
             self.dirty = true;
             self.has_deletions |= had_deletions;
-        } else if self.has_deletions {
+        } else if self.has_deletions || !self.waiting.is_empty() {
             self.write(cx);
         }
     }

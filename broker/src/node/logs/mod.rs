@@ -2,7 +2,10 @@
 
 pub mod checkpoints;
 pub mod closing;
+pub mod deleted_files;
+pub mod flushes;
 pub mod lifecycle;
 pub mod outages;
 pub mod producers;
+pub mod retention;
 pub mod table;

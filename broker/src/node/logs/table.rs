@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::partition::{Partition, TopicPartition};
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Pool};
@@ -12,6 +13,7 @@ use ringlog_storage::FileId;
 
 use crate::metrics::TopicCounters;
 use crate::node::disk::segment_file::{RateWindow, SegmentFile};
+use crate::node::logs::deleted_files::DeletedFiles;
 use crate::node::memory::LogMemory;
 use crate::node::message::ShardCore;
 
@@ -77,6 +79,21 @@ impl Hosted {
         }
     }
 
+    /// The partition's offsets for the checkpoint files. The caller sends them to shard 0.
+    pub fn report_offsets(&mut self) -> (TopicPartition, PartitionEnd) {
+        let log = &self.partition.log;
+        let end = PartitionEnd {
+            topic: self.partition.topic.name.to_string(),
+            partition: self.of.index,
+            high_watermark: self.partition.high_watermark(),
+            flushed: log.recovery_point(),
+            log_start: log.log_start_offset(),
+            first_segment: log.first_segment_offset(),
+        };
+        (self.reported_recovery_point, self.reported_log_start) = (end.flushed, end.log_start);
+        (self.of, end)
+    }
+
     pub fn file(&self, id: FileId) -> Option<&SegmentFile> {
         self.files.iter().find(|(other, _)| *other == id).map(|(_, file)| file)
     }
@@ -94,6 +111,8 @@ pub struct Logs {
     dirty: Vec<Key>,
     /// The slot of the metadata log, on the controller's shard.
     pub metadata: Option<Key>,
+    /// Files of deleted segments that wait for their removal.
+    pub deleted_files: DeletedFiles,
     /// The sum of [`Hosted::producers_counted`].
     pub producers_count: usize,
     /// A walk over all logs freed nothing: none is made before this.

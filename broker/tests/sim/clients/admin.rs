@@ -104,6 +104,13 @@ async fn delete_records(client: &mut Client, partition: Partition) -> Outcome {
     let mut history = client.history();
     let is_topic_certain =
         response.is_ok() && !history.topics[&partition.topic_id].delete_requested;
-    history.record_deletions.push(RecordDeletion { partition, before, is_topic_certain });
+    let is_done = response.as_ref().is_ok_and(|it| it.topics[0].partitions[0].error_code.is_none());
+    let acknowledged = is_done.then(ringlog_shard::sim::elapsed);
+    history.record_deletions.push(RecordDeletion {
+        partition,
+        before,
+        is_topic_certain,
+        acknowledged,
+    });
     response.map(drop)
 }

@@ -29,7 +29,8 @@ fn a_follower_refuses_overlaps_gaps_and_older_epochs() {
 
 #[test]
 fn a_follower_keeps_the_gaps_of_a_compacted_log_through_a_crash() {
-    let config = LogConfig { compacted: true, ..config() };
+    let config =
+        LogConfig { cleanup: crate::CleanupPolicy { delete: false, compact: true }, ..config() };
     let mut bench = Bench::new(config.clone());
     let far = i64::from(i32::MAX) + 5;
     let batches = [3, 10, far].map(|offset| replicate(&mut bench, offset, 1).expect("appended"));

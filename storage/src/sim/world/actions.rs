@@ -68,7 +68,8 @@ impl World {
                     self.take_ops();
                 }
             }
-            38..74 => {
+            38..41 => self.check_retention()?,
+            41..74 => {
                 for _ in 0..self.random.pick(&[1, 1, 2, 4]) {
                     self.step_disk()?;
                     if self.random.chance(3, 4) {
@@ -415,9 +416,13 @@ impl World {
         self.log_start = self.model.log_start;
     }
 
+    /// A damaged snapshot may be the only one that knows the producers of a segment.
+    pub(super) fn has_damaged_snapshot(&self) -> bool {
+        self.damaged.iter().any(|path| path.to_string_lossy().ends_with(".snapshot"))
+    }
+
     fn advance_start(&mut self) {
-        // A snapshot that is damaged already may be the one that knows what goes now.
-        if self.damaged.iter().any(|path| path.to_string_lossy().ends_with(".snapshot")) {
+        if self.has_damaged_snapshot() {
             return;
         }
         let ends: Vec<i64> = self.model.batches.iter().map(|b| b.header.last_offset()).collect();

@@ -11,12 +11,14 @@
 //!   the last stable offset without being named;
 //! - reads give exactly the batches asked for; after a clean close no stray file is left and sizes
 //!   are exact;
+//! - retention deletes exactly the segments that Kafka would, and their files leave the disk;
 //! - no op breaks a rule of `ops.rs`.
 
 mod actions;
 mod checks;
 mod follower;
 pub mod model;
+mod retention;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -26,7 +28,7 @@ use ringlog_wire::Uuid;
 use super::{Crash, Fault, FaultPoint, Random, SimDisk, SimMemory};
 use crate::ops::DiskErrorKind;
 use crate::producer::ProducerHistory;
-use crate::{Durability, Log, LogConfig, LookBack, Planted, RecoveryHint};
+use crate::{Durability, Log, LogConfig, LookBack, Planted, RecoveryHint, Retention};
 use model::Model;
 
 /// The partition's directory.
@@ -78,6 +80,7 @@ pub struct Figures {
     pub faults: u64,
     pub ops: u64,
     pub calls: u64,
+    pub expired: u64,
 }
 
 impl Figures {
@@ -91,6 +94,7 @@ impl Figures {
         self.faults += other.faults;
         self.ops += other.ops;
         self.calls += other.calls;
+        self.expired += other.expired;
     }
 }
 
@@ -255,6 +259,7 @@ impl World {
     /// Closes cleanly and checks what is left; a fault on the way makes it a crash.
     fn close(&mut self) -> Outcome<()> {
         self.drain()?;
+        self.remove_deleted_files();
         let Some(log) = self.log.take() else { return Ok(()) };
         if log.is_failed() {
             self.log = Some(log);
@@ -394,6 +399,12 @@ fn draw_config(random: &mut Random, planted: Option<Planted>) -> LogConfig {
         write_bytes_max: random.pick(&[4096, 8192, 16 << 10, 1 << 20]),
         gather_bytes: random.pick(&[4096, 16 << 10]),
         flush_alone_bytes: random.pick(&[1, 4096, 16 << 10]),
+        segment_jitter_ms: random.pick(&[0, 400]),
+        retention: Retention {
+            ms: random.pick(&[None, Some(0), Some(500), Some(3000)]),
+            bytes: random.pick(&[None, None, Some(0), Some(40_000)]),
+            file_delete_delay_ms: 0,
+        },
         planted,
         ..LogConfig::default()
     }

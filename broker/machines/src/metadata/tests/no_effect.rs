@@ -13,9 +13,8 @@ fn warnings(old: &Image, new: &Image) -> Vec<String> {
 #[test]
 fn a_setting_without_effect_is_named_when_it_is_set_or_changed() {
     for (kind, resource, name, start) in [
-        (TOPIC, "t", "retention.ms", "of topic \"t\": not acted on yet"),
-        (TOPIC, "t", "flush.ms", "of topic \"t\": has no effect"),
-        (BROKER, "", "log.retention.bytes", "of every broker: not acted on yet"),
+        (TOPIC, "t", "local.retention.ms", "of topic \"t\": has no effect"),
+        (BROKER, "", "log.local.retention.bytes", "of every broker: has no effect"),
         (BROKER, "1", "num.io.threads", "of broker \"1\": has no effect in this broker"),
         (BROKER, "1", "listener.name.a.ssl.key.password", "of broker \"1\": has no effect: TLS"),
         (BROKER, "1", "num.io.treads", "of broker \"1\": has no effect: Kafka 4.3 has no"),
@@ -35,7 +34,7 @@ fn a_setting_without_effect_is_named_when_it_is_set_or_changed() {
 fn settings_that_are_obeyed_are_not_named() {
     let new = image(&[
         (TOPIC, "t", "segment.ms", "5"),
-        (TOPIC, "t", "retention.ms", "-1"),
+        (TOPIC, "t", "retention.ms", "5"),
         (TOPIC, "__consumer_offsets", "cleanup.policy", "compact"),
         (BROKER, "", "min.insync.replicas", "1"),
         (BROKER, "1", "max.connections", "5"),
@@ -47,7 +46,8 @@ fn settings_that_are_obeyed_are_not_named() {
 #[test]
 fn a_thousand_topics_make_one_line() {
     let names: Vec<String> = (0..1000).map(|number| format!("t{number}")).collect();
-    let configs: Vec<_> = names.iter().map(|name| (TOPIC, &**name, "retention.ms", "1")).collect();
+    let configs: Vec<_> =
+        names.iter().map(|name| (TOPIC, &**name, "preallocate", "true")).collect();
     let lines = warnings(&image(&[]), &image(&configs));
     assert!(matches!(&lines[..], [line] if line.contains(" and 990 more: ")), "{lines:?}");
 }

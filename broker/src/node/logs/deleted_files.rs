@@ -1,0 +1,46 @@
+//! The queue of files that were renamed to `.deleted` and wait for `file.delete.delay.ms`.
+//! `retention.rs` removes them. It is not stored: opening a log removes what a stop has left.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+/// The deleted files of one shard.
+#[derive(Debug, Default)]
+pub struct DeletedFiles {
+    /// Groups of files by the time at which they are due.
+    queue: BTreeSet<(i64, Vec<PathBuf>)>,
+    is_hurried: bool,
+}
+
+impl DeletedFiles {
+    /// Has `paths`, relative to the data directory, removed at `due_ms` on the steady clock. Files
+    /// that do not exist then are no error.
+    pub fn schedule(&mut self, paths: Vec<PathBuf>, due_ms: i64) {
+        if !paths.is_empty() {
+            self.queue.insert((due_ms, paths));
+        }
+    }
+
+    /// Space is short: makes all queued files due, and asks for a retention check.
+    pub fn hurry(&mut self) {
+        let waiting = self.queue.split_off(&(1, Vec::new()));
+        self.queue.extend(waiting.into_iter().map(|(_, paths)| (0, paths)));
+        self.is_hurried = true;
+    }
+
+    /// Whether [`DeletedFiles::hurry`] was called since the last time.
+    pub fn take_hurry(&mut self) -> bool {
+        std::mem::take(&mut self.is_hurried)
+    }
+
+    /// When the next files are due, on the steady clock, milliseconds.
+    pub fn next_due_ms(&self) -> Option<i64> {
+        self.queue.first().map(|(due_ms, _)| *due_ms)
+    }
+
+    /// The next files, if they are due.
+    pub fn take_due(&mut self, now_ms: i64) -> Option<Vec<PathBuf>> {
+        self.next_due_ms().filter(|due_ms| *due_ms <= now_ms)?;
+        self.queue.pop_first().map(|(_, paths)| paths)
+    }
+}

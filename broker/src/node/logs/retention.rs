@@ -1,0 +1,127 @@
+//! Applies retention to a shard's logs every `log.retention.check.interval.ms`, and removes the
+//! files of deleted segments when their delay is over.
+//!
+//! Invariant: no request waits for either. A check is spread over many turns, and files are removed
+//! by background jobs, one segment at a time.
+
+use std::io;
+use std::path::PathBuf;
+
+use ringlog_machines::partition::Advanced;
+use ringlog_machines::slab::Key;
+use ringlog_storage::Expired;
+
+use crate::node::context::Context;
+use crate::node::event::Event;
+use crate::node::message::Completion;
+
+/// Logs that are checked in one turn: a few microseconds when nothing has expired.
+const LOGS_PER_TURN: usize = 64;
+/// The pause after a log with expired segments, milliseconds. Rolling and renaming take a few
+/// flushes, and writes would queue behind those of thousands of logs that expire together.
+const PAUSE_MS: i64 = 5;
+/// What the disk scheduler is charged for a segment's removal, bytes: the file system's metadata.
+const REMOVAL_COST_BYTES: u64 = 256 << 10;
+/// The delay before a failed removal is tried again, milliseconds.
+const RETRY_MS: i64 = 10_000;
+
+/// The retention checks of one shard. Times are steady milliseconds.
+#[derive(Debug, Default)]
+pub struct RetentionChecks {
+    next_check_ms: i64,
+    /// The logs that the current check has not reached yet.
+    unchecked: Vec<Key>,
+    paused_until_ms: i64,
+    /// A background job is removing files.
+    is_removing: bool,
+}
+
+impl RetentionChecks {
+    /// Schedules the first check.
+    pub fn start(&mut self, cx: &Context<'_>) {
+        self.schedule_check(cx, "log.initial.task.delay.ms");
+    }
+
+    fn schedule_check(&mut self, cx: &Context<'_>, delay_setting: &str) {
+        let delay_ms = cx.shared.config.defaults.number(delay_setting);
+        self.next_check_ms = cx.core.steady_ms().saturating_add(delay_ms);
+    }
+
+    /// When [`RetentionChecks::step`] has something to do.
+    pub fn next_due_ms(&self, cx: &Context<'_>) -> i64 {
+        let check =
+            if self.unchecked.is_empty() { self.next_check_ms } else { self.paused_until_ms };
+        let removal = cx.logs.deleted_files.next_due_ms().filter(|_| !self.is_removing);
+        removal.map_or(check, |removal| removal.min(check))
+    }
+
+    /// Once a turn: goes on with the check and with the removals.
+    pub fn step(&mut self, cx: &mut Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        if self.unchecked.is_empty()
+            && (cx.logs.deleted_files.take_hurry() || self.next_check_ms <= now_ms)
+        {
+            self.unchecked = cx.logs.keys().collect();
+            self.schedule_check(cx, "log.retention.check.interval.ms");
+        }
+        for _ in 0..LOGS_PER_TURN {
+            let Some(slot) = self.unchecked.pop_if(|_| self.paused_until_ms <= now_ms) else {
+                break;
+            };
+            if check_log(cx, slot) {
+                self.paused_until_ms = now_ms + PAUSE_MS;
+            }
+        }
+        if !self.is_removing
+            && let Some(paths) = cx.logs.deleted_files.take_due(now_ms)
+        {
+            self.is_removing = true;
+            let data = cx.shared.data.clone();
+            cx.run_background(REMOVAL_COST_BYTES, move || {
+                let result = paths.iter().try_for_each(|path| match data.remove(path) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                    removed => removed,
+                });
+                Completion::FilesRemoved(paths, result)
+            });
+        }
+    }
+
+    /// Queues the files that the log in `slot` has renamed to `.deleted`.
+    pub fn after_commit(cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let log = &mut hosted.partition.log;
+        let due_ms =
+            cx.core.steady_ms().saturating_add(log.config().retention.file_delete_delay_ms);
+        let paths = log.take_deleted_files();
+        cx.logs.deleted_files.schedule(paths, due_ms);
+    }
+
+    /// A removal has ended.
+    pub fn removed(&mut self, cx: &mut Context<'_>, paths: Vec<PathBuf>, result: io::Result<()>) {
+        self.is_removing = false;
+        let Err(error) = result else { return };
+        if cx.lines.allow() {
+            tracing::warn!(?paths, %error, "deleted files cannot be removed: retrying");
+        }
+        cx.logs.deleted_files.schedule(paths, cx.core.steady_ms() + RETRY_MS);
+    }
+}
+
+/// Applies retention to one log; returns whether anything has expired.
+fn check_log(cx: &mut Context<'_>, slot: Key) -> bool {
+    let Some(hosted) = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted) else { return false };
+    let mut advanced = Advanced::default();
+    let expired = hosted.partition.apply_retention(cx.core.wall_ms(), &mut advanced);
+    let Some(Expired { by_size, by_time, bytes }) = expired else { return false };
+    let log = &hosted.partition.log;
+    let (partition, log_start) = (log.dir().display(), log.log_start_offset());
+    tracing::info!(%partition, by_size, by_time, bytes, log_start, "segments have expired");
+    let total = &mut cx.counters.expired;
+    total.by_size += by_size;
+    total.by_time += by_time;
+    total.bytes += bytes;
+    cx.emit(Event::Advanced(slot, advanced));
+    cx.logs.touch(slot);
+    true
+}

@@ -1,0 +1,73 @@
+//! Retention, jitter and the flush settings, in the cases that the simulator does not draw.
+
+use super::*;
+use crate::{CleanupPolicy, FlushPolicy, Retention};
+
+fn one_second() -> LogConfig {
+    LogConfig { retention: Retention { ms: Some(1000), ..Retention::default() }, ..config() }
+}
+
+#[test]
+fn a_segment_without_timestamps_ages_from_its_last_change() {
+    let mut bench = Bench::new(one_second());
+    bench.now_ms = 5000;
+    bench.append_bytes(&batch(BatchOptions::default(), 1, 10, -1), 0).expect("appended");
+    assert_eq!(bench.log().apply_retention(6000, 1), None);
+    bench.close();
+    bench.disk.modified_ms = 5000;
+    bench.open(one_second(), CLEAN).expect("it opens");
+    assert_eq!(bench.log().apply_retention(6000, 1), None);
+    assert!(bench.log().apply_retention(6001, 1).is_some());
+    bench.settle();
+    assert_eq!(bench.log().segment_offsets().collect::<Vec<_>>(), [1]);
+    assert_eq!(bench.log().apply_retention(i64::MAX, 1), None, "an empty log does not roll");
+}
+
+#[test]
+fn nothing_expires_unless_the_policy_deletes() {
+    for compact in [true, false] {
+        let cleanup = CleanupPolicy { delete: false, compact };
+        let mut bench = Bench::new(LogConfig { cleanup, ..one_second() });
+        bench.append(1, 10);
+        assert_eq!(bench.log().apply_retention(i64::MAX, 1), None);
+    }
+}
+
+#[test]
+fn jitter_shortens_each_segment_by_another_amount() {
+    let mut bench = Bench::new(LogConfig { segment_ms: 100, segment_jitter_ms: 50, ..config() });
+    // Each record is one millisecond younger than the one before.
+    bench.append(1000, 1);
+    let bases: Vec<i64> = bench.log().segment_offsets().collect();
+    let spans: Vec<i64> = bases.windows(2).map(|pair| pair[1] - pair[0] - 1).collect();
+    assert!(spans.iter().all(|span| (51..=100).contains(span)), "{spans:?}");
+    assert!(spans.iter().any(|span| *span != spans[0]), "{spans:?}");
+}
+
+#[test]
+fn the_batch_that_reaches_flush_messages_waits_for_a_flush() {
+    let flush = FlushPolicy { messages: Some(3), ms: None };
+    let durability = crate::Durability::Memory;
+    let mut bench = Bench::new(LogConfig { flush, durability, ..config() });
+    for flushed in [0, 3] {
+        bench.append(2, 10);
+        bench.settle();
+        assert_eq!(bench.log().flushed_offset(), flushed);
+        bench.append(1, 10);
+        assert_eq!(bench.log().durable_offset(), flushed + 2);
+        bench.settle();
+        assert_eq!(bench.log().durable_offset(), flushed + 3);
+    }
+}
+
+#[test]
+fn a_requested_flush_reopens_a_released_file() {
+    let mut bench = Bench::new(config());
+    bench.append(1, 10);
+    bench.settle();
+    let file = bench.log().release_file().expect("the log is idle");
+    bench.disk.release(file);
+    bench.log().flush();
+    bench.settle();
+    assert_eq!(bench.log().flushed_offset(), 1);
+}
