@@ -31,6 +31,9 @@ const COORDINATOR_MEMORY_SHARE: u64 = 8;
 const COORDINATOR_MEMORY_MIN: u64 = 16 << 20;
 /// What logs know of idempotent producers takes one part in so many of a shard's memory.
 const PRODUCER_MEMORY_SHARE: u64 = 8;
+/// The indexes of segments take one part in so many. At Kafka's default interval they are at most
+/// about a hundredth of the records, so this covers many times what the cache holds.
+const INDEX_MEMORY_SHARE: u64 = 16;
 /// What a client on the same machine takes from an answer to its next request.
 const SPIN_MICROS: u64 = 30;
 /// The least memory that a shard can work in, bytes.
@@ -239,6 +242,8 @@ pub struct Config {
     pub fetch_path: FetchPath,
     /// Bytes of memory for each shard.
     pub memory_per_shard: u64,
+    /// Whether the operator has set `--memory`; otherwise it is the default.
+    pub is_memory_granted: bool,
     /// Time an idle shard spins before it sleeps.
     pub spin: Duration,
     /// The loop's host.
@@ -263,6 +268,19 @@ pub struct Machine {
 }
 
 impl Machine {
+    /// The bytes that `--memory` stands for. The cache fills them, so they have to exist.
+    fn memory_for(&self, flag: Option<&str>) -> Result<u64, String> {
+        let Some(text) = flag else { return Ok(self.memory_bytes / 4) };
+        let bytes = parse_bytes(text).map_err(|error| format!("--memory: {error}"))?;
+        if bytes > self.memory_bytes {
+            return Err(format!(
+                "--memory: {text} is more than the {} MiB of this machine or control group",
+                self.memory_bytes >> 20
+            ));
+        }
+        Ok(bytes)
+    }
+
     /// The files that may tell a memory limit of a process whose `/proc/self/cgroup` is `text`.
     pub fn memory_limit_files(text: &str) -> Vec<String> {
         Machine::limit_files(text, "memory", ["memory.max", "memory.limit_in_bytes"])
@@ -356,10 +374,7 @@ impl Config {
             return Err(format!("--advertised-port: no room for {shards} ports, one per shard"));
         }
         let memory = flags.memory.or(file.memory);
-        let memory_bytes = match memory.as_deref() {
-            Some(text) => parse_bytes(text).map_err(|e| format!("--memory: {e}"))?,
-            None => machine.memory_bytes / 4,
-        };
+        let memory_bytes = machine.memory_for(memory.as_deref())?;
         let memory_per_shard = memory_bytes / shards as u64;
         if memory_per_shard < MEMORY_PER_SHARD_MIN {
             return Err(format!(
@@ -399,6 +414,7 @@ impl Config {
             io: flags.io.or(file.io).unwrap_or(Io::Auto),
             fetch_path: flags.fetch_path.or(file.fetch_path).unwrap_or(FetchPath::Auto),
             memory_per_shard,
+            is_memory_granted: memory.is_some(),
             spin: Duration::from_micros(spin_micros),
             executor: flags.executor.or(file.executor).unwrap_or(Executor::Glommio),
             defaults,
@@ -419,9 +435,15 @@ impl Config {
         (self.memory_per_shard / PRODUCER_MEMORY_SHARE) as usize / PRODUCER_BYTES
     }
 
-    /// Bytes of a shard's memory for records and requests: what producers leave.
+    /// Bytes of a shard's memory for records and requests: what producers and indexes leave.
     pub fn pool_memory_per_shard(&self) -> usize {
         (self.memory_per_shard - self.memory_per_shard / PRODUCER_MEMORY_SHARE) as usize
+            - self.index_memory_per_shard()
+    }
+
+    /// Bytes of a shard's memory for the indexes of segments.
+    pub fn index_memory_per_shard(&self) -> usize {
+        (self.memory_per_shard / INDEX_MEMORY_SHARE) as usize
     }
 
     /// Bytes that the state of a shard's coordinators (groups, offsets, transactions) may take,
@@ -678,6 +700,7 @@ mod tests {
         assert!(err(Flags { listen: any, ..Flags::default() }).contains("--advertised-host"));
         assert!(err(Flags { cpus: Some("9".into()), ..Flags::default() }).contains("found 9"));
         assert!(err(Flags { memory: Some("1M".into()), ..Flags::default() }).contains("64 MiB"));
+        assert!(err(Flags { memory: Some("9G".into()), ..Flags::default() }).contains("8192 MiB"));
         assert!(err(Flags { memory: Some("lots".into()), ..Flags::default() }).contains("512M"));
         assert!(err(Flags { shards: Some(0), ..Flags::default() }).contains("expected 1"));
         let http = |text: &str| Flags { http_listen: Some(text.into()), ..Flags::default() };

@@ -5,6 +5,7 @@
 mod common;
 
 mod admin;
+mod caches;
 mod clock;
 mod configs;
 mod consumer_groups;

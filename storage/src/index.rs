@@ -391,6 +391,12 @@ impl SegmentIndexes {
         self.offset.is_full() || self.time.is_full()
     }
 
+    /// Bytes of memory that their entries take, with the room for more.
+    pub fn memory_bytes(&self) -> usize {
+        self.offset.entries.capacity() * size_of::<(u32, u32)>()
+            + self.time.entries.capacity() * size_of::<(i64, u32)>()
+    }
+
     /// Whether their files would be no larger than this, bytes: the limit may have come down.
     pub fn fit(&self, bytes_max: u64) -> bool {
         let offset_bytes = self.offset.entries_count() * OFFSET_ENTRY_BYTES;

@@ -21,6 +21,7 @@ mod close;
 mod flush;
 mod follow;
 mod look_back;
+mod memory;
 mod open;
 mod read;
 mod recover;
@@ -316,28 +317,6 @@ impl<M: Memory> Log<M> {
     /// thing to happen to this log is [`Log::close`].
     pub fn producer_history(&self) -> Option<ProducerHistory> {
         self.producers.history(self.end)
-    }
-
-    /// Cached bytes that [`Log::evict`] could free now.
-    pub fn clean_bytes(&self) -> u64 {
-        let clean =
-            |segment: &Segment<M::Chunk>| segment.tail.clean_bytes(segment.clean_position());
-        self.segments.iter().map(clean).sum()
-    }
-
-    /// Drops cached chunks, oldest first, until `bytes` are freed or nothing clean is left. Says
-    /// how much it freed. Slices handed out before keep their memory alive on their own.
-    pub fn evict(&mut self, bytes: u64) -> u64 {
-        let mut freed = 0;
-        for segment in &mut self.segments {
-            let (clean, may_grow) = (segment.clean_position(), segment.writer.is_some());
-            while freed < bytes
-                && let Some(chunk) = segment.tail.evict(clean, may_grow)
-            {
-                freed += chunk;
-            }
-        }
-        freed
     }
 
     fn active(&self) -> &Segment<M::Chunk> {

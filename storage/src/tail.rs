@@ -53,6 +53,8 @@ pub(crate) struct Reserved<C>(Vec<C>);
 /// See the module.
 pub(crate) struct Tail<C> {
     chunks: VecDeque<Placed<C>>,
+    /// The capacity of all chunks together, bytes.
+    capacity: u64,
     head: Vec<u8>,
     end: u64,
     /// Of the batches that begin in the same block as the last one, the first.
@@ -71,12 +73,12 @@ impl<C: Chunk> Tail<C> {
     /// Nothing in memory yet; `head` is what the unfinished block before `end` holds.
     pub fn new(end: u64, head: Vec<u8>) -> Tail<C> {
         assert!(head.len() as u64 == end % BLOCK_BYTES, "the head is the unfinished block");
-        Tail { chunks: VecDeque::new(), head, end, block_first: None }
+        Tail { chunks: VecDeque::new(), capacity: 0, head, end, block_first: None }
     }
 
     /// The tail of a segment that is not appended to: nothing in memory.
     pub fn closed(end: u64) -> Tail<C> {
-        Tail { chunks: VecDeque::new(), head: Vec::new(), end, block_first: None }
+        Tail { chunks: VecDeque::new(), capacity: 0, head: Vec::new(), end, block_first: None }
     }
 
     /// The first position in memory.
@@ -99,8 +101,26 @@ impl<C: Chunk> Tail<C> {
 
     /// A batch that begins in memory at or before the one that holds `offset`.
     pub fn batch_before(&self, offset: i64) -> Option<BatchAt> {
-        let known = self.chunks.iter().rev().filter_map(|placed| placed.first_batch);
-        known.into_iter().find(|first| first.offset <= offset)
+        // A binary search; a chunk in which no batch begins stands for the next in which one does.
+        let (mut low, mut high, mut found) = (0, self.chunks.len(), None);
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.chunks.range(middle..high).find_map(|placed| placed.first_batch) {
+                Some(first) if first.offset <= offset => (low, found) = (middle + 1, Some(first)),
+                _ => high = middle,
+            }
+        }
+        found
+    }
+
+    /// The chunk that [`Tail::evict`] gives up next.
+    pub fn oldest(&self) -> Option<&C> {
+        self.chunks.front().map(|placed| &placed.chunk)
+    }
+
+    /// Bytes that still fit the last chunk.
+    pub fn room(&self) -> usize {
+        self.chunks.back().map_or(0, |last| (last.full_at - self.end) as usize)
     }
 
     /// All that is in memory from `position` to the end of its chunk.
@@ -182,6 +202,7 @@ impl<C: Chunk> Tail<C> {
                 }
             };
             self.head.clear();
+            self.capacity += chunk.capacity() as u64;
             self.chunks.push_back(Placed::new(at, chunk, now_ms));
         }
     }
@@ -196,7 +217,8 @@ impl<C: Chunk> Tail<C> {
             before = vec![0; (self.end - at) as usize];
             self.gather(at, &mut before);
         }
-        if self.chunks.back().is_some_and(|last| last.at == at) {
+        if let Some(last) = self.chunks.back().filter(|last| last.at == at) {
+            self.capacity -= last.chunk.capacity() as u64;
             self.chunks.pop_back();
         }
         // What the unfinished block holds is in the new chunk from now on.
@@ -206,6 +228,7 @@ impl<C: Chunk> Tail<C> {
         }
         let chunk = make(&before);
         assert!(chunk.len() == before.len() + bytes, "the block's bytes, then the batch");
+        self.capacity += chunk.capacity() as u64;
         self.chunks
             .push_back(Placed { first_batch: self.block_first, ..Placed::new(at, chunk, now_ms) });
         self.end += bytes as u64;
@@ -263,8 +286,8 @@ impl<C: Chunk> Tail<C> {
 
     /// Bytes of memory that [`Tail::evict`] could give back when all below `clean` is on disk.
     pub fn clean_bytes(&self, clean: u64) -> u64 {
-        let clean_chunks = self.chunks.iter().take_while(|placed| self.is_clean(placed, clean));
-        clean_chunks.map(|placed| placed.chunk.capacity() as u64).sum()
+        let dirty = self.chunks.iter().rev().take_while(|placed| !self.is_clean(placed, clean));
+        self.capacity - dirty.map(|placed| placed.chunk.capacity() as u64).sum::<u64>()
     }
 
     /// Gives up the oldest chunk if all it holds is below `clean`; says how much that freed. The
@@ -279,7 +302,9 @@ impl<C: Chunk> Tail<C> {
             self.gather(block_floor(self.end), &mut head);
             self.head = head;
         }
-        self.chunks.pop_front().map(|placed| placed.chunk.capacity() as u64)
+        let freed = self.chunks.pop_front()?.chunk.capacity() as u64;
+        self.capacity -= freed;
+        Some(freed)
     }
 
     fn is_clean(&self, placed: &Placed<C>, clean: u64) -> bool {

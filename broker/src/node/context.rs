@@ -163,21 +163,19 @@ impl Context<'_> {
         self.post(shard, message);
     }
 
-    /// Makes at least `bytes` of chunk memory free, giving up cached chunks, oldest partitions
-    /// first. Says whether there is enough now.
+    /// Makes at least `bytes` of chunk memory free, giving up the oldest cached chunks and then
+    /// read-ahead. Says whether there is enough now. The cache fills the pool, so every allocation
+    /// has to be preceded by this.
     pub fn make_room(&mut self, bytes: usize) -> bool {
-        if self.core.pool().free_bytes() >= bytes {
-            return true;
+        while !self.core.pool().has_room(bytes) {
+            if !self.logs.evict_oldest() {
+                if self.core.pool().free_bytes() < bytes {
+                    self.disk.read_ahead.give_up();
+                }
+                return self.core.pool().free_bytes() >= bytes;
+            }
         }
-        self.disk.read_ahead.give_up();
-        let free = self.core.pool().free_bytes();
-        if free >= bytes {
-            return true;
-        }
-        // Free more than is asked for, so that the next requests need not come here.
-        let some = self.core.pool().budget_bytes() / 16;
-        self.logs.evict(self.core, (bytes - free).max(some));
-        self.core.pool().free_bytes() >= bytes
+        true
     }
 
     /// Makes room for a request with so many bytes of records; says whether there is enough now.

@@ -18,6 +18,11 @@ pub struct LogChunk(AppendChunk);
 pub struct LogWrite(pub WriteRange);
 
 impl LogChunk {
+    /// See [`AppendChunk::serial`].
+    pub fn serial(&self) -> u64 {
+        self.0.serial()
+    }
+
     /// Received memory as a chunk; see [`Landing::into_chunk`].
     pub fn landed(landing: Landing, before: &[u8], head: &[u8]) -> LogChunk {
         LogChunk(landing.into_chunk(before, head))

@@ -231,7 +231,7 @@ impl Service for NodeShard {
             parts.commit(cx);
             parts.producers.evict_producers(cx);
             cx.outbox.flush(cx.core);
-            cx.logs.trim_cache(cx.core, clients.landings());
+            disk::caches::pace_cache(cx);
         });
         let cx = &mut self.common.context(core);
         if cx.world.stopping {

@@ -24,6 +24,7 @@ use crate::node::data::fetch::Fetches;
 use crate::node::data::offsets::OffsetLookups;
 use crate::node::data::produce::{Produces, fail_unacked};
 use crate::node::data::queries::Queries;
+use crate::node::disk::caches;
 use crate::node::disk::read::{ColdRead, ReadFor, ReadOwner};
 use crate::node::disk::reader::DiskReader;
 use crate::node::disk::state::DiskWork;
@@ -397,6 +398,7 @@ impl Parts {
         self.coordinators.tick(cx);
         self.lifecycle.reopen_failed_logs(cx);
         self.lifecycle.outages.tick(cx);
+        caches::limit_indexes(cx);
         cx.disk.read_ahead.expire(cx.core.now());
         cx.lines.report();
     }

@@ -16,7 +16,6 @@ use crate::node::context::Context;
 use crate::node::disk::read::READING_SHARE;
 use crate::node::logs::outages::Outages;
 use crate::node::logs::producers::ProducerUpkeep;
-use crate::node::logs::table::cache_bytes_max;
 use crate::node::parts::Parts;
 
 /// The health of this shard, and its figures if `detail` asks for them.
@@ -166,7 +165,12 @@ fn memory(
     let mut memory = vec![
         share("frames", clients.input_held(cx) as u64, clients.input_budget(cx) as u64),
         share("chunks", used, budget),
-        share("tail_cache", cached, cache_bytes_max(cx.core.pool()) as u64),
+        share("tail_cache", cached, budget),
+        share(
+            "indexes",
+            cx.logs.index_bytes as u64,
+            cx.shared.config.index_memory_per_shard() as u64,
+        ),
         share("reads", reading, budget / READING_SHARE as u64),
         parts.produces.bus_memory(&cx.shared.config),
         ProducerUpkeep::memory(cx),

@@ -20,6 +20,7 @@ pub struct Counters {
     cpu: Duration,
     switches: u64,
     disk_bytes: Option<u64>,
+    read_bytes: Option<u64>,
     stolen: Option<Duration>,
 }
 
@@ -31,6 +32,7 @@ impl Counters {
             at: Instant::now(),
             cpu: server.cpu_time()?,
             switches: switches(server.id())?,
+            read_bytes: io.as_ref().ok().and_then(|text| number_behind(text, "read_bytes:")),
             disk_bytes: io.ok().and_then(|text| number_behind(&text, "write_bytes:")),
             stolen: stolen_of(&fs::read_to_string("/proc/stat")?),
         })
@@ -67,6 +69,9 @@ impl Counters {
         keep("switches_per_request", switches / moved.requests);
         if let (true, Some(old), Some(new)) = (produces, before.disk_bytes, self.disk_bytes) {
             keep("disk_bytes_per_byte", new.saturating_sub(old) as f64 / moved.written);
+        }
+        if let (false, Some(old), Some(new)) = (produces, before.read_bytes, self.read_bytes) {
+            keep("disk_read_percent", new.saturating_sub(old) as f64 / moved.bytes * 100.0);
         }
         found
     }

@@ -71,6 +71,7 @@ pub const FIGURES: [Figure; 38] = [
     figure("syscalls_per_request", "syscalls per request", 1.0, Lower),
     figure("syscalls_per_thousand", "syscalls per 1,000 messages", 1.0, Lower),
     figure("disk_bytes_per_byte", "disk bytes written per byte produced", 1.0, Lower),
+    figure("disk_read_percent", "read from the disk, % of what was fetched", 1.0, Lower),
     figure("resident_mib", "resident MiB", 1.0, Lower),
     figure("start_ms", "listens after ms", 1.0, Lower),
     figure("idle_percent", "idle, % of a core", 1.0, Lower),

@@ -22,12 +22,13 @@ pub(super) struct Piece {
     shared: Arc<Shared>,
     offset: usize,
     bytes: usize,
+    serial: u64,
 }
 
 impl Piece {
-    pub(super) fn new(shared: Arc<Shared>, offset: usize, bytes: usize) -> Piece {
+    pub(super) fn new(shared: Arc<Shared>, offset: usize, bytes: usize, serial: u64) -> Piece {
         assert!(offset.is_multiple_of(bytes) && offset + bytes <= shared.region.bytes());
-        Piece { shared, offset, bytes }
+        Piece { shared, offset, bytes, serial }
     }
 
     pub(super) fn at(&self, position: usize) -> NonNull<u8> {
@@ -59,6 +60,11 @@ impl AppendChunk {
     pub(super) fn filled(piece: Piece, len: usize) -> AppendChunk {
         assert!(len <= piece.bytes, "what is there is within the piece");
         AppendChunk { piece: Arc::new(piece), len, zeroed: 0 }
+    }
+
+    /// Orders the chunks of one pool by age: one that was taken later has a larger number.
+    pub fn serial(&self) -> u64 {
+        self.piece.serial
     }
 
     /// Bytes the chunk can hold.

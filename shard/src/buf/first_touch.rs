@@ -2,7 +2,8 @@
 //! one huge page (2 MiB) at a time. On a virtual machine that takes one to two milliseconds, which
 //! would stall the shard.
 //!
-//! Invariant: only the background thread writes to a megabyte until it has returned it.
+//! Invariant: the pool and the thread claim unused megabytes from one counter, so each has one
+//! owner, and the thread holds at most one at a time.
 
 use std::io;
 use std::sync::Arc;
@@ -14,74 +15,52 @@ use super::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 /// The thread's stack size; it runs only a small loop.
 const STACK_BYTES: usize = 64 << 10;
 
-/// An unused megabyte of a pool, handed to the thread to be faulted in.
-struct Loan {
-    shared: Arc<Shared>,
-    at: u32,
-}
-
 /// The pool's handle to the pre-faulting thread, which ends with the pool.
 #[derive(Debug)]
 pub(super) struct Prefaulter {
-    loans: Sender<Loan>,
-    touched: Receiver<u32>,
-    on_loan: usize,
+    targets: Sender<usize>,
+    target: usize,
+    /// Megabytes that have been faulted in.
+    pub(super) touched: Receiver<u32>,
 }
 
 impl Prefaulter {
     /// Starts the thread on the caller's core, so that the memory lies near it. It runs while that
     /// core has nothing else to do.
-    pub(super) fn start() -> io::Result<Prefaulter> {
-        let (loans, queue) = channel::<Loan>();
+    pub(super) fn start(shared: Arc<Shared>) -> io::Result<Prefaulter> {
+        let (targets, queue) = channel();
         let (done, touched) = channel();
         let thread = std::thread::Builder::new().name("ringlog-memory".into());
         thread.stack_size(STACK_BYTES).spawn(move || {
             lower_priority();
-            for loan in queue {
-                loan.touch();
-                if done.send(loan.at).is_err() {
-                    return;
+            for target in queue {
+                while let Some(at) = touch_next(&shared, target) {
+                    if done.send(at).is_err() {
+                        return;
+                    }
                 }
             }
         })?;
-        Ok(Prefaulter { loans, touched, on_loan: 0 })
+        Ok(Prefaulter { targets, target: 0, touched })
     }
 
-    /// How many megabytes the thread still holds.
-    pub(super) fn on_loan(&self) -> usize {
-        self.on_loan
-    }
-
-    /// Hands an unused megabyte to the thread.
-    pub(super) fn lend(&mut self, shared: &Arc<Shared>, at: u32) {
-        let loan = Loan { shared: shared.clone(), at };
-        assert!(self.loans.send(loan).is_ok(), "the thread takes loans as long as its pool lives");
-        self.on_loan += 1;
-    }
-
-    /// Takes a megabyte that has been faulted in, if one is ready.
-    pub(super) fn take_back(&mut self) -> Option<u32> {
-        let at = (self.on_loan > 0).then(|| self.touched.try_recv().ok())??;
-        self.on_loan -= 1;
-        Some(at)
-    }
-
-    /// Blocks until the thread returns a megabyte; blocking frees the core for the thread.
-    pub(super) fn wait_for_one(&mut self) -> Option<u32> {
-        let at = (self.on_loan > 0).then(|| self.touched.recv().ok())??;
-        self.on_loan -= 1;
-        Some(at)
+    /// Has the thread fault in the unused ones of the pool's first `target` megabytes.
+    pub(super) fn touch_up_to(&mut self, target: usize) {
+        if target > self.target {
+            self.target = target;
+            assert!(self.targets.send(target).is_ok(), "the thread lives as long as its pool");
+        }
     }
 }
 
-impl Loan {
-    fn touch(&self) {
-        let from = self.at as usize * CHUNK_BYTES_MAX;
-        for offset in (from..from + CHUNK_BYTES_MAX).step_by(BLOCK_BYTES) {
-            // SAFETY: the megabyte is within the region, and on loan: nobody else looks at it.
-            unsafe { self.shared.region.at(offset).write_volatile(0) };
-        }
+fn touch_next(shared: &Shared, target: usize) -> Option<u32> {
+    let at = shared.claim_below(target)?;
+    let from = at as usize * CHUNK_BYTES_MAX;
+    for offset in (from..from + CHUNK_BYTES_MAX).step_by(BLOCK_BYTES) {
+        // SAFETY: the megabyte is within the region, and claimed: nobody else looks at it.
+        unsafe { shared.region.at(offset).write_volatile(0) };
     }
+    Some(at)
 }
 
 /// Lowers this thread's priority so that any other thread preempts it.

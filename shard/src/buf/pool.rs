@@ -3,9 +3,11 @@
 //! Invariant: a megabyte serves one size from its first taken piece to its last returned one, so
 //! memory of every size comes back together and a budget is never lost to fragmentation.
 
+use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::chunk::Piece;
 use super::first_touch::Prefaulter;
@@ -21,6 +23,18 @@ const READY: usize = 16;
 pub(super) struct Shared {
     pub(super) region: Region,
     pub(super) returns: Returns,
+    /// The first megabyte that neither the pool nor its pre-faulting thread has claimed.
+    unclaimed: AtomicUsize,
+}
+
+impl Shared {
+    /// Claims a megabyte that was never used, if there is one among the first `limit`.
+    pub(super) fn claim_below(&self, limit: usize) -> Option<u32> {
+        let limit = limit.min(self.region.bytes() / CHUNK_BYTES_MAX);
+        let next = |at| (at < limit).then_some(at + 1);
+        let claimed = self.unclaimed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        claimed.ok().map(|at| at as u32)
+    }
 }
 
 /// One megabyte of the region.
@@ -43,13 +57,15 @@ pub struct Pool {
     shared: Arc<Shared>,
     supers: Vec<Super>,
     /// Megabytes that serve no size now, the last used at the end.
-    empty: Vec<u32>,
-    /// The megabytes that have not been faulted in yet.
-    untouched: Range<u32>,
+    empty: VecDeque<u32>,
+    /// How many megabytes are unclaimed, or still with the pre-faulting thread.
+    untouched: usize,
     prefaulter: Option<Prefaulter>,
     partial: [Vec<u32>; CHUNK_SIZES.len()],
     used_bytes: usize,
     reading_bytes: usize,
+    /// How many pieces were ever taken.
+    taken: u64,
 }
 
 /// The index of `bytes` in [`CHUNK_SIZES`].
@@ -85,25 +101,55 @@ impl Pool {
             .filter(|units| *units < u32::MAX)
             .ok_or_else(|| io::Error::other(format!("pool {name}: {budget} bytes is too much")))?;
         let region = Region::new(count * CHUNK_BYTES_MAX)?.with_large_pages();
-        let shared = Shared { region, returns: Returns::new(units) };
+        let shared =
+            Shared { region, returns: Returns::new(units), unclaimed: AtomicUsize::new(0) };
         Ok(Pool {
             name,
             shared: Arc::new(shared),
             supers: vec![Super::default(); count],
-            empty: Vec::new(),
-            untouched: 0..count as u32,
+            empty: VecDeque::new(),
+            untouched: count,
             prefaulter: None,
             partial: Default::default(),
             used_bytes: 0,
             reading_bytes: 0,
+            taken: 0,
         })
     }
 
     /// Enables pre-faulting: from the first allocation on, a background thread faults in memory
     /// ahead of its use. A first page fault takes milliseconds on some machines.
     pub fn touch_ahead(&mut self) -> io::Result<()> {
-        self.prefaulter = Some(Prefaulter::start()?);
+        self.prefaulter = Some(Prefaulter::start(self.shared.clone())?);
         Ok(())
+    }
+
+    /// Has the whole pool pre-faulted, as fast as the core's idle time allows.
+    pub fn touch_all(&mut self) {
+        if let Some(prefaulter) = &mut self.prefaulter {
+            prefaulter.touch_up_to(self.supers.len());
+        }
+    }
+
+    /// Whether pre-faulting has fallen so far behind that the next allocations may fault.
+    pub fn is_about_to_fault(&mut self) -> bool {
+        if self.prefaulter.is_none() || self.untouched < READY {
+            return false;
+        }
+        self.reclaim();
+        self.collect_touched();
+        self.empty.len() < READY / 2
+    }
+
+    /// Whether `bytes` are free in whole megabytes, which can serve chunks of any size.
+    pub fn has_room(&mut self, bytes: usize) -> bool {
+        // One megabyte may be with the pre-faulting thread, which a busy core starves.
+        let untouched = self.untouched.saturating_sub(usize::from(self.prefaulter.is_some()));
+        let wanted = bytes.div_ceil(CHUNK_BYTES_MAX).saturating_sub(untouched);
+        self.empty.len() >= wanted || {
+            self.reclaim();
+            self.empty.len() >= wanted
+        }
     }
 
     /// The name given at the start.
@@ -173,7 +219,8 @@ impl Pool {
             self.reading_bytes += CHUNK_SIZES[class];
         }
         let offset = at as usize * CHUNK_BYTES_MAX + slot as usize * CHUNK_SIZES[class];
-        Some(Piece::new(self.shared.clone(), offset, CHUNK_SIZES[class]))
+        self.taken += 1;
+        Some(Piece::new(self.shared.clone(), offset, CHUNK_SIZES[class], self.taken))
     }
 
     /// A megabyte that serves `class` and has a piece free.
@@ -198,19 +245,27 @@ impl Pool {
     /// Takes an empty megabyte, preferring a used one, then a pre-faulted one. `None` means that
     /// the budget is exhausted.
     fn take_empty(&mut self) -> Option<u32> {
-        let Some(prefaulter) = &mut self.prefaulter else {
-            return self.empty.pop().or_else(|| self.untouched.next());
-        };
-        while let Some(touched) = prefaulter.take_back() {
-            self.empty.insert(0, touched);
-        }
-        let unused = || self.untouched.next().or_else(|| prefaulter.wait_for_one());
-        let taken = self.empty.pop().or_else(unused);
-        // The last megabytes are not pre-faulted, so a nearly full pool never waits for the thread.
-        while self.empty.len() + prefaulter.on_loan() < READY && self.untouched.len() > READY {
-            prefaulter.lend(&self.shared, self.untouched.next()?);
+        self.collect_touched();
+        let taken = self.empty.pop_back().or_else(|| self.take_untouched());
+        if let Some(prefaulter) = &mut self.prefaulter {
+            let in_use = self.supers.len() - self.untouched - self.empty.len();
+            prefaulter.touch_up_to(in_use + READY);
         }
         taken
+    }
+
+    fn take_untouched(&mut self) -> Option<u32> {
+        self.untouched = self.untouched.checked_sub(1)?;
+        // The very last one may be with the thread; waiting for it frees the core for the thread.
+        let last = || self.prefaulter.as_ref()?.touched.recv().ok();
+        self.shared.claim_below(usize::MAX).or_else(last)
+    }
+
+    fn collect_touched(&mut self) {
+        for at in self.prefaulter.iter().flat_map(|prefaulter| prefaulter.touched.try_iter()) {
+            self.empty.push_front(at);
+            self.untouched -= 1;
+        }
     }
 
     fn list(&mut self, at: u32, class: usize) {
@@ -242,7 +297,7 @@ impl Pool {
         }
         if entry.free == all_free(class) {
             entry.class = None;
-            self.empty.push(at);
+            self.empty.push_back(at);
         } else {
             self.list(at, class);
         }

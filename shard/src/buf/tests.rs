@@ -69,7 +69,7 @@ fn memory_that_is_touched_ahead_is_all_there() {
     let megabytes = 40;
     let mut pool = Pool::new("test", megabytes << 20).unwrap();
     pool.touch_ahead().unwrap();
-    // What is on loan is called back.
+    pool.touch_all();
     let mut held: Vec<_> = std::iter::from_fn(|| pool.take(1 << 20)).collect();
     assert_eq!(held.len(), megabytes);
     for (at, chunk) in held.iter_mut().enumerate() {
@@ -175,4 +175,14 @@ fn a_read_buffer_freezes_without_a_copy() {
     drop(written);
     let _reused = pool.take(16 << 10).unwrap();
     assert_eq!((pool.used_bytes(), pool.reading_bytes()), (16 << 10, 0));
+}
+
+#[test]
+fn scattered_free_pieces_are_no_room() {
+    let mut pool = Pool::new("test", 2 << 20).unwrap();
+    let mut held: Vec<_> = std::iter::from_fn(|| pool.take(256 << 10)).collect();
+    held.retain(|chunk| chunk.serial() % 4 == 0);
+    assert!(pool.free_bytes() > 1 << 20 && !pool.has_room(1));
+    held.pop();
+    assert!(pool.has_room(1 << 20) && !pool.has_room((1 << 20) + 1));
 }

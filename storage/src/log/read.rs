@@ -240,8 +240,11 @@ impl<M: Memory> Log<M> {
     }
 
     /// Drops the indexes of other closed segments, oldest first, past [`SEALED_INDEXES_MAX`].
+    /// Segments with cached chunks keep theirs, which spare reads a walk over batch headers.
     pub(super) fn keep_index(&mut self, file: FileId) {
-        let closed = |s: &Segment<M::Chunk>| s.writer.is_none() && s.loaded().is_some();
+        let closed = |s: &Segment<M::Chunk>| {
+            s.writer.is_none() && s.loaded().is_some() && s.tail.oldest().is_none()
+        };
         let mut count = self.segments.iter().filter(|segment| closed(segment)).count();
         for segment in &mut self.segments {
             if count > SEALED_INDEXES_MAX && closed(segment) && segment.file != file {

@@ -390,7 +390,7 @@ impl Clients {
     /// progress. Replies can pin another shard's memory, because records are sent without a copy.
     pub fn close_stuck_readers(&mut self, cx: &mut Context<'_>) {
         let has_refused = std::mem::take(&mut cx.disk.has_refused_reads);
-        let is_short = has_refused || cx.core.pool().free_bytes() < 2 * MEMORY_RESERVE;
+        let is_short = has_refused || !cx.make_room(2 * MEMORY_RESERVE);
         if std::mem::replace(&mut self.is_short, is_short) != is_short {
             match is_short {
                 true => cx.shared.short_shards.fetch_add(1, Ordering::Relaxed),

@@ -16,7 +16,7 @@ use ringlog_wire::header::{self, RequestHeader};
 
 use crate::node::clients::Clients;
 use crate::node::clients::session::LandedRecords;
-use crate::node::context::Context;
+use crate::node::context::{Context, MEMORY_RESERVE};
 use crate::node::parts::Parts;
 
 /// A request with fewer missing bytes is received normally.
@@ -93,7 +93,7 @@ impl Clients {
         let is_full = end >= size / 2 && plan.head.len().max(plan.after_bytes) <= AROUND_BYTES_MAX;
         let budget = cx.core.pool().budget_bytes();
         let has_room = (self.input.landings + 1) * CHUNK_BYTES_MAX <= budget / 16
-            && cx.core.pool().free_bytes() >= budget / 4;
+            && cx.make_room(2 * MEMORY_RESERVE);
         if !is_full || !has_room {
             return None;
         }

@@ -122,11 +122,6 @@ impl Clients {
         !self.rotation.is_empty()
     }
 
-    /// How many chunks of the pool are being received into.
-    pub fn landings(&self) -> usize {
-        self.input.landings
-    }
-
     /// All connections.
     pub fn connections(&self) -> impl Iterator<Item = ConnId> {
         self.sessions.keys().copied()

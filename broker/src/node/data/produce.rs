@@ -120,6 +120,8 @@ fn lies_in_place(
 ) -> bool {
     landed.is_some_and(|landing| {
         std::ptr::eq(batch.body(), &landing[HEADER_BYTES..])
+            // A batch that fits the last chunk is copied, or that would be cached mostly empty.
+            && partition.log.chunk_room() < batch.header().size()
             && partition.log.lands_at(now_ms, batch.header()) == Some(landing.start())
     })
 }
@@ -373,6 +375,8 @@ impl Produces {
         let Terms { acks, version: produce_version, problems_left: problems_max, .. } = *terms;
         let landed = terms.landed.take();
         let records = records.or(landed.as_deref());
+        // Each partition of a request may begin a chunk, however small its batch is.
+        cx.make_room_for_records(records.map_or(0, <[u8]>::len));
         let gone = (ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or(gone)?;
         let partition = &mut hosted.partition;

@@ -231,6 +231,7 @@ impl Queries {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
         };
+        cx.make_room_for_records(0);
         let now_ms = cx.core.wall_ms();
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
         let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;

@@ -2,6 +2,7 @@
 //! completions. The other files decide who goes next, and through which handle.
 
 pub mod blocking;
+pub mod caches;
 pub mod flush_gate;
 pub mod handles;
 pub mod read;

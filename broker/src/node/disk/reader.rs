@@ -18,6 +18,7 @@ use ringlog_wire::error::ErrorCode;
 
 use crate::metrics::DiskKindOf;
 use crate::node::context::Context;
+use crate::node::disk::caches;
 use crate::node::disk::read::{
     BlockingRead, ColdRead, READ_BYTES_MAX, READING_SHARE, ReadFor, ReadOwner, within_a_read,
 };
@@ -53,6 +54,9 @@ impl DiskReader {
 
     /// Takes the next step of a read.
     pub fn start_read(&mut self, cx: &mut Context<'_>, read: ColdRead) {
+        if let Some(hosted) = cx.logs.get_mut(read.slot) {
+            hosted.read_at = Some(cx.core.now());
+        }
         match &read.plan {
             ReadPlan::Disk(plan) if plan.bytes > READ_BYTES_MAX => {
                 let plan = plan.clone();
@@ -179,6 +183,7 @@ impl DiskReader {
             }
             BlockingRead::Index(id, Ok((index, timeindex))) => {
                 hosted.partition.log.load_index(id, &index, &timeindex);
+                caches::index_loaded(cx, read.slot, index.len() + timeindex.len());
                 self.read_again(cx, read);
             }
             BlockingRead::Large(plan, Ok(bytes)) => {

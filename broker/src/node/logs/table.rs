@@ -1,32 +1,22 @@
 //! The open logs of a shard, and the cache of their written chunks.
 //!
-//! Invariant: the cache has its share of the shard's memory, and gives way to whatever else needs
-//! it.
+//! Written chunks stay in their logs until somebody needs the memory (`Context::make_room`); then
+//! the oldest goes first, whichever log has it.
+//!
+//! Invariant: after its commit, every log that has a written chunk is in the eviction queue.
 
-use std::time::{Duration, Instant};
+use std::collections::BTreeMap;
+use std::time::Instant;
 
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::partition::{Partition, TopicPartition};
 use ringlog_machines::slab::{Key, Slab};
-use ringlog_shard::buf::{CHUNK_BYTES_MAX, Pool};
 use ringlog_storage::FileId;
 
 use crate::metrics::TopicCounters;
 use crate::node::disk::segment_file::{RateWindow, SegmentFile};
 use crate::node::logs::deleted_files::DeletedFiles;
 use crate::node::memory::LogMemory;
-use crate::node::message::ShardCore;
-
-/// The part of a shard's memory that chunks may fill which are written already: one in this many.
-const TAIL_CACHE_SHARE: usize = 4;
-/// The cache's maximum size: a tenth of a second of a shard at full speed, enough for tail
-/// consumers. Lagging consumers read from the disk.
-const TAIL_CACHE_BYTES_MAX: usize = 128 << 20;
-/// Least bytes given up at a time when the cache is over its share.
-const EVICT_BYTES_MIN: usize = 1 << 20;
-
-/// The backoff after an eviction pass that freed nothing.
-const EVICT_BACKOFF: Duration = Duration::from_millis(1);
 
 /// A partition and the handles of its open segments.
 pub struct Hosted {
@@ -37,7 +27,11 @@ pub struct Hosted {
     pub files: Vec<(FileId, SegmentFile)>,
     /// Whether it is marked for the commit at the end of the turn.
     listed: bool,
-    /// Whether it is queued in the write throttle.
+    /// Its key in the eviction queue, if it is there.
+    eviction_key: Option<u64>,
+    /// When it was last read from the disk.
+    pub read_at: Option<Instant>,
+    /// Whether its commit is queued in the disk scheduler.
     pub waits_to_write: bool,
     /// Its topic was deleted: its directory goes when nothing is in flight.
     pub deleted: bool,
@@ -66,6 +60,8 @@ impl Hosted {
             of,
             files: Vec::new(),
             listed: false,
+            eviction_key: None,
+            read_at: None,
             waits_to_write: false,
             deleted: false,
             failed_ms: None,
@@ -115,10 +111,10 @@ pub struct Logs {
     pub deleted_files: DeletedFiles,
     /// The sum of [`Hosted::producers_counted`].
     pub producers_count: usize,
-    /// A walk over all logs freed nothing: none is made before this.
-    evict_after: Option<Instant>,
-    /// Whose cached chunks are given up next.
-    evict_from: usize,
+    /// The bytes that indexes took at the last tick, plus those loaded since.
+    pub index_bytes: usize,
+    /// The eviction queue: logs by the serial number of their oldest chunk.
+    by_age: BTreeMap<u64, Key>,
 }
 
 impl Logs {
@@ -147,7 +143,12 @@ impl Logs {
     }
 
     pub fn remove(&mut self, slot: Key) -> Option<Hosted> {
-        self.slots.remove(slot).inspect(|hosted| self.producers_count -= hosted.producers_counted)
+        let hosted = self.slots.remove(slot)?;
+        self.producers_count -= hosted.producers_counted;
+        if let Some(key) = hosted.eviction_key {
+            self.by_age.remove(&key);
+        }
+        Some(hosted)
     }
 
     /// Marks a log for the commit at the end of the turn.
@@ -166,6 +167,7 @@ impl Logs {
         if let Some(hosted) = self.slots.get_mut(slot) {
             hosted.listed = false;
         }
+        self.queue_for_eviction(slot);
         Some(slot)
     }
 
@@ -174,42 +176,33 @@ impl Logs {
         !self.dirty.is_empty()
     }
 
-    /// Keeps the cache within its share: memory that was used before is warm, and the system has
-    /// given it already; fresh memory costs page faults (a third of a produce profile before this).
-    pub fn trim_cache(&mut self, core: &mut ShardCore, landings: usize) {
-        // What is still being received is no cache.
-        let landing_bytes = landings * CHUNK_BYTES_MAX;
-        let allowed = cache_bytes_max(core.pool()) + landing_bytes;
-        let used = core.pool().used_bytes();
-        if used > allowed {
-            self.evict(core, (used - allowed).max(EVICT_BYTES_MIN));
+    fn queue_for_eviction(&mut self, slot: Key) {
+        // The metadata log has a pool of its own.
+        if let Some(hosted) = self.slots.get_mut(slot)
+            && hosted.eviction_key.is_none()
+            && self.metadata != Some(slot)
+            && let Some(oldest) = hosted.partition.log.oldest_chunk()
+        {
+            hosted.eviction_key = Some(oldest.serial());
+            self.by_age.insert(oldest.serial(), slot);
         }
     }
 
-    /// Gives up about `bytes` of cached chunks, in turn from every log.
-    pub fn evict(&mut self, core: &mut ShardCore, bytes: usize) {
-        if self.evict_after.is_some_and(|at| core.now() < at) {
-            return;
-        }
-        let share = (core.pool().budget_bytes() / 16).min(bytes);
-        let mut missing = bytes as u64;
-        let slots: Vec<Key> = self.slots.keys().collect();
-        let from = self.evict_from % slots.len().max(1);
-        for slot in slots[from..].iter().chain(&slots[..from]) {
-            let Some(hosted) = self.slots.get_mut(*slot) else { continue };
-            let fair = missing.min(share as u64);
-            missing = missing.saturating_sub(hosted.partition.log.evict(fair));
-            self.evict_from = self.evict_from.wrapping_add(1);
-            if missing == 0 {
-                break;
+    /// Evicts the oldest written chunk of all logs; returns false if there is none.
+    pub fn evict_oldest(&mut self) -> bool {
+        while let Some((key, slot)) = self.by_age.pop_first() {
+            let hosted = self.slots.get_mut(slot).expect("a removed log leaves the queue");
+            hosted.eviction_key = None;
+            let log = &mut hosted.partition.log;
+            if log.oldest_chunk().is_none_or(|oldest| oldest.serial() != key) {
+                // The chunk has gone with its segment.
+                self.queue_for_eviction(slot);
+            } else if log.evict(1) > 0 {
+                self.queue_for_eviction(slot);
+                return true;
             }
+            // A log whose oldest chunk is not written yet is queued again when that write ends.
         }
-        let nothing = missing == bytes as u64;
-        self.evict_after = nothing.then(|| core.now() + EVICT_BACKOFF);
+        false
     }
-}
-
-/// Bytes that cached chunks may take, of a shard with this pool.
-pub fn cache_bytes_max(pool: &Pool) -> usize {
-    (pool.budget_bytes() / TAIL_CACHE_SHARE).min(TAIL_CACHE_BYTES_MAX)
 }

@@ -177,7 +177,6 @@ impl Produces {
                     self.codecs.allow(INFLATED_BYTES_MAX);
                     let records = Some(&batch.records[..]);
                     let verified = Some(batch.guard);
-                    cx.make_room_for_records(batch.records.len());
                     self.append(cx, batch.slot, &mut terms, records, batch.waiter, verified)
                 }
                 code => Err(refusal_of(code, owner.version)),

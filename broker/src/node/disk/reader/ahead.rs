@@ -50,6 +50,7 @@ impl DiskReader {
         if !is_idle || cx.disk.read_ahead.find(read.slot, &plan).is_some() {
             return;
         }
+        cx.make_room(plan.bytes);
         let Some(buffer) = cx.core.pool().read_buf(plan.bytes) else { return };
         let memory_bytes = buffer.capacity();
         let allowed = cx.core.pool().budget_bytes() / AHEAD_SHARE;

@@ -1,0 +1,92 @@
+//! How the cache of written chunks grows, and what keeps indexes within their part of `--memory`.
+//!
+//! The first touch of memory can cost more CPU than producing into it, so a thread pre-faults the
+//! pool while the core is idle. Memory that the operator has granted is taken from the start, and
+//! the cache uses all of it. The default is only a guess at what the machine can spare: it is taken
+//! as records arrive, and no faster than it is pre-faulted.
+
+use std::cmp::Reverse;
+
+use ringlog_machines::slab::Key;
+
+use crate::node::context::Context;
+use crate::node::logs::table::Hosted;
+
+/// Bytes of its pool that a shard faults in itself if it has to: about a tenth of a second at full
+/// speed, without which even consumers at the tail would read from the disk.
+const ON_DEMAND_BYTES: usize = 256 << 20;
+
+/// A segment whose indexes take fewer bytes is not rolled to free them. At Kafka's default index
+/// interval it has at least 5 MiB by then; without this floor, many logs would make tiny files.
+const ROLL_INDEX_BYTES_MIN: usize = 64 << 10;
+
+/// At the end of each turn: recycles old chunks where the cache may not grow yet.
+pub fn pace_cache(cx: &mut Context<'_>) {
+    let pool = cx.core.pool();
+    if cx.shared.config.is_memory_granted {
+        if pool.budget_bytes() > ON_DEMAND_BYTES {
+            pool.touch_all();
+        }
+        return;
+    }
+    while pool.is_about_to_fault() && pool.used_bytes() > ON_DEMAND_BYTES && cx.logs.evict_oldest()
+    {
+        // A shard this busy will use its whole budget.
+        pool.touch_all();
+    }
+}
+
+/// Counts `bytes` of indexes that a read has loaded for the log in `slot`.
+pub fn index_loaded(cx: &mut Context<'_>, slot: Key, bytes: usize) {
+    cx.logs.index_bytes += bytes;
+    if cx.logs.index_bytes > cx.shared.config.index_memory_per_shard() {
+        evict_indexes(cx, Some(slot));
+    }
+}
+
+/// Once a tick: brings indexes back within their budget.
+pub fn limit_indexes(cx: &mut Context<'_>) {
+    evict_indexes(cx, None);
+    // Active segments leave a quarter of the budget to the closed ones that consumers read.
+    let allowed = cx.shared.config.index_memory_per_shard() / 4 * 3;
+    if cx.logs.index_bytes <= allowed || cx.world.stopping {
+        return;
+    }
+    let size = |(slot, it): (Key, &Hosted)| (slot, it.partition.log.active_index_bytes());
+    let mut active: Vec<_> = partitions(cx).map(size).collect();
+    let mut total: usize = active.iter().map(|(_, bytes)| bytes).sum();
+    active.sort_by_key(|(_, bytes)| Reverse(*bytes));
+    for (slot, bytes) in active {
+        if total <= allowed || bytes < ROLL_INDEX_BYTES_MIN {
+            break;
+        }
+        cx.logs.get_mut(slot).expect("it is listed").partition.log.roll_now();
+        cx.logs.touch(slot);
+        total -= bytes;
+    }
+}
+
+/// Counts all indexes. Beyond the budget, drops those of closed segments, beginning with the log
+/// that was least recently read from the disk.
+fn evict_indexes(cx: &mut Context<'_>, spared: Option<Key>) {
+    let budget = cx.shared.config.index_memory_per_shard();
+    let mut total: usize = partitions(cx).map(|(_, it)| it.partition.log.index_bytes()).sum();
+    if total > budget {
+        let mut logs: Vec<_> = partitions(cx).map(|(slot, it)| (it.read_at, slot)).collect();
+        logs.sort_unstable();
+        for (_, slot) in logs.into_iter().filter(|(_, slot)| Some(*slot) != spared) {
+            total -= cx.logs.get_mut(slot).expect("it is listed").partition.log.evict_indexes();
+            // Some room is left, so that the next loads need not walk over all logs.
+            if total <= budget - budget / 16 {
+                break;
+            }
+        }
+    }
+    cx.logs.index_bytes = total;
+}
+
+fn partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (Key, &'a Hosted)> {
+    let logs = &*cx.logs;
+    let slots = logs.keys().filter(|slot| Some(*slot) != logs.metadata);
+    slots.filter_map(|slot| Some((slot, logs.get(slot).filter(|hosted| !hosted.deleted)?)))
+}

@@ -1,0 +1,70 @@
+//! What a log holds in memory, and how it gives that up: written chunks, and indexes.
+
+use super::Log;
+use crate::index::SegmentIndexes;
+use crate::ops::{Chunk, Memory};
+use crate::segment::{AbortedIndex, Indexes, Segment};
+
+impl<M: Memory> Log<M> {
+    /// Cached bytes that [`Log::evict`] could free now.
+    pub fn clean_bytes(&self) -> u64 {
+        let clean =
+            |segment: &Segment<M::Chunk>| segment.tail.clean_bytes(segment.clean_position());
+        self.segments.iter().map(clean).sum()
+    }
+
+    /// Drops cached chunks, oldest first, until `bytes` are freed or nothing clean is left. Says
+    /// how much it freed. Slices handed out before keep their memory alive on their own.
+    pub fn evict(&mut self, bytes: u64) -> u64 {
+        let mut freed = 0;
+        for segment in &mut self.segments {
+            let (clean, may_grow) = (segment.clean_position(), segment.writer.is_some());
+            while freed < bytes
+                && let Some(chunk) = segment.tail.evict(clean, may_grow)
+            {
+                freed += chunk;
+            }
+        }
+        freed
+    }
+
+    /// The first chunk in memory, whether it is written or not.
+    pub fn oldest_chunk(&self) -> Option<&M::Chunk> {
+        self.segments.iter().find_map(|segment| segment.tail.oldest())
+    }
+
+    /// Bytes that still fit the last chunk. [`Log::append_landed`] leaves them unused for good.
+    pub fn chunk_room(&self) -> usize {
+        self.active().tail.room()
+    }
+
+    /// Bytes of memory that the offset, time and transaction indexes of all segments take.
+    pub fn index_bytes(&self) -> usize {
+        self.segments.iter().map(index_bytes).sum()
+    }
+
+    /// The active segment's part of [`Log::index_bytes`], which only a roll can free.
+    pub fn active_index_bytes(&self) -> usize {
+        index_bytes(self.active())
+    }
+
+    /// Drops the indexes of closed segments; they are read again when needed. Returns the bytes
+    /// that this has freed.
+    pub fn evict_indexes(&mut self) -> usize {
+        let mut freed = 0;
+        for segment in self.segments.iter_mut().filter(|segment| segment.writer.is_none()) {
+            freed += index_bytes(segment);
+            segment.indexes = Indexes::OnDisk;
+            // An empty transaction index has no file.
+            if segment.aborted().is_some_and(|aborted| !aborted.is_empty()) {
+                segment.aborted = AbortedIndex::OnDisk;
+            }
+        }
+        freed
+    }
+}
+
+fn index_bytes<C: Chunk>(segment: &Segment<C>) -> usize {
+    segment.loaded().map_or(0, SegmentIndexes::memory_bytes)
+        + segment.aborted().map_or(0, size_of_val)
+}
