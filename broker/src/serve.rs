@@ -116,7 +116,7 @@ pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
         allocates,
         connections,
         short_shards,
-        flush_gate: Default::default(),
+        volume_load: Default::default(),
         offline: Default::default(),
         answering,
         sweeper,

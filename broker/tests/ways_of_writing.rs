@@ -103,7 +103,7 @@ fn small_and_large_writes_meet_in_one_file() {
     }
 }
 
-/// Several times as many logs as may begin to write at once (`shell/write_turns.rs`).
+/// Several times as many logs as may begin to write at once (`node/disk/scheduler.rs`).
 const LOGS: i32 = 100;
 
 /// Record `n` for every partition at once.

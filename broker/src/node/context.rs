@@ -16,7 +16,8 @@ use ringlog_wire::{ErrorCode, Uuid};
 use crate::api::outcome::Respond;
 use crate::api::{Reply, ReplyTo, World};
 use crate::metrics::{Counters, TopicCounters};
-use crate::node::disk::state::DiskState;
+use crate::node::disk::scheduler::Class;
+use crate::node::disk::state::{DiskState, Queued};
 use crate::node::event::Event;
 use crate::node::limiter::LogLimiter;
 use crate::node::logs::table::Logs;
@@ -133,10 +134,11 @@ impl Context<'_> {
     #[allow(dead_code, reason = "for compaction and retention")]
     pub fn run_background(
         &mut self,
-        _bytes: u64,
+        bytes: u64,
         job: impl FnOnce() -> Completion + Send + 'static,
     ) {
-        self.core.blocking_in_background(Box::new(|| Message::Completed(Box::new(job()))));
+        let job = Queued::Background(bytes, Box::new(job));
+        self.disk.scheduler.push(self.core.now(), Class::Background, job);
     }
 
     /// Sends the controller a request that holds about `bytes`; `caller` gets the answer.

@@ -29,6 +29,7 @@ use crate::api::partitions::{Answer, OffsetAsk, OffsetFound, Question};
 use crate::metrics::{Detail, Snapshot};
 use crate::node::disk::handles::FileJob;
 use crate::node::disk::read::{BlockingRead, ColdRead};
+use crate::node::disk::scheduler::Ticket;
 use crate::node::disk::segment_file::SegmentFile;
 use crate::node::memory::LogMemory;
 
@@ -259,6 +260,8 @@ pub enum Message {
 pub enum Completion {
     /// An operation of a log; a segment that was created comes open.
     LogOp { token: u64, job: FileJob, result: Result<Option<SegmentFile>, DiskError> },
+    /// A background job that has moved about `bytes`.
+    Background { ticket: Ticket, bytes: u64, result: Box<Completion> },
     /// A step of a read from the disk.
     Read(ColdRead, BlockingRead),
     /// An index of aborted transactions of the log in `slot`, for (fetch, pass, entry).

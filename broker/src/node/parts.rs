@@ -27,7 +27,8 @@ use crate::node::data::queries::Queries;
 use crate::node::disk::caches;
 use crate::node::disk::read::{ColdRead, ReadFor, ReadOwner};
 use crate::node::disk::reader::DiskReader;
-use crate::node::disk::state::DiskWork;
+use crate::node::disk::scheduler::Class;
+use crate::node::disk::state::{DiskWork, Queued};
 use crate::node::disk::writer::DiskWriter;
 use crate::node::event::Event;
 use crate::node::logs::checkpoints::Checkpoints;
@@ -120,14 +121,29 @@ impl Parts {
                 self.message(cx, cx.world.shard, message);
             } else if let Some(slot) = cx.logs.next_dirty() {
                 self.commit_log(cx, slot);
-            } else if let Some(slot) = self.writer.throttle.next(cx.core.now()) {
-                self.writer.submit(cx, slot);
+            } else if let Some(next) = cx.disk.scheduler.pop(cx.core.now(), &cx.shared.volume_load)
+            {
+                self.start_queued(cx, next);
             } else {
                 break;
             }
         }
-        if !cx.shared.flush_gate.is_writing() {
-            self.writer.start_flushes(cx);
+    }
+
+    /// Starts what the disk scheduler has chosen.
+    fn start_queued(&mut self, cx: &mut Context<'_>, request: Queued) {
+        match request {
+            Queued::Commit(slot) => self.writer.submit(cx, slot),
+            Queued::Flush(slot, op) => self.writer.start_flush(cx, slot, op),
+            Queued::Read(read) if self.is_wanted(&read.purpose) => self.reader.resume(cx, read),
+            Queued::Read(_) => {}
+            Queued::Background(bytes, job) => {
+                let ticket = cx.disk.scheduler.begin(cx.core.now(), Class::Background, 1);
+                cx.core.blocking_in_background(Box::new(move || {
+                    let done = Completion::Background { ticket, bytes, result: Box::new(job()) };
+                    Message::Completed(Box::new(done))
+                }));
+            }
         }
     }
 
@@ -141,9 +157,7 @@ impl Parts {
             Some(controller) if cx.logs.metadata == Some(slot) => controller.progress(cx),
             _ => self.coordinators.progress(cx, slot),
         }
-        if !self.writer.throttle.must_wait(cx, slot) {
-            self.writer.submit(cx, slot);
-        }
+        self.writer.commit(cx, slot);
         self.flushes.after_commit(cx, slot);
         RetentionChecks::after_commit(cx, slot);
         self.producers.count_producers(cx, slot);
@@ -254,6 +268,10 @@ impl Parts {
             Completion::LogOp { token, job, result } => {
                 self.writer.blocking_done(cx, token, job, result);
             }
+            Completion::Background { ticket, bytes, result } => {
+                cx.disk.scheduler.end(cx.core.now(), &cx.shared.volume_load, ticket, bytes);
+                self.completed(cx, *result);
+            }
             Completion::Read(read, result) => {
                 self.reader.blocking_read_done(cx, read, result);
                 while let Some(read) = self.reader.next_search() {
@@ -286,11 +304,10 @@ impl Parts {
             Some(DiskWork::WriteBack { slot, file }) => {
                 self.writer.write_back_done(cx, slot, file, result);
             }
-            Some(DiskWork::Read { by, bytes, begun }) => {
-                let now = cx.core.now();
-                cx.counters.disk_ended(begun, now, result.as_ref().ok().copied().map(u64::from));
-                cx.disk.read_throttle.ended(now, now - begun.at, bytes);
-                self.resume_reads(cx);
+            Some(DiskWork::Read { by, ticket, begun }) => {
+                let (now, bytes) = (cx.core.now(), result.as_ref().ok().copied().map(u64::from));
+                cx.counters.disk_ended(begun, now, bytes);
+                cx.disk.scheduler.end(now, &cx.shared.volume_load, ticket, bytes.unwrap_or(0));
                 match by {
                     ReadOwner::Asking(read) => self.reader.read_done(cx, read, result, buffer),
                     ReadOwner::Ahead(key) => self.reader.on_prefetch_done(cx, key, result, buffer),
@@ -353,20 +370,20 @@ impl Parts {
         }
     }
 
-    fn resume_reads(&mut self, cx: &mut Context<'_>) {
-        self.reader.resume(cx, |purpose| match *purpose {
+    fn is_wanted(&self, purpose: &ReadFor) -> bool {
+        match *purpose {
             ReadFor::Fetch { request, .. } => self.fetches.contains(request),
             ReadFor::Offsets { request, .. } => self.offsets.contains(request),
             ReadFor::Load { slot, incarnation, .. } => {
                 self.coordinators.incarnation_of(slot) == Some(incarnation)
             }
-        });
+        }
     }
 
     /// When [`Parts::timer`] or [`Parts::commit`] has something to do.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         let requests = [self.fetches.deadline(), self.coordinators.deadline(cx)];
-        let disk = [cx.disk.read_throttle.resumes_at(), self.writer.throttle.resumes_at()];
+        let disk = [cx.disk.scheduler.deadline(cx.core.now(), &cx.shared.volume_load)];
         requests.into_iter().chain(disk).flatten().min()
     }
 
@@ -383,9 +400,6 @@ impl Parts {
     pub fn timer(&mut self, cx: &mut Context<'_>) {
         self.fetches.timer(cx);
         self.coordinators.timer(cx);
-        if cx.disk.read_throttle.end_pause(cx.core.now()) {
-            self.resume_reads(cx);
-        }
     }
 
     /// Housekeeping, once a second.

@@ -13,7 +13,7 @@ use ringlog_storage::producer::ProducerHistory;
 
 use crate::config::Config;
 use crate::connections::Connections;
-use crate::node::disk::flush_gate::FlushGate;
+use crate::node::disk::scheduler::VolumeLoad;
 use crate::node::memory::LogMemory;
 use crate::offline::Offline;
 
@@ -31,8 +31,8 @@ pub struct Shared {
     pub connections: Connections,
     /// How many shards are short of memory.
     pub short_shards: AtomicUsize,
-    /// Keeps direct writes and flushes apart.
-    pub flush_gate: FlushGate,
+    /// The latency of the volume, and its pending flushes.
+    pub volume_load: VolumeLoad,
     /// The partitions that take no writes.
     pub offline: Arc<Offline>,
     /// How many shards may still have records for others: none is through with a stop before that.

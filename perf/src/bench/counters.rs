@@ -216,6 +216,7 @@ mod tests {
             cpu: ms(100),
             switches: 10,
             disk_bytes: Some(1000),
+            read_bytes: Some(0),
             stolen: Some(ms(500)),
         };
         let after = Counters {
@@ -223,6 +224,7 @@ mod tests {
             cpu: ms(1100),
             switches: 210,
             disk_bytes: Some(2_000_001_000),
+            read_bytes: Some(250_000_000),
             stolen: Some(ms(600)),
         };
         let moved = Moved { messages: 10_000.0, bytes: 1e9, written: 1e9, requests: 100.0 };
@@ -239,6 +241,7 @@ mod tests {
         assert!(
             !after.since(&before, Some(moved), false, None).contains_key("disk_bytes_per_byte")
         );
+        assert_eq!(after.since(&before, Some(moved), false, None)["disk_read_percent"], 25.0);
         assert_eq!(after.since(&before, None, true, Some(1.0))["cpu_percent"], 100.0);
     }
 }

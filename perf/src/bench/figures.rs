@@ -35,7 +35,7 @@ const fn figure(name: &'static str, title: &'static str, scale: f64, better: Bet
 use Better::{Higher, Lower, Neither};
 
 /// All of them, in the order of tables.
-pub const FIGURES: [Figure; 38] = [
+pub const FIGURES: [Figure; 39] = [
     figure("messages_per_second", "messages/s", 1.0, Higher),
     figure("requests_per_second", "requests/s", 1.0, Higher),
     figure("megabytes_per_second", "MB/s", 1.0, Higher),

@@ -1,15 +1,13 @@
 //! Runs what logs ask of the disk: [`writer`] and [`reader`] submit operations and take their
-//! completions. The other files decide who goes next, and through which handle.
+//! completions. [`scheduler`] decides who goes next; the other files keep handles and caches.
 
 pub mod blocking;
 pub mod caches;
-pub mod flush_gate;
 pub mod handles;
 pub mod read;
 pub mod read_ahead;
-pub mod read_throttle;
 pub mod reader;
+pub mod scheduler;
 pub mod segment_file;
 pub mod state;
-pub mod write_throttle;
 pub mod writer;

@@ -22,8 +22,9 @@ use crate::node::disk::caches;
 use crate::node::disk::read::{
     BlockingRead, ColdRead, READ_BYTES_MAX, READING_SHARE, ReadFor, ReadOwner, within_a_read,
 };
+use crate::node::disk::scheduler::Class;
 use crate::node::disk::segment_file::open_segment;
-use crate::node::disk::state::DiskWork;
+use crate::node::disk::state::{DiskWork, Queued};
 use crate::node::event::Event;
 use crate::node::message::Completion;
 
@@ -62,9 +63,10 @@ impl DiskReader {
                 let plan = plan.clone();
                 self.read_large(cx, read, plan);
             }
-            ReadPlan::Disk(plan) => {
-                let plan = plan.clone();
-                self.read_on_ring(cx, read, &plan);
+            ReadPlan::Disk(_) => {
+                let is_free = class_of(&read) == Class::Read
+                    && cx.disk.scheduler.is_free(cx.core.now(), Class::Read);
+                self.read_on_ring(cx, read, is_free);
             }
             ReadPlan::Index(plan) => {
                 let plan = plan.clone();
@@ -78,7 +80,8 @@ impl DiskReader {
         }
     }
 
-    fn read_on_ring(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: &DiskPlan) {
+    fn read_on_ring(&mut self, cx: &mut Context<'_>, read: ColdRead, has_turn: bool) {
+        let ReadPlan::Disk(plan) = &read.plan.clone() else { unreachable!("it needs the disk") };
         let Some(read) = self.find_ahead(cx, read, plan) else { return };
         let Some(hosted) = cx.logs.get(read.slot) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
@@ -90,7 +93,9 @@ impl DiskReader {
                 move || BlockingRead::File(id, open_segment(&data, &path, io, OpenMode::Read));
             return read_blocking(cx, read, job);
         };
-        let Some(read) = cx.disk.read_throttle.take(cx.core.now(), read, plan) else { return };
+        if !has_turn {
+            return cx.disk.scheduler.push(cx.core.now(), class_of(&read), Queued::Read(read));
+        }
         cx.make_room(plan.bytes);
         let may_read = self.may_read(cx, plan.bytes);
         let Some(buffer) = may_read.then(|| cx.core.pool().read_buf(plan.bytes)).flatten() else {
@@ -111,10 +116,10 @@ impl DiskReader {
         buffer: ReadBuf,
     ) {
         let begun = cx.counters.disk_begun(DiskKindOf::Read, cx.core.now());
-        let bytes = plan.bytes;
-        cx.disk.read_throttle.begun(bytes);
-        let token = cx.disk.in_flight.insert(DiskWork::Read { by, bytes, begun }).to_u64();
-        cx.core.read(file, plan.at, buffer, bytes, token);
+        let class = if let ReadOwner::Asking(read) = &by { class_of(read) } else { Class::Read };
+        let ticket = cx.disk.scheduler.begin(cx.core.now(), class, plan.bytes);
+        let token = cx.disk.in_flight.insert(DiskWork::Read { by, ticket, begun }).to_u64();
+        cx.core.read(file, plan.at, buffer, plan.bytes, token);
     }
 
     fn read_index(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: IndexPlan) {
@@ -320,13 +325,14 @@ impl DiskReader {
         }
     }
 
-    /// Starts the throttled reads whose turn has come, and drops those that nobody wants any more.
-    pub fn resume(&mut self, cx: &mut Context<'_>, is_wanted: impl Fn(&ReadFor) -> bool) {
-        while let Some(read) = cx.disk.read_throttle.next(cx.core.now(), &is_wanted) {
-            self.start_read(cx, read);
-            cx.disk.read_throttle.started();
-        }
+    /// Starts a read that has waited in the scheduler.
+    pub fn resume(&mut self, cx: &mut Context<'_>, read: ColdRead) {
+        self.read_on_ring(cx, read, true);
     }
+}
+
+fn class_of(read: &ColdRead) -> Class {
+    if matches!(read.purpose, ReadFor::Load { .. }) { Class::Load } else { Class::Read }
 }
 
 /// A handle to read that segment with, if one is open.

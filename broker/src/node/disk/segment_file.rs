@@ -4,8 +4,8 @@
 //! last block every time. Buffered writes complete in memory (`written` only promises to survive
 //! the process), but cost more per byte and stall once write-back cannot keep up. So with `--io
 //! auto` a write is buffered if it is small and the write rate is low, both for its log and for all
-//! such logs of the shard. Wider [`Limits`] apply while direct writes are slow. `perf/DECISIONS.md`
-//! has the figures.
+//! such logs of the shard. Wider [`Limits`] apply while the volume's latency estimate is high.
+//! `perf/DECISIONS.md` has the figures.
 //!
 //! The shard makes small buffered writes inline while they are fast, because on ext4 io_uring would
 //! wake a worker thread for each.
@@ -42,11 +42,8 @@ const LIMITS: Limits = Limits { write_bytes: 64 << 10, window_bytes: 3_200_000 }
 const LIMITS_OF_SLOW_DISK: Limits = Limits { write_bytes: 256 << 10, window_bytes: 6_000_000 };
 /// How long a shard's bytes are counted before the count is looked at.
 const WINDOW: Duration = Duration::from_millis(50);
-/// A direct write that takes longer marks the disk as slow.
+/// A volume with a higher latency estimate is slow: more than a seek, so no healthy disk has it.
 const SLOW_WRITE: Duration = Duration::from_millis(10);
-/// The disk counts as slow for this many times as long as that write took: such waits take 0.1 %
-/// of the time at most.
-const SLOW_PERIOD_FACTOR: u32 = 1000;
 
 /// What a log may write through the page cache before the kernel is told to begin writing back: a
 /// flush that finds more holds up the writes behind it, and a disk that fails is noticed late.
@@ -195,7 +192,7 @@ impl WritePath {
             DiskKind::Write { data, .. } => data.0.len(),
             _ => 0,
         };
-        let is_small = ops.iter().map(bytes).sum::<usize>() <= rates.limits(now).write_bytes;
+        let is_small = ops.iter().map(bytes).sum::<usize>() <= rates.limits().write_bytes;
         // A flush follows each write of a synced log: it would wait for the disk twice.
         if !is_small || rates.is_fast(log, now) || durability == Durability::Synced {
             return WritePath::Main;
@@ -231,39 +228,31 @@ impl InlineWrites {
 pub struct WriteRates {
     /// The combined rate of the low-rate logs. Fast logs write directly anyway and are not counted.
     slow_logs: RateWindow,
-    disk_is_slow_until: Option<Instant>,
+    is_disk_slow: bool,
 }
 
 impl WriteRates {
     /// Records of `bytes` were appended to the log that `log` counts for.
     pub fn appended(&mut self, log: &mut RateWindow, bytes: usize, now: Instant) {
-        let limit = self.limits(now).window_bytes;
+        let limit = self.limits().window_bytes;
         log.add(bytes, limit, now);
         if !log.fast {
             self.slow_logs.add(bytes, limit, now);
         }
     }
 
-    /// A write past the page cache took so long.
-    pub fn disk_took(&mut self, took: Duration, now: Instant) {
-        if took > SLOW_WRITE {
-            let until = now + took * SLOW_PERIOD_FACTOR;
-            self.disk_is_slow_until = self.disk_is_slow_until.max(Some(until));
-        }
+    /// Takes the volume's current latency estimate.
+    pub fn set_latency(&mut self, latency: Duration) {
+        self.is_disk_slow = latency > SLOW_WRITE;
     }
 
-    /// Whether the disk has kept a write waiting lately.
-    fn disk_is_slow(&self, now: Instant) -> bool {
-        self.disk_is_slow_until.is_some_and(|until| now < until)
-    }
-
-    fn limits(&self, now: Instant) -> Limits {
-        if self.disk_is_slow(now) { LIMITS_OF_SLOW_DISK } else { LIMITS }
+    fn limits(&self) -> Limits {
+        if self.is_disk_slow { LIMITS_OF_SLOW_DISK } else { LIMITS }
     }
 
     /// Whether the rate of this log, or of all low-rate logs, is too high for buffered writes.
     pub fn is_fast(&mut self, log: &mut RateWindow, now: Instant) -> bool {
-        let limit = self.limits(now).window_bytes;
+        let limit = self.limits().window_bytes;
         log.is_fast(limit, now) || self.slow_logs.is_fast(limit, now)
     }
 }
@@ -368,14 +357,14 @@ mod tests {
     fn a_slow_disk_leaves_more_to_the_page_cache() {
         let base = Instant::now();
         let (mut rates, mut log) = (WriteRates::default(), RateWindow::default());
-        rates.disk_took(SLOW_WRITE, base);
+        rates.set_latency(SLOW_WRITE);
         rates.appended(&mut log, 5_000_000, base);
         assert!(rates.is_fast(&mut log, base), "a write of a quick disk");
-        rates.disk_took(Duration::from_millis(100), base);
-        rates.disk_took(Duration::from_millis(20), base);
+        rates.set_latency(2 * SLOW_WRITE);
         assert!(!rates.is_fast(&mut log, at(base, 60)), "as much is slow for a slow disk");
         rates.appended(&mut log, 5_000_000, at(base, 99_999));
         assert!(!rates.is_fast(&mut log, at(base, 99_999)));
+        rates.set_latency(Duration::ZERO);
         rates.appended(&mut log, 5_000_000, at(base, 100_100));
         assert!(rates.is_fast(&mut log, at(base, 100_100)), "no longer");
     }

@@ -1,15 +1,16 @@
 //! What the reads and the writes of a shard know of each other.
 
 use ringlog_machines::slab::{Key, Slab};
-use ringlog_storage::FileId;
+use ringlog_storage::{DiskOp, FileId};
 
 use crate::metrics::DiskBegun;
-use crate::node::disk::flush_gate::OpClass;
 use crate::node::disk::handles::Handles;
-use crate::node::disk::read::ReadOwner;
+use crate::node::disk::read::{ColdRead, ReadOwner};
 use crate::node::disk::read_ahead::ReadAhead;
-use crate::node::disk::read_throttle::ReadThrottle;
+use crate::node::disk::scheduler::{Class, Scheduler, Ticket};
 use crate::node::disk::segment_file::WriteRates;
+use crate::node::memory::LogWrite;
+use crate::node::message::Completion;
 
 /// An operation of a log, in flight.
 #[derive(Clone, Copy, Debug)]
@@ -19,9 +20,22 @@ pub struct LogOp {
     pub id: u64,
     pub file: FileId,
     pub begun: DiskBegun,
-    /// It counts towards the write throttle.
-    pub is_throttled: bool,
-    pub class: OpClass,
+    /// Present for a direct write.
+    pub ticket: Option<Ticket>,
+    /// The class in which the volume counts it, if it does.
+    pub class: Option<Class>,
+}
+
+/// A request that waits in the scheduler.
+pub enum Queued {
+    /// Whatever the log in this slot has to write when its turn comes.
+    Commit(Key),
+    /// An operation of the log in this slot.
+    Flush(Key, DiskOp<LogWrite>),
+    /// A read whose next step is a range of a segment.
+    Read(ColdRead),
+    /// A job that moves about so many bytes.
+    Background(u64, Box<dyn FnOnce() -> Completion + Send>),
 }
 
 /// What a disk operation in flight belongs to.
@@ -30,7 +44,7 @@ pub enum DiskWork {
     /// An operation of a log.
     Log(LogOp),
     /// Records are read.
-    Read { by: ReadOwner, bytes: usize, begun: DiskBegun },
+    Read { by: ReadOwner, ticket: Ticket, begun: DiskBegun },
     /// The kernel begins to write back what it has cached of that segment.
     WriteBack { slot: Key, file: FileId },
 }
@@ -42,7 +56,7 @@ pub struct DiskState {
     pub in_flight: Slab<DiskWork>,
     pub handles: Handles,
     pub rates: WriteRates,
-    pub read_throttle: ReadThrottle,
+    pub scheduler: Scheduler<Queued>,
     pub read_ahead: ReadAhead,
     /// A read was refused for lack of memory since the last tick.
     pub has_refused_reads: bool,

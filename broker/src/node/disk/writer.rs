@@ -10,18 +10,17 @@ use std::sync::Arc;
 
 use ringlog_machines::slab::Key;
 use ringlog_shard::fs::{self, DataDir};
-use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, FileId};
+use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, Durability, FileId};
 
 use super::state::LogOp;
 use crate::config::Io;
 use crate::metrics::DiskKindOf;
 use crate::node::context::Context;
 use crate::node::disk::blocking::{disk_error, ignore_no_space, mark_deleted};
-use crate::node::disk::flush_gate::{OpClass, skip_preallocation};
 use crate::node::disk::handles::FileJob;
+use crate::node::disk::scheduler::Class;
 use crate::node::disk::segment_file::{InlineWrites, Lease, SegmentFile, WritePath};
-use crate::node::disk::state::DiskWork;
-use crate::node::disk::write_throttle::WriteThrottle;
+use crate::node::disk::state::{DiskWork, Queued};
 use crate::node::event::Event;
 use crate::node::memory::LogWrite;
 use crate::node::message::Completion;
@@ -33,13 +32,9 @@ const EVICTIONS_PER_TURN: usize = 64;
 /// The write path of one shard.
 #[derive(Default)]
 pub struct DiskWriter {
-    /// Which log writes next.
-    pub throttle: WriteThrottle,
     inline: InlineWrites,
     /// A buffer for one log's operations; only its capacity is kept.
     ops: Vec<DiskOp<LogWrite>>,
-    /// Flushes that wait for direct writes to end.
-    flushes: Vec<(Key, DiskOp<LogWrite>)>,
     /// Requests to open a segment that wait for a descriptor, oldest first.
     opens: VecDeque<(Key, DiskOp<LogWrite>)>,
     /// Logs that are asked for their handle next.
@@ -49,6 +44,27 @@ pub struct DiskWriter {
 }
 
 impl DiskWriter {
+    /// Submits what the log asks of the disk, now or when the scheduler gives it its turn.
+    pub fn commit(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get_mut(slot).filter(|it| !it.waits_to_write) else { return };
+        let (log, now, io) = (&hosted.partition.log, cx.core.now(), cx.shared.config.io);
+        let is_awaited = log.config().durability != Durability::Memory || cx.world.stopping;
+        let is_free = cx.disk.scheduler.is_free(now, Class::Commit);
+        if log.ops_in_flight() > 0 || (is_awaited && is_free) {
+            return self.submit(cx, slot);
+        }
+        let is_fast = cx.disk.rates.is_fast(&mut hosted.write_rate, now);
+        let class = if !is_awaited && !is_fast {
+            Class::Deferred
+        } else if !is_free && (io == Io::Direct || (io == Io::Auto && is_fast)) {
+            Class::Commit
+        } else {
+            return self.submit(cx, slot);
+        };
+        hosted.waits_to_write = true;
+        cx.disk.scheduler.push(now, class, Queued::Commit(slot));
+    }
+
     /// Submits what the log asks of the disk.
     pub fn submit(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
@@ -60,6 +76,7 @@ impl DiskWriter {
         let durability = log.config().durability;
         let way = match cx.shared.config.io {
             Io::Auto => {
+                cx.disk.rates.set_latency(cx.shared.volume_load.latency(cx.core.now()));
                 let paces = (&mut cx.disk.rates, &mut hosted.write_rate);
                 WritePath::of(&ops, in_flight, durability, paces, cx.core.now())
             }
@@ -71,13 +88,13 @@ impl DiskWriter {
                 self.opens.push_back((slot, op));
                 continue;
             }
-            match OpClass::of(&op.kind, cx.shared.config.io, durability) {
-                OpClass::Flush => {
-                    cx.shared.flush_gate.enter(OpClass::Flush);
-                    self.flushes.push((slot, op));
+            match class_of(&op.kind, cx.shared.config.io, durability) {
+                Some(Class::Flush) => {
+                    cx.shared.volume_load.enter(Class::Flush);
+                    cx.disk.scheduler.push(cx.core.now(), Class::Flush, Queued::Flush(slot, op));
                 }
-                class @ OpClass::DirectWrite
-                    if way == WritePath::Main && cx.shared.flush_gate.is_flushing() =>
+                class @ Some(Class::Commit)
+                    if way == WritePath::Main && cx.shared.volume_load.is_flushing() =>
                 {
                     self.submit_op(cx, slot, op, WritePath::Cached, class, false);
                 }
@@ -94,7 +111,7 @@ impl DiskWriter {
         slot: Key,
         mut op: DiskOp<LogWrite>,
         way: WritePath,
-        class: OpClass,
+        class: Option<Class>,
         was_idle: bool,
     ) {
         let file = cx.logs.get(slot).and_then(|hosted| hosted.file(op.file));
@@ -102,24 +119,17 @@ impl DiskWriter {
         if let Some(result) = self.write_now(cx, slot, &op, way) {
             return self.log_done(cx, slot, op.id, result);
         }
-        if cx.shared.flush_gate.is_flushing() && !skip_preallocation(&mut op.kind) {
+        if cx.shared.volume_load.is_flushing() && !skip_preallocation(&mut op.kind) {
             return self.log_done(cx, slot, op.id, Ok(0));
         }
-        let class = if class == OpClass::DirectWrite && way != WritePath::Main {
-            OpClass::Exempt
-        } else {
-            class
-        };
-        if class == OpClass::DirectWrite {
-            cx.shared.flush_gate.enter(class);
+        let class = class.filter(|_| way == WritePath::Main);
+        if class == Some(Class::Commit) {
+            cx.shared.volume_load.enter(Class::Commit);
         }
         let begun = cx.counters.disk_begun(kind_of(&op.kind, way), cx.core.now());
-        let is_throttled = was_idle && begun.kind == DiskKindOf::Write;
-        if is_throttled {
-            self.throttle.begun();
-        }
-        let work =
-            DiskWork::Log(LogOp { slot, id: op.id, file: op.file, begun, is_throttled, class });
+        let ticket = (begun.kind == DiskKindOf::Write)
+            .then(|| cx.disk.scheduler.begin(begun.at, Class::Commit, usize::from(was_idle)));
+        let work = DiskWork::Log(LogOp { slot, id: op.id, file: op.file, begun, ticket, class });
         let token = cx.disk.in_flight.insert(work).to_u64();
         self.start_op(cx, slot, op, way, token);
     }
@@ -209,8 +219,8 @@ impl DiskWriter {
 
     /// After a write was begun: readers hold back, and the kernel writes back when it is time.
     fn written(&mut self, cx: &mut Context<'_>, slot: Key, id: FileId, at: u64, way: WritePath) {
-        cx.disk.read_throttle.written(cx.core.now());
-        let (logs, is_flushing) = (cx.logs.len(), cx.shared.flush_gate.is_flushing());
+        cx.disk.scheduler.note_write(cx.core.now());
+        let (logs, is_flushing) = (cx.logs.len(), cx.shared.volume_load.is_flushing());
         let Some(file) = cx.logs.get_mut(slot).and_then(|hosted| hosted.file_mut(id)) else {
             return;
         };
@@ -225,16 +235,12 @@ impl DiskWriter {
 
     /// An operation on the ring has ended.
     pub fn ring_done(&mut self, cx: &mut Context<'_>, op: LogOp, result: io::Result<u32>) {
-        let LogOp { slot, id, begun, is_throttled, class, .. } = op;
+        let LogOp { slot, id, begun, ticket, class, .. } = op;
         let (now, bytes) = (cx.core.now(), result.as_ref().ok().copied());
-        cx.shared.flush_gate.leave(class);
+        cx.shared.volume_load.leave(class);
         cx.counters.disk_ended(begun, now, bytes.map(u64::from));
-        if is_throttled {
-            self.throttle.ended();
-        }
-        if begun.kind == DiskKindOf::Write {
-            cx.disk.rates.disk_took(now - begun.at, now);
-            cx.disk.read_throttle.write_ended(now - begun.at, bytes.unwrap_or(0) as usize);
+        if let Some(ticket) = ticket {
+            cx.disk.scheduler.end(now, &cx.shared.volume_load, ticket, bytes.map_or(0, u64::from));
         }
         // Only a write can find the disk full; preallocation is best effort.
         let is_preallocation = begun.kind == DiskKindOf::Other;
@@ -266,8 +272,7 @@ impl DiskWriter {
             && let Some(DiskWork::Log(LogOp { class, .. })) =
                 cx.disk.in_flight.get_mut(Key::from_u64(token))
         {
-            let class = std::mem::replace(class, OpClass::Exempt);
-            cx.shared.flush_gate.leave(class);
+            cx.shared.volume_load.leave(class.take());
             cx.emit(Event::OutOfDescriptors);
             return self.retries.push((token, job));
         }
@@ -275,7 +280,7 @@ impl DiskWriter {
         let Some(DiskWork::Log(LogOp { slot, id, file: segment, begun, class, .. })) = work else {
             return tracing::error!(token, "a blocking operation ended that nobody began");
         };
-        cx.shared.flush_gate.leave(class);
+        cx.shared.volume_load.leave(class);
         cx.counters.disk_ended(begun, cx.core.now(), result.as_ref().ok().map(|_| 0));
         if let (Ok(Some(file)), Some(hosted)) = (&result, cx.logs.get_mut(slot)) {
             hosted.files.push((segment, file.clone()));
@@ -321,7 +326,7 @@ impl DiskWriter {
         while !self.opens.is_empty() {
             if cx.disk.handles.has_room() {
                 let (slot, op) = self.opens.pop_front().expect("one waits");
-                self.submit_op(cx, slot, op, WritePath::Main, OpClass::Exempt, false);
+                self.submit_op(cx, slot, op, WritePath::Main, None, false);
             } else if evictions.next().is_some() {
                 self.evict_write_handle(cx);
             } else {
@@ -353,22 +358,44 @@ impl DiskWriter {
         !self.opens.is_empty()
     }
 
-    /// Starts the flushes that wait.
-    pub fn start_flushes(&mut self, cx: &mut Context<'_>) {
-        for (slot, op) in std::mem::take(&mut self.flushes) {
-            self.submit_op(cx, slot, op, WritePath::Main, OpClass::Flush, false);
-        }
+    /// Starts a flush that has waited in the scheduler.
+    pub fn start_flush(&mut self, cx: &mut Context<'_>, slot: Key, op: DiskOp<LogWrite>) {
+        self.submit_op(cx, slot, op, WritePath::Main, Some(Class::Flush), false);
     }
 
-    /// Once a tick: starts flushes whatever is in flight, and repeats what found no descriptor.
+    /// Once a tick: repeats what found no descriptor.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        self.start_flushes(cx);
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
         cx.disk.handles.expire_readers(cx.core.now(), !self.retries.is_empty());
         for (token, job) in self.retries.drain(..) {
             spawn_job(cx, token, job);
         }
     }
+}
+
+/// The class in which the volume counts an operation, to keep flushes and direct writes apart.
+/// That needs the page cache as a detour, and is of no use to producers that wait for flushes.
+fn class_of(kind: &DiskKind<LogWrite>, io: Io, durability: Durability) -> Option<Class> {
+    match kind {
+        _ if io != Io::Auto || durability == Durability::Synced => None,
+        DiskKind::Write { .. } => Some(Class::Commit),
+        DiskKind::Sync { .. }
+        | DiskKind::Truncate { .. }
+        | DiskKind::Replace { .. }
+        | DiskKind::Retire { .. } => Some(Class::Flush),
+        DiskKind::Create { .. }
+        | DiskKind::Allocate { .. }
+        | DiskKind::Close
+        | DiskKind::Remove { .. } => None,
+    }
+}
+
+/// Removes the preallocation from an operation; returns whether any work remains.
+fn skip_preallocation(kind: &mut DiskKind<LogWrite>) -> bool {
+    if let DiskKind::Create { size, .. } = kind {
+        *size = 0;
+    }
+    !matches!(kind, DiskKind::Allocate { .. })
 }
 
 fn kind_of(kind: &DiskKind<LogWrite>, way: WritePath) -> DiskKindOf {

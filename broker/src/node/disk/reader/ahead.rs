@@ -10,6 +10,7 @@ use super::{DiskReader, read_handle};
 use crate::node::context::Context;
 use crate::node::disk::read::{ColdRead, ReadFor, ReadOwner, within_a_read};
 use crate::node::disk::read_ahead::{AHEAD_SHARE, Prefetch, State};
+use crate::node::disk::scheduler::Class;
 
 impl DiskReader {
     /// Answers a read with what was read ahead, now or when it comes; returns it if there is
@@ -46,7 +47,7 @@ impl DiskReader {
         // The first read of another segment opens it.
         let Ok(ReadPlan::Disk(plan)) = plan else { return };
         let Some(file) = read_handle(cx, read.slot, plan.file) else { return };
-        let is_idle = cx.disk.read_throttle.is_idle(cx.core.now(), plan.bytes);
+        let is_idle = cx.disk.scheduler.is_free(cx.core.now(), Class::Read);
         if !is_idle || cx.disk.read_ahead.find(read.slot, &plan).is_some() {
             return;
         }

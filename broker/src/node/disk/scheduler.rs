@@ -1,0 +1,253 @@
+//! The disk scheduler. [`VolumeLoad`], which all shards share, knows how slow the disk is; each
+//! shard's [`Scheduler`] decides which request goes next. Both are pure: time is an argument.
+//!
+//! Requests wait in order within their [`Class`]. As in Seastar's fair queue, a class is charged
+//! its bytes divided by its share, and of those that may start, the one with the least charge goes
+//! first. Order alone does not protect a commit that arrives behind a large read. So a class that
+//! has had more than its share pauses after each request that ran beside a more urgent one.
+//!
+//! Invariant: no request waits for ever. It is released by a completion on its own shard, or at
+//! [`Scheduler::deadline`].
+
+use std::collections::VecDeque;
+use std::sync::OnceLock;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::time::{Duration, Instant};
+
+/// Writes that idle logs may have in flight: half of a SATA queue, which leaves room for busy logs
+/// and reads. The other logs gather requests meanwhile, so that their writes get fewer and larger.
+const COMMITS_MAX: usize = 16;
+/// While a shard writes, no read starts once this many bytes are being read. A commit then waits
+/// for about one fetch of Kafka's default size, and small reads still overlap.
+const READING_BYTES_MAX: usize = 512 << 10;
+/// A shard counts as writing for this long after a write: more than a steady producer's linger.
+const WRITING_SPAN: Duration = Duration::from_millis(100);
+/// A pause is this many times the delay that a request may have caused: five of six urgent requests
+/// then find the disk free.
+const PAUSE_FACTOR: u32 = 5;
+/// The longest pause, so that one stall is not multiplied: a tenth of Kafka's default fetch wait.
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// A request that has waited this long stops yielding to other classes; clients time out at 30 s.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a deferred commit gathers records, and how often a flush looks for the end of other
+/// shards' writes. A shorter time costs more wake-ups, a longer one more unwritten records.
+const DEFERRAL: Duration = Duration::from_millis(1);
+/// The most bytes per share that a class can save up while it is idle: a few of the largest
+/// requests, so that shares hold over bursts but old history does not count.
+const CREDIT_BYTES_MAX: u64 = 2 << 20;
+/// The latency estimate falls by one part in this many of the time that passes. Whoever avoids the
+/// disk until it has fallen spends about 0.1 % of the time in stalls.
+const LATENCY_DECAY: u32 = 1000;
+
+/// What a request is for, the most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    /// A direct write of a log.
+    Commit,
+    /// A write that no producer waits for (`durability=memory`); it is charged as a commit.
+    Deferred,
+    /// A flush or truncation that no producer waits for. It may stall the whole disk, so it starts
+    /// when direct writes have moved to the page cache; see [`VolumeLoad::is_flushing`].
+    Flush,
+    /// A read that loads a coordinator.
+    Load,
+    /// A read for a consumer, or ahead of one.
+    Read,
+    /// A step of compaction, or the removal of a file.
+    Background,
+}
+
+const CLASSES: [Class; 6] =
+    [Class::Commit, Class::Deferred, Class::Flush, Class::Load, Class::Read, Class::Background];
+
+impl Class {
+    /// The class's weight, in bytes relative to the others.
+    fn share(self) -> u64 {
+        match self {
+            // Whole groups wait for it.
+            Class::Load => 32,
+            // Twice what is written, so that consumers catch up on any disk.
+            Class::Read => 8,
+            Class::Commit | Class::Deferred | Class::Flush => 4,
+            Class::Background => 1,
+        }
+    }
+}
+
+/// What the shards know together of the volume with the data directory.
+#[derive(Debug, Default)]
+pub struct VolumeLoad {
+    epoch: OnceLock<Instant>,
+    /// When the latency estimate will have fallen to zero, in microseconds since `epoch`.
+    calm_at: AtomicU64,
+    /// Operations by class, between [`VolumeLoad::enter`] and [`VolumeLoad::leave`].
+    pending: [AtomicUsize; CLASSES.len()],
+}
+
+impl VolumeLoad {
+    /// How long a direct write may take: the slowest one so far, less its decay since.
+    pub fn latency(&self, now: Instant) -> Duration {
+        let left = self.calm_at.load(Relaxed).saturating_sub(self.micros(now, Duration::ZERO));
+        Duration::from_micros(left) / LATENCY_DECAY
+    }
+
+    fn observe(&self, now: Instant, took: Duration) {
+        // Most writes change nothing, and then leave the cache line shared.
+        if took > self.latency(now) {
+            self.calm_at.fetch_max(self.micros(now, took * LATENCY_DECAY), Relaxed);
+        }
+    }
+
+    fn micros(&self, now: Instant, later: Duration) -> u64 {
+        (now.saturating_duration_since(*self.epoch.get_or_init(|| now)) + later).as_micros() as u64
+    }
+
+    /// Counts a flush from when it is queued, or a commit that flushes are to wait for.
+    pub fn enter(&self, class: Class) {
+        self.pending[class as usize].fetch_add(1, Relaxed);
+    }
+
+    /// An operation has ended, which was counted in this class if it has one.
+    pub fn leave(&self, class: Option<Class>) {
+        if let Some(class) = class {
+            self.pending[class as usize].fetch_sub(1, Relaxed);
+        }
+    }
+
+    /// Whether a flush is waiting or in flight. Meanwhile all shards write through the page cache,
+    /// preallocate nothing and start no write-back.
+    pub fn is_flushing(&self) -> bool {
+        self.pending[Class::Flush as usize].load(Relaxed) > 0
+    }
+}
+
+/// A request in flight, from [`Scheduler::begin`] to [`Scheduler::end`].
+#[derive(Clone, Copy, Debug)]
+pub struct Ticket {
+    class: Class,
+    units: usize,
+    begun_at: Instant,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Account {
+    /// Bytes moved, divided by the share.
+    charge: u64,
+    /// The sum of the units of its tickets.
+    in_flight: usize,
+    ended_at: Option<Instant>,
+    paused_until: Option<Instant>,
+}
+
+/// The disk queue of one shard. It is bounded by its logs and the requests of its clients.
+pub struct Scheduler<T> {
+    /// By class: requests with their arrival times, oldest first.
+    waiting: [VecDeque<(Instant, T)>; CLASSES.len()],
+    accounts: [Account; CLASSES.len()],
+    written_at: Option<Instant>,
+}
+
+impl<T> Default for Scheduler<T> {
+    fn default() -> Self {
+        Scheduler { waiting: Default::default(), accounts: Default::default(), written_at: None }
+    }
+}
+
+impl<T> Scheduler<T> {
+    /// Whether a commit or a consumer's read may start without being queued.
+    pub fn is_free(&self, now: Instant, class: Class) -> bool {
+        let is_empty = |class: Class| self.waiting[class as usize].is_empty();
+        let is_first = is_empty(class) && (class != Class::Read || is_empty(Class::Load));
+        is_first && self.ready_at(now, class, now).is_some_and(|at| at <= now)
+    }
+
+    /// Queues a request.
+    pub fn push(&mut self, now: Instant, class: Class, request: T) {
+        self.waiting[class as usize].push_back((now, request));
+    }
+
+    /// Takes the request that is to start now, if there is one.
+    pub fn pop(&mut self, now: Instant, volume: &VolumeLoad) -> Option<T> {
+        let is_ready =
+            |class: &Class| self.next_at(now, volume, *class).is_some_and(|at| at <= now);
+        let ready = CLASSES.into_iter().filter(is_ready);
+        let class = ready.min_by_key(|class| self.accounts[*class as usize].charge)?;
+        self.waiting[class as usize].pop_front().map(|(_, request)| request)
+    }
+
+    /// When to call [`Scheduler::pop`] again even if nothing completes.
+    pub fn deadline(&self, now: Instant, volume: &VolumeLoad) -> Option<Instant> {
+        CLASSES.into_iter().filter_map(|class| self.next_at(now, volume, class)).min()
+    }
+
+    fn next_at(&self, now: Instant, volume: &VolumeLoad, class: Class) -> Option<Instant> {
+        let (since, _) = self.waiting[class as usize].front()?;
+        if class == Class::Flush && volume.pending[Class::Commit as usize].load(Relaxed) > 0 {
+            return Some((now + DEFERRAL).min(*since + WAIT_MAX));
+        }
+        self.ready_at(now, class, *since)
+    }
+
+    /// When a request that arrived at `since` may start; `None` if only after a completion.
+    fn ready_at(&self, now: Instant, class: Class, since: Instant) -> Option<Instant> {
+        let in_flight = |class: Class| self.accounts[class as usize].in_flight;
+        let has_room = match class {
+            Class::Commit => in_flight(class) < COMMITS_MAX,
+            Class::Deferred => return Some(since + DEFERRAL),
+            Class::Flush => true,
+            Class::Load | Class::Read => {
+                in_flight(Class::Load) + in_flight(Class::Read) < READING_BYTES_MAX
+                    || self.written_at.is_none_or(|at| now >= at + WRITING_SPAN)
+            }
+            // Its thread may be short of CPU, so it takes no room that others could wait for.
+            Class::Background => in_flight(class) == 0,
+        };
+        let paused_until = self.accounts[class as usize].paused_until;
+        has_room.then(|| paused_until.map_or(now, |until| until.min(since + WAIT_MAX)))
+    }
+
+    /// Notes that the shard writes records, directly or through the page cache.
+    pub fn note_write(&mut self, now: Instant) {
+        self.written_at = Some(now);
+    }
+
+    /// A request starts. It takes `units` of its class's room: a read its bytes, a write of a log
+    /// that is writing already none, anything else one.
+    pub fn begin(&mut self, now: Instant, class: Class, units: usize) -> Ticket {
+        self.accounts[class as usize].in_flight += units;
+        Ticket { class, units, begun_at: now }
+    }
+
+    /// A request has ended after it has moved `bytes`.
+    pub fn end(&mut self, now: Instant, volume: &VolumeLoad, ticket: Ticket, bytes: u64) {
+        let (class, took) = (ticket.class, now - ticket.begun_at);
+        let mut own = self.accounts[class as usize];
+        own.in_flight -= ticket.units;
+        own.ended_at = Some(now);
+        own.charge += (bytes / class.share()).min(CREDIT_BYTES_MAX);
+        let yields_to = |other: Class| {
+            let other = &self.accounts[other as usize];
+            let has_overlapped = other.in_flight > 0 || other.ended_at > Some(ticket.begun_at);
+            has_overlapped && other.charge < own.charge
+        };
+        let delay = match class {
+            Class::Background if yields_to(Class::Load) || yields_to(Class::Read) => took,
+            Class::Read | Class::Background if yields_to(Class::Commit) => {
+                took.min(volume.latency(now))
+            }
+            _ => Duration::ZERO,
+        };
+        own.paused_until = own.paused_until.max(Some(now + (delay * PAUSE_FACTOR).min(PAUSE_MAX)));
+        self.accounts[class as usize] = own;
+        for other in &mut self.accounts {
+            other.charge = other.charge.max(own.charge.saturating_sub(CREDIT_BYTES_MAX));
+        }
+        if class == Class::Commit {
+            volume.observe(now, took);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,170 @@
+//! The scheduler's rules, on a clock that the tests move.
+#![allow(clippy::disallowed_methods, reason = "any moment will do")]
+
+use super::Class::{Background, Commit, Deferred, Flush, Load, Read};
+use super::*;
+
+const MIB: usize = 1 << 20;
+const MS: Duration = Duration::from_millis(1);
+
+/// A scheduler whose requests are their classes.
+struct Bench {
+    queue: Scheduler<Class>,
+    volume: VolumeLoad,
+    now: Instant,
+}
+
+impl Bench {
+    fn new() -> Bench {
+        Bench { queue: Scheduler::default(), volume: VolumeLoad::default(), now: Instant::now() }
+    }
+
+    fn push(&mut self, class: Class) {
+        self.queue.push(self.now, class, class);
+    }
+
+    fn pop(&mut self) -> Option<Class> {
+        self.queue.pop(self.now, &self.volume)
+    }
+
+    fn begin(&mut self, class: Class) -> Ticket {
+        self.queue.begin(self.now, class, if matches!(class, Load | Read) { MIB } else { 1 })
+    }
+
+    fn end(&mut self, ticket: Ticket, bytes: usize) {
+        self.queue.end(self.now, &self.volume, ticket, bytes as u64);
+    }
+
+    /// Moves 1 MiB for `class` while `other` moves `bytes`; both take as long.
+    fn run_beside(&mut self, class: Class, other: Class, bytes: usize, took: Duration) {
+        let (ours, theirs) = (self.begin(class), self.begin(other));
+        self.now += took;
+        self.end(theirs, bytes);
+        self.end(ours, MIB);
+    }
+
+    /// How long a new request of the class waits if nothing else happens.
+    fn wait_of(&mut self, class: Class) -> Duration {
+        let since = self.now;
+        self.push(class);
+        while self.pop().is_none() {
+            let deadline = self.queue.deadline(self.now, &self.volume).expect("a timer is set");
+            assert!(deadline > self.now, "the shard would spin");
+            self.now = deadline;
+        }
+        self.now - since
+    }
+}
+
+#[test]
+fn commits_beyond_the_limit_wait_and_are_not_overtaken() {
+    let mut bench = Bench::new();
+    let tickets: Vec<_> = (0..COMMITS_MAX).map(|_| bench.begin(Commit)).collect();
+    bench.push(Commit);
+    assert_eq!(bench.wait_of(Deferred), DEFERRAL, "it needs no room");
+    assert_eq!(bench.pop(), None);
+    bench.end(tickets[0], 1);
+    assert!(!bench.queue.is_free(bench.now, Commit));
+    assert_eq!(bench.pop(), Some(Commit));
+    assert!(bench.queue.is_free(bench.now, Commit));
+}
+
+#[test]
+fn a_flush_waits_for_the_commits_of_all_shards_but_not_for_ever() {
+    let mut bench = Bench::new();
+    bench.volume.enter(Commit);
+    assert_eq!(bench.wait_of(Flush), WAIT_MAX);
+    bench.volume.leave(Some(Commit));
+    assert_eq!(bench.wait_of(Flush), Duration::ZERO);
+}
+
+#[test]
+fn reads_are_bounded_only_beside_writes() {
+    let mut bench = Bench::new();
+    bench.begin(Read);
+    assert!(bench.queue.is_free(bench.now, Read));
+    bench.queue.note_write(bench.now);
+    assert!(!bench.queue.is_free(bench.now, Read));
+    assert!(bench.queue.is_free(bench.now + WRITING_SPAN, Read));
+}
+
+#[test]
+fn a_class_pauses_only_beyond_its_share_and_for_more_urgent_ones() {
+    let pause = |class, other, bytes, took| {
+        let mut bench = Bench::new();
+        bench.run_beside(class, other, bytes, took);
+        bench.wait_of(class)
+    };
+    assert_eq!(pause(Read, Commit, MIB / 4, MS), MS * PAUSE_FACTOR);
+    assert_eq!(pause(Read, Commit, MIB / 2, MS), Duration::ZERO, "twice what is written");
+    assert_eq!(pause(Read, Commit, 1, 900 * MS), PAUSE_MAX, "a stall");
+    assert_eq!(pause(Background, Commit, 4 * MIB, MS), Duration::ZERO, "a quarter of it");
+    assert_eq!(pause(Background, Commit, MIB, MS), MS * PAUSE_FACTOR);
+    assert_eq!(pause(Background, Read, MIB, MS), MS * PAUSE_FACTOR);
+    assert_eq!(pause(Read, Background, 1, MS), Duration::ZERO);
+    assert_eq!(pause(Load, Commit, 1, MS), Duration::ZERO);
+    assert_eq!(pause(Commit, Read, 1, MS), Duration::ZERO);
+}
+
+#[test]
+fn reads_hardly_pause_on_a_disk_where_they_delay_no_commit() {
+    let mut bench = Bench::new();
+    let read = bench.begin(Read);
+    bench.now += 10 * MS;
+    let commit = bench.begin(Commit);
+    bench.now += MS / 50;
+    bench.end(commit, 1);
+    bench.end(read, MIB);
+    assert_eq!(bench.wait_of(Read), MS / 50 * PAUSE_FACTOR);
+}
+
+#[test]
+fn a_request_that_has_waited_long_skips_the_pause() {
+    let mut bench = Bench::new();
+    bench.push(Read);
+    bench.run_beside(Read, Commit, 1, WAIT_MAX - MS);
+    assert_eq!(bench.pop(), None);
+    bench.now += MS;
+    assert_eq!(bench.pop(), Some(Read));
+}
+
+#[test]
+fn busy_classes_are_served_by_their_shares_however_long_one_was_alone() {
+    let mut bench = Bench::new();
+    let mut serve = |classes: &[Class], count| {
+        let mut served = [0; CLASSES.len()];
+        classes.iter().for_each(|class| bench.push(*class));
+        for _ in 0..count {
+            let class = bench.pop().expect("the disk is idle");
+            let ticket = bench.begin(class);
+            bench.end(ticket, MIB);
+            bench.push(class);
+            served[class as usize] += 1;
+        }
+        [Load, Read, Background].map(|class| served[class as usize])
+    };
+    serve(&[Read], 10_000);
+    let [_, reads, _] = serve(&[Load, Background], 100);
+    assert!(reads > 0, "the credit of the others is bounded");
+    assert_eq!(serve(&[], 410), [320, 80, 10]);
+}
+
+#[test]
+fn a_background_job_that_hangs_holds_up_only_the_next_one() {
+    let mut bench = Bench::new();
+    bench.queue.note_write(bench.now);
+    bench.begin(Background);
+    bench.push(Background);
+    bench.push(Read);
+    assert_eq!([bench.pop(), bench.pop()], [Some(Read), None]);
+}
+
+#[test]
+fn the_latency_estimate_rises_at_once_and_falls_slowly() {
+    let Bench { volume, now, .. } = Bench::new();
+    volume.observe(now, 100 * MS);
+    volume.observe(now, MS);
+    assert_eq!(volume.latency(now), 100 * MS);
+    assert_eq!(volume.latency(now + Duration::from_secs(60)), 40 * MS);
+    assert_eq!(volume.latency(now + Duration::from_secs(200)), Duration::ZERO);
+}
