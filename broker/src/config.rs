@@ -389,8 +389,8 @@ impl Config {
         for key in &defaults.unused {
             tracing::warn!(key, "a setting of Kafka's that means nothing here is passed over");
         }
-        for (key, value) in &defaults.set {
-            if let Some(reason) = no_effect::of_broker(key, value) {
+        for key in defaults.set.keys() {
+            if let Some(reason) = no_effect::of_broker(key) {
                 tracing::warn!(key, "{reason}");
             }
         }

@@ -221,6 +221,7 @@ fn open_root(data: &DataDir, node_id: i32) -> Result<Root, String> {
         marker: read(clean_shutdown::CLEAN_SHUTDOWN)?,
         recovery_points: read(offsets::RECOVERY_POINT)?,
         log_starts: read(offsets::LOG_START)?,
+        cleaner_offsets: read(offsets::CLEANER_OFFSET)?,
         high_watermarks: read(offsets::HIGH_WATERMARK)?,
         quorum_state: read(&quorum_state)?,
     };
@@ -430,6 +431,7 @@ fn write_recovery_points(
             flushed: log.recovery_point(),
             log_start: log.log_start_offset(),
             first_segment: log.first_segment_offset(),
+            cleaner_offset: log.cleaner_offset(),
         };
         Some((opened.of, end))
     };
@@ -478,6 +480,7 @@ fn open_log(
         clean: root.clean.is_some(),
         recovery_point: root.recovery_points.offsets.get(&key).copied().unwrap_or(0),
         high_watermark: root.high_watermarks.offsets.get(&key).copied().unwrap_or(0),
+        cleaner_offset: root.cleaner_offsets.offsets.get(&key).copied().unwrap_or(0),
         log_start: root.log_starts.offsets.get(&key).copied().unwrap_or(0),
     };
     let log_config = config.log_config(around, &live.topic);

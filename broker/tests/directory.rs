@@ -215,6 +215,7 @@ fn a_clean_stop_leaves_what_kafka_understands() {
         ".kafka_cleanshutdown",
         ".lock",
         "bootstrap.checkpoint",
+        "cleaner-offset-checkpoint",
         "log-start-offset-checkpoint",
         "meta.properties",
         "recovery-point-offset-checkpoint",

@@ -34,6 +34,30 @@ pub struct Retention {
     pub file_delete_delay_ms: i64,
 }
 
+/// When and how far a log is cleaned when its [`CleanupPolicy`] compacts.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Compaction {
+    /// `min.cleanable.dirty.ratio`: a round is due when more than this share of the bytes is dirty.
+    pub dirty_ratio_min: f64,
+    /// `min.compaction.lag.ms`: segments with younger records are left alone.
+    pub lag_ms_min: i64,
+    /// `max.compaction.lag.ms`: older records roll their segment and make a round due (KIP-354).
+    pub lag_ms_max: i64,
+    /// `delete.retention.ms`: how long a tombstone stays after the first round that saw it.
+    pub delete_retention_ms: i64,
+}
+
+impl Default for Compaction {
+    fn default() -> Compaction {
+        Compaction {
+            dirty_ratio_min: 0.5,
+            lag_ms_min: 0,
+            lag_ms_max: i64::MAX,
+            delete_retention_ms: 24 * 3600 * 1000,
+        }
+    }
+}
+
 /// Flushes beyond those that the [`Durability`] needs. `None` is never.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FlushPolicy {
@@ -79,6 +103,8 @@ pub struct LogConfig {
     pub cleanup: CleanupPolicy,
     /// The limits of age and size.
     pub retention: Retention,
+    /// The settings of compaction.
+    pub compaction: Compaction,
     /// `flush.messages` and `flush.ms`.
     pub flush: FlushPolicy,
     /// A bug planted on purpose; the simulator must find it.
@@ -112,6 +138,7 @@ impl Default for LogConfig {
             producers_max: 100_000,
             cleanup: CleanupPolicy { delete: true, compact: false },
             retention: Retention::default(),
+            compaction: Compaction::default(),
             flush: FlushPolicy::default(),
             #[cfg(test)]
             planted: None,
@@ -133,6 +160,7 @@ impl LogConfig {
             segment_jitter_ms: new.segment_jitter_ms,
             cleanup: new.cleanup,
             retention: new.retention,
+            compaction: new.compaction,
             flush: new.flush,
             ..self.clone()
         }
@@ -208,4 +236,16 @@ pub enum Planted {
     TruncateToLeadersEnd,
     /// A snapshot of the producers has what they wrote while it was taken.
     SnapshotOfLater,
+    /// An aborted record supersedes the committed value of its key.
+    MapAbortedRecords,
+    /// The cleaner goes past the last stable offset.
+    CleanOpenTransactions,
+    /// The cleaner drops an expired tombstone whose key did not fit the map.
+    DropUnmappedTombstones,
+    /// The cleaner drops the empty batch that carries a producer's last sequence number.
+    DropProducersLastBatch,
+    /// Old segments are deleted before the `.swap` names are flushed.
+    DeleteBeforeSwapIsDurable,
+    /// Records are dropped because of a transaction marker that is not flushed.
+    SwapBeforeMarkersAreFlushed,
 }

@@ -22,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 pub mod checkpoint;
+pub mod cleaner;
 mod config;
 pub mod epochs;
 pub mod index;
@@ -36,8 +37,8 @@ pub mod transaction;
 #[cfg(test)]
 pub use config::Planted;
 pub use config::{
-    CleanupPolicy, Durability, FlushPolicy, LogConfig, Retention, SEGMENT_BYTES_DEFAULT,
-    SEGMENT_BYTES_MAX,
+    CleanupPolicy, Compaction, Durability, FlushPolicy, LogConfig, Retention,
+    SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX,
 };
 pub use log::{
     AbortedPlan, AbortedSearch, AppendError, Appended, Batches, Cut, CutReason, DiskPlan, Expired,

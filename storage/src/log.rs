@@ -9,7 +9,7 @@
 //! [`settle`](settle) (what an op's end means), [`read`](read), [`time`](time),
 //! [`transactions`](transactions), [`open`](open) and [`scan`](scan) (recovery), [`close`](close),
 //! [`truncate`](truncate) (the end), [`retire`](retire) (the start), [`follow`](follow),
-//! [`retention`](retention), [`flush`](flush).
+//! [`retention`](retention), [`compact`](compact), [`flush`](flush).
 //!
 //! Invariants: there is always a last segment, the active one, and it alone is appended to;
 //! segments are dense: each ends where the next begins (a compacted log may have gaps); segments
@@ -18,6 +18,7 @@
 
 mod append;
 mod close;
+mod compact;
 mod flush;
 mod follow;
 mod look_back;
@@ -25,6 +26,7 @@ mod memory;
 mod open;
 mod read;
 mod recover;
+mod recover_swap;
 mod retention;
 mod retire;
 mod roll;
@@ -136,6 +138,7 @@ pub struct Log<M: Memory> {
     as_closed: bool,
     checkpoints: Checkpoints,
     removals: Removals,
+    cleaning: compact::Cleaning,
     pending: Vec<Pending>,
     next_id: u64,
     next_file: u32,

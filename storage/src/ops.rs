@@ -223,7 +223,7 @@ pub struct DirEntry {
     pub modified_ms: i64,
 }
 
-/// The blocking seam: used by open, recovery, clean close and truncation only.
+/// The blocking seam: used by open, recovery, clean close, truncation and the cleaner.
 ///
 /// Paths are relative to the data directory. Only `replace`, `sync` and `sync_dir` promise that
 /// something survives a loss of power.
@@ -252,6 +252,10 @@ pub trait Disk {
     }
     /// Makes a file's content and size durable.
     fn sync(&mut self, path: &Path) -> Result<(), DiskError>;
+    /// Sets a file's modification time, in milliseconds since 1970, on a disk that keeps one.
+    fn set_modified(&mut self, _path: &Path, _modified_ms: i64) -> Result<(), DiskError> {
+        Ok(())
+    }
     /// Cuts a file.
     fn truncate(&mut self, path: &Path, size: u64) -> Result<(), DiskError>;
     /// Puts a small file in place atomically and durably.

@@ -22,6 +22,7 @@
 use std::fmt;
 
 mod builder;
+mod compact;
 mod deflate;
 mod inflate;
 mod marker;

@@ -4,11 +4,13 @@
 //! Values in the image were checked when they were set ([`topic_config::check`]); one that an older
 //! or foreign log holds and that cannot be read counts as the default.
 
-use ringlog_storage::{CleanupPolicy, Durability, FlushPolicy, LogConfig, Retention};
+use ringlog_storage::cleaner::Limits;
+use ringlog_storage::{CleanupPolicy, Compaction, Durability, FlushPolicy, LogConfig, Retention};
 use ringlog_wire::batch::{Compression, TimestampType};
 
 use crate::coordinator::Kind;
 use crate::defaults::BrokerDefaults;
+use crate::metadata::broker_config;
 use crate::metadata::config_value::trim;
 use crate::metadata::image::RESOURCE_TOPIC;
 use crate::metadata::topic_config::{self, ConfigSources};
@@ -193,6 +195,13 @@ pub fn log_config(sources: ConfigSources<'_>, defaults: &BrokerDefaults, topic: 
             bytes: values.limit("retention.bytes").map(|bytes| bytes as u64),
             file_delete_delay_ms: values.number("file.delete.delay.ms"),
         },
+        compaction: Compaction {
+            dirty_ratio_min: double(&values.text("min.cleanable.dirty.ratio"))
+                .unwrap_or(Compaction::default().dirty_ratio_min),
+            lag_ms_min: values.number("min.compaction.lag.ms"),
+            lag_ms_max: values.number("max.compaction.lag.ms"),
+            delete_retention_ms: values.number("delete.retention.ms"),
+        },
         flush: FlushPolicy {
             messages: values.limit(FLUSH_MESSAGES).filter(|count| *count > 1),
             ms: values.limit("flush.ms"),
@@ -202,6 +211,48 @@ pub fn log_config(sources: ConfigSources<'_>, defaults: &BrokerDefaults, topic: 
             .and_then(|value| trim(value).parse().ok())
             .unwrap_or(defaults.producer_id_expiration_ms),
         ..LogConfig::default()
+    }
+}
+
+/// A number as Java reads it, which allows a suffix for its type.
+fn double(text: &str) -> Option<f64> {
+    trim(text).trim_end_matches(['d', 'D', 'f', 'F']).parse().ok()
+}
+
+/// One shard's part of the broker's `log.cleaner.*` settings. A shard is what a cleaner thread is
+/// in Kafka.
+#[derive(Clone, Copy, Debug)]
+pub struct CleanerSettings {
+    /// `log.cleaner.enable`.
+    pub is_enabled: bool,
+    /// `log.cleaner.backoff.ms`: the pause when no log needs cleaning.
+    pub backoff_ms: i64,
+    /// `log.cleaner.io.max.bytes.per.second`, read and written together; at least 1.
+    pub bytes_per_second: f64,
+    /// The memory of a round.
+    pub limits: Limits,
+}
+
+impl CleanerSettings {
+    /// The settings of one of so many `shards`.
+    pub fn of(sources: ConfigSources<'_>, shards: usize) -> CleanerSettings {
+        let number = |name: &str| {
+            let default = || double(broker_config::find(name)?.default?);
+            sources.broker_value(name).and_then(double).or_else(default).expect("it has a default")
+        };
+        let share = |name| number(name) / shards as f64;
+        let enable = sources.broker_value("log.cleaner.enable");
+        CleanerSettings {
+            is_enabled: enable.is_none_or(|value| trim(value).eq_ignore_ascii_case("true")),
+            backoff_ms: number("log.cleaner.backoff.ms") as i64,
+            bytes_per_second: share("log.cleaner.io.max.bytes.per.second").max(1.0),
+            limits: Limits {
+                map_bytes: share("log.cleaner.dedupe.buffer.size") as usize,
+                load_factor: number("log.cleaner.io.buffer.load.factor"),
+                // Smaller steps would flush every block, and larger ones delay other disk work.
+                step_bytes: (number("log.cleaner.io.buffer.size") as usize).clamp(4096, 4 << 20),
+            },
+        }
     }
 }
 

@@ -183,8 +183,8 @@ pub struct Counters {
     pub slowest_disk_operation: Option<(Duration, DiskKindOf)>,
     /// Logs that failed, or could not be opened.
     pub log_failures: u64,
-    /// What retention has deleted.
-    pub expired: ringlog_storage::Expired,
+    /// What retention and compaction have done.
+    pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory.
     pub producers_evicted: u64,
     /// Counts of a topic that stand with none of this shard's open partitions. Bounded by topics:
@@ -192,6 +192,23 @@ pub struct Counters {
     pub apart: HashMap<Uuid, TopicCounters>,
     /// Counts of topics that are gone or never were.
     pub gone: TopicCounters,
+}
+
+/// Retention and compaction on one shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CleanupCounters {
+    /// What retention has deleted.
+    pub expired: ringlog_storage::Expired,
+    /// Rounds of compaction that were completed.
+    pub rounds: u64,
+    /// Rounds that ended in an error.
+    pub rounds_failed: u64,
+    /// The cleaner's reads and writes.
+    pub traffic: ringlog_storage::cleaner::Traffic,
+    /// Partitions that are not compacted because a file is corrupt.
+    pub uncleanable: u64,
+    /// The dirty share of the dirtiest log that was due when the cleaner last looked.
+    pub dirty_percent: u64,
 }
 
 impl Default for Counters {
@@ -205,7 +222,7 @@ impl Default for Counters {
             connections_refused: [0; Refused::ALL.len()],
             slowest_disk_operation: None,
             log_failures: 0,
-            expired: Default::default(),
+            cleanup: CleanupCounters::default(),
             producers_evicted: 0,
             apart: HashMap::new(),
             gone: TopicCounters::default(),

@@ -50,6 +50,7 @@ pub fn page(snapshots: &[Snapshot], around: &ProcessInfo) -> String {
     partitions(&mut text, &shards);
     let controller = snapshots.iter().find_map(|snapshot| snapshot.controller);
     replicas(&mut text, &shards, controller);
+    cleaner(&mut text, &shards);
     loops(&mut text, &shards);
     disks(&mut text, &shards);
     process(&mut text, around);
@@ -127,6 +128,44 @@ fn topics(text: &mut Text, shards: &[Shard<'_>]) {
             text.sample(&[("topic", topic)], figure(counters));
         }
     }
+}
+
+fn cleaner(text: &mut Text, shards: &[Shard<'_>]) {
+    let rows: [Row<Figures>; 5] = [
+        (
+            "ringlog_cleaner_rounds_total",
+            Kind::Counter,
+            "Completed rounds of log compaction.",
+            |it| it.cleanup.rounds,
+        ),
+        (
+            "ringlog_cleaner_failed_rounds_total",
+            Kind::Counter,
+            "Rounds abandoned because of a full disk, an I/O error or a corrupt file.",
+            |it| it.cleanup.rounds_failed,
+        ),
+        ("ringlog_cleaner_read_bytes_total", Kind::Counter, "Bytes read by compaction.", |it| {
+            it.cleanup.traffic.read
+        }),
+        (
+            "ringlog_cleaner_written_bytes_total",
+            Kind::Counter,
+            "Bytes written by compaction.",
+            |it| it.cleanup.traffic.written,
+        ),
+        (
+            "ringlog_cleaner_uncleanable_partitions",
+            Kind::Gauge,
+            "Partitions that are not compacted because a file is corrupt.",
+            |it| it.cleanup.uncleanable,
+        ),
+    ];
+    for (name, kind, help, figure) in rows {
+        text.single(name, kind, help, total(shards, figure));
+    }
+    let percent = shards.iter().map(|it| it.figures.cleanup.dirty_percent).max().unwrap_or(0);
+    let help = "Dirty share of the dirtiest log that is due for compaction.";
+    text.single("kafka_log_logcleanermanager_max_dirty_percent", Kind::Gauge, help, percent);
 }
 
 fn requests(text: &mut Text, shards: &[Shard<'_>]) {
@@ -314,10 +353,11 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<Controller
     let failures = total(shards, |figures| figures.log_failures);
     let help = "Logs that failed, or could not be opened.";
     text.single("ringlog_log_failures_total", Kind::Counter, help, failures);
-    let segments = total(shards, |figures| figures.expired.by_size + figures.expired.by_time);
+    let segments =
+        total(shards, |figures| figures.cleanup.expired.by_size + figures.cleanup.expired.by_time);
     let help = "Segments deleted by retention.ms or retention.bytes.";
     text.single("ringlog_retention_deleted_segments_total", Kind::Counter, help, segments);
-    let bytes = total(shards, |figures| figures.expired.bytes);
+    let bytes = total(shards, |figures| figures.cleanup.expired.bytes);
     let help = "Bytes of the segments deleted by retention.";
     text.single("ringlog_retention_deleted_bytes_total", Kind::Counter, help, bytes);
     let evicted = total(shards, |figures| figures.producers_evicted);

@@ -8,7 +8,7 @@ use ringlog_shard::CoreStats;
 use ringlog_wire::error::ErrorCode;
 
 use super::TopicCounters;
-use super::counters::{ApiCounters, Closed, DiskCounters};
+use super::counters::{ApiCounters, CleanupCounters, Closed, DiskCounters};
 
 /// How much is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,8 +86,8 @@ pub struct Figures {
     pub memory: Vec<MemoryUse>,
     /// Logs that failed, or could not be opened, since the start.
     pub log_failures: u64,
-    /// What retention has deleted since the start.
-    pub expired: ringlog_storage::Expired,
+    /// What retention and compaction have done since the start.
+    pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory, since the start.
     pub producers_evicted: u64,
     /// Partitions that are led here and can be used.

@@ -20,6 +20,7 @@ use ringlog_machines::partition::{Acks, Isolation, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::validate::Refusal;
 use ringlog_shard::ConnId;
+use ringlog_storage::cleaner::{CleanError, Cleaner, Swap};
 use ringlog_storage::{AbortedPlan, AbortedSearch, DiskError, Log, OpenError, RecoveryReport};
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::records::PartitionChangeRecord;
@@ -271,6 +272,8 @@ pub enum Completion {
         step: (AbortedSearch, AbortedPlan),
         bytes: io::Result<Vec<u8>>,
     },
+    /// A job of log compaction.
+    Cleaner(CleanerJob),
     /// An attempt to open a partition's log.
     LogOpened(TopicPartition, Box<Opened>),
     /// A deleted partition's directory has been renamed to this.
@@ -281,4 +284,14 @@ pub enum Completion {
     CheckpointsWritten(io::Result<()>),
     /// The size of the volume, for that query.
     VolumeMeasured(Key, Answered),
+}
+
+/// The result of a job in a round of log compaction.
+pub enum CleanerJob {
+    /// A step was taken, which may have completed a segment.
+    Stepped(Box<Cleaner>, Option<Swap>),
+    /// A segment was put in place, leaving these `.deleted` files.
+    Swapped(Box<Cleaner>, Swap, Result<Vec<PathBuf>, DiskError>),
+    /// The round has cleaned the log up to this offset, was cancelled (`None`), or has failed.
+    Ended(Result<Option<i64>, CleanError>),
 }

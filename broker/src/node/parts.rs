@@ -32,6 +32,7 @@ use crate::node::disk::state::{DiskWork, Queued};
 use crate::node::disk::writer::DiskWriter;
 use crate::node::event::Event;
 use crate::node::logs::checkpoints::Checkpoints;
+use crate::node::logs::cleaner::LogCleaner;
 use crate::node::logs::flushes::FlushTimers;
 use crate::node::logs::lifecycle::Lifecycle;
 use crate::node::logs::producers::ProducerUpkeep;
@@ -56,6 +57,7 @@ pub struct Parts {
     pub publisher: Publisher,
     pub lifecycle: Lifecycle,
     pub retention: RetentionChecks,
+    pub cleaner: LogCleaner,
     pub flushes: FlushTimers,
     pub checkpoints: Checkpoints,
     pub producers: ProducerUpkeep,
@@ -281,6 +283,7 @@ impl Parts {
             Completion::AbortedIndex { entry_ref, slot, step, bytes } => {
                 self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
             }
+            Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
             Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
             Completion::FilesRemoved(paths, result) => self.retention.removed(cx, paths, result),
             Completion::LogRemoved(marked) => self.lifecycle.log_removed(cx, marked),
@@ -384,7 +387,7 @@ impl Parts {
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         let requests = [self.fetches.deadline(), self.coordinators.deadline(cx)];
         let disk = [cx.disk.scheduler.deadline(cx.core.now(), &cx.shared.volume_load)];
-        requests.into_iter().chain(disk).flatten().min()
+        requests.into_iter().chain(disk).flatten().chain(self.cleaner.deadline(cx)).min()
     }
 
     /// When retention or `flush.ms` has something to do.
@@ -400,6 +403,7 @@ impl Parts {
     pub fn timer(&mut self, cx: &mut Context<'_>) {
         self.fetches.timer(cx);
         self.coordinators.timer(cx);
+        self.cleaner.resume(cx);
     }
 
     /// Housekeeping, once a second.
@@ -410,6 +414,7 @@ impl Parts {
         Checkpoints::report(cx, self.lifecycle.take_unreported(cx));
         self.checkpoints.write(cx);
         self.coordinators.tick(cx);
+        self.cleaner.tick(cx);
         self.lifecycle.reopen_failed_logs(cx);
         self.lifecycle.outages.tick(cx);
         caches::limit_indexes(cx);

@@ -58,7 +58,7 @@ impl Shutdown {
     pub fn try_to_finish(&mut self, cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
         let busy = |slot: Key| {
             let writes = |it: &Hosted| it.waits_to_write || it.partition.log.ops_in_flight() > 0;
-            cx.logs.get(slot).is_some_and(writes)
+            cx.logs.get(slot).is_some_and(|it| writes(it) || it.partition.log.is_cleaning())
         };
         let idle =
             !cx.logs.has_dirty() && parts.lifecycle.is_settled() && !cx.logs.keys().any(busy);

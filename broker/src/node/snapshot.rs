@@ -93,7 +93,7 @@ fn figures(
         requests_waiting: clients.requests_in_flight(),
         messages_held: cx.outbox.messages_held(),
         memory: Vec::new(),
-        expired: cx.counters.expired,
+        cleanup: counters.cleanup,
         log_failures: counters.log_failures,
         producers_evicted: counters.producers_evicted,
         partitions_online: 0,

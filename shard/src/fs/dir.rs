@@ -208,6 +208,13 @@ impl DataDir {
         sync_dir(path.parent().unwrap_or(&self.0))
     }
 
+    /// Sets a file's modification time, in milliseconds since 1970.
+    pub fn set_modified(&self, path: impl AsRef<Path>, modified_ms: i64) -> io::Result<()> {
+        simulated!(Ok(()));
+        let since_1970 = std::time::Duration::from_millis(modified_ms.max(0) as u64);
+        fs::File::open(self.path(path))?.set_modified(std::time::UNIX_EPOCH + since_1970)
+    }
+
     /// Cuts or extends a file.
     pub fn truncate(&self, path: impl AsRef<Path>, bytes: u64) -> io::Result<()> {
         File::open_buffered(&self.path(path), OpenMode::Write)?.set_size(bytes)

@@ -12,6 +12,8 @@ pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
 pub const LOG_START: &str = "log-start-offset-checkpoint";
 /// The high watermark per partition.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
+/// The first dirty offset of each compacted partition.
+pub const CLEANER_OFFSET: &str = "cleaner-offset-checkpoint";
 
 /// An offset per (topic, partition).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

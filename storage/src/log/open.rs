@@ -16,6 +16,7 @@ use ringlog_wire::Uuid;
 
 use super::look_back::LookBack;
 use super::recover::{Attempt, Outcome};
+use super::recover_swap::recover_swaps;
 pub use super::scan::CutReason;
 use super::{Checkpoints, EPOCHS_NAME, Log, Removals};
 use crate::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
@@ -38,6 +39,8 @@ pub struct RecoveryHint {
     /// From `replication-offset-checkpoint`; 0 when absent. For the log's owner: recovery never
     /// truncates to it (KIP-101).
     pub high_watermark: i64,
+    /// From `cleaner-offset-checkpoint`; 0 when absent.
+    pub cleaner_offset: i64,
 }
 
 /// What was cut off a log.
@@ -113,10 +116,12 @@ pub enum OpenError {
     },
     /// There is data, but no readable `partition.metadata`.
     NoTopicId,
-    /// Files of an interrupted compaction: start and stop the Apache Kafka that wrote them once.
+    /// The file that an interrupted compaction was putting in place is corrupt.
     Swap {
-        /// One of them.
+        /// Its name.
         name: String,
+        /// Where, bytes.
+        position: u64,
     },
 }
 
@@ -133,11 +138,9 @@ impl std::fmt::Display for OpenError {
             OpenError::NoTopicId => {
                 write!(out, "there are segments but no readable {PARTITION_METADATA}")
             }
-            OpenError::Swap { name } => write!(
-                out,
-                "{name} is left from an interrupted compaction; \
-                 start and stop the Kafka that wrote it once, then try again"
-            ),
+            OpenError::Swap { name, position } => {
+                write!(out, "{name} of an interrupted compaction is corrupt at byte {position}")
+            }
         }
     }
 }
@@ -269,6 +272,7 @@ impl<M: Memory> Log<M> {
                 epochs_in_flight: false,
             },
             removals: Removals::default(),
+            cleaning: Default::default(),
             pending: Vec::new(),
             next_id: 1,
             next_file: outcome.files,
@@ -279,6 +283,9 @@ impl<M: Memory> Log<M> {
         let first = log.first_segment_offset();
         log.checkpoints.epochs_dirty = log.epochs.truncate_from_start(first);
         log.as_closed &= !log.checkpoints.epochs_dirty;
+        if (0..=log.end).contains(&hint.cleaner_offset) {
+            log.cleaning.offset = hint.cleaner_offset;
+        }
         log.load_tail(disk)?;
         let report = outcome.report;
         if outcome.dirty {
@@ -504,9 +511,6 @@ fn list_or_create(disk: &mut dyn Disk, dir: &Path, topic_id: Uuid) -> Result<Lis
     let mut strays = Vec::new();
     for entry in entries.iter().filter(|entry| !entry.is_dir) {
         let name = &entry.name;
-        if name.ends_with(".swap") {
-            return Err(OpenError::Swap { name: name.clone() });
-        }
         let gone = [".deleted", ".cleaned", ".tmp"].iter().any(|suffix| name.ends_with(suffix));
         let orphan = ["index", "timeindex", "txnindex"]
             .iter()
@@ -516,6 +520,9 @@ fn list_or_create(disk: &mut dyn Disk, dir: &Path, topic_id: Uuid) -> Result<Lis
         }
     }
     check_metadata(disk, dir, topic_id, segments.is_empty())?;
+    if recover_swaps(disk, dir, &entries)? {
+        return list_or_create(disk, dir, topic_id);
+    }
     let snapshots = names("snapshot").into_iter().map(|(offset, _)| offset).collect();
     Ok(Listing { segments, snapshots, strays })
 }

@@ -102,7 +102,7 @@ pub enum ReadError {
         /// Where in its file.
         position: u64,
     },
-    /// The segment was removed or cut since the plan was made: ask again.
+    /// The segment was removed, cut or cleaned since the plan was made: ask again.
     Stale,
 }
 
@@ -155,8 +155,13 @@ impl<M: Memory> Log<M> {
         if from >= upto {
             return Ok(ReadPlan::Empty);
         }
-        let index = self.segment_for(from);
+        // Compaction may leave segments empty.
+        let mut later = self.segment_for(from)..self.segments.len();
+        let Some(index) = later.find(|&index| self.segments[index].size > 0) else {
+            return Ok(ReadPlan::Empty);
+        };
         let segment = &self.segments[index];
+        let from = from.max(segment.base_offset);
         if segment.tail.first_batch().is_some_and(|first| first.offset <= from) {
             let end_offset = self.segment_end(index);
             return Ok(read_memory(segment, from, upto, end_offset, bytes_max, min_one));

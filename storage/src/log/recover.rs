@@ -49,6 +49,8 @@ pub(super) struct Outcome<C: Chunk> {
     pub aborted_changed: Vec<i64>,
     /// The segment whose index of aborted transactions is none: nothing from there on is believed.
     distrusted: Option<i64>,
+    /// The last offset at which the scan saw that compaction has removed records.
+    compacted_at: Option<i64>,
     pub files: u32,
 }
 
@@ -73,6 +75,7 @@ pub(super) struct Attempt<'a> {
     scanned: Vec<i64>,
     aborted_changed: Vec<i64>,
     distrusted: Option<i64>,
+    compacted_at: Option<i64>,
     files: u32,
 }
 
@@ -99,9 +102,20 @@ impl<'a> Attempt<'a> {
             trusted = i64::MAX;
         }
         let mut anchor = anchor(listing);
+        let mut is_first = true;
         loop {
             let trust = (clean, trusted, anchor);
             let outcome = Attempt::run(disk, dir, config, (trust, look_back), listing)?;
+            // The recovery point was outdated. Compacted batches are flushed, and cannot bring an
+            // older snapshot up to date: the marker of its open transaction may be gone.
+            if std::mem::take(&mut is_first)
+                && let Some(offset) = outcome.compacted_at
+                && let Some(&later) = listing.snapshots.iter().find(|&&it| it > offset)
+                && later > trusted
+            {
+                trusted = later;
+                continue;
+            }
             if let Some(base) = outcome.distrusted {
                 // What the batches say of it follows from the producers before them.
                 (clean, trusted, anchor) = (false, trusted.min(base), None);
@@ -150,6 +164,7 @@ impl<'a> Attempt<'a> {
             scanned: Vec::new(),
             aborted_changed: Vec::new(),
             distrusted: None,
+            compacted_at: None,
             files: 0,
         };
         let first_base = listing.segments.first().map_or(0, |first| first.base_offset);
@@ -179,6 +194,7 @@ impl<'a> Attempt<'a> {
             base_snapshots,
             aborted_changed,
             distrusted,
+            compacted_at: attempt.compacted_at,
             segments,
             end,
             epochs,
@@ -294,9 +310,18 @@ impl<'a> Attempt<'a> {
     ) -> Result<Step<C>, OpenError> {
         let base_offset = files.base_offset;
         // Compaction leaves gaps, but never behind a segment that had to be cut.
-        let gap_is_allowed = whole && (self.config.cleanup.compact || base_offset < self.trusted);
+        let gap_is_allowed = whole
+            && match self.listing.snapshots.last() {
+                _ if base_offset < self.trusted => true,
+                // All that was ever cleaned lies below a snapshot, whatever the policy is now.
+                Some(&newest) => base_offset <= newest,
+                None => self.config.cleanup.compact,
+            };
         if base_offset < end || (base_offset > end && !gap_is_allowed && !self.gaps_planted()) {
             return Ok(Step::Gone(CutReason::Gap { expected: end, found: base_offset }));
+        }
+        if base_offset > end {
+            self.compacted_at = Some(base_offset - 1);
         }
         let file = next_file(&mut self.files);
         let mut segment = Segment::empty(file, base_offset, self.config.segment_index_bytes);
@@ -380,6 +405,9 @@ impl<'a> Attempt<'a> {
             Some(aborted) => segment.aborted = aborted,
             None => return Ok(false),
         }
+        if self.config.cleanup.compact {
+            segment.first_timestamp = self.first_timestamp(files)?;
+        }
         segment.max_timestamp = decoded.last();
         segment.size = files.size;
         segment.tail = Tail::closed(files.size);
@@ -447,7 +475,7 @@ impl<'a> Attempt<'a> {
         let gaps_below = if self.config.cleanup.compact || self.gaps_planted() || self.clean {
             i64::MAX
         } else {
-            self.trusted
+            self.trusted.max(self.listing.snapshots.last().copied().unwrap_or(0))
         };
         let from = ScanFrom {
             base_offset,
@@ -462,9 +490,14 @@ impl<'a> Attempt<'a> {
         let path = self.dir.join(file_name(base_offset, "log"));
         let interval = self.config.index_interval_bytes;
         let aborts_are_forgotten = self.aborts_are_forgotten();
-        let Attempt { scanner, producers, producers_from, epochs, .. } = self;
+        let Attempt { scanner, producers, producers_from, epochs, compacted_at, .. } = self;
+        let mut expected = from.expected;
         let found = |header: &BatchHeader, found_at: u64, marker: Option<&Marker>| {
             assert!(segment.size == found_at, "batches follow one another");
+            let follows = expected.replace(header.next_offset());
+            if header.records_count == 0 || follows.is_some_and(|it| it < header.base_offset) {
+                *compacted_at = Some(header.base_offset);
+            }
             if position > 0 && found_at == position {
                 segment.size += header.size() as u64; // the index knows this one
             } else {

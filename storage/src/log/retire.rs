@@ -74,7 +74,8 @@ impl<M: Memory> Log<M> {
         };
         #[cfg(test)]
         let is_there = is_there || self.config.planted(crate::Planted::RetireWithoutSuccessor);
-        let busy = self.pending.iter().any(|pending| pending.file == first.file);
+        let busy = self.cleaning.is_running
+            || self.pending.iter().any(|pending| pending.file == first.file);
         // Nor may what only the first segment knows of the producers be lost with it, however far
         // back the log is cut later: a snapshot where it starts or before has to say it.
         let later = self.segments.iter().skip(1);

@@ -35,17 +35,25 @@ impl<M: Memory> Log<M> {
         } else {
             segment.created_ms.map_or(0, |created| now_ms.saturating_sub(created))
         };
-        waited_ms > self.config.segment_ms - self.jitter_ms()
+        waited_ms > self.segment_ms() - self.jitter_ms()
             || segment.loaded().is_some_and(|indexes| {
                 indexes.is_full() || !indexes.fit(self.config.segment_index_bytes)
             })
             || segment.aborted().is_some_and(|aborted| aborted.len() >= ABORTED_PER_SEGMENT_MAX)
     }
 
+    /// `segment.ms`, or `max.compaction.lag.ms` if that is less: only closed segments are cleaned.
+    fn segment_ms(&self) -> i64 {
+        match self.config.cleanup.compact {
+            true => self.config.segment_ms.min(self.config.compaction.lag_ms_max),
+            false => self.config.segment_ms,
+        }
+    }
+
     /// How much earlier than `segment.ms` the active segment rolls. Kafka draws a random number for
     /// each segment; a hash of its identity spreads the rolls as well, and is deterministic.
     fn jitter_ms(&self) -> i64 {
-        let bound = self.config.segment_jitter_ms.min(self.config.segment_ms);
+        let bound = self.config.segment_jitter_ms.min(self.segment_ms());
         if bound <= 0 {
             return 0;
         }

@@ -1,6 +1,7 @@
 //! The log's own tests: a state, one event, the exact ops. The simulator does the rest.
 
 mod append;
+mod compact;
 mod follow;
 mod open;
 mod read;
@@ -21,8 +22,13 @@ use crate::{LogConfig, OpenError};
 const DIR: &str = "topic-0";
 const TOPIC_ID: Uuid = Uuid([7; 16]);
 const CLEAN: RecoveryHint = RecoveryHint { clean: true, ..CRASHED };
-const CRASHED: RecoveryHint =
-    RecoveryHint { clean: false, recovery_point: 0, log_start: 0, high_watermark: 0 };
+const CRASHED: RecoveryHint = RecoveryHint {
+    clean: false,
+    recovery_point: 0,
+    log_start: 0,
+    high_watermark: 0,
+    cleaner_offset: 0,
+};
 
 /// A log moves between threads whole.
 const _: fn() = || {

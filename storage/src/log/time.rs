@@ -5,7 +5,9 @@
 //! on with [`TimeStep::Continue`]. A compressed batch that may hold the record is handed out
 //! ([`OpenBatch`]), to be opened where that delays nobody.
 
-use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, Compression, TimestampType};
+use ringlog_wire::batch::{
+    Batch, BatchError, BatchHeader, Codecs, Compression, Seen, TimestampType,
+};
 
 use super::Log;
 use super::read::{DiskPlan, IndexPlan, ReadError, index_plan, memory_start};
@@ -45,14 +47,18 @@ impl OpenBatch {
         let (batch, _) = Batch::parse(&self.bytes)?;
         let header = *batch.header();
         let offset = |delta: i32| header.base_offset + i64::from(delta);
+        let timestamp = |seen: &Seen| match header.timestamp_type() {
+            TimestampType::CreateTime => seen.timestamp,
+            TimestampType::LogAppendTime => header.max_timestamp,
+        };
         let found = batch.find(codecs, |seen| {
-            seen.timestamp >= self.target && offset(seen.offset_delta) >= self.from
+            timestamp(seen) >= self.target && offset(seen.offset_delta) >= self.from
         })?;
         Ok(match found {
             None => Err(header.next_offset()),
             Some(seen) => Ok(TimeAnswer {
                 offset: offset(seen.offset_delta),
-                timestamp: seen.timestamp,
+                timestamp: timestamp(&seen),
                 leader_epoch: header.partition_leader_epoch,
             }),
         })
@@ -248,7 +254,8 @@ fn find_in_batch(header: &BatchHeader, bytes: &[u8], from: i64, target: i64) -> 
         let leader_epoch = header.partition_leader_epoch;
         InBatch::Found(TimeAnswer { offset, timestamp, leader_epoch })
     };
-    if header.timestamp_type() == TimestampType::LogAppendTime {
+    let has_every_offset = header.records_count > header.last_offset_delta;
+    if has_every_offset && header.timestamp_type() == TimestampType::LogAppendTime {
         return Some(answer(header.base_offset.max(from), header.max_timestamp));
     }
     if header.compression() != Ok(Compression::None) {
@@ -258,7 +265,7 @@ fn find_in_batch(header: &BatchHeader, bytes: &[u8], from: i64, target: i64) -> 
     for record in batch.records() {
         let record = record.ok()?;
         let offset = header.base_offset + i64::from(record.offset_delta);
-        let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta);
+        let timestamp = header.timestamp_of(&record);
         if timestamp >= target && offset >= from {
             return Some(answer(offset, timestamp));
         }

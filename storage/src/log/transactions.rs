@@ -34,12 +34,14 @@ pub struct AbortedSearch {
     /// Segments that begin before it have been looked at.
     next: Option<i64>,
     found: Vec<AbortedTxn>,
+    /// The log's count of cleaned segments when the search began.
+    swaps: Option<u64>,
 }
 
 impl AbortedSearch {
     /// For the records in `from..upto`.
     pub fn new(from: i64, upto: i64) -> AbortedSearch {
-        AbortedSearch { from, upto, next: None, found: Vec::new() }
+        AbortedSearch { from, upto, next: None, found: Vec::new(), swaps: None }
     }
 
     /// What was found, in the order of the markers; all of it once the search has ended.
@@ -154,6 +156,7 @@ impl<M: Memory> Log<M> {
         if search.from < self.log_start {
             return Err(ReadError::OutOfRange { log_start: self.log_start, end: self.end });
         }
+        search.swaps.get_or_insert(self.cleaning.swaps);
         let first = match search.next {
             None => self.segment_for(search.from),
             Some(next) => self.segments.partition_point(|segment| segment.base_offset < next),
@@ -172,6 +175,12 @@ impl<M: Memory> Log<M> {
             }
         }
         Ok(None)
+    }
+
+    /// Whether compaction has replaced segments since a search began. The new indexes need not name
+    /// what was aborted among the records read before, so these have to be read again.
+    pub fn is_outdated(&self, search: &AbortedSearch) -> bool {
+        search.swaps.is_some_and(|swaps| swaps != self.cleaning.swaps)
     }
 
     /// Takes the index that an [`AbortedPlan`] asked for. Says whether the search has ended; if

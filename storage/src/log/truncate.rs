@@ -21,6 +21,7 @@ impl<M: Memory> Log<M> {
     ) -> Result<RecoveryReport, OpenError> {
         assert!(offset >= self.log_start, "what is before the start is gone already");
         assert!(self.failure.is_none(), "a failed log is reopened first");
+        assert!(!self.is_cleaning(), "a round of cleaning is ended first");
         if offset >= self.end {
             // An epoch without batches goes too: the leader may send more of an older one.
             self.checkpoints.epochs_dirty |= self.epochs.truncate_from_end(self.end);
@@ -53,8 +54,12 @@ impl<M: Memory> Log<M> {
         at(&self.dir, disk.sync_dir(&self.dir))?;
         let dir = self.dir.to_str().expect("it came as text").to_owned();
         let recovery_point = self.checkpoints.recovery_point.min(end);
-        let hint =
-            RecoveryHint { recovery_point, log_start: self.log_start, ..RecoveryHint::default() };
+        let hint = RecoveryHint {
+            recovery_point,
+            log_start: self.log_start,
+            cleaner_offset: self.cleaning.offset.min(end),
+            ..RecoveryHint::default()
+        };
         let (mut log, report) = Log::open(disk, &dir, self.config.clone(), hint, self.topic_id)?;
         // Ids go on, so that a handle or plan from before the cut never names another file.
         log.next_id = self.next_id;

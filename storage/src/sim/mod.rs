@@ -28,6 +28,8 @@ pub use memory::{SimChunk, SimMemory, SimWrite};
 pub use random::Random;
 
 #[cfg(test)]
+pub(crate) mod compaction;
+#[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod world;

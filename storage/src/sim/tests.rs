@@ -12,7 +12,7 @@ const SEEDS_DEFAULT: u64 = 300;
 /// A planted bug must be found within these.
 const SEEDS_PLANTED_MAX: u64 = 500;
 
-fn number(name: &str) -> Option<u64> {
+pub(super) fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 

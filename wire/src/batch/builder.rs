@@ -164,24 +164,24 @@ impl BatchBuilder {
     }
 }
 
-fn length(length: usize) -> i32 {
+pub(super) fn length(length: usize) -> i32 {
     i32::try_from(length).expect("a batch is limited below 2 GiB")
 }
 
 /// The bytes of a number as a varint.
 #[inline]
-fn varint_length(number: i64) -> usize {
+pub(super) fn varint_length(number: i64) -> usize {
     let zigzag = (number << 1 ^ number >> 63) as u64;
     (u64::BITS - (zigzag | 1).leading_zeros()).div_ceil(7) as usize
 }
 
 /// What [`put_bytes`] puts.
 #[inline]
-fn bytes_length(bytes: Option<&[u8]>) -> usize {
+pub(super) fn bytes_length(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |bytes| varint_length(length(bytes.len()).into()) + bytes.len())
 }
 
-fn put_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
+pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
     match bytes {
         None => out.put_varint(-1),
         Some(bytes) => {

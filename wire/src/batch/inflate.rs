@@ -39,7 +39,7 @@ pub struct Codecs {
     window: Vec<u8>,
     block: Vec<u8>,
     inflate_zstd: Option<DCtx<'static>>,
-    deflate: Deflate,
+    pub(super) deflate: Deflate,
     /// Bytes that batches may still open to, all together.
     left: u64,
 }

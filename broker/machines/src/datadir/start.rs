@@ -13,7 +13,9 @@ use std::ops::RangeInclusive;
 
 use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
-use ringlog_storage::checkpoint::offsets::{HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
+use ringlog_storage::checkpoint::offsets::{
+    CLEANER_OFFSET, HIGH_WATERMARK, LOG_START, RECOVERY_POINT,
+};
 use ringlog_storage::checkpoint::quorum::{NO_DIRECTORY, QUORUM_STATE};
 use ringlog_storage::checkpoint::{
     CheckpointError, CleanShutdown, MetaProperties, OffsetCheckpoint, QuorumState,
@@ -44,6 +46,8 @@ pub struct OwnedFiles {
     pub log_starts: Option<Vec<u8>>,
     /// `replication-offset-checkpoint`.
     pub high_watermarks: Option<Vec<u8>>,
+    /// `cleaner-offset-checkpoint`.
+    pub cleaner_offsets: Option<Vec<u8>>,
     /// `quorum-state` of the metadata log.
     pub quorum_state: Option<Vec<u8>>,
 }
@@ -63,6 +67,8 @@ pub struct Root {
     pub log_starts: OffsetCheckpoint,
     /// High watermarks.
     pub high_watermarks: OffsetCheckpoint,
+    /// The first dirty offsets of compacted logs.
+    pub cleaner_offsets: OffsetCheckpoint,
     /// The last epoch and leader this node knew.
     pub quorum_state: Option<QuorumState>,
     /// Steps to run before any log is opened; they remove the clean-shutdown marker.
@@ -81,6 +87,7 @@ impl Root {
             (HIGH_WATERMARK, &mut self.high_watermarks),
             (RECOVERY_POINT, &mut self.recovery_points),
             (LOG_START, &mut self.log_starts),
+            (CLEANER_OFFSET, &mut self.cleaner_offsets),
         ];
         let mut steps = Vec::new();
         for (name, checkpoint) in files {
@@ -118,6 +125,7 @@ pub fn open(node_id: i32, files: &OwnedFiles) -> Result<Root, Refusal> {
     let recovery_points = offsets(RECOVERY_POINT, &files.recovery_points);
     let log_starts = offsets(LOG_START, &files.log_starts);
     let high_watermarks = offsets(HIGH_WATERMARK, &files.high_watermarks);
+    let cleaner_offsets = offsets(CLEANER_OFFSET, &files.cleaner_offsets);
     let quorum_state = hint(QUORUM_STATE, &files.quorum_state, QuorumState::parse, &mut warnings);
     Ok(Root {
         cluster_id: meta.cluster_id,
@@ -126,6 +134,7 @@ pub fn open(node_id: i32, files: &OwnedFiles) -> Result<Root, Refusal> {
         recovery_points,
         log_starts,
         high_watermarks,
+        cleaner_offsets,
         quorum_state,
         steps: vec![Step::Remove(CLEAN_SHUTDOWN.into())],
         warnings,

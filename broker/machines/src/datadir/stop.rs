@@ -7,7 +7,9 @@
 
 use ringlog_storage::RecoveryHint;
 use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
-use ringlog_storage::checkpoint::offsets::{HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
+use ringlog_storage::checkpoint::offsets::{
+    CLEANER_OFFSET, HIGH_WATERMARK, LOG_START, RECOVERY_POINT,
+};
 use ringlog_storage::checkpoint::{CleanShutdown, OffsetCheckpoint};
 use ringlog_wire::Uuid;
 
@@ -35,6 +37,8 @@ pub struct PartitionEnd {
     pub log_start: i64,
     /// The base offset of its first segment.
     pub first_segment: i64,
+    /// The log is compacted below this offset; 0 if it never was.
+    pub cleaner_offset: i64,
 }
 
 impl PartitionEnd {
@@ -48,6 +52,7 @@ impl PartitionEnd {
             log_start: hint.log_start,
             // The first segment is unknown, so always record the log start offset.
             first_segment: 0,
+            cleaner_offset: hint.cleaner_offset,
         }
     }
 }
@@ -64,8 +69,8 @@ pub struct StopPlan {
 /// What a clean stop writes, with what the producers' snapshots leave out. `broker_epoch` is `None`
 /// when a log failed, or was not fully loaded: then no marker.
 pub fn stop_plan(ends: &[PartitionEnd], histories: Step, broker_epoch: Option<i64>) -> StopPlan {
-    let [high_watermarks, recovery_points, log_starts] = checkpoint_steps(ends);
-    let mut after_close = vec![recovery_points, log_starts, histories];
+    let [high_watermarks, recovery_points, log_starts, cleaner_offsets] = checkpoint_steps(ends);
+    let mut after_close = vec![recovery_points, log_starts, cleaner_offsets, histories];
     if let Some(broker_epoch) = broker_epoch {
         let marker = CleanShutdown { broker_epoch }.render();
         after_close.push(Step::Replace(CLEAN_SHUTDOWN.into(), marker.into_bytes()));
@@ -73,9 +78,9 @@ pub fn stop_plan(ends: &[PartitionEnd], histories: Step, broker_epoch: Option<i6
     StopPlan { before_close: vec![high_watermarks], after_close }
 }
 
-/// The three checkpoints: high watermarks, recovery points, log starts. Also written now and then
+/// The checkpoints: high watermarks, recovery points, log starts, cleaner offsets. Also written
 /// while running.
-pub fn checkpoint_steps(ends: &[PartitionEnd]) -> [Step; 3] {
+pub fn checkpoint_steps(ends: &[PartitionEnd]) -> [Step; 4] {
     let step = |name: &str, offset: &dyn Fn(&PartitionEnd) -> Option<i64>| {
         let line = |end: &PartitionEnd| Some(((end.topic.clone(), end.partition), offset(end)?));
         let checkpoint = OffsetCheckpoint { offsets: ends.iter().filter_map(line).collect() };
@@ -87,6 +92,7 @@ pub fn checkpoint_steps(ends: &[PartitionEnd]) -> [Step; 3] {
         step(HIGH_WATERMARK, &|end| Some(end.high_watermark)),
         step(RECOVERY_POINT, &|end| Some(end.flushed)),
         step(LOG_START, &inside_segment),
+        step(CLEANER_OFFSET, &|end| Some(end.cleaner_offset).filter(|offset| *offset > 0)),
     ]
 }
 

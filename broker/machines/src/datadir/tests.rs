@@ -224,11 +224,12 @@ fn malformed_hints_are_told_and_absent() {
         marker: garbage(),
         recovery_points: garbage(),
         log_starts: garbage(),
+        cleaner_offsets: garbage(),
         high_watermarks: garbage(),
         quorum_state: garbage(),
     };
     let root = open(1, &files).expect("ours");
-    assert_eq!((root.clean, root.warnings.len()), (None, 5));
+    assert_eq!((root.clean, root.warnings.len()), (None, 6));
     assert_eq!(root.recovery_points, OffsetCheckpoint::default());
     for meta in [None, garbage(), Some(b"version=1\nnode.id=1\ncluster.id=c\n".to_vec())] {
         let refused = open(1, &OwnedFiles { meta, ..Default::default() });
@@ -312,6 +313,7 @@ fn a_clean_stop_writes_the_marker_last() {
         flushed: 9,
         log_start,
         first_segment: 3,
+        cleaner_offset: 6 * i64::from(partition),
     };
     let replace = |path: &str, text: &str| Step::Replace(path.into(), text.into());
     let ends = [end(0, 3), end(1, 4)];
@@ -324,7 +326,8 @@ fn a_clean_stop_writes_the_marker_last() {
     let recovery = replace("recovery-point-offset-checkpoint", "0\n2\nt 0 9\nt 1 9\n");
     let starts = replace("log-start-offset-checkpoint", "0\n1\nt 1 4\n");
     let marker = replace(".kafka_cleanshutdown", "{\"version\":0,\"brokerEpoch\":17}");
-    assert_eq!(plan.after_close, [recovery, starts, histories.clone(), marker]);
+    let cleaned = replace("cleaner-offset-checkpoint", "0\n1\nt 1 6\n");
+    assert_eq!(plan.after_close, [recovery, starts, cleaned, histories.clone(), marker]);
     plan.after_close.pop();
     assert_eq!(stop_plan(&ends, histories, None), plan);
 }

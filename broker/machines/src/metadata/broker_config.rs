@@ -101,7 +101,13 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
         Text,
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", Static;
     "listeners", List, NONE, Static;
+    "log.cleaner.backoff.ms", Long(0, LONG_MAX), "15000", Dynamic;
+    "log.cleaner.dedupe.buffer.size", Long(i64::MIN, LONG_MAX), "134217728", Dynamic;
     "log.cleaner.delete.retention.ms", Long(0, LONG_MAX), "86400000", Dynamic;
+    "log.cleaner.enable", Boolean, "true", Static;
+    "log.cleaner.io.buffer.load.factor", Double, "0.9", Dynamic;
+    "log.cleaner.io.buffer.size", Int(0, INT_MAX), "524288", Dynamic;
+    "log.cleaner.io.max.bytes.per.second", Double, "1.7976931348623157E308", Dynamic;
     "log.cleaner.max.compaction.lag.ms", Long(1, LONG_MAX), LONG_MAX_TEXT, Dynamic;
     "log.cleaner.min.cleanable.ratio", Ratio, "0.5", Dynamic;
     "log.cleaner.min.compaction.lag.ms", Long(0, LONG_MAX), "0", Dynamic;

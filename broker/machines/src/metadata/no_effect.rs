@@ -13,21 +13,14 @@ use crate::coordinator;
 /// Most settings that one warning names: a single request may set thousands.
 const NAMED_MAX: usize = 10;
 
-const NO_CLEANUP: &str = "not acted on yet: nothing is compacted";
 const NO_SECURITY: &str = "has no effect: TLS and SASL are not served";
 const NO_GROUP_TYPE: &str = "has no effect: share and streams groups are not served";
 const UNUSED: &str = "has no effect in this broker";
 const UNKNOWN: &str = "has no effect: Kafka 4.3 has no broker setting of this name";
 
 /// Why a topic setting has no effect; `None` if the broker behaves as it says.
-fn of_topic(name: &str, value: &str) -> Option<&'static str> {
+fn of_topic(name: &str) -> Option<&'static str> {
     match name {
-        "cleanup.policy" if !value.contains("compact") => None,
-        "cleanup.policy"
-        | "delete.retention.ms"
-        | "max.compaction.lag.ms"
-        | "min.cleanable.dirty.ratio"
-        | "min.compaction.lag.ms" => Some(NO_CLEANUP),
         "compression.lz4.level"
         | "follower.replication.throttled.replicas"
         | "leader.replication.throttled.replicas"
@@ -41,9 +34,9 @@ fn of_topic(name: &str, value: &str) -> Option<&'static str> {
 }
 
 /// Why a broker setting has no effect; `None` if the broker behaves as it says.
-pub fn of_broker(name: &str, value: &str) -> Option<&'static str> {
+pub fn of_broker(name: &str) -> Option<&'static str> {
     if let Some(setting) = topic_config::with_broker_name(name) {
-        return of_topic(setting.name, value);
+        return of_topic(setting.name);
     }
     let base = broker_config::without_listener(name).unwrap_or(name);
     match name {
@@ -70,8 +63,8 @@ pub fn warnings(delta: &Delta) -> Vec<String> {
                 {
                     continue;
                 }
-                RESOURCE_TOPIC => ("topic", of_topic(name, value)),
-                RESOURCE_BROKER => ("broker", of_broker(name, value)),
+                RESOURCE_TOPIC => ("topic", of_topic(name)),
+                RESOURCE_BROKER => ("broker", of_broker(name)),
                 RESOURCE_GROUP if !name.starts_with("consumer.") => ("group", Some(NO_GROUP_TYPE)),
                 _ => continue,
             };

@@ -77,6 +77,10 @@ impl Disk for BlockingDisk {
         disk_result(self.0.sync_file(path))
     }
 
+    fn set_modified(&mut self, path: &Path, modified_ms: i64) -> Result<(), DiskError> {
+        disk_result(self.0.set_modified(path, modified_ms))
+    }
+
     fn truncate(&mut self, path: &Path, size: u64) -> Result<(), DiskError> {
         disk_result(self.0.truncate(path, size))
     }

@@ -178,6 +178,10 @@ impl DiskReader {
             BlockingRead::Searched(_) => {
                 unreachable!("it was just handled")
             }
+            // After a failed swap of the cleaner, the name may belong to another file.
+            _ if hosted.partition.log.is_failed() => {
+                end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
+            }
             // Do not cache the handle of a deleted segment: it would keep the space allocated.
             BlockingRead::File(id, Ok(_)) if hosted.partition.log.is_retired(id) => {
                 self.read_again(cx, read);

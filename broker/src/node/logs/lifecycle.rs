@@ -247,7 +247,7 @@ impl Lifecycle {
             cx.emit(Event::Resigned(slot));
         }
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
-        if hosted.deleted && quiet {
+        if hosted.deleted && quiet && !hosted.partition.log.is_cleaning() {
             self.remove_log(cx, slot);
         }
     }
@@ -299,6 +299,7 @@ impl Lifecycle {
         let due = |hosted: &Hosted| {
             hosted.failed_ms.is_some_and(|at| at <= before)
                 && hosted.partition.log.ops_in_flight() == 0
+                && !hosted.partition.log.is_cleaning()
                 && !hosted.deleted
                 // A failed flush is never retried, because the kernel may have dropped the dirty
                 // pages. Only a restart reopens such a log.
@@ -324,6 +325,7 @@ impl Lifecycle {
             let log = &hosted.partition.log;
             let hint = RecoveryHint {
                 clean: false,
+                cleaner_offset: log.cleaner_offset(),
                 recovery_point: log.recovery_point(),
                 log_start: log.log_start_offset(),
                 high_watermark: hosted.partition.high_watermark(),

@@ -1,6 +1,7 @@
 //! The logs of a shard, from opening to closing. `node/disk` runs their reads and writes.
 
 pub mod checkpoints;
+pub mod cleaner;
 pub mod closing;
 pub mod deleted_files;
 pub mod flushes;

@@ -117,7 +117,7 @@ fn check_log(cx: &mut Context<'_>, slot: Key) -> bool {
     let log = &hosted.partition.log;
     let (partition, log_start) = (log.dir().display(), log.log_start_offset());
     tracing::info!(%partition, by_size, by_time, bytes, log_start, "segments have expired");
-    let total = &mut cx.counters.expired;
+    let total = &mut cx.counters.cleanup.expired;
     total.by_size += by_size;
     total.by_time += by_time;
     total.bytes += bytes;

@@ -202,7 +202,7 @@ impl World {
                 clean: self.clean,
                 recovery_point: self.recovery_point,
                 log_start: self.log_start,
-                high_watermark: 0,
+                ..RecoveryHint::default()
             };
             let config = self.config.clone();
             let faults = self.disk.faults_count();

@@ -90,8 +90,15 @@ impl Fetches {
         (mut search, plan): (AbortedSearch, AbortedPlan),
         bytes: io::Result<Vec<u8>>,
     ) {
+        if cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_outdated(&search)) {
+            // Without its records, the fetch reads again.
+            return self.fetch_read_done(cx, (request, pass, at), Ok(Vec::new()));
+        }
         let taken = match (cx.logs.get_mut(slot), bytes) {
             (None, _) => Err(ErrorCode::NotLeaderOrFollower),
+            (Some(hosted), _) if hosted.partition.log.is_failed() => {
+                Err(ErrorCode::KafkaStorageError)
+            }
             // Deleted after the search was planned, and the records with it.
             (Some(hosted), _) if hosted.partition.log.is_retired(plan.file) => {
                 Err(ErrorCode::OffsetOutOfRange)

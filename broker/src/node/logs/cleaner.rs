@@ -1,0 +1,219 @@
+//! Runs log compaction on a shard: one round at a time, the dirtiest log first.
+//!
+//! The steps of a round are background jobs, so the shard itself neither reads nor hashes records.
+//! A swap runs on the shard's ordered helper thread, like every read that opens a file by name. So
+//! such a read either opens the old file, or completes after the log has declared its plan stale.
+//!
+//! Invariant: a log is not removed, reopened or closed during its round. The round is cancelled
+//! after the step in flight.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use ringlog_machines::rules::CleanerSettings;
+use ringlog_machines::slab::Key;
+use ringlog_storage::DiskError;
+use ringlog_storage::cleaner::{CleanError, Cleaner, Progress, Swap, Traffic};
+
+use crate::node::context::{Context, random_uuid};
+use crate::node::disk::blocking::BlockingDisk;
+use crate::node::message::{CleanerJob, Completion, Message};
+
+/// The offset map takes at most one part in this many of a shard's memory. More keys than fit cost
+/// more rounds.
+const MAP_MEMORY_SHARE: usize = 8;
+/// How often a swap asks whether its log has been flushed: about the time of one flush.
+const FLUSH_POLL: Duration = Duration::from_millis(10);
+/// The longest pause after a step, so that a tiny rate limit can be corrected at run time.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The compaction of one shard's logs.
+#[derive(Default)]
+pub struct LogCleaner {
+    round: Option<Round>,
+    /// When no log needed cleaning last, on the steady clock, milliseconds.
+    idle_since_ms: Option<i64>,
+    /// Logs with a corrupt file. They are skipped until they are opened again.
+    uncleanable: BTreeSet<Key>,
+    /// Logs whose round met a disk error. They are tried again after the next backoff.
+    postponed: BTreeSet<Key>,
+}
+
+struct Round {
+    slot: Key,
+    began: Instant,
+    traffic: Traffic,
+    /// The cleaner and the swap that is due, while no job has them.
+    paused: Option<(Box<Cleaner>, Option<Swap>)>,
+    /// When the next job may begin; while one runs, when it began.
+    resumes_at: Instant,
+}
+
+impl LogCleaner {
+    /// Looks for work, if `log.cleaner.backoff.ms` has passed. Call it once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.uncleanable.retain(|slot| is_compacted(cx, *slot));
+        cx.counters.cleanup.uncleanable = self.uncleanable.len() as u64;
+        let now_ms = cx.core.steady_ms();
+        let idle_ms = now_ms - *self.idle_since_ms.get_or_insert(now_ms);
+        if self.round.is_none() && idle_ms >= settings(cx).backoff_ms {
+            self.postponed.clear();
+            self.begin_round(cx);
+        }
+    }
+
+    /// When [`LogCleaner::resume`] has something to do.
+    pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        let round = self.round.as_ref().filter(|round| round.paused.is_some())?;
+        Some(if is_compacted(cx, round.slot) { round.resumes_at } else { cx.core.now() })
+    }
+
+    fn begin_round(&mut self, cx: &mut Context<'_>) {
+        self.idle_since_ms = Some(cx.core.steady_ms());
+        let (settings, now_ms) = (settings(cx), cx.core.wall_ms());
+        let is_skipped = |slot| self.uncleanable.contains(&slot) || self.postponed.contains(&slot);
+        let candidates = cx.logs.keys().filter(|&slot| is_compacted(cx, slot) && !is_skipped(slot));
+        let due = candidates.filter_map(|slot| {
+            let partition = &cx.logs.get(slot)?.partition;
+            Some((slot, partition.log.needs_cleaning(now_ms, partition.high_watermark())?))
+        });
+        let dirtiest = due.max_by(|left, right| left.1.total_cmp(&right.1));
+        cx.counters.cleanup.dirty_percent = dirtiest.map_or(0, |(_, ratio)| (ratio * 100.0) as u64);
+        let Some((slot, _)) = dirtiest.filter(|_| settings.is_enabled) else { return };
+        let partition = &mut cx.logs.get_mut(slot).expect("it was just found").partition;
+        let plan = partition.log.begin_cleaning(now_ms, partition.high_watermark());
+        let mut limits = settings.limits;
+        limits.map_bytes = limits.map_bytes.min(cx.core.pool().budget_bytes() / MAP_MEMORY_SHARE);
+        let cleaner = Cleaner::new(plan.expect("a round is due"), limits, &random_uuid().0);
+        let (now, paused) = (cx.core.now(), Some((Box::new(cleaner), None)));
+        let traffic = Traffic::default();
+        self.round = Some(Round { slot, began: now, traffic, paused, resumes_at: now });
+        self.resume(cx);
+    }
+
+    /// Starts the round's next job, if it is due.
+    pub fn resume(&mut self, cx: &mut Context<'_>) {
+        let Some(round) = &mut self.round else { return };
+        let (now, is_cancelled) = (cx.core.now(), !is_compacted(cx, round.slot));
+        let is_due = is_cancelled || round.resumes_at <= now;
+        let Some((cleaner, swap)) = round.paused.take_if(|_| is_due) else { return };
+        round.resumes_at = now;
+        let mut disk = BlockingDisk(cx.shared.data.clone());
+        let log = &mut cx.logs.get_mut(round.slot).expect("it stays for its round").partition.log;
+        match swap {
+            _ if is_cancelled => cx.spawn_unordered(move || {
+                // What cannot be removed now goes with the next round or opening.
+                let _ = cleaner.remove_unfinished(&mut disk);
+                Completion::Cleaner(CleanerJob::Ended(Ok(None)))
+            }),
+            Some(swap) if log.begin_swap(&swap) => cx.spawn(move || {
+                let deleted = swap.run(&mut disk);
+                Completion::Cleaner(CleanerJob::Swapped(cleaner, swap, deleted))
+            }),
+            Some(swap) => {
+                (round.paused, round.resumes_at) = (Some((cleaner, Some(swap))), now + FLUSH_POLL);
+                cx.logs.touch(round.slot);
+            }
+            None => {
+                let bytes = settings(cx).limits.step_bytes as u64;
+                cx.run_background(bytes, move || Completion::Cleaner(step(cleaner, disk)));
+            }
+        }
+    }
+
+    /// A job of the round has ended.
+    pub fn job_done(&mut self, cx: &mut Context<'_>, job: CleanerJob) {
+        let round = self.round.as_mut().expect("a job belongs to a round");
+        match job {
+            CleanerJob::Stepped(mut cleaner, swap) => {
+                let Traffic { read, written } = cleaner.take_traffic();
+                for total in [&mut round.traffic, &mut cx.counters.cleanup.traffic] {
+                    total.read += read;
+                    total.written += written;
+                }
+                let seconds = (read + written) as f64 / settings(cx).bytes_per_second;
+                round.resumes_at += Duration::from_secs_f64(seconds.min(PAUSE_MAX.as_secs_f64()));
+                round.paused = Some((cleaner, swap));
+            }
+            CleanerJob::Swapped(cleaner, swap, deleted) => {
+                if let Err(error) = finish_swap(cx, round.slot, &swap, deleted) {
+                    return self.end_round(cx, Err(error.into()));
+                }
+                round.paused = Some((cleaner, None));
+            }
+            CleanerJob::Ended(result) => return self.end_round(cx, result),
+        }
+        self.resume(cx);
+    }
+
+    fn end_round(&mut self, cx: &mut Context<'_>, result: Result<Option<i64>, CleanError>) {
+        let Round { slot, began, traffic, .. } = self.round.take().expect("a round ends once");
+        let hosted = cx.logs.get_mut(slot).expect("it stays for its round");
+        let log = &mut hosted.partition.log;
+        log.end_cleaning(result.as_ref().ok().copied().flatten());
+        let partition = log.dir().display();
+        cx.counters.cleanup.rounds_failed += u64::from(result.is_err());
+        match result {
+            Ok(None) => {}
+            Ok(Some(offset)) => {
+                cx.counters.cleanup.rounds += 1;
+                let (Traffic { read, written }, took) = (traffic, cx.core.now() - began);
+                tracing::debug!(%partition, offset, read, written, ?took, "compacted");
+                let offsets = hosted.report_offsets();
+                cx.post(0, Message::RecoveryPoints(vec![offsets]));
+            }
+            Err(CleanError::Disk(error)) => {
+                self.postponed.insert(slot);
+                if cx.lines.allow() {
+                    tracing::warn!(%partition, %error, "compaction failed and will be retried");
+                }
+            }
+            Err(error) => {
+                self.uncleanable.insert(slot);
+                tracing::error!(%partition, %error, "uncleanable: not compacted until a restart");
+            }
+        }
+        cx.logs.touch(slot);
+        self.begin_round(cx);
+    }
+}
+
+fn settings(cx: &Context<'_>) -> CleanerSettings {
+    CleanerSettings::of(cx.world.config_sources(), cx.shared.config.shards)
+}
+
+/// Whether the log in `slot` is in service and its policy is to compact.
+fn is_compacted(cx: &Context<'_>, slot: Key) -> bool {
+    cx.logs.get(slot).is_some_and(|hosted| {
+        let log = &hosted.partition.log;
+        log.config().cleanup.compact && !log.is_failed() && !hosted.deleted && !cx.world.stopping
+    })
+}
+
+/// Runs on the background thread, which also frees the cleaner's memory at the end.
+fn step(mut cleaner: Box<Cleaner>, mut disk: BlockingDisk) -> CleanerJob {
+    match cleaner.step(&mut disk) {
+        Ok(Progress::More) => CleanerJob::Stepped(cleaner, None),
+        Ok(Progress::Swap(swap)) => CleanerJob::Stepped(cleaner, Some(swap)),
+        Ok(Progress::Done(offset)) => CleanerJob::Ended(Ok(Some(offset))),
+        Err(error) => {
+            // The first error is the one to report.
+            let _ = cleaner.remove_unfinished(&mut disk);
+            CleanerJob::Ended(Err(error))
+        }
+    }
+}
+
+fn finish_swap(
+    cx: &mut Context<'_>,
+    slot: Key,
+    swap: &Swap,
+    deleted: Result<Vec<PathBuf>, DiskError>,
+) -> Result<(), DiskError> {
+    let log = &mut cx.logs.get_mut(slot).expect("it stays for its round").partition.log;
+    let result = log.finish_swap(swap, deleted);
+    cx.disk.handles.close_readers(slot);
+    cx.logs.touch(slot);
+    result
+}

@@ -1,0 +1,199 @@
+//! Decides what stays of each batch, by the rules of Kafka 4.3's cleaner.
+//!
+//! - A record goes if it was aborted, has no key, or a later record has its key.
+//! - A tombstone gets a delete horizon in the first round that sees it, and goes in the first round
+//!   after that time (KIP-534).
+//! - A marker is treated like a tombstone once a round finds no batch of its transaction.
+//! - A batch without records goes, unless [`Plan::keeps_header`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, Compression};
+use ringlog_wire::batch::{INFLATED_BYTES_MAX, Record};
+
+use super::offset_map::OffsetMap;
+use super::output::Output;
+use super::plan::Plan;
+use crate::transaction::{AbortedTxn, Marker};
+
+/// What a round has learned of keys and transactions.
+pub(super) struct Filter {
+    map: OffsetMap,
+    /// The dirty records below this offset are in the map.
+    pub mapped_to: i64,
+    /// A key did not fit, so the round ends at `mapped_to`.
+    pub is_map_full: bool,
+    /// The aborted transactions of the current segment, by producer and offset of the marker.
+    aborted: BTreeMap<(i64, i64), AbortedTxn>,
+    /// Producers of which a transactional batch was seen since their last marker.
+    ongoing: BTreeSet<i64>,
+    decoder: Codecs,
+    encoder: Codecs,
+    /// For each record of the current batch, whether it stays.
+    verdicts: Vec<bool>,
+}
+
+/// What transactions mean for a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Status {
+    Live,
+    /// A marker whose transaction has no batch left.
+    Expiring,
+    /// Aborted records, or an expiring marker past its delete horizon.
+    Obsolete,
+}
+
+impl Filter {
+    pub fn new(map: OffsetMap, first_dirty_offset: i64) -> Filter {
+        Filter {
+            map,
+            mapped_to: first_dirty_offset,
+            is_map_full: false,
+            aborted: BTreeMap::new(),
+            ongoing: BTreeSet::new(),
+            decoder: Codecs::new(),
+            encoder: Codecs::new(),
+            verdicts: Vec::new(),
+        }
+    }
+
+    pub fn begin_segment(&mut self, aborted: Vec<AbortedTxn>) {
+        let keyed = aborted.into_iter().map(|txn| ((txn.producer_id, txn.last_offset), txn));
+        self.aborted = keyed.collect();
+    }
+
+    /// Frees the buffers that an unusually large batch needed.
+    pub fn trim(&mut self) {
+        self.decoder.trim();
+        self.encoder.trim();
+    }
+
+    /// The aborted transaction that a batch or marker belongs to.
+    fn aborted_txn(&self, header: &BatchHeader) -> Option<AbortedTxn> {
+        if !header.is_transactional() {
+            return None;
+        }
+        let (producer, offset) = (header.producer_id, header.last_offset());
+        let (_, txn) = self.aborted.range((producer, offset)..=(producer, i64::MAX)).next()?;
+        (txn.first_offset <= offset).then_some(*txn)
+    }
+
+    /// Adds a batch's keys to the map, as far as they fit. Returns the bytes of records looked at.
+    pub fn map_batch(&mut self, plan: &Plan, batch: &Batch<'_>) -> Result<usize, BatchError> {
+        let header = batch.header();
+        let is_aborted = self.aborted_txn(header).is_some();
+        #[cfg(test)]
+        let is_aborted = is_aborted && !plan.config.planted(crate::Planted::MapAbortedRecords);
+        if is_aborted || header.is_control() || header.last_offset() < plan.dirty.start {
+            self.mapped_to = self.mapped_to.max(header.next_offset());
+            return Ok(0);
+        }
+        let plain = decompressed(batch, &mut self.decoder)?;
+        for record in checked_records(&plain) {
+            let (offset, record) = record?;
+            let Some(key) = record.key.filter(|_| offset >= plan.dirty.start) else { continue };
+            if self.map.is_full() {
+                self.is_map_full = true;
+                return Ok(plain.body().len());
+            }
+            self.map.insert(key, offset);
+            self.mapped_to = offset + 1;
+        }
+        self.mapped_to = header.next_offset();
+        Ok(plain.body().len())
+    }
+
+    fn status(&mut self, plan: &Plan, batch: &Batch<'_>, output: &mut Output) -> Status {
+        let header = batch.header();
+        let aborted = self.aborted_txn(header);
+        if !header.is_control() {
+            if header.is_transactional() {
+                self.ongoing.insert(header.producer_id);
+            }
+            return if aborted.is_some() { Status::Obsolete } else { Status::Live };
+        }
+        if Marker::decode(batch).is_none() {
+            return Status::Live;
+        }
+        if self.ongoing.remove(&header.producer_id) {
+            output.aborted.extend(aborted.filter(|txn| txn.last_offset == header.last_offset()));
+            return Status::Live;
+        }
+        if is_past_horizon(plan, header) { Status::Obsolete } else { Status::Expiring }
+    }
+
+    /// Appends what stays of a batch to `output`. Returns the bytes of records looked at.
+    pub fn copy_batch(
+        &mut self,
+        plan: &Plan,
+        batch: &Batch<'_>,
+        output: &mut Output,
+    ) -> Result<usize, BatchError> {
+        let header = batch.header();
+        let status = self.status(plan, batch, output);
+        let plain = match status {
+            Status::Obsolete => Batch::from_parts(header.emptied(), &[]),
+            _ => decompressed(batch, &mut self.decoder)?,
+        };
+        let drops_tombstones = is_past_horizon(plan, header);
+        let mut needs_horizon = status == Status::Expiring;
+        self.verdicts.clear();
+        for record in checked_records(&plain) {
+            let (offset, Record { key, value, .. }) = record?;
+            let is_latest = |key| self.map.get(key).is_none_or(|latest| latest <= offset);
+            let is_unmapped = offset >= self.mapped_to;
+            #[cfg(test)]
+            let is_unmapped =
+                is_unmapped && !plan.config.planted(crate::Planted::DropUnmappedTombstones);
+            let stays = header.is_control()
+                || is_unmapped
+                || (key.is_some_and(is_latest) && (value.is_some() || !drops_tombstones));
+            needs_horizon |= stays && value.is_none();
+            self.verdicts.push(stays);
+        }
+        // A horizon beyond the range of timestamps is never reached, so none is set.
+        let new_horizon = plan.now_ms.checked_add(plan.config.compaction.delete_retention_ms);
+        let horizon = header.delete_horizon().or(new_horizon.filter(|_| needs_horizon));
+        if !self.verdicts.contains(&true) {
+            if plan.keeps_header(header) {
+                output.push(&header.emptied(), &[]);
+            }
+        } else if self.verdicts.contains(&false) || horizon != header.delete_horizon() {
+            let judged = plain.records().flatten().zip(&self.verdicts);
+            let kept = judged.filter_map(|(record, stays)| stays.then_some(record));
+            let header = header.with_records(kept, horizon, &mut self.encoder)?;
+            output.push(&header, self.encoder.body());
+        } else {
+            output.push(header, batch.body());
+        }
+        Ok(plain.body().len())
+    }
+}
+
+fn is_past_horizon(plan: &Plan, header: &BatchHeader) -> bool {
+    header.delete_horizon().is_some_and(|horizon| horizon <= plan.now_ms)
+}
+
+fn decompressed<'a>(batch: &Batch<'a>, codecs: &'a mut Codecs) -> Result<Batch<'a>, BatchError> {
+    if batch.header().compression()? == Compression::None {
+        return Ok(*batch);
+    }
+    let header = batch.open(codecs, INFLATED_BYTES_MAX as usize)?;
+    Ok(Batch::from_parts(header, codecs.body()))
+}
+
+/// The records with their offsets, which must ascend within the batch's range: a topic that
+/// validates only headers stores whatever a producer compressed.
+fn checked_records<'a>(
+    plain: &Batch<'a>,
+) -> impl Iterator<Item = Result<(i64, Record<'a>), BatchError>> {
+    let (header, mut previous) = (*plain.header(), -1);
+    plain.records().zip(0..).map(move |(record, index)| {
+        let record = record?;
+        if record.offset_delta <= previous || record.offset_delta > header.last_offset_delta {
+            return Err(BatchError::OffsetDelta(index));
+        }
+        previous = record.offset_delta;
+        Ok((header.base_offset + i64::from(record.offset_delta), record))
+    })
+}

@@ -1,0 +1,237 @@
+//! Log compaction: one round of cleaning, in short blocking steps that run away from the log.
+//!
+//! A round reads the dirty segments into a map from key to latest offset, until the map is full.
+//! It then copies the log from its start up to there, group by group, without the obsolete records.
+//! Each group becomes one segment, which a [`Swap`] puts in place.
+//!
+//! Invariants: the cleaner reads only sealed segments and writes only `.cleaned` files, so a round
+//! can be abandoned after any step. Groups are swapped oldest first, so a value never outlives its
+//! tombstone, nor a record its transaction's marker. No batch is used before its CRC is checked.
+
+mod filter;
+mod offset_map;
+mod output;
+pub(crate) mod plan;
+pub(crate) mod swap;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use ringlog_wire::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES, INFLATED_BYTES_MAX};
+
+use crate::ops::{Disk, DiskError};
+use crate::segment::file_name;
+use filter::Filter;
+use offset_map::OffsetMap;
+use output::Output;
+pub use plan::{CleanError, Plan};
+pub use swap::Swap;
+
+/// The memory that a round may use.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Bytes of the offset map, 24 for each slot (`log.cleaner.dedupe.buffer.size`).
+    pub map_bytes: usize,
+    /// The share of the slots that may be filled (`log.cleaner.io.buffer.load.factor`).
+    pub load_factor: f64,
+    /// Bytes that a step reads, but at least one batch (`log.cleaner.io.buffer.size`).
+    pub step_bytes: usize,
+}
+
+/// What is to be done after a step.
+#[derive(Debug)]
+pub enum Progress {
+    /// Take another step.
+    More,
+    /// Put this segment in place, then take another step.
+    Swap(Swap),
+    /// The round is complete: the log is clean below this offset.
+    Done(i64),
+}
+
+/// Bytes of batches that a round has moved.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// Read, to map keys or to copy records.
+    pub read: u64,
+    /// Written to cleaned segments.
+    pub written: u64,
+}
+
+enum Phase {
+    Starting,
+    Mapping,
+    Copying,
+}
+
+/// One round over one log. See the module.
+pub struct Cleaner {
+    plan: Plan,
+    step_bytes: usize,
+    phase: Phase,
+    filter: Filter,
+    /// The segment being written; `None` while mapping and between groups.
+    output: Option<Output>,
+    /// The segment being read, as an index into the plan.
+    segment: usize,
+    /// Where its next batch begins, bytes.
+    position: u64,
+    /// The offset after the last batch that was read.
+    next_offset: i64,
+    /// The bytes from `position` on that are read already.
+    buffer: Vec<u8>,
+    file_sizes: BTreeMap<PathBuf, u64>,
+    traffic: Traffic,
+}
+
+impl Cleaner {
+    /// A round that has not touched the disk yet. `secret` keys the digests of record keys and must
+    /// be random.
+    pub fn new(plan: Plan, limits: Limits, secret: &[u8; 16]) -> Cleaner {
+        let map = OffsetMap::new(limits.map_bytes, limits.load_factor, secret);
+        Cleaner {
+            step_bytes: limits.step_bytes.max(HEADER_BYTES),
+            phase: Phase::Starting,
+            filter: Filter::new(map, plan.dirty.start),
+            output: None,
+            segment: plan.segments.partition_point(|it| it.offsets.end <= plan.dirty.start),
+            position: 0,
+            next_offset: 0,
+            buffer: Vec::new(),
+            file_sizes: BTreeMap::new(),
+            traffic: Traffic::default(),
+            plan,
+        }
+    }
+
+    /// The traffic since the last call.
+    pub fn take_traffic(&mut self) -> Traffic {
+        std::mem::take(&mut self.traffic)
+    }
+
+    /// Does the next piece of work; blocks.
+    ///
+    /// # Errors
+    /// The round cannot go on: call [`Cleaner::remove_unfinished`].
+    pub fn step(&mut self, disk: &mut dyn Disk) -> Result<Progress, CleanError> {
+        match self.phase {
+            Phase::Starting => {
+                // A leftover `.cleaned` file would make recovery discard a committed swap.
+                self.remove_unfinished(disk)?;
+                let entries = disk.list(&self.plan.dir)?.into_iter();
+                self.file_sizes = entries.map(|entry| (entry.name.into(), entry.size)).collect();
+                self.phase = Phase::Mapping;
+            }
+            Phase::Mapping => self.map(disk)?,
+            Phase::Copying => return self.copy(disk),
+        }
+        Ok(Progress::More)
+    }
+
+    /// Removes the log's `.cleaned` files; blocks. Never call it after a failed [`Swap::run`]:
+    /// those files then tell recovery that the swap is incomplete.
+    ///
+    /// # Errors
+    /// The disk's. The next round or opening removes what is left.
+    pub fn remove_unfinished(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+        let entries = disk.list(&self.plan.dir)?.into_iter();
+        let mut unfinished = entries.filter(|entry| entry.name.ends_with(swap::CLEANED));
+        unfinished.try_for_each(|entry| disk.remove(&self.plan.dir.join(entry.name)))
+    }
+
+    fn map(&mut self, disk: &mut dyn Disk) -> Result<(), CleanError> {
+        self.read_batches(disk)?;
+        let base_offset = self.plan.segments[self.segment].offsets.start;
+        self.filter.mapped_to = self.filter.mapped_to.max(base_offset);
+        if self.filter.is_map_full || base_offset >= self.plan.dirty.end {
+            (self.phase, self.segment, self.position) = (Phase::Copying, 0, 0);
+            self.buffer.clear();
+        }
+        Ok(())
+    }
+
+    fn copy(&mut self, disk: &mut dyn Disk) -> Result<Progress, CleanError> {
+        if self.output.is_none() {
+            let (first, end_offset) = (self.segment, self.filter.mapped_to);
+            if self.plan.segments[first].offsets.start >= end_offset {
+                return Ok(Progress::Done(end_offset));
+            }
+            let length = self.plan.group_length(first, end_offset, &self.file_sizes);
+            self.output = Some(Output::new(&self.plan, first..first + length));
+        }
+        self.read_batches(disk)?;
+        let output = self.output.as_mut().expect("a group was begun");
+        let is_complete = self.segment == output.group.end;
+        if is_complete || output.buffer.len() >= self.step_bytes {
+            self.traffic.written += output.flush(disk)?;
+        }
+        let Some(output) = self.output.take_if(|_| is_complete) else { return Ok(Progress::More) };
+        output.finish(disk, &self.plan).map(Progress::Swap)
+    }
+
+    /// Maps or copies the next batches of the current segment, and moves on at its end.
+    fn read_batches(&mut self, disk: &mut dyn Disk) -> Result<(), CleanError> {
+        let source = &self.plan.segments[self.segment];
+        let (offsets, size) = (source.offsets.clone(), source.size);
+        let path = self.plan.dir.join(file_name(offsets.start, "log"));
+        if self.position == 0 {
+            self.filter.begin_segment(self.plan.aborted_in(disk, self.segment)?);
+            self.next_offset = offsets.start;
+        }
+        self.fill(disk, &path, self.step_bytes)?;
+        if let Ok(first) = BatchHeader::parse(&self.buffer) {
+            // The length is outside the CRC, so it must not decide alone what is allocated.
+            if first.size() as u64 > INFLATED_BYTES_MAX {
+                return Err(CleanError::at(&path, self.position, "the batch is too large"));
+            }
+            self.fill(disk, &path, first.size())?;
+        }
+        let end_offset = offsets.end.min(offsets.start.saturating_add(1 << 31));
+        let (mut used, mut work) = (0, 0);
+        while self.position < size && work < self.step_bytes {
+            let position = self.position;
+            let corrupt = |error| CleanError::at(&path, position, error);
+            let batch = match Batch::parse(&self.buffer[used..]) {
+                Err(BatchError::Truncated { .. }) if used > 0 => break,
+                parsed => parsed.map_err(corrupt)?.0,
+            };
+            batch.verify_crc().map_err(corrupt)?;
+            let header = batch.header();
+            if header.base_offset < self.next_offset
+                || !(header.base_offset..end_offset).contains(&header.last_offset())
+            {
+                return Err(CleanError::at(&path, position, "the offsets are out of order"));
+            }
+            work += match &mut self.output {
+                Some(output) => self.filter.copy_batch(&self.plan, &batch, output),
+                None => self.filter.map_batch(&self.plan, &batch),
+            }
+            .map_err(corrupt)?;
+            if self.output.is_none() && self.filter.is_map_full {
+                break;
+            }
+            used += header.size();
+            self.position += header.size() as u64;
+            self.next_offset = header.next_offset();
+        }
+        self.buffer.drain(..used);
+        self.filter.trim();
+        if self.position == size {
+            (self.segment, self.position) = (self.segment + 1, 0);
+        }
+        Ok(())
+    }
+
+    /// Reads until the buffer holds `bytes`, or the rest of the segment.
+    fn fill(&mut self, disk: &mut dyn Disk, path: &Path, bytes: usize) -> Result<(), DiskError> {
+        let rest = self.plan.segments[self.segment].size - self.position;
+        let (held, wanted) = (self.buffer.len(), bytes.min(rest as usize));
+        if held < wanted {
+            self.buffer.resize(wanted, 0);
+            let read = disk.read_at(path, self.position + held as u64, &mut self.buffer[held..])?;
+            self.buffer.truncate(held + read);
+            self.traffic.read += read as u64;
+        }
+        Ok(())
+    }
+}

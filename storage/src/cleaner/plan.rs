@@ -1,0 +1,154 @@
+//! What a round of cleaning starts from, and how it can fail.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use ringlog_wire::batch::BatchHeader;
+
+use crate::config::LogConfig;
+use crate::ops::{Disk, DiskError};
+use crate::segment::file_name;
+use crate::transaction::{AbortedTxn, check_index_size, decode_index};
+
+/// A snapshot of a log, from [`Log::begin_cleaning`](crate::Log::begin_cleaning).
+pub struct Plan {
+    pub(crate) dir: PathBuf,
+    pub(crate) config: LogConfig,
+    pub(crate) now_ms: i64,
+    /// The offsets whose keys are to be mapped. The end is a segment's base offset.
+    pub(crate) dirty: Range<i64>,
+    /// All segments: a transaction's marker may lie behind the dirty range.
+    pub(crate) segments: Vec<Source>,
+    pub(crate) producers: BTreeMap<i64, LastBatch>,
+}
+
+/// A segment as the cleaner sees it.
+pub(crate) struct Source {
+    /// From its base offset to that of the next segment.
+    pub offsets: Range<i64>,
+    pub size: u64,
+    pub modified_ms: i64,
+    /// Its transaction index; `None` if that is to be read from its file.
+    pub aborted: Option<Vec<AbortedTxn>>,
+}
+
+/// The batch from which a replica would learn a producer's state (KIP-360).
+#[derive(Clone, Copy)]
+pub(crate) enum LastBatch {
+    /// The batch with its last sequence number.
+    Data { last_offset: i64 },
+    /// It has no sequence number in its current epoch, so its last marker carries the epoch.
+    Marker { epoch: i16, timestamp: i64 },
+}
+
+/// Why a round was abandoned. The log is intact.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CleanError {
+    /// The disk is full or failed; a later round may succeed.
+    Disk(DiskError),
+    /// A file cannot be cleaned, and later rounds would fail at the same place.
+    Uncleanable {
+        /// The file, relative to the data directory.
+        path: PathBuf,
+        /// Bytes from its start.
+        position: u64,
+        /// What is wrong there.
+        reason: String,
+    },
+}
+
+impl CleanError {
+    pub(super) fn at(path: &Path, position: u64, reason: impl ToString) -> CleanError {
+        CleanError::Uncleanable { path: path.to_owned(), position, reason: reason.to_string() }
+    }
+}
+
+impl From<DiskError> for CleanError {
+    fn from(error: DiskError) -> CleanError {
+        CleanError::Disk(error)
+    }
+}
+
+impl std::fmt::Display for CleanError {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            CleanError::Disk(error) => error.fmt(out),
+            CleanError::Uncleanable { path, position, reason } => {
+                write!(out, "{} at byte {position}: {reason}", path.display())
+            }
+        }
+    }
+}
+
+impl std::error::Error for CleanError {}
+
+impl Plan {
+    /// Whether a batch's header stays even without records: it carries a producer's state, or it is
+    /// the last of the round, by which consumers advance to the end of the cleaned range.
+    pub(super) fn keeps_header(&self, header: &BatchHeader) -> bool {
+        let is_producers_last = match self.producers.get(&header.producer_id) {
+            #[cfg(test)]
+            _ if self.config.planted(crate::Planted::DropProducersLastBatch) => false,
+            Some(&LastBatch::Data { last_offset }) => header.last_offset() == last_offset,
+            Some(&LastBatch::Marker { epoch, timestamp }) => {
+                header.is_control()
+                    && (header.producer_epoch, header.max_timestamp) == (epoch, timestamp)
+            }
+            None => false,
+        };
+        is_producers_last || header.next_offset() == self.dirty.end
+    }
+
+    /// The aborted transactions that have records or their marker in a segment.
+    pub(super) fn aborted_in(
+        &self,
+        disk: &mut dyn Disk,
+        segment: usize,
+    ) -> Result<Vec<AbortedTxn>, CleanError> {
+        let Range { start, end } = self.segments[segment].offsets;
+        let mut found = Vec::new();
+        for source in &self.segments[segment..] {
+            let index = match &source.aborted {
+                Some(index) => index,
+                None => &self.read_aborted(disk, source.offsets.start)?,
+            };
+            found.extend(index.iter().filter(|txn| txn.overlaps(start, end)));
+            if index.last().is_some_and(|txn| txn.last_stable_offset >= end) {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    fn read_aborted(&self, disk: &mut dyn Disk, base: i64) -> Result<Vec<AbortedTxn>, CleanError> {
+        let path = self.dir.join(file_name(base, "txnindex"));
+        let corrupt = |error| CleanError::at(&path, 0, error);
+        check_index_size(disk.size(&path)?).map_err(corrupt)?;
+        decode_index(base, &disk.read_file(&path)?).map_err(corrupt)
+    }
+
+    /// How many segments from `first` on, all beginning below `end_offset`, are merged into one.
+    /// As in Kafka, their sizes before cleaning count; `sizes` has those of the index files.
+    pub(super) fn group_length(
+        &self,
+        first: usize,
+        end_offset: i64,
+        sizes: &BTreeMap<PathBuf, u64>,
+    ) -> usize {
+        let base_offset = self.segments[first].offsets.start;
+        let (mut log, mut index, mut timeindex) = (0, 0, 0);
+        let fits = |source: &&Source| {
+            let size = |suffix| sizes.get(&file_name(source.offsets.start, suffix)).unwrap_or(&0);
+            log += source.size;
+            index += size("index");
+            timeindex += size("timeindex");
+            let span = source.offsets.end - 1 - base_offset;
+            source.offsets.start < end_offset
+                && log <= self.config.segment_bytes
+                && u64::max(index, timeindex) <= self.config.segment_index_bytes
+                && (source.size == 0 || span <= i64::from(i32::MAX))
+        };
+        self.segments[first..].iter().take_while(fits).count().max(1)
+    }
+}

@@ -1,0 +1,175 @@
+//! The log's side of compaction: when it needs a round of the [cleaner](crate::cleaner), and taking
+//! the cleaned segments in.
+//!
+//! Invariants: no segment is retired during a round, although the log start offset may move. A
+//! cleaned segment gets a new [`FileId`](crate::FileId), so plans, handles and indexes of the
+//! segments that it replaces are stale, whatever their file's name is.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use super::{Failure, Log};
+use crate::cleaner::plan::{LastBatch, Source};
+use crate::cleaner::{Plan, Swap};
+use crate::ops::{DiskError, Memory};
+use crate::segment::{AbortedIndex, Indexes, Segment};
+use crate::tail::Tail;
+
+/// How far a log is compacted.
+#[derive(Debug, Default)]
+pub(super) struct Cleaning {
+    /// The first offset that no round has mapped; 0 if unknown.
+    pub offset: i64,
+    pub is_running: bool,
+    /// Counts the swaps since the log was opened.
+    pub swaps: u64,
+}
+
+impl<M: Memory> Log<M> {
+    /// The log is compacted below this offset: its line in `cleaner-offset-checkpoint`, or 0.
+    pub fn cleaner_offset(&self) -> i64 {
+        self.cleaning.offset
+    }
+
+    /// Whether a round has begun and not ended. Until it has, the log must not be closed,
+    /// truncated, reopened or removed.
+    pub fn is_cleaning(&self) -> bool {
+        self.cleaning.is_running
+    }
+
+    /// The offsets that a round could map now: whole sealed segments, below the last stable offset
+    /// and older than `min.compaction.lag.ms`.
+    fn cleanable(&self, now_ms: i64, high_watermark: i64) -> Range<i64> {
+        let start = self.cleaning.offset.max(self.log_start);
+        let stable = self.last_stable_offset(high_watermark);
+        #[cfg(test)]
+        let stable = if self.config.planted(crate::Planted::CleanOpenTransactions) {
+            self.end
+        } else {
+            stable
+        };
+        let lag_ms = self.config.compaction.lag_ms_min;
+        let is_uncleanable = |&index: &usize| {
+            let segment = &self.segments[index];
+            segment.writer.is_some()
+                || self.segment_end(index) > stable
+                || (lag_ms > 0 && segment.largest_timestamp() > now_ms.saturating_sub(lag_ms))
+        };
+        let end = (self.segment_for(start)..self.segments.len()).find(is_uncleanable);
+        start..self.segments[end.expect("the active segment has a writer")].base_offset
+    }
+
+    /// The dirty share of the log's cleanable bytes, if a round is due: the share is above
+    /// `min.cleanable.dirty.ratio`, or a dirty segment is older than `max.compaction.lag.ms`.
+    pub fn needs_cleaning(&self, now_ms: i64, high_watermark: i64) -> Option<f64> {
+        if !self.config.cleanup.compact || self.failure.is_some() || self.cleaning.is_running {
+            return None;
+        }
+        let dirty = self.cleanable(now_ms, high_watermark);
+        let (first, end) = (self.segment_for(dirty.start), self.segment_for(dirty.end));
+        let is_busy = |segment: &Segment<M::Chunk>| {
+            segment.writer.is_some() || self.pending.iter().any(|op| op.file == segment.file)
+        };
+        if dirty.is_empty() || self.segments.range(..end).any(is_busy) {
+            return None;
+        }
+        // As in Kafka, a partly cleaned segment counts on both sides.
+        let clean = self.segments.iter().take_while(|it| it.base_offset < dirty.start);
+        let clean_bytes: u64 = clean.map(|it| it.size).sum();
+        let dirty_bytes: u64 = self.segments.range(first..end).map(|it| it.size).sum();
+        let ratio = dirty_bytes as f64 / (clean_bytes + dirty_bytes).max(1) as f64;
+        let config = &self.config.compaction;
+        let overdue = 1..now_ms.saturating_sub(config.lag_ms_max);
+        let is_overdue = self.segments.range(first..self.segments.len() - 1).any(|segment| {
+            overdue.contains(&segment.first_timestamp)
+                || overdue.contains(&segment.max_timestamp.timestamp)
+        });
+        (dirty_bytes > 0 && (is_overdue || ratio > config.dirty_ratio_min)).then_some(ratio)
+    }
+
+    /// Begins a round, if one is due. It lasts until [`Log::end_cleaning`].
+    pub fn begin_cleaning(&mut self, now_ms: i64, high_watermark: i64) -> Option<Plan> {
+        self.needs_cleaning(now_ms, high_watermark)?;
+        self.cleaning.is_running = true;
+        let segments = self.segments.iter().enumerate().map(|(index, segment)| Source {
+            offsets: segment.base_offset..self.segment_end(index),
+            size: segment.size,
+            modified_ms: segment.modified_ms,
+            aborted: segment.aborted().map(<[_]>::to_vec),
+        });
+        let producers = self.producers.iter().map(|(id, entry)| match entry.last() {
+            Some(batch) => (id, LastBatch::Data { last_offset: batch.last_offset }),
+            None => (id, LastBatch::Marker { epoch: entry.epoch, timestamp: entry.timestamp }),
+        });
+        Some(Plan {
+            dir: self.dir.clone(),
+            config: self.config.clone(),
+            now_ms,
+            dirty: self.cleanable(now_ms, high_watermark),
+            segments: segments.collect(),
+            producers: producers.collect(),
+        })
+    }
+
+    /// Whether [`Swap::run`] may be called now. If not, the log has to be flushed first: run its
+    /// ops and ask again.
+    ///
+    /// Whatever is read from a file that was opened after [`Swap::run`] began must not be given to
+    /// the log before [`Log::finish_swap`].
+    pub fn begin_swap(&mut self, swap: &Swap) -> bool {
+        assert!(self.cleaning.is_running, "a swap belongs to a round");
+        #[cfg(test)]
+        if self.config.planted(crate::Planted::SwapBeforeMarkersAreFlushed) {
+            return true;
+        }
+        if self.end - self.unflushed_messages() < swap.needs_flushed {
+            self.flush();
+        }
+        self.flushed >= swap.needs_flushed
+    }
+
+    /// Takes the result of [`Swap::run`]; its files show in [`Log::take_deleted_files`].
+    ///
+    /// # Errors
+    /// That of the swap. The files then match neither the old segments nor the new one: the log has
+    /// failed, and none of its files may be opened until it is reopened.
+    pub fn finish_swap(
+        &mut self,
+        swap: &Swap,
+        deleted: Result<Vec<PathBuf>, DiskError>,
+    ) -> Result<(), DiskError> {
+        let base_offset = swap.offsets.start;
+        self.cleaning.swaps += 1;
+        self.removals.delayed.extend(deleted.inspect_err(|&error| {
+            self.failure.get_or_insert(Failure { what: "replacing the files", base_offset, error });
+        })?);
+        let first = self.segment_for(base_offset);
+        let cleaned = Segment {
+            size: swap.size,
+            indexes: Indexes::OnDisk,
+            aborted: match swap.has_aborted {
+                true => AbortedIndex::OnDisk,
+                false => AbortedIndex::Loaded(Vec::new()),
+            },
+            max_timestamp: swap.max_timestamp,
+            first_timestamp: swap.first_timestamp,
+            modified_ms: swap.modified_ms,
+            has_snapshot: self.segments[first].has_snapshot,
+            tail: Tail::closed(swap.size),
+            writer: None,
+            ..Segment::empty(self.new_file(), base_offset, self.config.segment_index_bytes)
+        };
+        let old = self.segments.drain(first..first + swap.replaced.len());
+        let is_as_planned = old.map(|it| it.base_offset).eq(swap.replaced.iter().copied());
+        assert!(is_as_planned, "segments stay during a round");
+        self.segments.insert(first, cleaned);
+        Ok(())
+    }
+
+    /// Ends the round; `cleaned_to` is `None` if it was abandoned. Ask for ops afterwards: segments
+    /// may wait to be retired.
+    pub fn end_cleaning(&mut self, cleaned_to: Option<i64>) {
+        self.cleaning.is_running = false;
+        self.cleaning.offset = cleaned_to.unwrap_or(self.cleaning.offset);
+    }
+}

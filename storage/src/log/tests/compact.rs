@@ -1,0 +1,255 @@
+//! Compaction's rules, case by case.
+
+use ringlog_wire::batch::{Codecs, Compression, TimestampType};
+
+use super::*;
+use crate::cleaner::{CleanError, Cleaner, Limits, Progress, Swap};
+use crate::sim::compaction::consumer::{Consumed, consume};
+use crate::transaction::Marker;
+use crate::{AbortedSearch, CleanupPolicy, Compaction, TimePlan, TimeStep};
+
+const ROOMY: Limits = Limits { map_bytes: 1 << 20, load_factor: 0.9, step_bytes: 1 << 20 };
+const EAGER: Compaction = Compaction {
+    dirty_ratio_min: 0.0,
+    lag_ms_min: 0,
+    lag_ms_max: i64::MAX,
+    delete_retention_ms: 100,
+};
+
+fn compacted(compaction: Compaction) -> LogConfig {
+    LogConfig { cleanup: CleanupPolicy { delete: false, compact: true }, compaction, ..config() }
+}
+
+/// A batch of `key=value` words; a bare key is a tombstone.
+fn keyed(options: BatchOptions, timestamp: i64, records: &str) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(options);
+    for word in records.split(' ') {
+        let mut parts = word.split('=').map(str::as_bytes);
+        builder.push(timestamp, parts.next(), parts.next(), &[]);
+    }
+    builder.finish()
+}
+
+fn path(name: &str) -> PathBuf {
+    let (base, suffix) = name.split_once('.').unwrap();
+    Path::new(DIR).join(format!("{base:0>20}.{suffix}"))
+}
+
+impl Bench {
+    fn put_as(&mut self, options: BatchOptions, records: &str) {
+        self.append_bytes(&keyed(options, self.now_ms, records), 0).unwrap();
+    }
+
+    /// Appends a batch and closes its segment.
+    fn put_segment(&mut self, records: &str) {
+        self.put_as(BatchOptions::default(), records);
+        self.log().roll_now();
+        self.settle();
+    }
+
+    fn cleaner(&mut self, limits: Limits) -> Option<Cleaner> {
+        let (now_ms, end) = (self.now_ms, self.log().end_offset());
+        Some(Cleaner::new(self.log().begin_cleaning(now_ms, end)?, limits, &[0; 16]))
+    }
+
+    /// Runs a round, if one is due, and returns the offset up to which it has cleaned.
+    fn clean(&mut self, limits: Limits) -> Result<Option<i64>, CleanError> {
+        let Some(mut cleaner) = self.cleaner(limits) else { return Ok(None) };
+        loop {
+            match cleaner.step(&mut self.disk)? {
+                Progress::More => {}
+                Progress::Swap(swap) => self.swap(&swap),
+                Progress::Done(offset) => {
+                    self.log().end_cleaning(Some(offset));
+                    return Ok(Some(offset));
+                }
+            }
+        }
+    }
+
+    fn swap(&mut self, swap: &Swap) {
+        assert!(self.log().begin_swap(swap));
+        let deleted = swap.run(&mut self.disk);
+        self.log().finish_swap(swap, deleted).unwrap();
+    }
+
+    fn consumed(&mut self) -> Consumed {
+        consume(self.log.as_mut().unwrap(), &self.disk)
+    }
+
+    fn offsets_left(&mut self) -> Vec<i64> {
+        self.consumed().records.into_keys().collect()
+    }
+}
+
+#[test]
+fn a_tombstone_stays_until_its_delete_horizon_in_every_codec() {
+    use Compression::{Gzip, Lz4, Snappy, Zstd};
+    for codec in [Compression::None, Gzip, Snappy, Lz4, Zstd] {
+        let (mut bench, mut codecs) = (Bench::new(compacted(EAGER)), Codecs::new());
+        let plain = keyed(BatchOptions::default(), 7, "a=1 b=1 a");
+        let (plain, _) = Batch::parse(&plain).unwrap();
+        let (_, header) = plain.recompress(&mut codecs, codec, 1, usize::MAX).unwrap();
+        bench.append_bytes(&[&header.encode(), codecs.body()].concat(), 0).unwrap();
+        for (now_ms, offsets) in [(1000, &[1, 2, 3][..]), (1099, &[1, 2, 4]), (1100, &[1, 5])] {
+            bench.now_ms = now_ms;
+            bench.put_segment("z=1");
+            bench.clean(ROOMY).unwrap();
+            assert_eq!(bench.offsets_left(), offsets, "{codec:?} at {now_ms}");
+            let Consumed { batches, records, .. } = bench.consumed();
+            assert_eq!(batches[0].delete_horizon(), Some(1100));
+            assert_eq!(batches[0].compression(), Ok(codec));
+            assert_eq!(records[&1].timestamp, 7);
+        }
+    }
+}
+
+#[test]
+fn an_aborted_transaction_goes_in_three_rounds() {
+    let mut bench = Bench::new(compacted(EAGER));
+    bench.put_as(BatchOptions::transactional(9, 0, 0), "a=1");
+    let abort =
+        Marker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
+    bench.log.as_mut().unwrap().append_marker(1000, &mut bench.memory, &abort, 2, 0).unwrap();
+    let mut round = || {
+        bench.now_ms += 1000;
+        bench.put_segment("z=1");
+        bench.clean(ROOMY).unwrap();
+        let first = bench.consumed().batches[0];
+        assert!(first.is_control(), "the records go at once");
+        (first, bench.disk.content(&path("0.txnindex")).is_some())
+    };
+    let (marker, is_indexed) = round();
+    assert!(is_indexed && marker.delete_horizon().is_none());
+    let (marker, is_indexed) = round();
+    assert!(!is_indexed && marker.delete_horizon() == Some(3100));
+    let (marker, _) = round();
+    assert_eq!((marker.records_count, marker.producer_epoch), (0, 1), "only the epoch stays");
+}
+
+#[test]
+fn a_batch_with_more_keys_than_the_map_is_cleaned_in_passes() {
+    let mut bench = Bench::new(compacted(EAGER));
+    bench.put_segment("a=1 b=1 c=1 a=2 b=2");
+    let two_keys = Limits { map_bytes: 3 * 24, ..ROOMY };
+    let passes: Vec<_> = std::iter::from_fn(|| bench.clean(two_keys).unwrap()).collect();
+    assert_eq!(passes, [2, 4, 5]);
+    assert_eq!(bench.offsets_left(), [2, 3, 4]);
+}
+
+#[test]
+fn the_lags_and_the_ratio_decide_when_a_round_is_due() {
+    let compaction = Compaction { dirty_ratio_min: 0.5, lag_ms_min: 10, lag_ms_max: 500, ..EAGER };
+    let mut bench = Bench::new(compacted(compaction));
+    bench.put_segment("a=1 b=1");
+    assert_eq!(bench.clean(ROOMY), Ok(None), "younger than the minimum lag");
+    bench.now_ms += 10;
+    assert_eq!(bench.log().needs_cleaning(1010, 1), None, "above the high watermark");
+    assert_eq!(bench.clean(ROOMY), Ok(Some(2)));
+    bench.put_segment("a=2");
+    bench.put_as(BatchOptions::default(), "a=3");
+    bench.now_ms += 500;
+    assert_eq!(bench.clean(ROOMY), Ok(None), "less than half is dirty");
+    bench.now_ms += 1;
+    assert_eq!(bench.clean(ROOMY), Ok(Some(3)), "older than the maximum lag");
+    bench.put_as(BatchOptions::default(), "a=4");
+    assert_eq!(bench.log().segment_offsets().collect::<Vec<_>>(), [0, 3, 4], "merged, and rolled");
+}
+
+#[test]
+fn segments_are_not_merged_beyond_32_bit_offsets() {
+    let mut bench = Bench::new(compacted(EAGER));
+    for base_offset in [1 << 30, 1 << 31] {
+        let options = BatchOptions { base_offset, partition_leader_epoch: 0, ..Default::default() };
+        let bytes = keyed(options, 1000, "a=1");
+        let (log, (batch, _)) = (bench.log.as_mut().unwrap(), Batch::parse(&bytes).unwrap());
+        log.append_as_follower(1000, &mut bench.memory, &batch).unwrap();
+    }
+    bench.put_segment("b=1");
+    bench.clean(ROOMY).unwrap();
+    assert_eq!(bench.disk.content(&path("0.log")), Some(&[][..]));
+    assert_eq!(bench.offsets_left(), [1 << 31, (1 << 31) + 1]);
+}
+
+#[test]
+fn a_follower_copies_gaps_empty_batches_and_delete_horizons() {
+    let (mut leader, mut follower) = (Bench::new(compacted(EAGER)), Bench::new(compacted(EAGER)));
+    leader.put_segment("a=1");
+    leader.put_as(producer(9, 0, 0), "a=2 a=3");
+    leader.put_segment("a");
+    leader.clean(ROOMY).unwrap();
+    let mut rest = leader.disk.content(&path("0.log")).unwrap();
+    while let Ok((batch, after)) = Batch::parse(rest) {
+        follower.log.as_mut().unwrap().append_as_follower(0, &mut follower.memory, &batch).unwrap();
+        rest = after;
+    }
+    follower.settle();
+    follower.open(compacted(EAGER), CRASHED).unwrap();
+    assert_eq!(follower.consumed().batches, leader.consumed().batches);
+    assert_eq!(follower.log().producers().get(9).unwrap().last().unwrap().last_sequence, 1);
+}
+
+#[test]
+fn reads_that_were_planned_before_a_swap_are_stale() {
+    let mut bench = Bench::new(compacted(EAGER));
+    bench.put_segment("a=1 a=2");
+    bench.log().evict(u64::MAX);
+    let Ok(ReadPlan::Disk(plan)) = bench.log().read(0, 2, 1000, true) else { panic!("on disk") };
+    let mut search = AbortedSearch::new(0, 2);
+    bench.log().find_aborted(&mut search).unwrap();
+    bench.clean(ROOMY).unwrap();
+    let raw = bench.file(&plan.path);
+    assert_eq!(bench.log().finish_read(&plan, 0, 2, 1000, true, &raw), Err(ReadError::Stale));
+    assert!(bench.log().is_outdated(&search));
+}
+
+#[test]
+fn a_search_by_append_time_finds_a_record_that_is_left() {
+    let mut bench = Bench::new(compacted(EAGER));
+    let timestamp_type = TimestampType::LogAppendTime;
+    bench.put_as(BatchOptions { timestamp_type, ..producer(9, 0, 0) }, "a=1");
+    bench.put_as(BatchOptions { timestamp_type, ..Default::default() }, "a=2 a=3");
+    bench.put_segment("z=1");
+    bench.clean(ROOMY).unwrap();
+    assert_eq!(bench.offsets_left(), [2, 3]);
+    let TimePlan::Disk(plan) = bench.log().offset_for_timestamp(5, 0, 4) else { panic!("on disk") };
+    let raw = bench.file(&plan.path);
+    let step = bench.log().finish_offset_for_timestamp(&plan, 5, 0, 4, &raw);
+    assert!(matches!(step, Ok(TimeStep::Found(answer)) if answer.offset == 2), "{step:?}");
+}
+
+#[test]
+fn damage_to_any_byte_that_the_cleaner_uses_makes_the_log_uncleanable() {
+    const LEADER_EPOCH: std::ops::Range<usize> = 12..16;
+    let size = keyed(BatchOptions::default(), 0, "a=1 a=2").len();
+    for at in (0..size).filter(|at| !LEADER_EPOCH.contains(at)) {
+        let mut bench = Bench::new(compacted(EAGER));
+        bench.put_segment("a=1 a=2");
+        let byte = bench.disk.content(&path("0.log")).unwrap()[at];
+        bench.disk.write_at(&path("0.log"), at as u64, &[byte ^ 0x41]).unwrap();
+        let result = bench.clean(ROOMY);
+        assert!(matches!(result, Err(CleanError::Uncleanable { position: 0, .. })), "byte {at}");
+    }
+}
+
+#[test]
+fn opening_decides_a_swap_that_kafka_left_after_any_rename() {
+    let all = |base, from, to| {
+        let kinds = ["log", "index", "timeindex"];
+        kinds.map(|kind| [from, to].map(|suffix: &str| path(&format!("{base}.{kind}{suffix}"))))
+    };
+    let (commit, finish) = (all(0, ".cleaned", ".swap"), all(0, ".swap", ""));
+    let renames = [commit, all(0, "", ".deleted"), all(2, "", ".deleted"), finish].concat();
+    for count in 0..=renames.len() {
+        let mut bench = Bench::new(compacted(EAGER));
+        bench.put_segment("a=1 b=1");
+        bench.put_segment("a=2");
+        let mut cleaner = bench.cleaner(ROOMY).unwrap();
+        while matches!(cleaner.step(&mut bench.disk), Ok(Progress::More)) {}
+        renames[..count].iter().for_each(|[from, to]| bench.disk.rename(from, to).unwrap());
+        // Neither the policy nor a recovery point says that gaps are to be expected.
+        bench.open(config(), CRASHED).unwrap();
+        let expected = if count < 3 { &[0, 1, 2][..] } else { &[1, 2] };
+        assert_eq!(bench.offsets_left(), expected, "after {count} renames");
+    }
+}
