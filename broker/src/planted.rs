@@ -17,6 +17,8 @@ pub enum Bug {
     IgnoreAbortedIndex,
     /// The controller publishes and answers when its records are written, not yet flushed.
     PublishEarly,
+    /// The metadata log is deleted up to a snapshot that was never flushed.
+    SkipSnapshotFlush,
     /// A deleted topic's name is used again while the checkpoint files still have its log start.
     KeepDeletedCheckpoints,
     /// DeleteRecords is answered before the log start offset is checkpointed.
@@ -41,6 +43,7 @@ impl Bug {
         Bug::DropRemoteWake,
         Bug::IgnoreAbortedIndex,
         Bug::PublishEarly,
+        Bug::SkipSnapshotFlush,
         Bug::KeepDeletedCheckpoints,
         Bug::AnswerDeletionEarly,
         Bug::KeepLeftoverDirectory,

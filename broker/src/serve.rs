@@ -18,9 +18,7 @@ use ringlog_machines::datadir::{
     self, Kind, OwnedFiles, PRODUCER_HISTORIES, PartitionEnd, Root, Step,
 };
 use ringlog_machines::metadata::topic_config::ConfigSources;
-use ringlog_machines::metadata::{
-    Command, Controller, Endpoint, Fold, Image, Node, Settings, placement,
-};
+use ringlog_machines::metadata::{Command, Controller, Endpoint, Image, Node, Settings, placement};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::Pool;
 use ringlog_shard::fs::{DataDir, Lock};
@@ -28,7 +26,7 @@ use ringlog_shard::probe::{self, Level};
 use ringlog_shard::{Host, ListenOn, ListenerConfig, ShardConfig, ShardId, threads};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_storage::producer::{ProducerHistory, history};
-use ringlog_storage::{Durability, Log, LogConfig, LookBack, RecoveryHint};
+use ringlog_storage::{Log, LookBack, RecoveryHint};
 use ringlog_wire::Uuid;
 use ringlog_wire::records::PartitionChangeRecord;
 
@@ -38,8 +36,9 @@ use crate::config::{Advertise, Config, Executor, FetchPath, Io};
 use crate::connections::{self, Connections};
 use crate::http::{self, Http};
 use crate::node::{
-    BlockingDisk, ClosedShard, ControllerStart, LogMemory, METADATA_TOPIC_ID, Message, NodeShard,
-    OpenedLog, PoolMemory, Shared, Startup, append_batch, carry_out, random_uuid, warn_if_left,
+    BlockingDisk, ClosedShard, ControllerStart, LogMemory, Message, NodeShard, OpenedLog,
+    PoolMemory, Shared, Startup, append_batch, carry_out, load_metadata, open_metadata_log,
+    random_uuid, warn_if_left,
 };
 
 /// Memory for the metadata log's records, beside that of the shards.
@@ -90,7 +89,7 @@ pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
         format(&config, &data, clocks).map_err(|e| format!("--data-dir {path}: {e}"))?;
     }
     let mut root = open_root(&data, node_id).map_err(|e| format!("--data-dir {path}: {e}"))?;
-    let (controller, metadata_log, image) = start_controller(&config, &data, &root, clocks)
+    let (controller, image) = start_controller(&config, &data, &root, clocks)
         .map_err(|error| format!("--data-dir {path}: {error}"))?;
     let sweeper = begin_sweeping(&data);
     let logs = open_logs(&config, &data, &mut root, &image, &sweeper)?;
@@ -122,8 +121,7 @@ pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
         sweeper,
         closed,
     });
-    let controller =
-        ControllerStart { controller, log: metadata_log, pool: control_pool(0)?, ends };
+    let controller = ControllerStart { ends, ..controller };
     let handle = run_shards(&shared, &image, logs, controller)?;
     let config = &shared.config;
     for (shard, address) in handle.local_addrs().iter().enumerate() {
@@ -235,28 +233,6 @@ fn open_root(data: &DataDir, node_id: i32) -> Result<Root, String> {
     Ok(root)
 }
 
-fn metadata_config() -> LogConfig {
-    LogConfig {
-        durability: Durability::Synced,
-        // Kafka's `metadata.log.segment.bytes` is 1 GiB; the space is taken in small pieces.
-        allocate_bytes: 1 << 20,
-        ..LogConfig::default()
-    }
-}
-
-fn open_metadata_log(data: &DataDir, clean: bool) -> Result<Log<LogMemory>, String> {
-    // As Kafka: always scanned whole, whatever the marker says.
-    let hint = RecoveryHint { clean, ..RecoveryHint::default() };
-    let mut disk = BlockingDisk(data.clone());
-    let dir = datadir::METADATA_DIR;
-    let (log, report) = Log::open(&mut disk, dir, metadata_config(), hint, METADATA_TOPIC_ID)
-        .map_err(|error| format!("{dir}: {error}"))?;
-    if report.is_loss() {
-        tracing::warn!(?report, "the metadata log was cut behind its last whole batch");
-    }
-    Ok(log)
-}
-
 /// Folds the metadata log and leads it in a new epoch; what that writes is durable when this
 /// returns.
 fn start_controller(
@@ -264,9 +240,9 @@ fn start_controller(
     data: &DataDir,
     root: &Root,
     clocks: Clocks,
-) -> Result<(Controller, Log<LogMemory>, Arc<Image>), String> {
-    let mut log = open_metadata_log(data, false)?;
-    let fold = fold_log(data, &log, &root.cluster_id)?;
+) -> Result<(ControllerStart, Arc<Image>), String> {
+    let (mut log, fold, mut snapshots) = load_metadata(config, data, &root.cluster_id)?;
+    let loaded_bytes = log.size_bytes();
     let epoch = datadir::next_epoch(root.quorum_state.as_ref(), fold.staged().applied.epoch);
     let step = datadir::quorum_state_step(config.node_id, epoch);
     carry_out(data, &step).map_err(|error| format!("quorum-state: {error}"))?;
@@ -292,8 +268,11 @@ fn start_controller(
         })
         .ok_or("the controller's first records publish nothing")?;
     assert!(controller.is_serving(), "its registration is durable");
-    let log = open_metadata_log(data, true)?;
-    Ok((controller, log, image))
+    let clean = RecoveryHint { clean: true, ..RecoveryHint::default() };
+    let log = open_metadata_log(config, data, clean)?;
+    snapshots.appended(log.size_bytes().saturating_sub(loaded_bytes));
+    let (pool, ends) = (control_pool(0)?, Vec::new());
+    Ok((ControllerStart { controller, log, pool, snapshots, ends }, image))
 }
 
 /// Memory for the metadata log, with room for `bytes` that are written at once.
@@ -324,37 +303,6 @@ fn write_metadata(
 
 fn close_metadata(data: &DataDir, log: Log<LogMemory>) -> Result<(), String> {
     log.close(&mut BlockingDisk(data.clone())).map_err(|error| format!("the metadata log: {error}"))
-}
-
-/// Everything that the metadata log says, and the snapshot in place of what Kafka has taken from
-/// its beginning.
-fn fold_log(data: &DataDir, log: &Log<LogMemory>, cluster_id: &str) -> Result<Fold, String> {
-    let entries = data.list(datadir::METADATA_DIR).map_err(|error| error.to_string())?;
-    let mut fold = match log.first_segment_offset() {
-        0 => Fold::new(Image::new(cluster_id)),
-        start => {
-            let names = entries.iter().map(|entry| entry.name.as_str());
-            let (name, end) = datadir::newest_snapshot(names, start..=log.end_offset())
-                .ok_or_else(|| format!("the metadata log begins at {start}, without a snapshot"))?;
-            let path = Path::new(datadir::METADATA_DIR).join(name);
-            let bytes = data.read_file(&path).map_err(|error| error.to_string())?;
-            let fold = Fold::of_snapshot(cluster_id, &bytes, end);
-            fold.map_err(|error| format!("{}: {error}", path.display()))?
-        }
-    };
-    let mut segments: Vec<_> =
-        entries.into_iter().filter(|entry| entry.name.ends_with(".log")).collect();
-    segments.sort_by(|a, b| a.name.cmp(&b.name));
-    let mut left = log.size_bytes();
-    for segment in segments {
-        let path = Path::new(datadir::METADATA_DIR).join(&segment.name);
-        let mut bytes = data.read_file(&path).map_err(|error| error.to_string())?;
-        // After a crash the file may be longer than the log.
-        bytes.truncate(usize::try_from(left).unwrap_or(usize::MAX));
-        left -= bytes.len() as u64;
-        fold.apply_batches(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
-    }
-    Ok(fold)
 }
 
 /// Opens the log of every partition of this node, by shard.

@@ -20,6 +20,7 @@ mod groups;
 mod landing;
 mod leadership;
 mod metadata_changes;
+mod metadata_snapshots;
 mod offsets;
 mod operating;
 mod producer_state;

@@ -32,8 +32,7 @@ use crate::metadata::bootstrap::Node;
 use crate::metadata::{format, ids};
 
 pub use start::{
-    Found, LivePartition, OwnedFiles, Placement, Root, newest_snapshot, next_epoch, open, place,
-    quorum_state_step,
+    Found, LivePartition, OwnedFiles, Placement, Root, next_epoch, open, place, quorum_state_step,
 };
 pub use stop::{PartitionEnd, StopPlan, checkpoint_steps, delete_dir, stop_plan, stray_dir};
 

@@ -121,6 +121,7 @@ mod tests {
 
     fn shard(shard: usize) -> Snapshot {
         let controller = (shard == 0).then_some(ControllerFigures {
+            snapshot_bytes: 0,
             is_serving: true,
             is_failed: false,
             topics: 1,

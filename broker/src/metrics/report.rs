@@ -335,6 +335,11 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<Controller
             active,
         );
         gauge(
+            "kafka_server_snapshotemitter_latestsnapshotgeneratedbytes",
+            "Size of the newest metadata snapshot.",
+            controller.snapshot_bytes,
+        );
+        gauge(
             "kafka_controller_kafkacontroller_globaltopiccount",
             "Topics of the cluster.",
             controller.topics as u64,

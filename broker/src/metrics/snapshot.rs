@@ -113,6 +113,8 @@ pub struct ControllerFigures {
     pub topics: usize,
     /// Partitions of the cluster.
     pub partitions: usize,
+    /// The size of the newest metadata snapshot.
+    pub snapshot_bytes: u64,
 }
 
 /// The state of one shard at one moment.

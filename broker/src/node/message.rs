@@ -16,6 +16,7 @@ use ringlog_machines::coordinator;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::Delta;
 use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
+use ringlog_machines::metadata::snapshot_schedule::SnapshotFile;
 use ringlog_machines::partition::{Acks, Isolation, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::validate::Refusal;
@@ -282,6 +283,8 @@ pub enum Completion {
     FilesRemoved(Vec<PathBuf>, io::Result<()>),
     /// An attempt to write the checkpoint files.
     CheckpointsWritten(io::Result<()>),
+    /// An attempt to write a snapshot of the metadata.
+    SnapshotWritten(io::Result<SnapshotFile>),
     /// The size of the volume, for that query.
     VolumeMeasured(Key, Answered),
 }

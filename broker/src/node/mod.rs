@@ -45,7 +45,8 @@ use ringlog_shard::{CloseReason, ConnId, Service, ShardId};
 
 use self::context::TICK;
 pub(crate) use self::context::random_uuid;
-pub(crate) use self::controller::{ControllerStart, METADATA_TOPIC_ID, append_batch};
+pub(crate) use self::controller::load::{load_metadata, open_metadata_log};
+pub(crate) use self::controller::{ControllerStart, append_batch};
 pub(crate) use self::disk::blocking::{BlockingDisk, carry_out, warn_if_left};
 pub(crate) use self::logs::lifecycle::OpenedLog;
 pub(crate) use self::memory::{LogMemory, PoolMemory};
@@ -148,9 +149,10 @@ impl Service for NodeShard {
             parts.retention.start(cx);
             Publisher::start(cx);
             logs.into_iter().for_each(|log| parts.lifecycle.adopt(cx, log));
-            if let Some(ControllerStart { controller, log, pool, ends }) = controller {
+            if let Some(ControllerStart { controller, log, pool, snapshots, ends }) = controller {
                 parts.checkpoints.begin(ends);
-                parts.controller = Some(LocalController::start(cx, controller, log, pool));
+                parts.controller =
+                    Some(LocalController::start(cx, controller, log, pool, snapshots));
             }
             parts.deliver_events(cx);
             parts.coordinators.load_opened(cx);

@@ -288,6 +288,11 @@ impl Parts {
             Completion::FilesRemoved(paths, result) => self.retention.removed(cx, paths, result),
             Completion::LogRemoved(marked) => self.lifecycle.log_removed(cx, marked),
             Completion::CheckpointsWritten(result) => self.checkpoints.written(cx, result),
+            Completion::SnapshotWritten(result) => {
+                if let Some(controller) = &mut self.controller {
+                    controller.snapshots.written(cx, result);
+                }
+            }
             Completion::VolumeMeasured(key, answer) => {
                 self.queries.answered(cx, &mut self.coordinators, key, [answer]);
             }
@@ -413,6 +418,9 @@ impl Parts {
         self.producers.tick(cx);
         Checkpoints::report(cx, self.lifecycle.take_unreported(cx));
         self.checkpoints.write(cx);
+        if let Some(controller) = self.controller.as_mut().filter(|_| !cx.world.stopping) {
+            controller.snapshots.tick(cx);
+        }
         self.coordinators.tick(cx);
         self.cleaner.tick(cx);
         self.lifecycle.reopen_failed_logs(cx);

@@ -9,7 +9,6 @@
 //!   aside as `-stray`, never removed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 
 use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
@@ -24,7 +23,7 @@ use ringlog_wire::Uuid;
 
 use super::stop::{DELETE_SUFFIX, STRAY_SUFFIX, stray_dir};
 use super::{Entry, METADATA_DIR, Refusal, Step, damaged};
-use crate::metadata::image::{Image, Position};
+use crate::metadata::image::Image;
 use crate::metadata::names::check_topic_name;
 
 /// A replica on its way between two directories of one broker: Ringlog has one directory, so it
@@ -154,20 +153,6 @@ fn hint<T>(
             None
         }
     }
-}
-
-/// The newest snapshot of the metadata log that ends within a range of its offsets: its name, and
-/// the last record that it holds. Kafka writes them, and then takes what they hold from the log.
-pub fn newest_snapshot<'a>(
-    names: impl Iterator<Item = &'a str>,
-    within: RangeInclusive<i64>,
-) -> Option<(&'a str, Position)> {
-    let read = |name: &'a str| {
-        let (end, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
-        let (end, epoch) = (end.parse::<i64>().ok()?, epoch.parse().ok()?);
-        within.contains(&end).then_some((name, Position { offset: end - 1, epoch }))
-    };
-    names.filter_map(read).max_by_key(|(_, end)| (end.offset, end.epoch))
 }
 
 /// The epoch in which this node leads next: above every epoch it voted in, led in, or has a record

@@ -340,18 +340,3 @@ fn names_of_what_is_set_aside() {
     assert_eq!(long.len(), 255);
     assert!(long.ends_with("x-12.0123456789abcdef0123456789abcdef-stray"));
 }
-
-#[test]
-fn the_newest_snapshot_that_the_log_reaches_counts() {
-    let names = [
-        "00000000000000000000-0000000000.checkpoint",
-        "00000000000000000040-0000000002.checkpoint",
-        "00000000000000000050-0000000003.checkpoint",
-        "00000000000000000099-0000000003.checkpoint.part",
-        "00000000000000000070-0000000003.checkpoint",
-        "00000000000000000040.log",
-        "leader-epoch-checkpoint",
-    ];
-    let newest = |within| newest_snapshot(names.into_iter(), within).map(|(_, end)| end.offset);
-    assert_eq!((newest(40..=60), newest(45..=49), newest(70..=70)), (Some(49), None, Some(69)));
-}

@@ -81,14 +81,13 @@ impl Image {
             | MetadataRecord::EndTransaction(_)
             | MetadataRecord::AbortTransaction(_) => unreachable!("the fold frames transactions"),
             MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => {}
-            // Passed over until what they describe is served; the log keeps them.
             MetadataRecord::AccessControlEntry(_)
             | MetadataRecord::RemoveAccessControlEntry(_)
             | MetadataRecord::ClientQuota(_)
             | MetadataRecord::UserScramCredential(_)
             | MetadataRecord::RemoveUserScramCredential(_)
             | MetadataRecord::DelegationToken(_)
-            | MetadataRecord::RemoveDelegationToken(_) => {}
+            | MetadataRecord::RemoveDelegationToken(_) => self.security.apply(record),
         }
         Ok(())
     }
@@ -115,7 +114,8 @@ impl Image {
             fenced: record.fenced,
             in_controlled_shutdown: record.in_controlled_shutdown,
             directories: record.log_dirs.clone(),
-            cordoned_directories: record.cordoned_log_dirs.clone().unwrap_or_default(),
+            cordoned_directories: record.cordoned_log_dirs.clone(),
+            is_migrating_zk_broker: record.is_migrating_zk_broker,
         };
         self.brokers.insert(broker.id, broker);
     }
@@ -137,6 +137,7 @@ impl Image {
             incarnation: record.incarnation_id,
             endpoints: endpoints.collect(),
             features: features.collect(),
+            zk_migration_ready: record.zk_migration_ready,
         };
         self.controllers.insert(controller.id, controller);
     }
@@ -169,7 +170,7 @@ impl Image {
             broker.directories.clone_from(&record.log_dirs);
         }
         if let Some(cordoned) = &record.cordoned_log_dirs {
-            broker.cordoned_directories.clone_from(cordoned);
+            broker.cordoned_directories = Some(cordoned.clone());
         }
         Ok(())
     }

@@ -28,7 +28,7 @@ use super::features;
 use super::image::{Endpoint, Image, NO_LEADER, PartitionImage, RESOURCE_BROKER};
 use super::topic_config::MIN_INSYNC_REPLICAS;
 
-const KRAFT_VERSION_MAX: i16 = 1;
+pub(super) const KRAFT_VERSION_MAX: i16 = 1;
 
 /// The identity of this node and of its current process.
 #[derive(Clone, Debug, PartialEq, Eq)]

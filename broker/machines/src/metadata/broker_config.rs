@@ -143,6 +143,12 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "max.connections.per.ip.overrides", AddressLimits, "", Dynamic;
     "max.incremental.fetch.session.cache.slots", Int(0, INT_MAX), "1000", Static;
     "message.max.bytes", Int(0, INT_MAX), "1048588", Dynamic;
+    "metadata.log.max.record.bytes.between.snapshots", Long(1, LONG_MAX), "20971520", Static;
+    "metadata.log.max.snapshot.interval.ms", Long(0, LONG_MAX), "3600000", Static;
+    "metadata.log.segment.bytes", Int(8 << 20, INT_MAX), "1073741824", Static;
+    "metadata.log.segment.ms", Long(1, LONG_MAX), "604800000", Static;
+    "metadata.max.retention.bytes", Long(i64::MIN, LONG_MAX), "104857600", Static;
+    "metadata.max.retention.ms", Long(i64::MIN, LONG_MAX), "604800000", Static;
     "min.insync.replicas", Int(1, INT_MAX), "1", Dynamic;
     "node.id", Int(0, INT_MAX), NONE, Static;
     "num.partitions", Int(1, INT_MAX), "1", Static;

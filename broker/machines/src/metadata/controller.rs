@@ -384,7 +384,12 @@ fn apply(fold: &mut Fold, at: Stamp, records: &Records) {
 fn own_voter(node: &Node) -> Voter {
     let endpoint = &node.controller_endpoint;
     let endpoints = vec![(endpoint.name.clone(), endpoint.host.clone(), endpoint.port)];
-    Voter { id: node.id, directory: node.directory, endpoints }
+    Voter {
+        id: node.id,
+        directory: node.directory,
+        endpoints,
+        kraft_versions: 0..=bootstrap::KRAFT_VERSION_MAX,
+    }
 }
 
 fn check_quorum(node: &Node, image: &Image) -> Result<(), StartError> {

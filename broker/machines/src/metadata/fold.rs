@@ -1,8 +1,7 @@
 //! How records become an [`Image`] (`broker/KRAFT.md` B4, B5): batch by batch, in the log's order.
 //!
 //! Invariants:
-//! - Offsets only grow. What the image does not hold (ACLs, quotas, SCRAM, tokens) is passed over
-//!   by name; a record that this build does not know is an error, never skipped.
+//! - Offsets only grow. A record that this build does not know is an error, never skipped.
 //! - Between BeginTransaction and EndTransaction the published image stays what it was before;
 //!   AbortTransaction goes back to it.
 //! - An error leaves the fold unusable: the log and this build disagree, and the node must not go
@@ -206,23 +205,6 @@ impl Fold {
         Some(Delta { old, new, keys: std::mem::take(&mut self.changed) })
     }
 
-    /// Folds a snapshot: what the records up to `end` have left, in batches with offsets of their
-    /// own (`broker/KRAFT.md` B7).
-    pub fn of_snapshot(cluster_id: &str, bytes: &[u8], end: Position) -> Result<Fold, FoldError> {
-        let mut fold = Fold::new(Image::new(cluster_id));
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            let offset = fold.image.applied.offset + 1;
-            let corrupt = |error| FoldError::Batch { offset, error };
-            let (batch, more) = Batch::parse(rest).map_err(corrupt)?;
-            batch.verify_crc().map_err(corrupt)?;
-            fold.apply_batch(&batch)?;
-            rest = more;
-        }
-        fold.image.applied = end;
-        Ok(fold)
-    }
-
     /// The image that may be published: without the records of an open transaction.
     pub fn published(&self) -> &Image {
         self.before.as_deref().unwrap_or(&self.image)
@@ -345,5 +327,7 @@ impl Fold {
 fn voter(voter: &control::Voter) -> Voter {
     let endpoints = voter.endpoints.iter();
     let endpoints = endpoints.map(|end| (end.name.clone(), end.host.clone(), end.port)).collect();
-    Voter { id: voter.voter_id, directory: voter.voter_directory_id, endpoints }
+    let levels = &voter.kraft_version_feature;
+    let kraft_versions = levels.min_supported_version..=levels.max_supported_version;
+    Voter { id: voter.voter_id, directory: voter.voter_directory_id, endpoints, kraft_versions }
 }

@@ -38,13 +38,13 @@ pub fn quorum_checkpoint(now_ms: i64, node: &Node) -> Vec<u8> {
     bytes
 }
 
-fn header(last_contained_log_timestamp: i64) -> ControlRecord {
+pub(super) fn header(last_contained_log_timestamp: i64) -> ControlRecord {
     ControlRecord::SnapshotHeader(SnapshotHeaderRecord {
         last_contained_log_timestamp,
         ..Default::default()
     })
 }
 
-fn footer() -> ControlRecord {
+pub(super) fn footer() -> ControlRecord {
     ControlRecord::SnapshotFooter(SnapshotFooterRecord::default())
 }

@@ -5,16 +5,17 @@
 //! - A topic is in `topics` under its id and in `topic_ids` under its name, or in neither.
 //! - A partition has as many directories as replicas.
 //! - A clone shares all topics, partitions and configs; a change copies only what it touches.
-//!
-//! Passed over for now, kept in the log: ACLs, client quotas, SCRAM credentials, delegation tokens.
+//! - It holds all that the log says, served or not, because its snapshot replaces the log.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
 
 use super::map::PersistentMap;
 use super::names;
+use super::security::SecurityImage;
 
 /// `Config` records' number for a topic's settings.
 pub const RESOURCE_TOPIC: i8 = 2;
@@ -62,6 +63,8 @@ pub struct Image {
     pub features: BTreeMap<String, i16>,
     /// The first producer id that was never handed out.
     pub next_producer_id: i64,
+    /// ACLs, client quotas, SCRAM credentials and delegation tokens.
+    pub security: SecurityImage,
     /// The quorum, from control records.
     pub quorum: QuorumImage,
     pub(super) indexes: Indexes,
@@ -171,8 +174,10 @@ pub struct BrokerImage {
     pub in_controlled_shutdown: bool,
     /// Its log directories' ids.
     pub directories: Vec<Uuid>,
-    /// Directories that take no new replicas.
-    pub cordoned_directories: Vec<Uuid>,
+    /// Directories that take no new replicas; `None` until the broker has reported them.
+    pub cordoned_directories: Option<Vec<Uuid>>,
+    /// Left from a migration from ZooKeeper (KIP-866).
+    pub is_migrating_zk_broker: bool,
 }
 
 /// A registered controller.
@@ -186,6 +191,8 @@ pub struct ControllerImage {
     pub endpoints: Vec<Endpoint>,
     /// The feature levels that it supports.
     pub features: Vec<FeatureRange>,
+    /// Left from a migration from ZooKeeper (KIP-866).
+    pub zk_migration_ready: bool,
 }
 
 /// A voter of the quorum.
@@ -197,6 +204,8 @@ pub struct Voter {
     pub directory: Uuid,
     /// Listener, host and port where it is reached.
     pub endpoints: Vec<(String, String, u16)>,
+    /// The levels of `kraft.version` that it supports.
+    pub kraft_versions: RangeInclusive<i16>,
 }
 
 /// The quorum as the log's control records tell it.
@@ -223,6 +232,7 @@ impl Image {
             controllers: BTreeMap::new(),
             features: BTreeMap::new(),
             next_producer_id: 0,
+            security: SecurityImage::default(),
             quorum: QuorumImage::default(),
             indexes: Indexes::default(),
         }

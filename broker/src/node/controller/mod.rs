@@ -6,14 +6,17 @@
 //!   wait for the shards, unless they are so far behind that [`PendingReplies`] is full.
 //! - A change is answered only after every shard has applied it.
 
+pub mod load;
 pub mod producer_ids;
 mod queue;
 mod replies;
+mod snapshots;
 
 use std::sync::Arc;
 
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::snapshot_schedule::SnapshotSchedule;
 use ringlog_machines::metadata::{
     Append, Command, Controller, Delta, DeltaQueue, Image, PartitionImage, Reply, names,
 };
@@ -22,20 +25,19 @@ use ringlog_machines::rules::TopicRules;
 use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Pool;
 use ringlog_storage::Log;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::Batch;
-use ringlog_wire::{ErrorCode, Uuid};
 
+use self::load::METADATA_TOPIC_ID;
 use self::queue::{Asked, Queue};
 use self::replies::{Origin, PendingReplies};
+use self::snapshots::Snapshots;
 use crate::metrics::snapshot::ControllerFigures;
 use crate::node::context::{Context, random_uuid};
 use crate::node::logs::table::Hosted;
 use crate::node::memory::{LogMemory, PoolMemory};
 use crate::node::message::{ControllerCaller, Message};
 use crate::planted::Bug;
-
-/// The metadata topic's own id (`broker/KRAFT.md` A6).
-pub const METADATA_TOPIC_ID: Uuid = Uuid(1u128.to_be_bytes());
 
 /// What shard 0 is started with.
 pub struct ControllerStart {
@@ -45,6 +47,8 @@ pub struct ControllerStart {
     pub log: Log<LogMemory>,
     /// Memory for its records.
     pub pool: Pool,
+    /// Its snapshots.
+    pub snapshots: SnapshotSchedule,
     /// What the checkpoint files say.
     pub ends: Vec<(TopicPartition, PartitionEnd)>,
 }
@@ -62,6 +66,8 @@ pub struct LocalController {
     deltas: DeltaQueue,
     replies: PendingReplies,
     failed: bool,
+    /// The snapshots of its log.
+    pub snapshots: Snapshots,
 }
 
 impl LocalController {
@@ -71,6 +77,7 @@ impl LocalController {
         machine: Controller,
         log: Log<LogMemory>,
         pool: Pool,
+        snapshots: SnapshotSchedule,
     ) -> LocalController {
         let name = TopicName { name: names::METADATA_TOPIC.into(), id: METADATA_TOPIC_ID };
         let of = TopicPartition { topic: METADATA_TOPIC_ID, index: 0 };
@@ -88,6 +95,7 @@ impl LocalController {
             deltas: DeltaQueue::new(cx.shared.config.shards, cx.world.image.applied.offset),
             replies: PendingReplies::default(),
             failed: false,
+            snapshots: Snapshots::new(cx, slot, snapshots),
         }
     }
 
@@ -98,6 +106,7 @@ impl LocalController {
             is_failed: self.failed,
             topics: image.topics.len(),
             partitions: image.partition_count(),
+            snapshot_bytes: self.snapshots.newest_bytes(),
         }
     }
 
@@ -160,7 +169,7 @@ impl LocalController {
 
     fn append_metadata(&mut self, cx: &mut Context<'_>, append: &Append) {
         let now_ms = cx.core.wall_ms();
-
+        self.snapshots.appended(now_ms, append.batch.len());
         let slot = self.slot;
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let log = &mut hosted.partition.log;

@@ -194,27 +194,3 @@ fn images_share_what_did_not_change() {
     assert!(std::sync::Arc::ptr_eq(left.expect("there"), right.expect("there")));
     assert!(before.topic(id(2)).is_some() && fold.published().topic(id(2)).is_none());
 }
-
-/// What Kafka 4.3.1 made of three topics that Ringlog had created, when it took the beginning of
-/// the log away.
-#[test]
-fn a_snapshot_of_kafkas_stands_for_the_log_before_it() {
-    let bytes = include_bytes!("data/kafka-4.3.1.checkpoint");
-    let end = Position { offset: 4711, epoch: 2 };
-    let fold = Fold::of_snapshot("cluster", bytes, end).expect("it folds");
-    let image = fold.published();
-    assert_eq!(image.applied, end);
-    let names: Vec<_> = image.topics.values().map(|topic| &*topic.name).collect();
-    assert_eq!(names.len(), 3, "{names:?}");
-    for name in ["a", "b", "c"] {
-        assert_eq!(image.topic_named(name).expect(name).partitions.len(), 3);
-        assert_eq!(image.topic_config(name, "max.message.bytes"), Some("2000000"));
-    }
-    assert!(image.brokers.contains_key(&1) && image.quorum.voters.len() == 1);
-    // The log goes on behind it, and may begin before its end.
-    let mut fold = fold;
-    fold.apply_batches(&[]).expect("nothing more");
-    let mut broken = bytes.to_vec();
-    broken[bytes.len() / 2] ^= 1;
-    assert!(Fold::of_snapshot("cluster", &broken, end).is_err());
-}

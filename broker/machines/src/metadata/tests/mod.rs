@@ -14,6 +14,7 @@ mod no_effect;
 mod quorum;
 mod setting_names;
 mod settings;
+mod snapshot;
 mod upgrade;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,54 @@
+//! ACLs, client quotas, SCRAM credentials and delegation tokens. Ringlog does not enforce them, but
+//! a Kafka that ran on the directory may have written them, and snapshots must not lose them.
+
+use ringlog_wire::Uuid;
+use ringlog_wire::records::MetadataRecord;
+
+use super::map::PersistentMap;
+
+/// What a record sets or removes, in the order of Kafka's snapshots.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    /// The entity as sorted pairs of type and name, and the quota's name.
+    Quota(Vec<(String, Option<String>)>, String),
+    Acl(Uuid),
+    /// The user and the mechanism.
+    Scram(String, i8),
+    Token(String),
+}
+
+/// The latest record of everything that has not been removed.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SecurityImage(PersistentMap<Key, MetadataRecord>);
+
+impl SecurityImage {
+    /// The records that rebuild this image.
+    pub fn records(&self) -> impl Iterator<Item = &MetadataRecord> {
+        self.0.values()
+    }
+
+    pub(super) fn apply(&mut self, record: &MetadataRecord) {
+        use MetadataRecord::*;
+        let (key, removes) = match record {
+            ClientQuota(quota) => {
+                let parts = quota.entity.iter().cloned();
+                let mut entity: Vec<_> = parts.map(|it| (it.entity_type, it.entity_name)).collect();
+                entity.sort();
+                (Key::Quota(entity, quota.key.clone()), quota.remove)
+            }
+            AccessControlEntry(acl) => (Key::Acl(acl.id), false),
+            RemoveAccessControlEntry(acl) => (Key::Acl(acl.id), true),
+            UserScramCredential(user) => (Key::Scram(user.name.clone(), user.mechanism), false),
+            RemoveUserScramCredential(user) => {
+                (Key::Scram(user.name.clone(), user.mechanism), true)
+            }
+            DelegationToken(token) => (Key::Token(token.token_id.clone()), false),
+            RemoveDelegationToken(token) => (Key::Token(token.token_id.clone()), true),
+            _ => unreachable!("the image applies all other records itself"),
+        };
+        match removes {
+            true => self.0.remove(&key),
+            false => self.0.insert(key, record.clone()),
+        }
+    }
+}

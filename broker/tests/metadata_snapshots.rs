@@ -1,0 +1,85 @@
+//! Snapshots of the metadata log: trimming, and starting from intact and damaged ones.
+
+use std::fs;
+use std::path::PathBuf;
+
+use crate::common::client::Topic;
+use crate::common::records::batch;
+use crate::common::{Broker, Dir, Options, eventually};
+use crate::deleting::bases;
+
+const METADATA: &str = "__cluster_metadata-0";
+const KEEP_ALL: &str = "metadata.max.retention.bytes=-1";
+const KEEP_NEWEST: &str = "metadata.max.retention.bytes=0";
+
+/// The metadata directory's files of one kind, oldest first.
+fn files(dir: &Dir, extension: &str) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir.path().join(METADATA)).unwrap().flatten().map(|it| it.path());
+    let mut found: Vec<_> =
+        paths.filter(|it| it.extension().is_some_and(|it| it == extension)).collect();
+    found.sort();
+    found
+}
+
+/// A broker with one snapshot, of a topic that has one record.
+fn snapshotted(retention: &'static str) -> (Broker, Topic) {
+    let broker = Broker::start();
+    let topic = broker.client().create("before", 1);
+    broker.client().append(&topic, 0, batch(&[b"a"]));
+    let set = vec!["metadata.log.max.record.bytes.between.snapshots=1000", retention];
+    let broker = Broker::start_on(broker.stop(), Options { set, ..Options::default() });
+    eventually("a snapshot and its roll", || {
+        bases(broker.dir().path(), METADATA).pop().filter(|base| *base > 0)
+    });
+    (broker, topic)
+}
+
+fn await_trimming(dir: &Dir) {
+    let counts = || ["log", "checkpoint"].map(|extension| files(dir, extension).len());
+    eventually("one segment and one snapshot", || (counts() == [1, 1]).then_some(()));
+}
+
+fn damage_newest_snapshot(dir: &Dir) -> PathBuf {
+    let path = files(dir, "checkpoint").pop().unwrap();
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[300] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    path
+}
+
+/// Starts a broker, and checks that it knows the topic and its record.
+fn start_with_topic(dir: Dir, topic: &Topic) -> Broker {
+    let broker = Broker::start_on(dir, Options::default());
+    assert_eq!(broker.client().append(topic, 0, batch(&[b"b"])), 1);
+    broker
+}
+
+#[test]
+fn a_trimmed_log_starts_from_its_snapshot_and_not_without_it() {
+    let (broker, before) = snapshotted(KEEP_NEWEST);
+    await_trimming(broker.dir());
+    let after = broker.client().create("after", 1);
+    let broker = start_with_topic(broker.stop(), &before);
+    assert_eq!(broker.client().append(&after, 0, batch(&[b"b"])), 0);
+    let dir = broker.stop();
+    damage_newest_snapshot(&dir);
+    let refusal = Broker::refusal(dir.path());
+    assert!(refusal.contains("no intact snapshot"), "{refusal}");
+}
+
+#[test]
+fn a_damaged_snapshot_is_passed_over_while_the_log_has_its_records() {
+    let (broker, topic) = snapshotted(KEEP_ALL);
+    let dir = broker.stop();
+    let damaged = damage_newest_snapshot(&dir);
+    let _broker = start_with_topic(dir, &topic);
+    assert!(!damaged.exists(), "the log must never be trimmed up to it");
+}
+
+#[test]
+fn a_snapshot_that_is_ahead_of_the_log_replaces_it() {
+    let (broker, topic) = snapshotted(KEEP_ALL);
+    let dir = broker.stop();
+    files(&dir, "log").iter().for_each(|path| fs::remove_file(path).unwrap());
+    start_with_topic(dir, &topic).restart();
+}
