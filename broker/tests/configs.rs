@@ -179,6 +179,36 @@ fn rule_63_what_is_not_there_is_not_described() {
 }
 
 #[test]
+fn local_retention_beyond_the_total_is_refused() {
+    let broker = Broker::start();
+    let mut client = broker.client();
+    set(&mut client, BROKER, "", &["log.local.retention.bytes=9"]);
+    for change in ["log.retention.bytes=5", "log.local.retention.ms=-1"] {
+        let (code, _) = alter(&mut client, BROKER, "1", &[change]);
+        assert_eq!(code, ErrorCode::InvalidRequest, "{change}");
+    }
+    set(&mut client, BROKER, "1", &["log.retention.ms=-1", "log.local.retention.ms=-1"]);
+}
+
+#[test]
+fn broker_defaults_for_keys_and_timestamps_reach_existing_topics() {
+    use crate::common::{now_ms, records::batch_at};
+    let broker = Broker::start();
+    let mut client = broker.client();
+    let topic = client.create("t", 1);
+    for (default, ahead_ms, refusal) in [
+        ("log.message.timestamp.before.max.ms=60000", -600_000, ErrorCode::InvalidTimestamp),
+        ("log.message.timestamp.after.max.ms=60000", 600_000, ErrorCode::InvalidTimestamp),
+        ("log.cleanup.policy=compact", 0, ErrorCode::InvalidRecord),
+    ] {
+        let keyless = batch_at(now_ms() + ahead_ms, &[b"v"]);
+        client.append(&topic, 0, keyless.clone());
+        set(&mut client, BROKER, "", &[default]);
+        assert_eq!(client.produce(&topic, 0, keyless).error_code, refusal, "{default}");
+    }
+}
+
+#[test]
 fn rule_63_settings_are_replaced_in_every_version() {
     let broker = Broker::start();
     let mut client = broker.client();

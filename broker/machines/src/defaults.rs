@@ -115,7 +115,12 @@ impl BrokerDefaults {
                 unused.push(key);
             }
         }
-        Ok(BrokerDefaults::of(set, overrides, unused))
+        let defaults = BrokerDefaults::of(set, overrides, unused);
+        let (min, max) = ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms");
+        if defaults.number(min) > defaults.number(max) {
+            return Err(format!("--set: {min} must not exceed {max}"));
+        }
+        Ok(defaults)
     }
 
     fn of(
@@ -238,6 +243,13 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn compaction_lags_that_contradict_each_other_are_refused() {
+        let lines = ["log.cleaner.min.compaction.lag.ms=9", "log.cleaner.max.compaction.lag.ms=5"];
+        let refusal = BrokerDefaults::parse(&lines.map(String::from)).unwrap_err();
+        assert!(refusal.contains("must not exceed"), "{refusal}");
     }
 
     #[test]

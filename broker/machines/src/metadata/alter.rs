@@ -208,6 +208,23 @@ impl Controller {
             };
             trim(dynamic.or(sources.statics.get(name).map(String::as_str)).unwrap_or_default())
         };
+        let number = |name: &str| {
+            let setting = topic_config::with_broker_name(name).expect("a topic setting's default");
+            let mut synonyms = setting.brokers.iter();
+            let set = synonyms
+                .find_map(|(name, unit)| value(name).parse::<i64>().ok()?.checked_mul(*unit));
+            set.or(setting.default.parse().ok()).expect("its default is a number")
+        };
+        for (local, total) in [
+            ("log.local.retention.ms", "log.retention.ms"),
+            ("log.local.retention.bytes", "log.retention.bytes"),
+        ] {
+            // -1 is no limit, and -2 is the total one (KIP-405).
+            let (kept, limit) = (number(local), number(total));
+            if limit >= 0 && (kept == -1 || kept > limit) {
+                return Err(format!("{local} ({kept}) must not exceed {total} ({limit})."));
+            }
+        }
         // No client could connect to undo this change.
         let (limit, overrides) = ("max.connections.per.ip", "max.connections.per.ip.overrides");
         if value(limit).parse() == Ok(0) && value(overrides).is_empty() {
