@@ -11,7 +11,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::AtomicUsize;
-use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
 
 use ringlog_machines::datadir::{
@@ -36,9 +35,9 @@ use crate::config::{Advertise, Config, Executor, FetchPath, Io};
 use crate::connections::{self, Connections};
 use crate::http::{self, Http};
 use crate::node::{
-    BlockingDisk, ClosedShard, ControllerStart, LogMemory, Message, NodeShard, OpenedLog,
-    PoolMemory, Shared, Startup, append_batch, carry_out, load_metadata, open_metadata_log,
-    random_uuid, warn_if_left,
+    BlockingDisk, ClosedShard, ControllerStart, DeletedDirs, DiskSpace, LogMemory, Message,
+    NodeShard, OpenedLog, PoolMemory, Shared, Startup, append_batch, carry_out, load_metadata,
+    open_metadata_log, random_uuid,
 };
 
 /// Memory for the metadata log's records, beside that of the shards.
@@ -83,26 +82,22 @@ pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
     let data = DataDir::create(&config.data_dir)
         .map_err(|error| format!("--data-dir {path}: cannot be created: {error}"))?;
     let volume = data.volume().map(Arc::new).map_err(|e| format!("--data-dir {path}: {e}"))?;
+    let in_dir = |error: String| format!("--data-dir {path}: {error}");
     let (lock, fresh) = take_directory(&data, &path)?;
-    let node_id = config.node_id;
+    let space = Arc::new(DiskSpace::new(data.clone()));
+    space.release_if_short();
     if fresh {
-        format(&config, &data, clocks).map_err(|e| format!("--data-dir {path}: {e}"))?;
+        format(&config, &data, clocks).map_err(in_dir)?;
     }
-    let mut root = open_root(&data, node_id).map_err(|e| format!("--data-dir {path}: {e}"))?;
+    let mut root = open_root(&data, config.node_id).map_err(in_dir)?;
     let (controller, image) = start_controller(&config, &data, &root, clocks)
         .map_err(|error| format!("--data-dir {path}: {error}"))?;
-    let sweeper = begin_sweeping(&data);
-    let logs = open_logs(&config, &data, &mut root, &image, &sweeper)?;
+    let deleted_dirs = Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space)));
+    let logs = open_logs(&config, &data, &mut root, &image, &deleted_dirs)?;
     let ends = write_recovery_points(&data, &root, &image, &logs)?;
     let count: usize = logs.iter().map(Vec::len).sum();
-    let volume_findings = probe::directory(data.root());
-    let allocates = volume_findings
-        .iter()
-        .all(|finding| finding.name != "fallocate" || finding.level == Level::Ok);
-    if config.io != Io::Buffered && probe::loses_direct_writes(&volume_findings) {
-        tracing::warn!("btrfs before Linux 6.14 loses direct writes: --io buffered is used");
-        config.io = Io::Buffered;
-    }
+    let allocates = probe_volume(&mut config, &data);
+    space.measure(false);
     let connections = Connections::new(connection_limits(&config));
     let (statics, node_id) = (&config.statics, config.node_id);
     connections.reconfigure(ConfigSources { image: &image, statics, node_id });
@@ -118,7 +113,8 @@ pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
         volume_load: Default::default(),
         offline: Default::default(),
         answering,
-        sweeper,
+        space,
+        deleted_dirs,
         closed,
     });
     let controller = ControllerStart { ends, ..controller };
@@ -145,6 +141,16 @@ pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
         "serving"
     );
     Ok(Server { handle, shared, http, now_ms: clocks.wall_ms, _lock: lock })
+}
+
+/// Adapts the way of writing to the file system; says whether that can preallocate.
+fn probe_volume(config: &mut Config, data: &DataDir) -> bool {
+    let findings = probe::directory(data.root());
+    if config.io != Io::Buffered && probe::loses_direct_writes(&findings) {
+        tracing::warn!("btrfs before Linux 6.14 loses direct writes: --io buffered is used");
+        config.io = Io::Buffered;
+    }
+    findings.iter().all(|finding| finding.name != "fallocate" || finding.level == Level::Ok)
 }
 
 /// Locks the directory if it may be ours; says whether it is to be formatted. A directory that is
@@ -311,14 +317,14 @@ fn open_logs(
     data: &DataDir,
     root: &mut Root,
     image: &Arc<Image>,
-    sweeper: &Sender<String>,
+    deleted_dirs: &DeletedDirs,
 ) -> Result<Vec<Vec<OpenedLog>>, String> {
     let entries = list(data).map_err(|error| error.to_string())?;
-    let found = datadir::Found::sort(&entries).map_err(|refusal| refusal.to_string())?;
-    for dir in &found.deleted {
-        let _ = sweeper.send(dir.clone());
-    }
+    let mut found = datadir::Found::sort(&entries).map_err(|refusal| refusal.to_string())?;
     let ids = topic_ids(data, &found)?;
+    deleted_dirs
+        .finish_deletions(&mut found, &ids, image)
+        .map_err(|error| format!("the directory of a deleted topic cannot be removed: {error}"))?;
     let placed = datadir::place(&found, &ids, image, config.node_id, &mut random_uuid);
     for step in &placed.steps {
         tracing::warn!(?step, "a directory of no partition is set aside");
@@ -349,13 +355,6 @@ fn open_logs(
         homes[placement::shard_of(log.of.topic, log.of.index, config.shards)].push(log);
     }
     Ok(homes)
-}
-
-/// Removes directories of deleted topics, however much is in them, while others are served. The end
-/// of the process ends it.
-fn begin_sweeping(data: &DataDir) -> Sender<String> {
-    let data = data.clone();
-    threads::background(move |dir: String| warn_if_left(&dir, data.remove_dir_all(&dir)))
 }
 
 /// What was recovered is flushed: said at once, so that a crash loop never scans the same bytes
@@ -574,6 +573,8 @@ fn finish(shared: &Shared, closed: Vec<ClosedShard>, now_ms: i64) -> Result<(), 
     for step in plan.before_close.iter().chain(&plan.after_close) {
         carry_out(&shared.data, step).map_err(|error| format!("{step:?}: {error}"))?;
     }
+    // The next start may need the reserve again.
+    shared.space.measure(false);
     match clean {
         true => tracing::info!("stopped cleanly"),
         false => tracing::warn!("stopped, but not cleanly: the next start checks the logs"),

@@ -33,19 +33,19 @@ use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::Batch;
 
 /// Within this after there is room again, writes are taken.
-const RESUMED_WITHIN: Duration = Duration::from_secs(5);
+pub const RESUMED_WITHIN: Duration = Duration::from_secs(5);
 /// The disk stays full for this long.
 const FULL_FOR: Duration = Duration::from_secs(3);
 /// Records of the first topic are this large, so that few requests fill the disk.
 const VALUE_BYTES: usize = 200_000;
 
 /// A small file system, unmounted at the end.
-struct Mount {
+pub struct Mount {
     image: PathBuf,
-    at: PathBuf,
+    pub at: PathBuf,
 }
 
-fn run(program: &str, args: &[&str]) -> Result<(), String> {
+pub fn run(program: &str, args: &[&str]) -> Result<(), String> {
     let output =
         Command::new(program).args(args).output().map_err(|e| format!("{program}: {e}"))?;
     match output.status.success() {
@@ -57,7 +57,12 @@ fn run(program: &str, args: &[&str]) -> Result<(), String> {
 impl Mount {
     /// A file system of that many MiB, made with `more` options, in a sparse file in `folder`, or
     /// why there is none.
-    fn make(name: &str, folder: &Path, mebibytes: usize, more: &[&str]) -> Result<Mount, String> {
+    pub fn make(
+        name: &str,
+        folder: &Path,
+        mebibytes: usize,
+        more: &[&str],
+    ) -> Result<Mount, String> {
         let name = format!("ringlog-{name}-{}", std::process::id());
         let at = std::env::temp_dir().join(&name);
         let image = folder.join(format!("{name}.img"));
@@ -70,7 +75,7 @@ impl Mount {
         Ok(mount)
     }
 
-    fn remount(&self) {
+    pub fn remount(&self) {
         let (image, at) = (self.image.display().to_string(), self.at.display().to_string());
         eventually("the last file's end", || run("umount", &[&at]).ok());
         run("mount", &["-o", "loop", &image, &at]).expect("it was mounted before");
@@ -115,8 +120,8 @@ fn fill(path: &Path, left: u64) {
 }
 
 /// Takes the last free block.
-fn fill_up(path: &Path) {
-    let mut file = std::fs::File::create(path).expect("an inode");
+pub fn fill_up(path: &Path) {
+    let mut file = std::fs::File::options().create(true).append(true).open(path).expect("an inode");
     for bytes in [1 << 20, 4096] {
         while file.write_all(&vec![0; bytes]).is_ok() {}
     }
@@ -187,7 +192,7 @@ fn create(client: &mut Client, name: &str) -> Option<Topic> {
 }
 
 #[test]
-fn a_full_disk_stops_a_partition_and_nothing_else() {
+fn a_full_disk_stops_producers_and_nothing_else() {
     let mount = match Mount::make("disk", &std::env::temp_dir(), 192, &[]) {
         Ok(mount) => mount,
         Err(why) => return println!("skipped: no file system of our own: {why}"),
@@ -202,9 +207,7 @@ fn a_full_disk_stops_a_partition_and_nothing_else() {
     fill(&filler, 12 << 20);
     let mut acknowledged = produce_until_full(&mut client, &topic, 1);
     fill_up(&mount.at.join("last"));
-    // It stays full for a while: the broker tries again and again, and what it gives back of the
-    // space that it had taken ahead may do for a record. What is there can be read, here and
-    // elsewhere.
+    // It stays full for a while. What is there can be read.
     let (begun, mut refused) = (Instant::now(), 0);
     while begun.elapsed() < FULL_FOR {
         let answer = client.produce(&topic, 0, batch(&[&value(acknowledged)]));
@@ -395,7 +398,7 @@ fn a_disk_that_fails_late_stops_the_partition_and_nobody_believes_the_page_cache
 }
 
 /// Commits an offset for partition 0 of `topic`, with so many bytes of metadata.
-fn commit_request(topic: &Topic, metadata_bytes: usize) -> OffsetCommitRequest {
+pub fn commit_request(topic: &Topic, metadata_bytes: usize) -> OffsetCommitRequest {
     let partition = OffsetCommitRequestPartition {
         committed_offset: 1,
         committed_metadata: Some("m".repeat(metadata_bytes)),
@@ -414,9 +417,9 @@ fn commit_request(topic: &Topic, metadata_bytes: usize) -> OffsetCommitRequest {
 }
 
 pub const GROUP: &str = "readers";
-const COMMIT_VERSION: i16 = 8;
+pub const COMMIT_VERSION: i16 = 8;
 
-fn committed(client: &mut Client, id: i32) -> ErrorCode {
+pub fn committed(client: &mut Client, id: i32) -> ErrorCode {
     let told: OffsetCommitResponse = client.receive(&offset_commit::API, COMMIT_VERSION, id);
     told.topics[0].partitions[0].error_code
 }
@@ -492,28 +495,22 @@ fn the_operator_is_told_of_a_full_disk_once_and_of_a_slow_one() {
     let broker = Launch { flags, data, ..Launch::default() }.start();
     let mut client = broker.client();
     let topic = client.create("full", 1);
-    let describe = || {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog"));
-        command.args(["topic", "describe", "--bootstrap-server", &broker.address.to_string()]);
-        String::from_utf8(command.output().expect("it runs").stdout).expect("text")
-    };
-    fill_up(&mount.at.join("filler"));
+    std::fs::write(mount.at.join("filler"), vec![0; 32 << 20]).expect("there is room");
+    let free = || broker.metrics().sum("ringlog_disk_free_bytes", &[]);
+    eventually("a measurement", || (free() < 32e6).then_some(()));
     produce_until_full(&mut client, &topic, 0);
     let begun = Instant::now();
     while begun.elapsed() < FULL_FOR {
         std::thread::sleep(Duration::from_millis(200));
         let (status, body) = broker.get("/health");
-        assert!(status == 503 && body.contains("disk full") && body.contains("full-0"), "{body}");
+        assert!(status == 503 && body.contains("disk full"), "{body}");
         client.produce(&topic, 0, batch(&[&value(0)]));
     }
-    let described = describe();
-    assert!(described.contains("1 offline") && described.contains("disk full"), "{described}");
     let errors = broker.lines_with("ERROR");
     assert!(matches!(&errors[..], [one] if one.contains("disk full: free space")), "{errors:?}");
 
     std::fs::remove_file(mount.at.join("filler")).expect("the filler");
     eventually("health", || (broker.get("/health").0 == 200).then_some(()));
-    assert!(!describe().contains("1 offline"));
 
     let before = broker.lines_with("slow disk").len();
     std::thread::scope(|scope| {

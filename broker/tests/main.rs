@@ -16,6 +16,7 @@ mod directory;
 mod disk;
 mod fetch_sessions;
 mod fetching;
+mod full_disk;
 mod groups;
 mod landing;
 mod leadership;

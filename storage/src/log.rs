@@ -265,6 +265,17 @@ impl<M: Memory> Log<M> {
         self.pending.len()
     }
 
+    /// Whether the op of this id is handed out and not answered yet.
+    pub fn is_in_flight(&self, id: u64) -> bool {
+        self.pending.iter().any(|pending| pending.id == id)
+    }
+
+    /// Bytes of batches that are appended and still to be written.
+    pub fn unwritten_bytes(&self) -> u64 {
+        let open = self.segments.range(self.first_open()..).filter(|_| !self.is_failed());
+        open.filter_map(|it| Some(it.size - it.writer.as_ref()?.written)).sum()
+    }
+
     /// The leader epochs.
     pub fn epochs(&self) -> &EpochCache {
         &self.epochs

@@ -1,12 +1,13 @@
 //! The data directory: inspection at startup, formatting, and clean shutdown.
 //!
-//! The directory is laid out as Kafka's (`broker/KRAFT.md` A), with two private files at its root,
+//! The directory is laid out as Kafka's (`broker/KRAFT.md` A), with private files at its root,
 //! which Kafka ignores:
 //!
 //! ```text
 //! ringlog.properties      format.version=1
 //!                         state=formatting | ready       first and last write of formatting
 //! ringlog.producers       what a clean stop knew of idempotent producers beyond Kafka's snapshots
+//! ringlog.reserve         no content: disk space to give up when the volume is full
 //! ```
 //!
 //! Invariants:
@@ -33,6 +34,7 @@ use crate::metadata::{format, ids};
 
 pub use start::{
     Found, LivePartition, OwnedFiles, Placement, Root, next_epoch, open, place, quorum_state_step,
+    removed_topics,
 };
 pub use stop::{PartitionEnd, StopPlan, checkpoint_steps, delete_dir, stop_plan, stray_dir};
 
@@ -40,6 +42,10 @@ pub use stop::{PartitionEnd, StopPlan, checkpoint_steps, delete_dir, stop_plan, 
 pub const RINGLOG_PROPERTIES: &str = "ringlog.properties";
 /// The private file of `ringlog_storage::producer::history`.
 pub const PRODUCER_HISTORIES: &str = "ringlog.producers";
+/// The private file that holds disk space in reserve; see [`crate::space`].
+pub const RESERVE: &str = "ringlog.reserve";
+/// A directory at the root of every ext4 file system; it is ignored.
+pub const LOST_AND_FOUND: &str = "lost+found";
 /// The version of the directory's layout that this build reads and writes.
 pub const FORMAT_VERSION: i32 = 1;
 /// The lock file; it exists as soon as any process has inspected the directory.
@@ -185,7 +191,7 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>) -> Result<Kind, Refusal>
             return Err(Refusal::Kafka);
         }
         let first_write = format!("{RINGLOG_PROPERTIES}{TMP_SUFFIX}");
-        let names = unexpected_entries(entries, &[LOCK, &first_write]);
+        let names = unexpected_entries(entries, &[LOCK, LOST_AND_FOUND, &first_write]);
         return if names.is_empty() { Ok(Kind::Blank) } else { Err(Refusal::Foreign { names }) };
     };
     let keys = properties(ours);
@@ -199,7 +205,7 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>) -> Result<Kind, Refusal>
         Some("formatting") => {
             let files = [RINGLOG_PROPERTIES, META_PROPERTIES, BOOTSTRAP_CHECKPOINT];
             let being_written = files.map(|file| format!("{file}{TMP_SUFFIX}"));
-            let mut known = vec![LOCK, METADATA_DIR];
+            let mut known = vec![LOCK, LOST_AND_FOUND, METADATA_DIR];
             known.extend(files);
             known.extend(being_written.iter().map(String::as_str));
             let names = unexpected_entries(entries, &known);

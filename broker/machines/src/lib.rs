@@ -9,6 +9,7 @@
 //! - [`validate`], [`rules`], [`defaults`]: what a batch must satisfy, and the settings behind it.
 //! - [`fetch_session`], [`topics`], [`datadir`]: fetch sessions, where partitions are, and the
 //!   steps that open and close a data directory.
+//! - [`space`]: who gets the last free bytes of a volume.
 #![forbid(unsafe_code)]
 
 pub mod coordinator;
@@ -20,6 +21,7 @@ pub mod metadata;
 pub mod partition;
 pub mod rules;
 pub mod slab;
+pub mod space;
 pub mod topics;
 pub mod txn;
 pub mod validate;

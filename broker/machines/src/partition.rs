@@ -684,6 +684,7 @@ fn append_error(error: AppendError) -> ErrorCode {
 pub fn read_error(error: ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        ReadError::Corrupt { .. } | ReadError::BadBatch { .. } => ErrorCode::CorruptMessage,
         _ => ErrorCode::KafkaStorageError,
     }
 }

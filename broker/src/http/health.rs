@@ -96,6 +96,9 @@ pub fn health(shards: usize, snapshots: &[Snapshot]) -> Verdict {
     let mut reasons = silent(shards, snapshots);
     reasons.extend(metadata_failure(snapshots));
     reasons.extend(offline(snapshots));
+    if snapshots.iter().any(|found| found.space.is_full) {
+        reasons.push(format!("producers are refused: {}", Cause::DiskFull.advice()));
+    }
     Verdict::of("healthy", reasons, counts(shards, snapshots))
 }
 
@@ -135,6 +138,7 @@ mod tests {
             logs_lost: 0,
             logs_open: 3,
             offline: Vec::new(),
+            space: Default::default(),
             controller,
             figures: None,
         }

@@ -12,7 +12,7 @@ use ringlog_wire::api;
 use ringlog_wire::error::ErrorCode;
 
 use super::counters::{ApiCounters, DiskCounters, TopicCounters};
-use super::snapshot::{ControllerFigures, Figures, PartitionFigures};
+use super::snapshot::{ControllerFigures, Figures, PartitionFigures, SpaceFigures};
 use super::text::{Kind, Text};
 use super::{DiskKindOf, Histogram, Refused, Snapshot};
 
@@ -53,6 +53,9 @@ pub fn page(snapshots: &[Snapshot], around: &ProcessInfo) -> String {
     cleaner(&mut text, &shards);
     loops(&mut text, &shards);
     disks(&mut text, &shards);
+    if let Some(snapshot) = snapshots.first() {
+        space(&mut text, snapshot.space);
+    }
     process(&mut text, around);
     text.finish()
 }
@@ -68,6 +71,18 @@ struct Shard<'a> {
 
 fn total(shards: &[Shard<'_>], figure: impl Fn(&Figures) -> u64) -> u64 {
     shards.iter().map(|shard| figure(shard.figures)).sum()
+}
+
+fn space(text: &mut Text, space: SpaceFigures) {
+    let gauges = [
+        ("ringlog_disk_full", "1 while producers are refused.", u64::from(space.is_full)),
+        ("ringlog_disk_free_bytes", "Free bytes of the data volume.", space.free_bytes),
+        ("ringlog_disk_available_bytes", "Bytes left for producers.", space.available_bytes),
+        ("ringlog_disk_reserve_bytes", "The size of the reserve file.", space.reserve_bytes),
+    ];
+    for (name, help, value) in gauges {
+        text.single(name, Kind::Gauge, help, value);
+    }
 }
 
 fn topics(text: &mut Text, shards: &[Shard<'_>]) {

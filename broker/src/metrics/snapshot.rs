@@ -117,6 +117,19 @@ pub struct ControllerFigures {
     pub snapshot_bytes: u64,
 }
 
+/// The free space of the data volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpaceFigures {
+    /// Producers are refused.
+    pub is_full: bool,
+    /// Free bytes at the last measurement.
+    pub free_bytes: u64,
+    /// Bytes that producers may still add.
+    pub available_bytes: u64,
+    /// The size of the reserve file.
+    pub reserve_bytes: u64,
+}
+
 /// The state of one shard at one moment.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
@@ -134,6 +147,8 @@ pub struct Snapshot {
     pub logs_open: usize,
     /// Partitions that take no writes: why, and the names of their directories.
     pub offline: Vec<(crate::offline::Cause, String)>,
+    /// The same for all shards.
+    pub space: SpaceFigures,
     /// On shard 0.
     pub controller: Option<ControllerFigures>,
     /// If they were asked for.

@@ -277,10 +277,12 @@ pub enum Completion {
     Cleaner(CleanerJob),
     /// An attempt to open a partition's log.
     LogOpened(TopicPartition, Box<Opened>),
-    /// A deleted partition's directory has been renamed to this.
-    LogRemoved(String),
     /// An attempt to remove these files of deleted segments.
     FilesRemoved(Vec<PathBuf>, io::Result<()>),
+    /// A deleted partition's directory is on its way out.
+    LogRemoved,
+    /// The free space has been measured.
+    SpaceMeasured,
     /// An attempt to write the checkpoint files.
     CheckpointsWritten(io::Result<()>),
     /// An attempt to write a snapshot of the metadata.

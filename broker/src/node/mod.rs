@@ -47,7 +47,9 @@ use self::context::TICK;
 pub(crate) use self::context::random_uuid;
 pub(crate) use self::controller::load::{load_metadata, open_metadata_log};
 pub(crate) use self::controller::{ControllerStart, append_batch};
-pub(crate) use self::disk::blocking::{BlockingDisk, carry_out, warn_if_left};
+pub(crate) use self::disk::blocking::{BlockingDisk, carry_out};
+pub(crate) use self::disk::deleted_dirs::DeletedDirs;
+pub(crate) use self::disk::space::DiskSpace;
 pub(crate) use self::logs::lifecycle::OpenedLog;
 pub(crate) use self::memory::{LogMemory, PoolMemory};
 pub use self::message::Message;
@@ -119,6 +121,7 @@ impl NodeShard {
         let needs_tick = !is_serving
             || clients.needs_tick()
             || !cx.logs.is_empty()
+            || !cx.disk.space.is_settled()
             || !parts.produces.is_empty()
             || parts.lifecycle.has_unopened()
             || cx.lines.is_withholding();
@@ -232,6 +235,7 @@ impl Service for NodeShard {
             clients.resume_inputs(cx, parts);
             parts.commit(cx);
             parts.producers.evict_producers(cx);
+            parts.space.poll(cx);
             cx.outbox.flush(cx.core);
             disk::caches::pace_cache(cx);
         });

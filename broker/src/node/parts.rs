@@ -28,6 +28,7 @@ use crate::node::disk::caches;
 use crate::node::disk::read::{ColdRead, ReadFor, ReadOwner};
 use crate::node::disk::reader::DiskReader;
 use crate::node::disk::scheduler::Class;
+use crate::node::disk::space_monitor::SpaceMonitor;
 use crate::node::disk::state::{DiskWork, Queued};
 use crate::node::disk::writer::DiskWriter;
 use crate::node::event::Event;
@@ -63,6 +64,7 @@ pub struct Parts {
     pub producers: ProducerUpkeep,
     pub writer: DiskWriter,
     pub reader: DiskReader,
+    pub space: SpaceMonitor,
     /// A buffer for one log's commit; only its capacity is kept.
     pub advanced: Advanced,
 }
@@ -286,7 +288,8 @@ impl Parts {
             Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
             Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
             Completion::FilesRemoved(paths, result) => self.retention.removed(cx, paths, result),
-            Completion::LogRemoved(marked) => self.lifecycle.log_removed(cx, marked),
+            Completion::LogRemoved => self.lifecycle.log_removed(),
+            Completion::SpaceMeasured => self.space.measured(),
             Completion::CheckpointsWritten(result) => self.checkpoints.written(cx, result),
             Completion::SnapshotWritten(result) => {
                 if let Some(controller) = &mut self.controller {
@@ -414,6 +417,7 @@ impl Parts {
     /// Housekeeping, once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.produces.expire(cx);
+        self.space.tick(cx);
         self.writer.tick(cx);
         self.producers.tick(cx);
         Checkpoints::report(cx, self.lifecycle.take_unreported(cx));

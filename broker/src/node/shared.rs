@@ -1,7 +1,6 @@
 //! What all shards of a process share. Nothing in it is locked on the data path.
 
 use std::sync::atomic::AtomicUsize;
-use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
 
 use ringlog_machines::datadir::PartitionEnd;
@@ -13,7 +12,9 @@ use ringlog_storage::producer::ProducerHistory;
 
 use crate::config::Config;
 use crate::connections::Connections;
+use crate::node::disk::deleted_dirs::DeletedDirs;
 use crate::node::disk::scheduler::VolumeLoad;
+use crate::node::disk::space::DiskSpace;
 use crate::node::memory::LogMemory;
 use crate::offline::Offline;
 
@@ -37,8 +38,10 @@ pub struct Shared {
     pub offline: Arc<Offline>,
     /// How many shards may still have records for others: none is through with a stop before that.
     pub answering: AtomicUsize,
-    /// Directories that nobody uses any more go to a thread that removes them.
-    pub sweeper: Sender<String>,
+    /// The free space of the volume.
+    pub space: Arc<DiskSpace>,
+    /// Removes the directories of deleted partitions.
+    pub deleted_dirs: Arc<DeletedDirs>,
     /// Each shard adds what it leaves behind.
     pub closed: Mutex<Vec<ClosedShard>>,
 }

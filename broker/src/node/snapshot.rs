@@ -65,6 +65,7 @@ pub fn snapshot(
         logs_lost,
         logs_open,
         offline: parts.lifecycle.outages.offline_partitions(cx),
+        space: cx.shared.space.figures(),
         controller,
         figures,
     }

@@ -76,9 +76,19 @@ impl Process {
 
     /// Ends it with that signal and starts it again; returns how long the start took.
     pub fn restart(&mut self, signal: &str) -> Duration {
+        self.stop(signal);
+        self.start_again()
+    }
+
+    /// Ends it with that signal.
+    pub fn stop(&mut self, signal: &str) {
         let kill = format!("kill -{signal} {}", self.child.id());
         assert!(Command::new("sh").args(["-c", &kill]).status().expect("a shell").success());
         eventually("the stop", || self.child.try_wait().expect("it is our child"));
+    }
+
+    /// Starts it after [`Process::stop`]; returns how long that took.
+    pub fn start_again(&mut self) -> Duration {
         // The kernel releases a ring's sockets some time after its process has ended.
         self.address = free_ports(2);
         let begun = Instant::now();

@@ -18,6 +18,7 @@ enum Fault {
     Crash(Crash),
     CleanRestart,
     Disk(DiskFault),
+    DiskFills,
     DiskStall,
     ShardStall,
     Reset,
@@ -26,7 +27,7 @@ enum Fault {
 }
 
 /// Each fault, and the percentage of nodes that suffer from it.
-const FAULTS: [(Fault, u64); 14] = [
+const FAULTS: [(Fault, u64); 15] = [
     (Fault::Crash(Crash::Kill), 60),
     (Fault::Crash(Crash::PowerLoss), 70),
     (Fault::CleanRestart, 50),
@@ -36,6 +37,7 @@ const FAULTS: [(Fault, u64); 14] = [
     (Fault::Disk(DiskFault::Directory), 20),
     (Fault::Disk(DiskFault::NoSpace), 20),
     (Fault::Disk(DiskFault::NoDescriptors), 20),
+    (Fault::DiskFills, 40),
     (Fault::DiskStall, 60),
     (Fault::ShardStall, 60),
     (Fault::Reset, 60),
@@ -60,7 +62,9 @@ pub async fn inject(node: &Node) {
         if !node.is_up() {
             match fault {
                 Some(Fault::Crash(how)) => node.crash_after(random.range(0..150), how),
-                Some(fault @ Fault::Disk(_)) => strike(node, fault, &mut random).await,
+                Some(fault @ (Fault::Disk(_) | Fault::DiskFills)) => {
+                    strike(node, fault, &mut random).await
+                }
                 _ => {}
             }
             node.start();
@@ -91,8 +95,14 @@ async fn strike(node: &Node, fault: Fault, random: &mut Random) {
             node.stop().await;
         }
         Fault::Disk(fault) => {
+            node.had_disk_faults.set(true);
             node.had_flush_faults.update(|had| had || fault == DiskFault::Flush);
             machine.fail_disk(fault, random.pick(&[3, 20, 100]), span);
+        }
+        Fault::DiskFills => {
+            // Nothing is left, or producers soon reach the gibibyte that they must leave free.
+            let some = random.range(0..200_000);
+            machine.fill_disk(random.pick(&[0, some, (1 << 30) + some]), span);
         }
         Fault::DiskStall => machine.stall_disk(span),
         Fault::ShardStall => machine.stall_a_shard(span),

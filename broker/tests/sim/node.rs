@@ -22,6 +22,8 @@ pub struct Node {
     pub clients: Cell<usize>,
     /// How the process dies if it dies by a crash that was planned.
     planned_crash: Cell<Option<Crash>>,
+    /// Whether operations were ever made to fail, other than by a disk that filled.
+    pub had_disk_faults: Cell<bool>,
     /// Whether flushes were ever made to fail.
     pub had_flush_faults: Cell<bool>,
     /// The disk's count of errors when the process started.
@@ -75,6 +77,7 @@ impl Node {
             history: RefCell::new(History { retention, ..History::new(durability) }),
             clients: Cell::new(0),
             planned_crash: Cell::new(None),
+            had_disk_faults: Cell::new(false),
             had_flush_faults: Cell::new(false),
             errors_at_start: Cell::new(0),
             started: Cell::default(),

@@ -50,6 +50,8 @@ pub(crate) struct Disk {
     pub(super) stalled_until: Micros,
     /// What fails, in how many percent of the cases, and until when.
     pub(super) fault: Option<(DiskFault, u64, Micros)>,
+    /// The bytes that all files together may have, and until when.
+    capacity: Option<(u64, Micros)>,
     pub(super) errors: u64,
     /// Counts changing operations down to a crash, which has happened at 0.
     pub(super) planned_crash: Option<(u64, Crash)>,
@@ -85,6 +87,7 @@ impl Disk {
             has_lost_writes: false,
             stalled_until: 0,
             fault: None,
+            capacity: None,
             errors: 0,
             planned_crash: None,
             trace: Trace::default(),
@@ -170,7 +173,35 @@ impl Disk {
 
     pub(crate) fn space(&self) -> Space {
         let is_full = matches!(self.fault, Some((DiskFault::NoSpace, _, end)) if NOW.get() < end);
-        Space { total: VOLUME_BYTES, usable: if is_full { 0 } else { VOLUME_BYTES / 2 } }
+        Space { total: VOLUME_BYTES, usable: if is_full { 0 } else { self.free_bytes() } }
+    }
+
+    /// Leaves `free` bytes for files to grow by, until `until`. Holes count as used.
+    pub(super) fn fill(&mut self, free: u64, until: Micros) {
+        self.capacity = Some((self.used_bytes(Inode::Dir(0)) + free, until));
+    }
+
+    fn used_bytes(&self, inode: Inode) -> u64 {
+        match inode {
+            Inode::File(_) => self.bytes_of(inode),
+            Inode::Dir(dir) => self.dirs[dir].visible.values().map(|it| self.used_bytes(*it)).sum(),
+        }
+    }
+
+    fn free_bytes(&self) -> u64 {
+        match self.capacity.filter(|(_, until)| NOW.get() < *until) {
+            Some((bytes, _)) => bytes.saturating_sub(self.used_bytes(Inode::Dir(0))),
+            None => VOLUME_BYTES / 2,
+        }
+    }
+
+    /// Fails unless the file can grow to `size`.
+    fn check_room(&mut self, file: OpenFile, size: u64) -> io::Result<()> {
+        if size <= self.size(file) + self.free_bytes() {
+            return Ok(());
+        }
+        self.errors += 1;
+        error(libc::ENOSPC)
     }
 
     pub(crate) fn size_at(&self, path: &Path) -> io::Result<u64> {
@@ -316,6 +347,7 @@ impl Disk {
         tracing::trace!(file = file.index, at, bytes = bytes.len(), "write");
         assert!(file.is_writable, "a file is opened for writing before it is written");
         file.check_alignment(at, bytes.len());
+        self.check_room(file, at + bytes.len() as u64)?;
         let was_alive = self.crashed().is_none();
         let result = self.begin_change(&[DiskFault::Write, DiskFault::NoSpace]);
         self.trace.add_bytes(bytes);
@@ -343,6 +375,7 @@ impl Disk {
 
     pub(crate) fn allocate(&mut self, file: OpenFile, to: u64) -> io::Result<()> {
         self.inject(&[DiskFault::NoSpace])?;
+        self.check_room(file, to)?;
         self.set_size(file, to.max(self.size(file)))
     }
 

@@ -132,6 +132,11 @@ impl Machine {
         self.change(|state| state.disk.fault = Some((fault, percent, after(span))));
     }
 
+    /// Another process takes all but `free_bytes` of the disk, until `span` has passed.
+    pub fn fill_disk(self, free_bytes: u64, span: Duration) {
+        self.change(|state| state.disk.fill(free_bytes, after(span)));
+    }
+
     /// How many operations have been failed on purpose.
     pub fn disk_errors(self) -> u64 {
         self.change(|state| state.disk.errors)

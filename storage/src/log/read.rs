@@ -11,8 +11,10 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
+use ringlog_wire::batch::BatchHeader;
+
 use super::Log;
-use super::walk::{Found, TailWalk, look};
+use super::walk::{Found, TailWalk, damage, look};
 use crate::index::SegmentIndexes;
 use crate::ops::{Chunk, FileId, Memory};
 use crate::segment::{Indexes, Segment, decode_indexes, file_name};
@@ -102,6 +104,17 @@ pub enum ReadError {
         /// Where in its file.
         position: u64,
     },
+    /// A batch is framed properly, but is not what was written.
+    BadBatch {
+        /// The segment.
+        base_offset: i64,
+        /// Where the batch begins in its file.
+        position: u64,
+        /// Where it ends.
+        end: u64,
+        /// What is wrong with it.
+        what: &'static str,
+    },
     /// The segment was removed, cut or cleaned since the plan was made: ask again.
     Stale,
 }
@@ -178,7 +191,8 @@ impl<M: Memory> Log<M> {
     }
 
     /// What to send of `raw`, which is what a plan's range held. The other arguments are those of
-    /// [`Log::read`].
+    /// [`Log::read`]. Every batch is verified: the answer ends before a damaged one, and is an
+    /// error if that is the first.
     pub fn finish_read(
         &self,
         plan: &DiskPlan,
@@ -192,24 +206,41 @@ impl<M: Memory> Log<M> {
         let base_offset = self.segments[index].base_offset;
         let raw = plan.usable(raw);
         let upto = upto.min(plan.end_offset);
-        let mut at = plan.skip;
+        let check = |at: usize, header: &BatchHeader, lowest: i64| {
+            let Some(what) = damage(raw, at, lowest..plan.end_offset) else { return Ok(()) };
+            let position = plan.at + at as u64;
+            let end = position + header.size() as u64;
+            Err(ReadError::BadBatch { base_offset, position, end, what })
+        };
+        let (mut at, mut lowest, mut skipped) = (plan.skip, base_offset, None);
         let first = loop {
             if plan.at + at as u64 >= plan.end_position {
                 let behind = plan.end_offset > from;
                 let go_on = ReadError::Continue { from: plan.end_offset };
-                return Err(if behind { go_on } else { ReadError::Stale });
+                break Err(if behind { go_on } else { ReadError::Stale });
             }
             match look(raw, at) {
-                Found::Batch(header) if header.last_offset() < from => at += header.size(),
-                Found::Part(header) if header.last_offset() < from => at += header.size(),
-                Found::Batch(header) | Found::Part(header) => break header,
+                Found::Batch(header) | Found::Part(header) if header.last_offset() < from => {
+                    skipped = Some((at, header, lowest));
+                    (at, lowest) = (at + header.size(), header.next_offset());
+                }
+                Found::Batch(header) | Found::Part(header) => break Ok(header),
                 Found::Short(need) => return Err(plan.more(at, need, base_offset)),
                 Found::Corrupt => {
-                    let position = plan.at + at as u64;
-                    return Err(ReadError::Corrupt { base_offset, position });
+                    break Err(ReadError::Corrupt { base_offset, position: plan.at + at as u64 });
                 }
             }
         };
+        // No batch has the offset: either it was compacted away, or the header before is damaged.
+        let is_found = first.as_ref().is_ok_and(|first| first.base_offset <= from);
+        if let Some((at, header, lowest)) = skipped.filter(|_| !is_found) {
+            check(at, &header, lowest)?;
+        }
+        let first = first?;
+        if first.last_offset() >= plan.end_offset {
+            return Err(ReadError::Corrupt { base_offset, position: plan.at + at as u64 });
+        }
+        check(at, &first, lowest)?;
         if first.last_offset() >= upto || (first.size() > bytes_max && !min_one) {
             return Ok(Batches { range: at..at, next_offset: from });
         }
@@ -220,6 +251,7 @@ impl<M: Memory> Log<M> {
         while let Found::Batch(header) = look(raw, end)
             && header.last_offset() < upto
             && end + header.size() - at <= bytes_max
+            && check(end, &header, next_offset).is_ok()
         {
             end += header.size();
             next_offset = header.next_offset();

@@ -1,7 +1,9 @@
 //! From batch header to batch header: in memory, where a header may lie across two chunks, and in
 //! bytes read from a file.
 
-use ringlog_wire::batch::{BatchHeader, HEADER_BYTES};
+use std::ops::Range;
+
+use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 
 use crate::ops::Chunk;
 use crate::tail::Tail;
@@ -67,4 +69,26 @@ pub(super) fn look(bytes: &[u8], at: usize) -> Found {
         Ok(header) if header.size() <= rest.len() => Found::Batch(header),
         Ok(header) => Found::Part(header),
     }
+}
+
+/// What is wrong with the batch at `at`, which must lie within `offsets`. `None` if nothing is, or
+/// if `bytes` do not hold all of it.
+pub(super) fn damage(bytes: &[u8], at: usize, offsets: Range<i64>) -> Option<&'static str> {
+    let (batch, _) = Batch::parse(bytes.get(at..)?).ok()?;
+    if batch.verify_crc().is_err() {
+        return Some("the batch's CRC does not match");
+    }
+    // The CRC does not cover the base offset. Compaction leaves gaps, so a batch behind a gap is
+    // out of place only if it also overlaps the next one.
+    let header = batch.header();
+    let overlaps_next = || match look(bytes, at + header.size()) {
+        Found::Batch(next) | Found::Part(next) => {
+            (offsets.start..=header.last_offset()).contains(&next.base_offset)
+        }
+        Found::Short(_) | Found::Corrupt => false,
+    };
+    let is_within =
+        offsets.contains(&header.base_offset) && offsets.contains(&header.last_offset());
+    let is_misplaced = !is_within || (header.base_offset > offsets.start && overlaps_next());
+    is_misplaced.then_some("the batch's offset is out of order")
 }

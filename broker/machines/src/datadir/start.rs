@@ -6,7 +6,7 @@
 //!   `meta.properties` prevents the start.
 //! - A directory is a partition's only if its `partition.metadata` names the topic that the image
 //!   has under that name, and this node is among the partition's replicas; otherwise it is set
-//!   aside as `-stray`, never removed.
+//!   aside as `-stray`, never removed, unless the metadata log has its deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,9 +20,11 @@ use ringlog_storage::checkpoint::{
     CheckpointError, CleanShutdown, MetaProperties, OffsetCheckpoint, QuorumState,
 };
 use ringlog_wire::Uuid;
+use ringlog_wire::batch::Batch;
+use ringlog_wire::records::MetadataRecord;
 
 use super::stop::{DELETE_SUFFIX, STRAY_SUFFIX, stray_dir};
-use super::{Entry, METADATA_DIR, Refusal, Step, damaged};
+use super::{Entry, LOST_AND_FOUND, METADATA_DIR, Refusal, Step, damaged};
 use crate::metadata::image::Image;
 use crate::metadata::names::check_topic_name;
 
@@ -194,7 +196,7 @@ impl Found {
         let mut found = Found::default();
         for entry in entries.iter().filter(|entry| entry.is_dir && entry.name != METADATA_DIR) {
             let name = entry.name.clone();
-            if name == REMOTE_INDEX_DIR {
+            if name == REMOTE_INDEX_DIR || name == LOST_AND_FOUND {
                 continue;
             } else if name.ends_with(DELETE_SUFFIX) {
                 found.deleted.push(name);
@@ -215,6 +217,23 @@ fn topic_and_number(name: &str) -> Option<(&str, i32)> {
     let (topic, number) = name.rsplit_once('-')?;
     let parsed = number.parse::<i32>().ok().filter(|parsed| *parsed >= 0)?;
     (check_topic_name(topic).is_ok() && parsed.to_string() == number).then_some((topic, parsed))
+}
+
+/// The topics whose deletion is recorded in a segment of the metadata log.
+pub fn removed_topics(mut segment: &[u8]) -> Vec<Uuid> {
+    let mut removed = Vec::new();
+    while let Ok((batch, rest)) = Batch::parse(segment) {
+        segment = rest;
+        if batch.header().is_control() || batch.verify_crc().is_err() {
+            continue;
+        }
+        for value in batch.records().map_while(Result::ok).filter_map(|record| record.value) {
+            if let Ok((MetadataRecord::RemoveTopic(it), _)) = MetadataRecord::decode_value(value) {
+                removed.push(it.topic_id);
+            }
+        }
+    }
+    removed
 }
 
 /// A partition of this node.

@@ -1,5 +1,5 @@
-//! Idempotent producers whose batches a log did not take: it was not open, had no memory, or
-//! failed.
+//! Idempotent producers whose batches a log did not take: it was not open, had no memory or
+//! disk space, or failed.
 //!
 //! A log takes any sequence from a producer that it does not know, as Kafka's does: what it knew
 //! may have been deleted. So of two batches in flight the first could be refused while the log is
@@ -17,7 +17,8 @@ use crate::partition::TopicPartition;
 
 /// How long a refusal is remembered: longer than clients retry (`delivery.timeout.ms`).
 const REMEMBERED_MS: i64 = 300_000;
-const PRODUCERS_MAX: usize = 10_000;
+/// A full disk refuses every new producer of every partition at once; this many take 6 MiB.
+const PRODUCERS_MAX: usize = 100_000;
 
 /// The first batch of a producer that was refused.
 #[derive(Clone, Copy, Debug)]

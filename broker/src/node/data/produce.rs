@@ -126,6 +126,30 @@ fn lies_in_place(
     })
 }
 
+/// Refuses a batch for which the disk has no space, or that would overtake a refused one.
+fn admit_in_order(
+    early: &mut EarlyProducers,
+    hosted: &Hosted,
+    header: &BatchHeader,
+    has_space: bool,
+    steady_ms: i64,
+) -> Result<(), Refusal> {
+    // A log that knows the producer detects sequence gaps itself.
+    let is_unknown = || hosted.partition.log.producers().get(header.producer_id).is_none();
+    let overtakes = early.must_wait(hosted.of, header) && is_unknown();
+    if !has_space {
+        if is_unknown() {
+            early.refused(hosted.of, header, steady_ms);
+        }
+        return Err((ErrorCode::KafkaStorageError, "The broker's disk is nearly full.").into());
+    }
+    if overtakes {
+        let why = "One before it came when the log could not take it.";
+        return Err((ErrorCode::OutOfOrderSequenceNumber, why).into());
+    }
+    Ok(())
+}
+
 /// The produce requests in flight on one shard.
 #[derive(Default)]
 pub struct Produces {
@@ -139,7 +163,7 @@ pub struct Produces {
     /// Records of other shards that wait for memory, oldest first. They count in their senders'
     /// `bus_bytes`, which bounds this queue and holds their producers back.
     backlog: VecDeque<(usize, Forwarded)>,
-    /// Producers whose batches were refused while their log was not open.
+    /// Producers whose batches were refused while their log was not open or the disk was full.
     early: EarlyProducers,
     /// Decompresses batches, one at a time.
     codecs: Codecs,
@@ -379,19 +403,14 @@ impl Produces {
         cx.make_room_for_records(records.map_or(0, <[u8]>::len));
         let gone = (ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or(gone)?;
-        let partition = &mut hosted.partition;
         let now_ms = cx.core.wall_ms();
-        let rules = &partition.rules;
+        let rules = &hosted.partition.rules;
         let around = Around { rules, produce_version, now_ms, problems_max };
         let batch = validate::check(records, around, &mut self.codecs)?;
         let header = *batch.header();
-        // A log that knows the producer detects sequence gaps itself.
-        if self.early.must_wait(hosted.of, &header)
-            && partition.log.producers().get(header.producer_id).is_none()
-        {
-            let why = "One before it came when the log could not take it.";
-            return Err((ErrorCode::OutOfOrderSequenceNumber, why).into());
-        }
+        let has_space = cx.disk.space.admit(&cx.shared.space, header.size() as u64);
+        admit_in_order(&mut self.early, hosted, &header, has_space, cx.core.steady_ms())?;
+        let partition = &mut hosted.partition;
         let origin = match produce_version >= VERSION_2_FROM {
             true => Origin::ClientOfVersion2,
             false => Origin::Client,

@@ -151,13 +151,3 @@ pub fn carry_out(data: &DataDir, step: &Step) -> std::io::Result<()> {
 pub fn partition_dir(topic: &str, index: i32) -> String {
     format!("{topic}-{index}")
 }
-
-/// Logs that a deleted partition's directory could not be removed, if so.
-pub fn warn_if_left(dir: &str, removed: std::io::Result<()>) {
-    match removed {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::error!(dir, %error, "a deleted partition stays on disk");
-        }
-        _ => {}
-    }
-}

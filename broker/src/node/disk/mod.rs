@@ -3,11 +3,15 @@
 
 pub mod blocking;
 pub mod caches;
+pub mod corruption;
+pub mod deleted_dirs;
 pub mod handles;
 pub mod read;
 pub mod read_ahead;
 pub mod reader;
 pub mod scheduler;
 pub mod segment_file;
+pub mod space;
+pub mod space_monitor;
 pub mod state;
 pub mod writer;

@@ -19,6 +19,7 @@ use ringlog_wire::error::ErrorCode;
 use crate::metrics::DiskKindOf;
 use crate::node::context::Context;
 use crate::node::disk::caches;
+use crate::node::disk::corruption::Corruptions;
 use crate::node::disk::read::{
     BlockingRead, ColdRead, READ_BYTES_MAX, READING_SHARE, ReadFor, ReadOwner, within_a_read,
 };
@@ -35,6 +36,7 @@ pub struct DiskReader {
     searches_running: usize,
     /// Searches that wait for their turn. Bounded by the partitions of the requests in flight.
     searches_waiting: VecDeque<ColdRead>,
+    corruptions: Corruptions,
 }
 
 impl DiskReader {
@@ -287,9 +289,7 @@ impl DiskReader {
             }
             Err(ReadError::Stale) => self.read_again(cx, read),
             Err(error) => {
-                if matches!(error, ReadError::Corrupt { .. }) {
-                    tracing::error!(partition = %log.dir().display(), ?error, "unreadable records");
-                }
+                self.corruptions.report(cx, read.slot, &error);
                 end_read(cx, read.purpose, Err(read_error(error)));
             }
         }

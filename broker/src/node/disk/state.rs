@@ -9,6 +9,7 @@ use crate::node::disk::read::{ColdRead, ReadOwner};
 use crate::node::disk::read_ahead::ReadAhead;
 use crate::node::disk::scheduler::{Class, Scheduler, Ticket};
 use crate::node::disk::segment_file::WriteRates;
+use crate::node::disk::space::SpaceAccount;
 use crate::node::memory::LogWrite;
 use crate::node::message::Completion;
 
@@ -55,6 +56,7 @@ pub struct DiskState {
     /// Operations by the token that their completion carries.
     pub in_flight: Slab<DiskWork>,
     pub handles: Handles,
+    pub space: SpaceAccount,
     pub rates: WriteRates,
     pub scheduler: Scheduler<Queued>,
     pub read_ahead: ReadAhead,

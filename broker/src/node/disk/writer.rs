@@ -2,6 +2,9 @@
 //!
 //! Invariant: every operation that a log hands out is answered exactly once. One that waits here
 //! is in flight as far as its log knows.
+//!
+//! The metadata log cannot be reopened, so it writes only into space that it has allocated. On a
+//! full disk its jobs draw on the reserve, and wait if that is not enough.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,6 +23,7 @@ use crate::node::disk::blocking::{disk_error, ignore_no_space, mark_deleted};
 use crate::node::disk::handles::FileJob;
 use crate::node::disk::scheduler::Class;
 use crate::node::disk::segment_file::{InlineWrites, Lease, SegmentFile, WritePath};
+use crate::node::disk::space_monitor::may_preallocate;
 use crate::node::disk::state::{DiskWork, Queued};
 use crate::node::event::Event;
 use crate::node::memory::LogWrite;
@@ -39,7 +43,7 @@ pub struct DiskWriter {
     opens: VecDeque<(Key, DiskOp<LogWrite>)>,
     /// Logs that are asked for their handle next.
     candidates: Vec<Key>,
-    /// Jobs that found no descriptor, by token: they are repeated at the next tick.
+    /// Jobs that found no descriptor or no space, by token: they are repeated at the next tick.
     retries: Vec<(u64, FileJob)>,
 }
 
@@ -119,7 +123,9 @@ impl DiskWriter {
         if let Some(result) = self.write_now(cx, slot, &op, way) {
             return self.log_done(cx, slot, op.id, result);
         }
-        if cx.shared.volume_load.is_flushing() && !skip_preallocation(&mut op.kind) {
+        let preallocates = cx.logs.metadata == Some(slot)
+            || (!cx.shared.volume_load.is_flushing() && may_preallocate(cx, slot, &op));
+        if !preallocates && !skip_preallocation(&mut op.kind) {
             return self.log_done(cx, slot, op.id, Ok(0));
         }
         let class = class.filter(|_| way == WritePath::Main);
@@ -143,7 +149,7 @@ impl DiskWriter {
         way: WritePath,
         token: u64,
     ) {
-        let logs = cx.logs.len();
+        let (logs, is_metadata) = (cx.logs.len(), cx.logs.metadata == Some(slot));
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let file = hosted.file_mut(op.file);
         match (op.kind, file) {
@@ -158,7 +164,9 @@ impl DiskWriter {
                 let flush = move || file.sync_data().and_then(|()| data.sync_dir(&dir));
                 spawn_job(cx, token, Box::new(move || flush().map(|()| None)));
             }
-            (DiskKind::Allocate { from, to }, Some(file)) if cx.shared.allocates => {
+            (DiskKind::Allocate { from, to }, Some(file))
+                if cx.shared.allocates && !is_metadata =>
+            {
                 cx.core.allocate(&file.main, from, to, token);
             }
             (DiskKind::Allocate { from, to }, Some(file)) => {
@@ -189,7 +197,7 @@ impl DiskWriter {
                 let data = cx.shared.data.clone();
                 let opens = matches!(kind, DiskKind::Create { .. });
                 let lease = opens.then(|| cx.disk.handles.lease(cx.shared.config.io, logs));
-                let job = move || run_blocking(&data, &dir, lease.clone(), &kind);
+                let job = move || run_blocking(&data, &dir, lease.clone(), &kind, is_metadata);
                 spawn_job(cx, token, Box::new(job));
             }
         }
@@ -266,14 +274,19 @@ impl DiskWriter {
         job: FileJob,
         result: Result<Option<SegmentFile>, DiskError>,
     ) {
-        let may_retry = matches!(result, Err(error) if error.kind == DiskErrorKind::NoDescriptors);
+        let error = result.as_ref().err().map(|error| error.kind);
+        let lacks_descriptors = error == Some(DiskErrorKind::NoDescriptors);
+        let may_retry = lacks_descriptors
+            || (error == Some(DiskErrorKind::NoSpace) && waits_for_space(cx, token));
         if may_retry
             && !cx.world.stopping
             && let Some(DiskWork::Log(LogOp { class, .. })) =
                 cx.disk.in_flight.get_mut(Key::from_u64(token))
         {
             cx.shared.volume_load.leave(class.take());
-            cx.emit(Event::OutOfDescriptors);
+            if lacks_descriptors {
+                cx.emit(Event::OutOfDescriptors);
+            }
             return self.retries.push((token, job));
         }
         let work = cx.disk.in_flight.remove(Key::from_u64(token));
@@ -407,11 +420,19 @@ fn kind_of(kind: &DiskKind<LogWrite>, way: WritePath) -> DiskKindOf {
     }
 }
 
+/// Whether the operation is the metadata log's and may be repeated, which a flush may not.
+fn waits_for_space(cx: &Context<'_>, token: u64) -> bool {
+    let Some(DiskWork::Log(op)) = cx.disk.in_flight.get(Key::from_u64(token)) else { return false };
+    cx.logs.metadata == Some(op.slot) && op.begun.kind != DiskKindOf::Flush
+}
+
 /// Has a helper thread do what the ring has no operation for. The order is free: a log asks only
 /// for operations at once that may end in any order (its simulator ends them so).
 fn spawn_job(cx: &mut Context<'_>, token: u64, job: FileJob) {
+    let space = waits_for_space(cx, token).then(|| Arc::clone(&cx.shared.space));
     cx.spawn_unordered(move || {
-        let result = job().map_err(|error| disk_error(&error));
+        let result = space.map_or_else(&job, |space| space.with_reserve(&job));
+        let result = result.map_err(|error| disk_error(&error));
         Completion::LogOp { token, job, result }
     });
 }
@@ -422,6 +443,7 @@ fn run_blocking(
     dir: &Path,
     lease: Option<(Io, Arc<Lease>)>,
     kind: &DiskKind<LogWrite>,
+    must_allocate: bool,
 ) -> io::Result<Option<SegmentFile>> {
     let path = |name: &PathBuf| dir.join(name);
     match kind {
@@ -430,7 +452,8 @@ fn run_blocking(
             let file = SegmentFile::create(data, &path(name), io, lease)?;
             let now = file.main.size()?;
             if now < *size {
-                ignore_no_space(file.main.allocate(now, *size))?;
+                let allocated = file.main.allocate(now, *size);
+                if must_allocate { allocated } else { ignore_no_space(allocated) }?;
             }
             if *durable {
                 data.sync_dir(dir)?;

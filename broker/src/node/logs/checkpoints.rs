@@ -10,6 +10,7 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::sync::Arc;
 
 use ringlog_machines::datadir::{self, PartitionEnd};
 use ringlog_machines::partition::TopicPartition;
@@ -93,9 +94,14 @@ impl Checkpoints {
         self.ends.retain(|of, _| image.topic(of.topic).is_some());
         let ends: Vec<_> = self.ends.values().cloned().collect();
         let data = cx.shared.data.clone();
+        // Deleting a topic must work on a full disk.
+        let space = self.writes_deletions.then(|| Arc::clone(&cx.shared.space));
         cx.spawn(move || {
             let mut steps = datadir::checkpoint_steps(&ends).into_iter();
-            Completion::CheckpointsWritten(steps.try_for_each(|step| carry_out(&data, &step)))
+            Completion::CheckpointsWritten(steps.try_for_each(|step| match &space {
+                Some(space) => space.with_reserve(|| carry_out(&data, &step)),
+                None => carry_out(&data, &step),
+            }))
         });
     }
 

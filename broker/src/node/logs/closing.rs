@@ -124,6 +124,7 @@ impl Disk for ClosingDisk {
 
 /// Closes logs, all of them with few flushes.
 pub fn close_logs(shared: &Shared, logs: Vec<Hosted>) -> Vec<ClosedLog> {
+    shared.space.release_if_short();
     let mut disk = ClosingDisk::new(shared.data.clone(), shared.volume.clone());
     let mut closed = Vec::with_capacity(logs.len());
     for hosted in logs {

@@ -18,7 +18,8 @@ use ringlog_wire::error::ErrorCode;
 use rustc_hash::FxHashMap;
 
 use crate::node::context::{Context, random_uuid};
-use crate::node::disk::blocking::{BlockingDisk, partition_dir, warn_if_left};
+use crate::node::disk::blocking::{BlockingDisk, disk_error, partition_dir};
+use crate::node::disk::deleted_dirs::DeletedDirs;
 use crate::node::event::Event;
 use crate::node::logs::outages::Outages;
 use crate::node::logs::table::Hosted;
@@ -179,8 +180,10 @@ impl Lifecycle {
             let name = Arc::clone(&topic.name);
             let (_, config) = cx.world.settings_of(&topic.name.name);
             let data = cx.shared.data.clone();
+            let deleted = Arc::clone(&cx.shared.deleted_dirs);
             let open = move || {
-                let opened = open_or_replace(BlockingDisk(data), &name, of.index, config, hint);
+                let opened =
+                    open_or_replace(BlockingDisk(data), &deleted, &name, of.index, config, hint);
                 Completion::LogOpened(of, Box::new(opened))
             };
             // No topic is deleted before the image that made it is applied. Later one may be, while
@@ -262,7 +265,7 @@ impl Lifecycle {
         if !has_lost || cx.world.leader_epoch(of.topic, of.index) > hosted.failed_epoch {
             return false;
         }
-        // The controller writes to the same disk, and stops for good if it finds it full.
+        // On a full disk the log would fail again, and each new epoch would use up the reserve.
         if !hosted.awaits_epoch && self.outages.has_space(cx) {
             self.set_awaits_epoch(cx, slot, true);
             cx.ask_controller(ControllerCaller::FailedLog(slot), ControlAsk::LeadAgain(of), 0);
@@ -364,8 +367,7 @@ impl Lifecycle {
         }
     }
 
-    /// Removes a deleted log with nothing in flight. As in Kafka, the directory is renamed first,
-    /// which is atomic and frees the name; the files are deleted in the background.
+    /// Removes a deleted log with nothing in flight.
     fn remove_log(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(hosted) = cx.logs.remove(slot) else { return };
 
@@ -377,18 +379,16 @@ impl Lifecycle {
     fn remove_dir(&self, cx: &mut Context<'_>, topic: &TopicName, index: i32) {
         let dir = partition_dir(&topic.name, index);
         let marked = datadir::delete_dir(&topic.name, index, topic.id);
-        let data = cx.shared.data.clone();
+        let deleted = Arc::clone(&cx.shared.deleted_dirs);
         cx.spawn(move || {
-            warn_if_left(&dir, data.rename(&dir, &marked).and_then(|()| data.sync_dir("")));
-            Completion::LogRemoved(marked)
+            deleted.remove(&dir, marked);
+            Completion::LogRemoved
         });
     }
 
-    /// A deleted partition's directory has been renamed to `marked`.
-    pub fn log_removed(&mut self, cx: &mut Context<'_>, marked: String) {
+    /// A deleted partition's name may be used again.
+    pub fn log_removed(&mut self) {
         self.changing -= 1;
-        // What is left at the end of the process, the next start removes.
-        let _ = cx.shared.sweeper.send(marked);
     }
 
     /// Partitions of this shard without an open log: the directory is not clean with them.
@@ -450,16 +450,20 @@ fn tried_again_from(error: &OpenError, now_ms: i64) -> i64 {
     }
 }
 
-/// Opens a partition's log. A directory that a deleted topic of the same name left behind, because
-/// the disk refused to rename it, is set aside first, as it would be at a start.
+/// Opens a partition's log. A directory of another topic under its name is removed first if that
+/// topic was deleted, and else set aside, as at a start.
 fn open_or_replace(
     mut disk: BlockingDisk,
+    deleted: &DeletedDirs,
     topic: &TopicName,
     index: i32,
     config: LogConfig,
     hint: RecoveryHint,
 ) -> Opened {
     let dir = partition_dir(&topic.name, index);
+    let freed = deleted.free_name(&dir);
+    freed
+        .map_err(|error| OpenError::Disk { path: dir.clone().into(), error: disk_error(&error) })?;
     match Log::open(&mut disk, &dir, config.clone(), hint, topic.id) {
         Err(OpenError::TopicId { found, .. }) if !Bug::KeepLeftoverDirectory.is_planted() => {
             let stray = datadir::stray_dir(&topic.name, index, random_uuid());

@@ -14,8 +14,8 @@ use crate::offline::Cause;
 
 /// An outage is over when nothing has failed for this long: several attempts to reopen and write.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
-/// A volume with fewer free bytes counts as full.
-const SPACE_BYTES_MIN: u64 = 16 << 20;
+/// A volume with fewer free bytes has no room for the files that reopening a log writes.
+const SPACE_BYTES_MIN: u64 = 256 << 10;
 /// A disk operation that takes longer is logged.
 const SLOW_OPERATION: Duration = Duration::from_secs(1);
 
@@ -48,7 +48,7 @@ impl Outages {
 
     /// Whether the volume has room for more than a few writes.
     pub fn has_space(&self, cx: &Context<'_>) -> bool {
-        cx.shared.data.space().is_ok_and(|space| space.usable >= SPACE_BYTES_MIN)
+        cx.shared.space.figures().free_bytes >= SPACE_BYTES_MIN
     }
 
     fn dir_of(&self, cx: &Context<'_>, of: TopicPartition) -> Option<String> {

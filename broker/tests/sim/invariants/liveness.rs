@@ -2,7 +2,8 @@
 //! cleanly. On the way all that it holds is read, for the other invariants to judge.
 //!
 //! It is restarted only after disk errors: a failed flush or a failed metadata log stays failed by
-//! design. Partitions must recover from all other disk errors without a restart.
+//! design. Partitions must recover from all other disk errors without a restart, and
+//! everything must recover from a disk that was full.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -31,7 +32,7 @@ pub async fn check(node: &Rc<Node>) {
     }
     let client = &mut Client::new(node);
     client.timeout = SPAN_MAX;
-    if node.had_disk_errors() {
+    if node.had_disk_errors() && node.had_disk_faults.get() {
         // A log of durability `memory` needs the controller to be opened again.
         if !node.had_flush_faults.get() && client.history().durability != Durability::Memory {
             eventually(client, "producing without a restart", produce_everywhere).await;

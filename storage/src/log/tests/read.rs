@@ -176,3 +176,28 @@ fn the_first_record_by_time_is_found_hot_and_cold() {
     }
     assert_eq!(bench.log().max_timestamp(0, i64::MAX), Some(6992));
 }
+
+#[test]
+fn no_flipped_bit_of_a_batch_is_served_or_skipped() {
+    const LEADER_EPOCH: std::ops::Range<usize> = 12..16;
+    let mut bench = Bench::new(config());
+    bench.append(20, 100);
+    bench.settle();
+    bench.log().evict(u64::MAX);
+    let plan = disk_plan(&mut bench, 0);
+    let sound = bench.file(&plan.path);
+    let victim = bench.log().finish_read(&plan, 5, 6, 1 << 20, true, &sound).expect("sound").range;
+    // Nothing covers the leader epoch.
+    for bit in (0..victim.len() * 8).filter(|bit| !LEADER_EPOCH.contains(&(bit / 8))) {
+        let mut raw = sound.clone();
+        raw[victim.start + bit / 8] ^= 1 << (bit % 8);
+        let mut read = |from| bench.log().finish_read(&plan, from, 20, 1 << 20, true, &raw);
+        assert_eq!(read(0).map(|found| found.range), Ok(0..victim.start), "bit {bit}");
+        match read(5) {
+            Err(ReadError::Corrupt { position, .. } | ReadError::BadBatch { position, .. }) => {
+                assert_eq!(position, victim.start as u64, "bit {bit}");
+            }
+            other => panic!("bit {bit}: {other:?}"),
+        }
+    }
+}

@@ -71,7 +71,10 @@ impl DiskReader {
                 cx.emit(Event::Search(read));
             }
             Err(ReadError::Stale) => cx.emit(Event::Search(read)),
-            Err(error) => end_read(cx, read.purpose, Err(read_error(error))),
+            Err(error) => {
+                self.corruptions.report(cx, read.slot, &error);
+                end_read(cx, read.purpose, Err(read_error(error)));
+            }
         }
     }
 

@@ -1,0 +1,93 @@
+//! How a volume's last free bytes are shared out. Three lines of defence keep the broker working
+//! on a disk that fills:
+//!
+//! 1. Producers are refused while the *margin* is still free. Committed offsets, transaction
+//!    markers, indexes, metadata and compaction use it.
+//! 2. When the margin is gone too, usually to another process, the *reserve* file shrinks a quarter
+//!    at a time.
+//! 3. Its last quarter is given up only for a change of metadata, a start or a stop.
+
+/// The margin and the reserve are each one part in this many of a small volume.
+const VOLUME_SHARE: u64 = 16;
+/// The largest margin, in bytes: room to compact one segment of the default size.
+const MARGIN_BYTES_MAX: u64 = 1 << 30;
+/// The largest reserve, in bytes: recovery writes four small files for each of 4,000 partitions.
+const RESERVE_BYTES_MAX: u64 = 64 << 20;
+
+/// One measurement of a volume, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    /// The size of the volume.
+    pub total: u64,
+    /// What the broker can still fill.
+    pub free: u64,
+    /// The size of the reserve file.
+    pub reserved: u64,
+}
+
+impl Usage {
+    /// The bytes that producers must leave free.
+    pub fn margin(&self) -> u64 {
+        (self.total / VOLUME_SHARE).min(MARGIN_BYTES_MAX)
+    }
+
+    /// The size of a complete reserve.
+    pub fn reserve_max(&self) -> u64 {
+        (self.total / VOLUME_SHARE).min(RESERVE_BYTES_MAX)
+    }
+
+    /// The bytes that producers may add. Refilling the reserve comes first.
+    pub fn for_producers(&self) -> u64 {
+        let missing = self.reserve_max().saturating_sub(self.reserved);
+        self.free.saturating_sub(self.margin() + missing)
+    }
+
+    /// The bytes that must be available before refused producers resume, so that they are not
+    /// refused again at once.
+    pub fn resume_bytes(&self) -> u64 {
+        self.reserve_max() / 4
+    }
+
+    /// The size that the reserve file should have now.
+    pub fn reserve_wanted(&self) -> u64 {
+        let quarter = self.reserve_max() / 4;
+        if self.free < quarter / 2 {
+            return self.reserved.saturating_sub(quarter).max(quarter).min(self.reserved);
+        }
+        // More stays free than one release leaves, or the file would grow back at once.
+        let spare = self.free.saturating_sub(2 * quarter);
+        (self.reserved + spare).min(self.reserve_max())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const SMALL: Usage = Usage { total: 256 * MIB, free: 100 * MIB, reserved: 16 * MIB };
+
+    #[test]
+    fn producers_leave_the_margin_and_what_the_reserve_lacks() {
+        assert_eq!(SMALL.for_producers(), 84 * MIB);
+        assert_eq!(Usage { reserved: 4 * MIB, ..SMALL }.for_producers(), 72 * MIB);
+        assert_eq!(Usage { free: 10 * MIB, ..SMALL }.for_producers(), 0);
+        assert_eq!(Usage { total: 1 << 44, ..SMALL }.margin(), 1024 * MIB);
+    }
+
+    #[test]
+    fn a_process_that_takes_every_free_byte_does_not_get_the_last_quarter() {
+        let mut usage = Usage { free: 0, ..SMALL };
+        for left in [12, 8, 4, 4] {
+            usage.reserved = usage.reserve_wanted();
+            assert_eq!(usage.reserved, left * MIB);
+        }
+    }
+
+    #[test]
+    fn the_reserve_grows_back_only_from_space_that_has_returned() {
+        let released = Usage { free: 5 * MIB, reserved: 12 * MIB, ..SMALL };
+        assert_eq!(released.reserve_wanted(), 12 * MIB);
+        assert_eq!(Usage { free: 50 * MIB, ..released }.reserve_wanted(), 16 * MIB);
+    }
+}

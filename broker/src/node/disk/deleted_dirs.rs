@@ -1,0 +1,118 @@
+//! Removes the directories of deleted partitions. As in Kafka, a directory is renamed first, which
+//! is atomic and frees its name; its files are deleted in the background. Everything here blocks.
+//!
+//! Invariant: a rename that failed is repeated until it succeeds, and no log is opened under the
+//! old name before that. What a stop leaves undone, the next start finds in the metadata log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ringlog_machines::datadir::{self, Found, METADATA_DIR, Step};
+use ringlog_machines::metadata::Image;
+use ringlog_shard::fs::DataDir;
+use ringlog_shard::threads;
+use ringlog_wire::Uuid;
+
+use crate::node::disk::blocking::carry_out;
+use crate::node::disk::space::DiskSpace;
+use crate::planted::Bug;
+
+/// The deleted directories of all shards.
+pub struct DeletedDirs {
+    data: DataDir,
+    space: Arc<DiskSpace>,
+    /// The new name of each directory that is still to be renamed.
+    pending: Mutex<BTreeMap<String, String>>,
+    /// Takes renamed directories to the thread that removes them.
+    sweeper: Sender<String>,
+}
+
+impl DeletedDirs {
+    /// Starts the thread, which ends with the process at the latest.
+    pub fn start(data: DataDir, space: Arc<DiskSpace>) -> DeletedDirs {
+        let root = data.clone();
+        let sweeper = threads::background(move |dir: String| match root.remove_dir_all(&dir) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                tracing::error!(dir, %error, "a deleted partition stays until the next start");
+            }
+            _ => {}
+        });
+        DeletedDirs { data, space, pending: Mutex::default(), sweeper }
+    }
+
+    /// Renames `dir` to `marked` and has it removed.
+    pub fn remove(&self, dir: &str, marked: String) {
+        self.lock().insert(dir.to_owned(), marked);
+        if let Err(error) = self.free_name(dir) {
+            tracing::warn!(dir, %error, "a deleted partition cannot be renamed: retrying");
+            if Bug::KeepLeftoverDirectory.is_planted() {
+                self.lock().remove(dir);
+            }
+        }
+    }
+
+    /// Renames `dir` if it is a deleted partition's.
+    pub fn free_name(&self, dir: &str) -> io::Result<()> {
+        let mut pending = self.lock();
+        let Some(marked) = pending.get(dir).cloned() else { return Ok(()) };
+        match self.space.with_reserve(|| self.data.rename(dir, &marked)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => pending.remove(dir),
+        };
+        drop(pending);
+        if let Err(error) = self.data.sync_dir("") {
+            tracing::warn!(dir, %error, "the rename of a deleted partition cannot be flushed");
+        }
+        self.sweep(marked);
+        Ok(())
+    }
+
+    /// Repeats the renames that have failed.
+    pub fn retry(&self) {
+        let dirs: Vec<String> = self.lock().keys().cloned().collect();
+        for dir in dirs {
+            // The first failure was logged.
+            let _ = self.free_name(&dir);
+        }
+    }
+
+    /// At a start: removes the directories of deleted topics, renamed or not, and takes them out of
+    /// `found`. `ids` has each directory's topic. Absence from the image is no proof of a deletion:
+    /// the metadata log may have been damaged.
+    pub fn finish_deletions(
+        &self,
+        found: &mut Found,
+        ids: &BTreeMap<String, Uuid>,
+        image: &Image,
+    ) -> io::Result<()> {
+        found.deleted.drain(..).for_each(|dir| self.sweep(dir));
+        let is_unknown = |id: &Uuid| image.topic(*id).is_none();
+        if !ids.values().any(is_unknown) {
+            return Ok(());
+        }
+        let mut removed = BTreeSet::new();
+        for entry in self.data.list(METADATA_DIR)?.iter().filter(|it| it.name.ends_with(".log")) {
+            let segment = self.data.read_file(Path::new(METADATA_DIR).join(&entry.name))?;
+            removed.extend(datadir::removed_topics(&segment).into_iter().filter(is_unknown));
+        }
+        let is_removed = |dir: &String| ids.get(dir).is_some_and(|id| removed.contains(id));
+        for (dir, topic, index) in found.partitions.extract_if(.., |(dir, ..)| is_removed(dir)) {
+            let marked = datadir::delete_dir(&topic, index, ids[&dir]);
+            carry_out(&self.data, &Step::Rename(dir, marked.clone()))?;
+            self.sweep(marked);
+        }
+        Ok(())
+    }
+
+    fn sweep(&self, marked: String) {
+        // What is left at the end of the process, the next start removes.
+        let _ = self.sweeper.send(marked);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,325 @@
+//! A real process on a real file system that fills, turns read-only or rots.
+//!
+//! Needs root and a loop device, as `disk.rs` does; without them the tests say so and pass.
+#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
+
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::offset_commit;
+use ringlog_wire::api::offset_fetch::{self, OffsetFetchRequest, OffsetFetchResponse};
+use ringlog_wire::api::produce::{self, ProduceResponse};
+use ringlog_wire::batch::BatchOptions;
+
+use crate::common::client::{Client, Topic, produce_request};
+use crate::common::process::{Launch, Process};
+use crate::common::records::{self, batch};
+use crate::common::{Dir, eventually, now_ms};
+use crate::deleting::{create_with, delete};
+use crate::disk::{
+    COMMIT_VERSION, GROUP, Mount, RESUMED_WITHIN, commit_offset, commit_request, committed,
+    fill_up, run,
+};
+
+const VALUE_BYTES: usize = 500_000;
+/// Requests that a producer has in flight: the most that idempotence allows.
+const IN_FLIGHT: i64 = 5;
+const FLAGS: &str = "--shards 2 --memory 128M --set offsets.topic.num.partitions=2";
+
+/// A broker on the root of a new file system, beside its `lost+found`.
+fn start(name: &str, mebibytes: usize) -> Option<(Mount, Process)> {
+    let options = ["-b", "4096", "-e", "remount-ro"];
+    let mount = Mount::make(name, &std::env::temp_dir(), mebibytes, &options);
+    let mount =
+        mount.inspect_err(|why| println!("skipped: no file system of our own: {why}")).ok()?;
+    let broker = start_in(&mount.at);
+    Some((mount, broker))
+}
+
+fn start_in(dir: &Path) -> Process {
+    Launch { flags: FLAGS, data: Some(dir.into()), ..Launch::default() }.start()
+}
+
+fn value(number: i64) -> Vec<u8> {
+    number.to_be_bytes().repeat(VALUE_BYTES / 8)
+}
+
+/// An idempotent producer and a consumer of one partition. A record's value and sequence number
+/// are its offset.
+struct Load {
+    topic: Topic,
+    acknowledged: i64,
+    consumed: i64,
+}
+
+impl Load {
+    fn new(client: &mut Client, name: &str, configs: &[(&str, &str)]) -> Load {
+        Load { topic: create_with(client, name, configs), acknowledged: 0, consumed: 0 }
+    }
+
+    /// Sends a window of requests; returns the first error.
+    fn produce(&mut self, client: &mut Client) -> Result<(), ErrorCode> {
+        let send = |number: i64| {
+            let (producer_id, producer_epoch, base_sequence) = (7, 0, number as i32);
+            let options = BatchOptions {
+                producer_id,
+                producer_epoch,
+                base_sequence,
+                ..BatchOptions::default()
+            };
+            let records = records::build(options, now_ms(), &[&value(number)]);
+            let mut request = produce_request(-1, &self.topic, 0, records);
+            request.timeout_ms = 60_000;
+            (number, client.send(&produce::API, 10, &request))
+        };
+        let sent: Vec<_> = (self.acknowledged..self.acknowledged + IN_FLIGHT).map(send).collect();
+        let mut result = Ok(());
+        for (number, id) in sent {
+            let response: ProduceResponse = client.receive(&produce::API, 10, id);
+            let answer = &response.responses[0].partition_responses[0];
+            if answer.error_code.is_none() {
+                assert_eq!(answer.base_offset, number, "no batch is overtaken or written twice");
+                self.acknowledged = number + 1;
+            } else {
+                result = result.and(Err(answer.error_code));
+            }
+        }
+        result
+    }
+
+    /// Reads all that is acknowledged.
+    fn consume(&mut self, client: &mut Client) {
+        while self.consumed < self.acknowledged {
+            let bytes = eventually("acknowledged records", || {
+                client.fetch(&self.topic, 0, self.consumed).records.filter(|it| !it.is_empty())
+            });
+            for record in records::read(&bytes) {
+                assert!(record.value == value(self.consumed), "record {}", self.consumed);
+                self.consumed += 1;
+            }
+        }
+    }
+
+    /// Commits the consumer's position, in a record that needs a new block of the disk.
+    fn commit(&self, client: &mut Client) -> ErrorCode {
+        let mut request = commit_request(&self.topic, 4096);
+        request.topics[0].partitions[0].committed_offset = self.consumed;
+        let id = client.send(&offset_commit::API, COMMIT_VERSION, &request);
+        committed(client, id)
+    }
+
+    fn committed_offset(&self, client: &mut Client) -> i64 {
+        let request = OffsetFetchRequest {
+            group_id: GROUP.into(),
+            topics: None,
+            ..OffsetFetchRequest::default()
+        };
+        eventually("a committed offset", || {
+            let response: OffsetFetchResponse = client.call(&offset_fetch::API, 7, &request);
+            let topic = response.topics.iter().find(|it| it.name == self.topic.name)?;
+            Some(topic.partitions[0].committed_offset)
+        })
+    }
+
+    /// Produces, consumes and commits until the producer is refused; nothing else may fail.
+    fn run_until_full(&mut self, client: &mut Client) {
+        loop {
+            let produced = self.produce(client);
+            self.consume(client);
+            assert_eq!(self.commit(client), ErrorCode::None);
+            if let Err(code) = produced {
+                return assert_eq!(code, ErrorCode::KafkaStorageError);
+            }
+        }
+    }
+
+    fn assert_resumes(&mut self, client: &mut Client) {
+        let begun = Instant::now();
+        eventually("producing", || self.produce(client).ok());
+        assert!(begun.elapsed() < RESUMED_WITHIN, "resumed after {:?}", begun.elapsed());
+    }
+}
+
+fn fill_under_load(name: &str, is_killed: bool) {
+    let Some((mount, mut broker)) = start(name, 256) else { return };
+    let mut client = broker.client();
+    let rolling = [("segment.bytes", "8388608")];
+    let mut loads = [
+        Load::new(&mut client, "deleted", &[]),
+        Load::new(&mut client, "trimmed", &rolling),
+        Load::new(&mut client, "kept", &[]),
+    ];
+    commit_offset(&mut client, &loads[0].topic);
+    std::thread::scope(|scope| {
+        for load in &mut loads {
+            scope.spawn(|| load.run_until_full(&mut broker.client()));
+        }
+    });
+    let written = loads.iter().map(|load| load.acknowledged as usize * VALUE_BYTES).sum::<usize>();
+    assert!(written > 170 << 20, "refused after only {written} bytes");
+    eventually("the log line", || broker.lines_with("producers are refused").pop());
+    assert_eq!(broker.lines_with("ERROR").len(), 1, "no write has failed");
+
+    // Another process takes the rest.
+    let filler = mount.at.join("filler");
+    fill_up(&filler);
+    if is_killed {
+        broker.stop("KILL");
+        fill_up(&filler);
+        broker.start_again();
+        client = broker.client();
+    }
+    for load in &mut loads {
+        assert_eq!(load.committed_offset(&mut client), load.acknowledged);
+        load.consumed = 0;
+        load.consume(&mut client);
+        eventually("a commit", || load.commit(&mut client).is_none().then_some(()));
+        assert_eq!(load.produce(&mut client), Err(ErrorCode::KafkaStorageError));
+    }
+    assert_eq!(broker.metrics().sum("ringlog_disk_full", &[]), 1.0);
+
+    let [deleted, trimmed, kept] = &mut loads;
+    fill_up(&filler);
+    client.delete(&deleted.topic.name);
+    kept.assert_resumes(&mut client);
+    eventually("a commit", || kept.commit(&mut client).is_none().then_some(()));
+    kept.run_until_full(&mut client);
+    assert_eq!(delete(&mut client, &trimmed.topic, 0, trimmed.acknowledged).1, ErrorCode::None);
+    trimmed.assert_resumes(&mut client);
+    trimmed.consume(&mut client);
+}
+
+#[test]
+fn a_disk_filled_under_load_loses_nothing_and_needs_no_restart() {
+    fill_under_load("brim", false);
+}
+
+#[test]
+fn a_broker_that_is_killed_on_a_full_disk_starts_on_it() {
+    fill_under_load("killed", true);
+}
+
+#[test]
+fn retention_frees_a_full_disk_without_its_usual_delays() {
+    let Some((_mount, broker)) = start("retention", 64) else { return };
+    let mut client = broker.client();
+    let configs = [("segment.bytes", "8388608"), ("retention.bytes", "8388608")];
+    let mut load = Load::new(&mut client, "retained", &configs);
+    while load.produce(&mut client).is_ok() {}
+    load.assert_resumes(&mut client);
+}
+
+#[test]
+fn a_full_disk_allows_metadata_changes_and_a_clean_stop_and_keeps_producers_in_order() {
+    let Some((mount, mut broker)) = start("metadata", 96) else { return };
+    let (mut client, filler) = (broker.client(), mount.at.join("filler"));
+    let topic = client.create("kept", 1);
+    client.create("deleted", 1);
+    // After a start the metadata log has no space allocated.
+    broker.restart("TERM");
+    fill_up(&filler);
+    broker.client().delete("deleted");
+    fill_up(&filler);
+    broker.stop("TERM");
+    assert_eq!(broker.lines_with("stopped cleanly").len(), 1);
+    broker.start_again();
+
+    let mut client = broker.client();
+    let mut send = |producer, sequence| {
+        client.produce(&topic, 0, records::idempotent(producer, 0, sequence, 1)).error_code
+    };
+    assert_eq!(send(1, 0), ErrorCode::KafkaStorageError);
+    fs::remove_file(filler).expect("the filler");
+    eventually("another producer", || send(2, 0).is_none().then_some(()));
+    assert_eq!(send(1, 1), ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!([send(1, 0), send(1, 1)], [ErrorCode::None; 2]);
+}
+
+fn names_with(dir: &Path, prefix: &str) -> Vec<String> {
+    let names = fs::read_dir(dir).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
+    names.filter(|name| name.starts_with(prefix)).collect()
+}
+
+#[test]
+fn a_deleted_directory_that_could_not_be_renamed_goes_later_or_at_the_next_start() {
+    let Some((mount, mut broker)) = start("rename", 64) else { return };
+    let chattr =
+        |flag, dir: &str| run("chattr", &[flag, mount.at.join(dir).to_str().unwrap()]).unwrap();
+    let mut client = broker.client();
+    for name in ["retried", "restarted"] {
+        client.create(name, 1);
+        chattr("+i", &format!("{name}-0"));
+        client.delete(name);
+    }
+    chattr("-i", "retried-0");
+    eventually("the retry", || names_with(&mount.at, "retried").is_empty().then_some(()));
+    broker.stop("KILL");
+    chattr("-i", "restarted-0");
+    broker.start_again();
+    eventually("the removal", || names_with(&mount.at, "restarted").is_empty().then_some(()));
+}
+
+#[test]
+fn a_file_system_that_turns_read_only_is_reported_and_still_read() {
+    let Some((mount, mut broker)) = start("read-only", 64) else { return };
+    let (mut client, at) = (broker.client(), mount.at.to_str().unwrap());
+    let mut loads = ["idle", "busy"].map(|name| Load::new(&mut client, name, &[]));
+    loads.iter_mut().for_each(|load| load.produce(&mut client).expect("a sound disk"));
+    run("sync", &["-f", at]).unwrap();
+    // ext4 reacts as it does to an error of the device.
+    let source = Command::new("findmnt").args(["-no", "SOURCE", at]).output().unwrap().stdout;
+    let device = String::from_utf8(source).unwrap().trim().replace("/dev/", "");
+    if let Err(why) = fs::write(format!("/sys/fs/ext4/{device}/trigger_fs_error"), "test") {
+        return println!("skipped: no error can be injected: {why}");
+    }
+    let [idle, busy] = &mut loads;
+    assert_eq!(busy.produce(&mut client), Err(ErrorCode::KafkaStorageError));
+    let (status, body) = broker.get("/health");
+    assert!(status == 503 && body.contains("busy-0"), "{body}");
+    let mut describe = Command::new(env!("CARGO_BIN_EXE_ringlog"));
+    describe.args(["topic", "describe", "--bootstrap-server", &broker.address.to_string()]);
+    let described = String::from_utf8(describe.output().unwrap().stdout).unwrap();
+    assert!(described.contains("1 offline"), "{described}");
+    idle.consume(&mut client);
+
+    broker.stop("TERM");
+    assert!(broker.lines_with("panicked").is_empty());
+    mount.remount();
+    broker.start_again();
+    busy.assert_resumes(&mut broker.client());
+    busy.consume(&mut broker.client());
+}
+
+#[test]
+fn a_rotten_batch_is_refused_to_its_reader_and_logged_once() {
+    let dir = Dir::fresh();
+    let mut broker = start_in(dir.path());
+    let mut client = broker.client();
+    let (topic, records) = (client.create("rotten", 1), batch(&[&[b'x'; 5000]]));
+    for _ in 0..10 {
+        client.append(&topic, 0, records.clone());
+    }
+    broker.restart("TERM");
+    let path = dir.path().join("rotten-0/00000000000000000000.log");
+    let (mut bytes, third) = (fs::read(&path).unwrap(), 2 * records.len()..3 * records.len());
+    bytes[third.start + 1000] ^= 1;
+    fs::write(&path, bytes).unwrap();
+
+    let mut client = broker.client();
+    let mut fetch = |offset| {
+        let data = client.fetch(&topic, 0, offset);
+        (data.error_code, records::read(&data.records.unwrap_or_default()).len())
+    };
+    assert_eq!(fetch(0), (ErrorCode::None, 2), "the batches before it");
+    assert_eq!([fetch(2), fetch(2)], [(ErrorCode::CorruptMessage, 0); 2]);
+    assert_eq!(fetch(3), (ErrorCode::None, 7), "the batches behind it");
+    let lines = broker.lines_with("corrupt segment");
+    let [line] = &lines[..] else { panic!("{lines:?}") };
+    assert!(
+        line.contains(path.to_str().unwrap()) && line.contains(&format!("{third:?}")),
+        "{line}"
+    );
+}
