@@ -14,6 +14,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use ringlog_broker::config::{Config, Flags, LogFormat, Machine, Origins, cores_of_quota, file};
 use ringlog_broker::node::Message;
+use ringlog_broker::tool::log::{self, LogArgs};
 use ringlog_broker::tool::topic::{self, TopicArgs};
 use ringlog_broker::{check, serve};
 use ringlog_shard::{Remote, ShardId};
@@ -58,6 +59,8 @@ enum Command {
     Check(Box<BrokerArgs>),
     /// Make, list, describe, alter and delete topics, on this or any other Kafka broker
     Topic(TopicArgs),
+    /// Print or verify the files of a data directory, Ringlog's or Apache Kafka's
+    Log(LogArgs),
 }
 
 fn main() -> ExitCode {
@@ -68,6 +71,7 @@ fn main() -> ExitCode {
         None => with_config(cli.broker, matches, serve_until_signal),
         Some(Command::Check(args)) => with_config(*args, matches, |config| Ok(check::run(&config))),
         Some(Command::Topic(args)) => run_topic(&args),
+        Some(Command::Log(args)) => Ok(log::run(&args)),
     };
     match outcome {
         Ok(code) => code,

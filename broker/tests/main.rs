@@ -20,6 +20,7 @@ mod full_disk;
 mod groups;
 mod landing;
 mod leadership;
+mod log_tool;
 mod metadata_changes;
 mod metadata_snapshots;
 mod offsets;

@@ -6,7 +6,7 @@
 //!   other through their group.
 //! * [`batch`]: the record batch (format v2), the same bytes on the wire and on disk.
 //! * [`codec`]: the primitives; [`message`]: the declarations' macro; [`error`]: Kafka's error
-//!   codes.
+//!   codes; [`value`]: messages as trees, for printing.
 //!
 //! Invariants: no I/O, no clock, no random source. Whatever the input, decoding ends in a value or
 //! an `Err`: it does not panic, and what it allocates is bounded by the input's length
@@ -27,6 +27,7 @@ pub mod records;
 #[cfg(test)]
 mod tests;
 mod uuid;
+pub mod value;
 
 pub use codec::{DecodeError, Reader, Writer};
 pub use error::ErrorCode;

@@ -25,6 +25,7 @@
 use crate::codec::{DecodeError, Reader, Result, Writer};
 use crate::error::ErrorCode;
 use crate::uuid::Uuid;
+use crate::value::Value;
 
 /// How one field is written in one version.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +45,9 @@ pub trait Wire: Sized {
 
     /// Reads a value.
     fn decode(form: Form, input: &mut Reader<'_>) -> Result<Self>;
+
+    /// The value with the names of its fields.
+    fn describe(&self) -> Value<'_>;
 
     /// False when the version would lose something that Kafka does not call ignorable.
     fn fits(&self, version: i16) -> bool {
@@ -110,6 +114,9 @@ macro_rules! wire_fixed {
             fn decode(_form: Form, input: &mut Reader<'_>) -> Result<Self> {
                 input.$get()
             }
+            fn describe(&self) -> Value<'_> {
+                Value::from(*self)
+            }
         }
     )*};
 }
@@ -126,6 +133,9 @@ wire_fixed! {
 }
 
 impl Wire for ErrorCode {
+    fn describe(&self) -> Value<'_> {
+        self.name().into()
+    }
     fn encode(&self, _form: Form, out: &mut Vec<u8>) {
         out.put_i16(self.code());
     }
@@ -140,6 +150,9 @@ impl Wire for ErrorCode {
 }
 
 impl Wire for String {
+    fn describe(&self) -> Value<'_> {
+        self.as_str().into()
+    }
     fn encode(&self, form: Form, out: &mut Vec<u8>) {
         out.put_string(form.flexible, Some(self));
     }
@@ -161,6 +174,9 @@ impl Nullable for String {
 
 /// Bytes, and records.
 impl Wire for Vec<u8> {
+    fn describe(&self) -> Value<'_> {
+        Value::Bytes(self)
+    }
     fn encode(&self, form: Form, out: &mut Vec<u8>) {
         out.put_bytes(form.flexible, Some(self));
     }
@@ -181,6 +197,9 @@ impl Nullable for Vec<u8> {
 }
 
 impl<T: Wire> Wire for Vec<T> {
+    fn describe(&self) -> Value<'_> {
+        Value::List(self.iter().map(T::describe).collect())
+    }
     fn encode(&self, form: Form, out: &mut Vec<u8>) {
         out.put_count(form.flexible, Some(self.len()));
         for element in self {
@@ -214,6 +233,9 @@ impl<T: Wire> Nullable for Vec<T> {
 }
 
 impl<T: Nullable + Default> Wire for Option<T> {
+    fn describe(&self) -> Value<'_> {
+        self.as_ref().map_or(Value::Null, T::describe)
+    }
     fn encode(&self, form: Form, out: &mut Vec<u8>) {
         match self {
             Some(value) if form.nullable => value.encode_some(form, out),
@@ -344,6 +366,14 @@ macro_rules! messages {
                     })?;
                 }
                 Ok(message)
+            }
+
+            // Inline, so that code is generated only for the few messages that are printed.
+            #[inline]
+            fn describe(&self) -> $crate::value::Value<'_> {
+                $crate::value::Value::Struct(vec![$(
+                    (stringify!($field), $crate::message::Wire::describe(&self.$field)),
+                )*])
             }
 
             #[allow(unused_variables)]

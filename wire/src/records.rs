@@ -81,6 +81,14 @@ macro_rules! metadata_records {
                 )*}
             }
 
+            /// The record's `type` and `value`.
+            pub fn describe(&self) -> crate::value::Fields<'_> {
+                match self {$(MetadataRecord::$variant(record) => vec![
+                    ("type", stringify!($variant).into()),
+                    ("value", crate::message::Wire::describe(record)),
+                ],)*}
+            }
+
             fn write(&self, version: i16, out: &mut Vec<u8>) {
                 match self {$(MetadataRecord::$variant(record) => record.encode(version, out),)*}
             }

@@ -6,6 +6,7 @@
 use crate::codec::{DecodeError, Reader, Result};
 use crate::message::{Message, messages};
 use crate::uuid::Uuid;
+use crate::value::Fields;
 
 /// The bytes of a control record's key.
 pub const KEY_BYTES: usize = size_of::<i16>() * 2;
@@ -194,6 +195,20 @@ impl ControlRecord {
             ControlRecord::KRaftVersion(record) => record.encode(record.version, out),
             ControlRecord::KRaftVoters(record) => record.encode(record.version, out),
         }
+    }
+
+    /// The record's `type` and `value`.
+    pub fn describe(&self) -> Fields<'_> {
+        use crate::message::Wire as _;
+        let value = match self {
+            ControlRecord::Abort(marker) | ControlRecord::Commit(marker) => marker.describe(),
+            ControlRecord::LeaderChange(record) => record.describe(),
+            ControlRecord::SnapshotHeader(record) => record.describe(),
+            ControlRecord::SnapshotFooter(record) => record.describe(),
+            ControlRecord::KRaftVersion(record) => record.describe(),
+            ControlRecord::KRaftVoters(record) => record.describe(),
+        };
+        vec![("type", format!("{:?}", self.key()).into()), ("value", value)]
     }
 
     /// Reads a record. A later format is read as the last one known: formats only grow.

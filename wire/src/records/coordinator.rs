@@ -78,6 +78,21 @@ macro_rules! coordinator_records {
                 }
             }
 
+            /// The record's `key` and `value`, after its `type` if that is known.
+            pub fn describe(&self) -> $crate::value::Fields<'_> {
+                use $crate::message::Wire;
+                match self {
+                    $($name::$variant { key, value } => vec![
+                        ("type", stringify!($variant).into()),
+                        ("key", key.describe()),
+                        ("value", value.as_ref().map(Wire::describe).into()),
+                    ],)*
+                    $name::Unknown { key, value } => {
+                        vec![("key", key.describe()), ("value", value.describe())]
+                    }
+                }
+            }
+
             /// Appends the record's key and value, in the version that Kafka 4.3 writes. False when
             /// it has no value: the key is gone.
             pub fn encode(&self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> bool {

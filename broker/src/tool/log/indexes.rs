@@ -1,0 +1,201 @@
+//! Reads a segment's indexes, and compares them with its batches. Only the first fault of each
+//! index is reported, since the remedy is to rebuild all of it.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, BufReader, Read};
+use std::path::{Path, PathBuf};
+
+use ringlog_storage::index::{NO_TIMESTAMP, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES};
+use ringlog_storage::transaction::{AbortedTxn, Marker};
+use ringlog_wire::batch::{Batch, BatchHeader};
+
+use super::files::{self, Kind, LogFile, invalid};
+use super::output::Output;
+
+/// An entry of an offset index or a time index.
+#[derive(Clone, Copy, Debug)]
+pub struct Entry {
+    pub offset: i64,
+    /// A byte position or a timestamp.
+    pub value: i64,
+}
+
+/// Streams an offset index or a time index.
+pub struct Entries {
+    reader: BufReader<File>,
+    bytes_left: u64,
+    kind: Kind,
+    base_offset: i64,
+}
+
+impl Entries {
+    pub fn open(path: &Path, kind: Kind, base_offset: i64) -> io::Result<Entries> {
+        let (file, bytes_left) = files::open(path)?;
+        Ok(Entries { reader: BufReader::new(file), bytes_left, kind, base_offset })
+    }
+
+    /// The next entry. Zeros are skipped: Kafka preallocates the indexes of an active segment.
+    pub fn read(&mut self) -> io::Result<Option<Entry>> {
+        while self.bytes_left > 0 {
+            let (relative, value) = if self.kind == Kind::TimeIndex {
+                let [timestamp @ .., a, b, c, d] = self.take::<TIME_ENTRY_BYTES>()?;
+                (u32::from_be_bytes([a, b, c, d]), i64::from_be_bytes(timestamp))
+            } else {
+                let [a, b, c, d, position @ ..] = self.take::<OFFSET_ENTRY_BYTES>()?;
+                (u32::from_be_bytes([a, b, c, d]), u32::from_be_bytes(position).into())
+            };
+            if relative != 0 || value != 0 {
+                let offset = self.base_offset.saturating_add(relative.into());
+                return Ok(Some(Entry { offset, value }));
+            }
+        }
+        Ok(None)
+    }
+
+    fn take<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+        let left = self.bytes_left.checked_sub(N as u64);
+        self.bytes_left = left.ok_or_else(|| invalid("the last entry is cut short"))?;
+        let mut bytes = [0; N];
+        self.reader.read_exact(&mut bytes).map(|()| bytes)
+    }
+}
+
+/// An offset index or a time index, read in step with its segment.
+struct Sparse {
+    entries: Entries,
+    next: Option<Entry>,
+    last: Option<Entry>,
+    max_timestamp: i64,
+}
+
+impl Sparse {
+    fn open(path: &Path, kind: Kind, base_offset: i64) -> io::Result<Sparse> {
+        let mut entries = Entries::open(path, kind, base_offset)?;
+        Ok(Sparse { next: entries.read()?, entries, last: None, max_timestamp: NO_TIMESTAMP })
+    }
+
+    fn batch(&mut self, position: i64, header: &BatchHeader) -> io::Result<()> {
+        self.max_timestamp = self.max_timestamp.max(header.max_timestamp);
+        while let Some(Entry { offset, value }) = self.next {
+            let (is_due, expected, name) = match self.entries.kind {
+                Kind::TimeIndex => {
+                    (offset <= header.last_offset(), self.max_timestamp, "timestamp")
+                }
+                _ => (value < position + header.size() as i64, position, "position"),
+            };
+            if !is_due {
+                break;
+            }
+            // Before Kafka 4.1, an entry could have the offset of a later batch of the same append.
+            if value != expected || offset < header.base_offset {
+                let (first, last) = (header.base_offset, header.last_offset());
+                return Err(invalid(format!(
+                    "an entry has {name} {value} for offset {offset}, but the log has {expected} \
+                     for offsets {first} to {last}"
+                )));
+            }
+            if self.last.is_some_and(|last| offset <= last.offset || value <= last.value) {
+                return Err(invalid(format!("the entry for offset {offset} is out of order")));
+            }
+            self.last = std::mem::replace(&mut self.next, self.entries.read()?);
+        }
+        Ok(())
+    }
+
+    fn finish(&self, end: i64) -> io::Result<()> {
+        if let Some(entry) = self.next.or(self.last.filter(|last| last.offset >= end)) {
+            return Err(past_the_end(entry.offset));
+        }
+        // Retention goes by the last entry.
+        let (last, max) = (self.last.map_or(0, |last| last.value), self.max_timestamp);
+        if self.entries.kind == Kind::TimeIndex && last < max {
+            return Err(invalid(format!("no entry has the largest timestamp, {max}")));
+        }
+        Ok(())
+    }
+}
+
+fn past_the_end(offset: i64) -> io::Error {
+    invalid(format!("the entry for offset {offset} points past the end of the segment"))
+}
+
+/// The indexes of one segment in which no fault was found so far.
+pub struct Indexes {
+    sparse: Vec<(PathBuf, Sparse)>,
+    aborted: Option<(PathBuf, VecDeque<AbortedTxn>)>,
+}
+
+impl Indexes {
+    /// A missing offset index or time index is no damage: a broker rebuilds it.
+    pub fn open(out: &mut Output, segment: &LogFile) -> Indexes {
+        let open = |(suffix, kind)| {
+            let path = Some(segment.sibling(suffix)).filter(|path| path.exists())?;
+            out.check(&path, Sparse::open(&path, kind, segment.offset)).map(|it| (path, it))
+        };
+        let kinds = [("index", Kind::OffsetIndex), ("timeindex", Kind::TimeIndex)];
+        let sparse = kinds.into_iter().filter_map(open).collect();
+        let path = segment.sibling("txnindex");
+        let aborted = match path.exists() {
+            true => out.check(&path, files::read_aborted(&path, segment.offset)),
+            false => Some(Vec::new()),
+        };
+        Indexes { sparse, aborted: aborted.map(|entries| (path, entries.into())) }
+    }
+
+    /// Checks the entries for the next batch. If that is a flushed marker, `first_offset` is the
+    /// first record of its transaction that the log still has.
+    pub fn batch(
+        &mut self,
+        out: &mut Output,
+        position: u64,
+        batch: &Batch<'_>,
+        first_offset: Option<i64>,
+    ) {
+        self.sparse.retain_mut(|(path, index)| {
+            out.check(path, index.batch(position as i64, batch.header())).is_some()
+        });
+        self.aborted.take_if(|(path, entries)| {
+            out.check(path, check_aborted(entries, batch, first_offset)).is_none()
+        });
+    }
+
+    /// Checks that the indexes of a properly closed segment end with it, before offset `end`.
+    pub fn finish(self, out: &mut Output, end: i64) {
+        for (path, index) in self.sparse {
+            out.check(&path, index.finish(end));
+        }
+        if let Some((path, entries)) = self.aborted
+            && let Some(entry) = entries.front()
+        {
+            out.damage(&path, None, past_the_end(entry.last_offset));
+        }
+    }
+}
+
+fn check_aborted(
+    entries: &mut VecDeque<AbortedTxn>,
+    batch: &Batch<'_>,
+    first_offset: Option<i64>,
+) -> io::Result<()> {
+    let (header, offset) = (batch.header(), batch.header().last_offset());
+    let is_abort = Marker::decode(batch).is_some_and(|marker| !marker.committed);
+    let Some(&entry) = entries.front().filter(|entry| entry.last_offset <= offset) else {
+        return match is_abort && first_offset.is_some() {
+            true => Err(invalid(format!("the transaction aborted at offset {offset} is missing"))),
+            false => Ok(()),
+        };
+    };
+    entries.pop_front();
+    let is_emptied = header.is_control() && header.records_count == 0;
+    let is_right = (is_abort || is_emptied)
+        && (entry.producer_id, entry.last_offset) == (header.producer_id, offset)
+        && first_offset.is_none_or(|first| entry.first_offset <= first);
+    let AbortedTxn { producer_id, first_offset, last_offset, .. } = entry;
+    is_right.then_some(()).ok_or_else(|| {
+        invalid(format!(
+            "the log has no aborted transaction of producer {producer_id} from offset \
+             {first_offset} to {last_offset}"
+        ))
+    })
+}

@@ -1,0 +1,71 @@
+//! `ringlog log dump` and `ringlog log verify`: look into the files of Ringlog or of Apache Kafka
+//! (`broker/KRAFT.md` A) without a broker.
+//!
+//! Invariants: nothing is written or locked. Segments and their offset and time indexes are
+//! streamed; one batch and one small file are in memory at a time, each with a limit.
+
+mod dump;
+mod files;
+mod indexes;
+mod output;
+mod records;
+mod segment;
+mod verify;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+
+use self::output::Output;
+use self::records::Decoder;
+
+/// The arguments of `ringlog log`.
+#[derive(Args)]
+#[command(after_help = "Exit code: 0 no damage, 1 damage, 2 something could not be read.")]
+pub struct LogArgs {
+    #[command(subcommand)]
+    command: Command,
+    /// Print one JSON object for each line
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Print batches, records, indexes, producer snapshots and metadata snapshots
+    Dump {
+        /// Files, partition directories or data directories
+        #[arg(required = true)]
+        paths: Vec<PathBuf>,
+        /// Print the records of each batch too
+        #[arg(long)]
+        records: bool,
+        /// How to read keys and values; implies --records [default: by the directory's name]
+        #[arg(long)]
+        decode: Option<Decoder>,
+    },
+    /// Check CRCs, offsets, indexes and snapshots, while no broker runs on them
+    Verify {
+        /// Files, partition directories or data directories
+        #[arg(required = true)]
+        paths: Vec<PathBuf>,
+    },
+}
+
+/// Runs the command and prints its result.
+pub fn run(args: &LogArgs) -> ExitCode {
+    let mut out = Output::new(args.json);
+    let (Command::Dump { paths, .. } | Command::Verify { paths }) = &args.command;
+    for path in paths {
+        let done = match args.command {
+            Command::Dump { records, decode, .. } => dump::run(&mut out, path, records, decode),
+            Command::Verify { .. } => verify::run(&mut out, path),
+        };
+        out.check(path, done);
+    }
+    if matches!(args.command, Command::Verify { .. }) {
+        out.summary();
+    }
+    out.finish()
+}

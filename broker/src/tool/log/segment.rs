@@ -1,0 +1,89 @@
+//! Reads a file of record batches, one batch at a time.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+
+use ringlog_wire::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES, OVERHEAD_BYTES};
+
+use super::files;
+
+/// A longer batch is taken for a damaged length, in bytes: requests are 100 MiB at most by default.
+const BATCH_BYTES_MAX: usize = 128 << 20;
+const BUFFER_BYTES: usize = 256 << 10;
+/// The bytes of a header from its format number on.
+const FROM_MAGIC: std::ops::RangeFrom<usize> = 16..;
+
+/// What is next in the file. Nothing can be read behind anything but a batch.
+pub enum Next<'a> {
+    /// Its CRC is not checked yet.
+    Batch(Batch<'a>),
+    End,
+    /// The rest of the file is this many zero bytes.
+    Zeros(u64),
+    /// No whole batch. `is_torn`: it looks like a write that did not complete.
+    Broken {
+        error: BatchError,
+        is_torn: bool,
+    },
+}
+
+pub struct Batches {
+    reader: BufReader<File>,
+    size: u64,
+    position: u64,
+    body: Vec<u8>,
+}
+
+pub fn is_zero(bytes: &[u8]) -> bool {
+    bytes.iter().fold(0, |all, byte| all | byte) == 0
+}
+
+impl Batches {
+    pub fn open(path: &Path) -> io::Result<Batches> {
+        let (file, size) = files::open(path)?;
+        let reader = BufReader::with_capacity(BUFFER_BYTES, file);
+        Ok(Batches { reader, size, position: 0, body: Vec::new() })
+    }
+
+    /// The byte position, and what is there.
+    pub fn read(&mut self) -> io::Result<(u64, Next<'_>)> {
+        let (position, have) = (self.position, (self.size - self.position) as usize);
+        let head = &mut [0; HEADER_BYTES][..have.min(HEADER_BYTES)];
+        self.reader.read_exact(head)?;
+        let next = match BatchHeader::parse(head) {
+            Err(_) if have == 0 => Next::End,
+            Err(_) if is_zero(head) && self.rest_is_zero()? => Next::Zeros(have as u64),
+            Err(error) => {
+                let is_torn = have < HEADER_BYTES
+                    || is_zero(&head[..OVERHEAD_BYTES])
+                    || is_zero(&head[FROM_MAGIC]);
+                Next::Broken { error, is_torn }
+            }
+            Ok(header) if header.size() > BATCH_BYTES_MAX => {
+                Next::Broken { error: BatchError::Length(header.batch_length), is_torn: false }
+            }
+            Ok(header) if header.size() > have => {
+                let error = BatchError::Truncated { need: header.size(), have };
+                Next::Broken { error, is_torn: true }
+            }
+            Ok(header) => {
+                self.body.resize(header.size() - HEADER_BYTES, 0);
+                self.reader.read_exact(&mut self.body)?;
+                self.position += header.size() as u64;
+                Next::Batch(Batch::from_parts(header, &self.body))
+            }
+        };
+        Ok((position, next))
+    }
+
+    fn rest_is_zero(&mut self) -> io::Result<bool> {
+        loop {
+            let count = match self.reader.fill_buf()? {
+                bytes if bytes.is_empty() || !is_zero(bytes) => return Ok(bytes.is_empty()),
+                bytes => bytes.len(),
+            };
+            self.reader.consume(count);
+        }
+    }
+}
