@@ -39,6 +39,9 @@ const FULL_FOR: Duration = Duration::from_secs(3);
 /// Records of the first topic are this large, so that few requests fill the disk.
 const VALUE_BYTES: usize = 200_000;
 
+/// The records are from 1970, and a full disk makes retention run at once.
+const KEEP: &str = "log.retention.ms=-1";
+
 /// A small file system, unmounted at the end.
 pub struct Mount {
     image: PathBuf,
@@ -198,7 +201,7 @@ fn a_full_disk_stops_producers_and_nothing_else() {
         Err(why) => return println!("skipped: no file system of our own: {why}"),
     };
     let filler = mount.at.join("filler");
-    let options = Options { set: vec!["log.segment.bytes=4194304"], ..Options::default() };
+    let options = Options { set: vec!["log.segment.bytes=4194304", KEEP], ..Options::default() };
     let broker = Broker::start_on(Dir::at(mount.at.join("data")), options);
     let mut client = broker.client();
     let (other, topic) = (client.create("other", 1), client.create("full", 1));
@@ -249,7 +252,7 @@ fn a_full_disk_under_memory_gives_no_offset_out_twice_in_one_epoch() {
         Err(why) => return println!("skipped: no file system of our own: {why}"),
     };
     let filler = mount.at.join("filler");
-    let set = vec!["log.segment.bytes=4194304", "ringlog.durability=memory"];
+    let set = vec!["log.segment.bytes=4194304", "ringlog.durability=memory", KEEP];
     let broker =
         Broker::start_on(Dir::at(mount.at.join("data")), Options { set, ..Options::default() });
     let (mut client, mut reader) = (broker.client(), broker.client());
@@ -271,7 +274,8 @@ fn a_full_disk_under_memory_gives_no_offset_out_twice_in_one_epoch() {
         }
         data.error_code
     };
-    fill(&filler, 12 << 20);
+    // All at once: a disk that fills slowly refuses producers before any write fails.
+    fill_up(&filler);
     let mut number = 0;
     let mut append = |client: &mut Client| {
         number += 1;
@@ -491,7 +495,8 @@ fn the_operator_is_told_of_a_full_disk_once_and_of_a_slow_one() {
         Ok(mount) => mount,
         Err(why) => return println!("skipped: no file system of our own: {why}"),
     };
-    let (flags, data) = ("--shards 1 --memory 64M", Some(mount.at.join("data")));
+    let (flags, data) =
+        ("--shards 1 --memory 64M --set log.retention.ms=-1", Some(mount.at.join("data")));
     let broker = Launch { flags, data, ..Launch::default() }.start();
     let mut client = broker.client();
     let topic = client.create("full", 1);
@@ -559,7 +564,8 @@ fn a_first_batch_that_the_disk_refused_is_not_overtaken_by_the_second() {
         Ok(mount) => mount,
         Err(why) => return println!("skipped: no file system of our own: {why}"),
     };
-    let (flags, data) = ("--shards 1 --memory 64M", Some(mount.at.join("data")));
+    let (flags, data) =
+        ("--shards 1 --memory 64M --set log.retention.ms=-1", Some(mount.at.join("data")));
     let broker = Launch { flags, data, ..Launch::default() }.start();
     let mut client = broker.client();
     let topic = client.create("full", 1);

@@ -27,7 +27,8 @@ use crate::disk::{
 const VALUE_BYTES: usize = 500_000;
 /// Requests that a producer has in flight: the most that idempotence allows.
 const IN_FLIGHT: i64 = 5;
-const FLAGS: &str = "--shards 2 --memory 128M --set offsets.topic.num.partitions=2";
+const FLAGS: &str =
+    "--shards 2 --memory 128M --set log.retention.ms=-1 --set offsets.topic.num.partitions=2";
 
 /// A broker on the root of a new file system, beside its `lost+found`.
 fn start(name: &str, mebibytes: usize) -> Option<(Mount, Process)> {
@@ -187,6 +188,7 @@ fn fill_under_load(name: &str, is_killed: bool) {
     kept.assert_resumes(&mut client);
     eventually("a commit", || kept.commit(&mut client).is_none().then_some(()));
     kept.run_until_full(&mut client);
+    fill_up(&filler);
     assert_eq!(delete(&mut client, &trimmed.topic, 0, trimmed.acknowledged).1, ErrorCode::None);
     trimmed.assert_resumes(&mut client);
     trimmed.consume(&mut client);

@@ -5,7 +5,7 @@
 //!    markers, indexes, metadata and compaction use it.
 //! 2. When the margin is gone too, usually to another process, the *reserve* file shrinks a quarter
 //!    at a time.
-//! 3. Its last quarter is given up only for a change of metadata, a start or a stop.
+//! 3. Its last quarter is given up only for a change of metadata, DeleteRecords, a start or a stop.
 
 /// The margin and the reserve are each one part in this many of a small volume.
 const VOLUME_SHARE: u64 = 16;

@@ -94,8 +94,9 @@ impl Checkpoints {
         self.ends.retain(|of, _| image.topic(of.topic).is_some());
         let ends: Vec<_> = self.ends.values().cloned().collect();
         let data = cx.shared.data.clone();
-        // Deleting a topic must work on a full disk.
-        let space = self.writes_deletions.then(|| Arc::clone(&cx.shared.space));
+        // Deleting topics and records must work on a full disk.
+        let frees_space = self.writes_deletions || !self.in_write.is_empty();
+        let space = frees_space.then(|| Arc::clone(&cx.shared.space));
         cx.spawn(move || {
             let mut steps = datadir::checkpoint_steps(&ends).into_iter();
             Completion::CheckpointsWritten(steps.try_for_each(|step| match &space {
