@@ -10,7 +10,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use ringlog_storage::sim::Random;
-use ringlog_wire::batch::BatchHeader;
+use ringlog_wire::batch::{Batch, BatchHeader};
+use ringlog_wire::records::GroupRecord;
 use serde_json::{Value, json};
 
 use crate::common::Dir;
@@ -104,6 +105,22 @@ fn the_brokers_own_records_are_decoded() {
     assert!(has("/key/group", json!("classic")), "a committed offset");
     assert!(has("/key/transactional_id", json!("tzstd")));
     assert!(has("/headers", json!([{ "key": "h", "value": "x" }])));
+}
+
+#[test]
+fn kafkas_group_records_are_written_back_byte_for_byte() {
+    let path = Path::new(KAFKA).join("__consumer_offsets-0/00000000000000000000.log");
+    let mut rest = &fs::read(path).unwrap()[..];
+    while !rest.is_empty() {
+        let (batch, after) = Batch::parse(rest).unwrap();
+        for record in batch.records().map(Result::unwrap) {
+            let decoded = GroupRecord::decode(record.key.unwrap(), record.value).unwrap();
+            let (mut key, mut value) = (Vec::new(), Vec::new());
+            let value = decoded.encode(&mut key, &mut value).then_some(&value[..]);
+            assert_eq!((Some(&key[..]), value), (record.key, record.value), "{decoded:?}");
+        }
+        rest = after;
+    }
 }
 
 #[test]

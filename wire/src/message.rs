@@ -20,7 +20,8 @@
 //! Invariants: a field that a version lacks is not written, and reads as its default. Where Kafka
 //! calls that an error (the field is not `ignorable` and says something), [`Wire::fits`] is false;
 //! who must not lose it asks first. A tagged field is written only when it differs from its
-//! default. `None` where a version has no null is written as empty.
+//! default, but see [`Wire::IS_ALWAYS_TAGGED`]. `None` where a version has no null is written as
+//! empty.
 
 use crate::codec::{DecodeError, Reader, Result, Writer};
 use crate::error::ErrorCode;
@@ -40,6 +41,9 @@ pub struct Form {
 
 /// What can be a field of a message, or an element of an array.
 pub trait Wire: Sized {
+    /// As a tagged field it is written even if it has its default.
+    const IS_ALWAYS_TAGGED: bool = false;
+
     /// Appends the value to `out`.
     fn encode(&self, form: Form, out: &mut Vec<u8>);
 
@@ -63,6 +67,8 @@ pub trait Wire: Sized {
 
 /// What can be null.
 pub trait Nullable: Wire {
+    /// As a tagged field, null is written too.
+    const IS_NULL_TAGGED: bool = false;
     /// Appends null to `out`.
     fn encode_null(form: Form, out: &mut Vec<u8>);
     /// Reads a value or null.
@@ -233,6 +239,8 @@ impl<T: Wire> Nullable for Vec<T> {
 }
 
 impl<T: Nullable + Default> Wire for Option<T> {
+    const IS_ALWAYS_TAGGED: bool = T::IS_NULL_TAGGED;
+
     fn describe(&self) -> Value<'_> {
         self.as_ref().map_or(Value::Null, T::describe)
     }
@@ -320,7 +328,8 @@ macro_rules! messages {
                     let mut tags = 0u32;
                     $(messages!(@if_tag [$($tag)?] {
                         if messages!(@carries version, $first $(- $last)?)
-                            && self.$field != messages!(@typed $kind, $($default)?) {
+                            && (<$kind as $crate::message::Wire>::IS_ALWAYS_TAGGED
+                                || self.$field != messages!(@typed $kind, $($default)?)) {
                             tags += 1;
                         }
                     });)*
@@ -328,7 +337,8 @@ macro_rules! messages {
                     let mut scratch: Vec<u8> = Vec::new();
                     $(messages!(@if_tag [$($tag)?] {
                         if messages!(@carries version, $first $(- $last)?)
-                            && self.$field != messages!(@typed $kind, $($default)?) {
+                            && (<$kind as $crate::message::Wire>::IS_ALWAYS_TAGGED
+                                || self.$field != messages!(@typed $kind, $($default)?)) {
                             scratch.clear();
                             let form = messages!(@form form $($null_from)?);
                             $crate::message::Wire::encode(&self.$field, form, &mut scratch);
@@ -460,11 +470,18 @@ macro_rules! messages {
 }
 
 /// Lets a struct be null: a byte before it says whether it is there (-1 is null, 1 is not).
+///
+/// In a `tagged` field null is 0, and is written: Kafka reads an absent tag as an empty struct.
 macro_rules! nullable_struct {
     ($name:ident) => {
+        nullable_struct!($name, tagged: false);
+    };
+    ($name:ident, tagged: $tagged:literal) => {
         impl $crate::message::Nullable for $name {
+            const IS_NULL_TAGGED: bool = $tagged;
+
             fn encode_null(_form: $crate::message::Form, out: &mut Vec<u8>) {
-                $crate::codec::Writer::put_i8(out, -1);
+                $crate::codec::Writer::put_i8(out, if $tagged { 0 } else { -1 });
             }
             fn encode_some(&self, form: $crate::message::Form, out: &mut Vec<u8>) {
                 $crate::codec::Writer::put_i8(out, 1);
@@ -475,7 +492,7 @@ macro_rules! nullable_struct {
                 form: $crate::message::Form,
                 input: &mut $crate::codec::Reader<'_>,
             ) -> $crate::codec::Result<Option<$name>> {
-                if input.i8()? < 0 {
+                if input.i8()? < i8::from($tagged) {
                     return Ok(None);
                 }
                 let form = $crate::message::Form { nullable: false, ..form };

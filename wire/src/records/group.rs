@@ -314,4 +314,4 @@ messages! {
     }
 }
 
-nullable_struct!(ClassicMemberMetadata);
+nullable_struct!(ClassicMemberMetadata, tagged: true);

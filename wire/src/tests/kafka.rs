@@ -342,11 +342,12 @@ fn consumer_group_members() {
         server_assignor: Some(text("uniform")),
         ..ConsumerGroupMemberMetadataValue::default()
     };
-    check_group(
-        record(member),
-        "000500016700016d",
-        "00000002720263032f68030274027500000493e008756e69666f726d00",
-    );
+    // Kafka's coordinator writes the null classic metadata; earlier versions of Ringlog did not.
+    let (key, fields) =
+        ("000500016700016d", "00000002720263032f68030274027500000493e008756e69666f726d");
+    check_group(record(member.clone()), key, &format!("{fields}01000100"));
+    let without_tag = hex(&format!("{fields}00"));
+    assert_eq!(GroupRecord::decode(&hex(key), Some(&without_tag)), Ok(record(member)));
     let protocol = ClassicProtocol { name: text("range"), metadata: vec![1, 2] };
     let classic =
         ClassicMemberMetadata { session_timeout_ms: 45_000, supported_protocols: vec![protocol] };
