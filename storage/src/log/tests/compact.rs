@@ -68,6 +68,9 @@ impl Bench {
     }
 
     fn swap(&mut self, swap: &Swap) {
+        if !self.log().begin_swap(swap) {
+            self.settle();
+        }
         assert!(self.log().begin_swap(swap));
         let deleted = swap.run(&mut self.disk);
         self.log().finish_swap(swap, deleted).unwrap();
