@@ -94,6 +94,13 @@ impl Control {
         Ok(control)
     }
 
+    /// Replaces [`CONTROL_TIMEOUT`] as the time limit of each read and write.
+    pub fn set_timeout(&self, timeout: Duration) -> Result<(), Error> {
+        let set = self.stream.set_read_timeout(Some(timeout));
+        set.and_then(|()| self.stream.set_write_timeout(Some(timeout)))
+            .map_err(|error| Error::io(format!("set the timeout for {}", self.peer), error))
+    }
+
     /// The versions that the broker speaks.
     pub fn versions(&self) -> &Versions {
         &self.versions
@@ -255,7 +262,17 @@ impl Control {
         api: &Api,
         request: &impl Message,
     ) -> Result<Answer, Error> {
-        let version = self.versions.negotiate(api, None)?;
+        self.call_up_to(api, api.max, request)
+    }
+
+    /// Asks in the highest version that both sides know, not above `version_max`.
+    pub fn call_up_to<Answer: Message>(
+        &mut self,
+        api: &Api,
+        version_max: i16,
+        request: &impl Message,
+    ) -> Result<Answer, Error> {
+        let version = self.versions.negotiate(api, Some(version_max))?;
         let body = self.exchange(api, version, request)?;
         Answer::read(version, &body).map_err(|error| self.unreadable(api, version, error))
     }

@@ -24,11 +24,9 @@ use crate::kafka::Kafka;
 use crate::load::{Loadgen, Report};
 use crate::machine::{Machine, WithoutAutogroups};
 use crate::place::Place;
-use crate::process::{self, Server, TemporaryFolder};
+use crate::process::{self, LOAD_CPU, SERVER_CPU, Server, TemporaryFolder};
 use crate::promises::Promises;
 
-const SERVER_CPU: &str = "0";
-const LOAD_CPU: usize = 1;
 const MIB: f64 = 1024.0 * 1024.0;
 /// Percentiles below this are told apart by the scheduler only: the good client shares its core
 /// with the load, and a tick is 4,000, microseconds.
@@ -117,7 +115,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         return Err("expected two cores, one for the broker and one for the load".into());
     }
     socket::allow_many()?;
-    socket::pin_to(LOAD_CPU)?;
+    process::pin_to(LOAD_CPU)?;
     place.build(&["ringlog-loadgen", "ringlog"])?;
     let _fair = WithoutAutogroups::begin();
     let kafka = Kafka::absent();

@@ -7,10 +7,13 @@
 //! | `crash` | `kill -9` at random moments under producers; nothing acknowledged may miss |
 //! | `hostile` | clients that mean harm, or too much, with well-behaved ones beside them |
 //! | `exactly-once` | transactions, Kafka Streams and Kafka Connect on a broker that is killed |
+//! | `equality` | compaction and retention leave what Apache Kafka's leave |
+//! | `compaction` | ten million updates are compacted, beside a producer whose latency is measured |
+//! | `soak` | an hour at half load: memory, descriptors and latency must not drift |
 //! | `record` | a proxy that keeps clients' frames as seeds for the fuzz targets |
 //! | `clients` | foreign clients and Kafka's own file checker against each way of running Ringlog |
 //!
-//! Everything here is a client: no Ringlog code is linked in but the load generator's.
+//! Everything here is a client: no Ringlog code is linked in but the load generator and `wire`.
 
 #![forbid(unsafe_code)]
 // An experiment lives in real time, on real files and sockets: it is the world that the product's
@@ -20,8 +23,12 @@
 mod bench;
 mod broker;
 mod clients;
+mod compaction;
+mod connection;
 mod crash;
+mod data_dir;
 mod dump;
+mod equality;
 mod exactly_once;
 mod hostile;
 mod kafka;
@@ -33,7 +40,9 @@ mod process;
 mod promises;
 mod random;
 mod record;
+mod soak;
 mod table;
+mod updates;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -81,6 +90,12 @@ enum Experiment {
     Hostile(hostile::Arguments),
     /// Transactions, Kafka Streams and Kafka Connect on a broker that is killed; rebalance times
     ExactlyOnce(exactly_once::Arguments),
+    /// The same histories, compacted and expired by Ringlog and by Apache Kafka, must be equal
+    Equality(equality::Arguments),
+    /// Compact ten million updates, and measure a producer's latency meanwhile
+    Compaction(compaction::Arguments),
+    /// Half load with retention and compaction: memory, descriptors and latency must not drift
+    Soak(soak::Arguments),
     /// Keep what clients and a broker say to each other, as seeds for the fuzz targets
     Record(record::Arguments),
 }
@@ -102,6 +117,9 @@ pub fn main() -> ExitCode {
         Experiment::Clients(arguments) => clients::run(&place, &arguments),
         Experiment::Hostile(arguments) => hostile::run(&place, &arguments),
         Experiment::ExactlyOnce(arguments) => exactly_once::run(&place, &arguments),
+        Experiment::Equality(arguments) => equality::run(&place, &arguments),
+        Experiment::Compaction(arguments) => compaction::run(&place, &arguments),
+        Experiment::Soak(arguments) => soak::run(&place, &arguments),
         Experiment::Record(arguments) => record::run(&arguments),
     });
     match outcome {

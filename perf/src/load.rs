@@ -127,6 +127,11 @@ impl Running {
         Ok(self.child.try_wait()?.is_some())
     }
 
+    /// Ends the workload early, as Ctrl-C does; it still reports.
+    pub fn interrupt(&self) -> Result<(), Failure> {
+        process::run("kill", ["-INT", &self.child.id().to_string()]).map(drop)
+    }
+
     /// Waits for the end and reads the report. `None`: it failed before it began, as when the
     /// broker is gone while it asks for its topic.
     pub fn finish(mut self) -> Result<Option<Report>, Failure> {

@@ -16,6 +16,11 @@ use std::time::{Duration, Instant};
 
 use crate::Failure;
 
+/// The broker's core, in experiments that measure latency.
+pub const SERVER_CPU: &str = "0";
+/// The core of the load and of the experiment itself.
+pub const LOAD_CPU: usize = 1;
+
 /// How long a server may take until it listens. A JVM on a busy core needs seconds, and Kafka,
 /// after a kill, waits for its own former session to end.
 const START_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -134,6 +139,18 @@ impl Server {
         kib.map(|kib| kib * 1024).ok_or_else(|| self.failure("/proc/PID/status has no VmRSS"))
     }
 
+    /// How many file descriptors are open now.
+    pub fn descriptors(&self) -> Result<usize, Failure> {
+        Ok(fs::read_dir(format!("/proc/{}/fd", self.id()))?.count())
+    }
+
+    /// Bytes returned by `read` system calls so far. Reads through io_uring do not count.
+    pub fn bytes_read(&self) -> Result<u64, Failure> {
+        let text = fs::read_to_string(format!("/proc/{}/io", self.id()))?;
+        let bytes = text.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok());
+        bytes.ok_or_else(|| self.failure("/proc/PID/io has no rchar"))
+    }
+
     /// `kill -9`, at once.
     pub fn kill(mut self) -> Result<(), Failure> {
         self.child.kill()?;
@@ -208,6 +225,12 @@ pub fn run<S: AsRef<OsStr>>(
     output_of(Command::new(program).args(arguments))
 }
 
+/// This thread, and those that it starts, run on one core.
+pub fn pin_to(cpu: usize) -> Result<(), Failure> {
+    let arguments = ["-pc".to_string(), cpu.to_string(), std::process::id().to_string()];
+    run("taskset", arguments).map(|_| ())
+}
+
 /// Wraps a command so that it runs only when its core is otherwise idle.
 pub fn at_idle_priority(command: &Command) -> Command {
     let mut idle = Command::new("chrt");
@@ -237,6 +260,28 @@ pub fn everything_of(command: &mut Command) -> Result<(bool, String), Failure> {
 
 fn named(command: &Command, error: io::Error) -> Failure {
     format!("cannot run {:?}: {error}", command.get_program()).into()
+}
+
+/// Repeats `attempt` until it succeeds. After two minutes, returns its last error.
+pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+    let started = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if started.elapsed() < START_WAIT_MAX => sleep(Duration::from_millis(20)),
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Waits until `condition` holds, as long as [`eventually`] does.
+pub fn wait_until(
+    what: &str,
+    mut condition: impl FnMut() -> Result<bool, Failure>,
+) -> Result<(), Failure> {
+    eventually(|| match condition()? {
+        true => Ok(()),
+        false => Err(format!("timed out waiting until {what}").into()),
+    })
 }
 
 /// The last lines of a text: enough for an error message.

@@ -18,6 +18,11 @@ impl Random {
         z ^ (z >> 31)
     }
 
+    /// True once in `times`, on average.
+    pub fn one_in(&mut self, times: u64) -> bool {
+        self.below(times) == 0
+    }
+
     /// A number of `0..end`; `end` is at least 1.
     pub fn below(&mut self, end: u64) -> u64 {
         self.next() % end

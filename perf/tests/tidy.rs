@@ -33,7 +33,7 @@ const EDGES: [(&str, &[&str]); 7] = [
     ("broker", &["wire", "storage", "shard", "broker/machines"]),
     ("broker/machines", &["wire", "storage"]),
     ("loadgen", &["wire", "shard"]),
-    ("perf", &["loadgen"]),
+    ("perf", &["loadgen", "wire"]),
 ];
 /// Where `unsafe` may stand: these modules and what lies under them.
 const UNSAFE_DRAWER: [&str; 3] = ["shard/src/uring", "shard/src/ring", "shard/src/buf"];

@@ -60,12 +60,6 @@ pub fn allow_many() -> Result<(), Failure> {
     process::run("prlimit", [&limit, "--pid", &std::process::id().to_string()]).map(|_| ())
 }
 
-/// This thread, and those that it starts, run on one core.
-pub fn pin_to(cpu: usize) -> Result<(), Failure> {
-    let arguments = ["-pc".to_string(), cpu.to_string(), std::process::id().to_string()];
-    process::run("taskset", arguments).map(|_| ())
-}
-
 /// This thread runs only when nobody else wants to.
 pub fn yield_to_others() -> Result<(), Failure> {
     let link = fs::read_link("/proc/thread-self")?;

@@ -1,0 +1,162 @@
+//! The seeded history of one partition: the same bytes for every broker.
+//!
+//! Segments roll where the history says, because its timestamps jump by more than `segment.ms`
+//! there. The history plays the transaction coordinator, so markers lie at fixed offsets too.
+
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, Compression};
+
+use crate::Failure;
+use crate::random::Random;
+
+/// `segment.ms` of all topics: an hour.
+pub const SEGMENT_MS: i64 = 3_600_000;
+/// The jump of timestamps that rolls a segment, milliseconds.
+pub const JUMP_MS: i64 = 2 * SEGMENT_MS;
+/// How often a round rolls the log. The last roll is just before its last batch.
+pub const ROLLS: u64 = 4;
+const CODECS: [Compression; 5] = [
+    Compression::None,
+    Compression::Gzip,
+    Compression::Snappy,
+    Compression::Lz4,
+    Compression::Zstd,
+];
+
+/// One append.
+pub enum Step {
+    /// A producer's batch.
+    Batch(Vec<u8>),
+    /// The end of the transaction of a producer, given by its id and epoch.
+    Marker { producer: (i64, i16), committed: bool },
+}
+
+/// What a history contains, besides updates, tombstones, headers and idempotent producers.
+#[derive(Clone, Copy, Default)]
+pub struct Contents {
+    pub transactions: bool,
+    /// Records without a key.
+    pub keyless: bool,
+    /// Values so large that the log does not fit into one segment. They are not compressed, since
+    /// two compressors' different sizes would decide which segments are merged.
+    pub large_values: bool,
+}
+
+#[derive(Default)]
+struct Producer {
+    id: i64,
+    epoch: i16,
+    sequence: i32,
+    is_transactional: bool,
+    is_open: bool,
+}
+
+impl Producer {
+    fn bump_epoch(&mut self) {
+        (self.epoch, self.sequence) = (self.epoch + 1, 0);
+    }
+}
+
+/// A generator of appends.
+pub struct History {
+    pub random: Random,
+    contents: Contents,
+    keys: u64,
+    time_ms: i64,
+    producers: Vec<Producer>,
+}
+
+impl History {
+    /// A history whose timestamps begin at `time_ms`. With transactions that must not be in the
+    /// past, or the markers' timestamps would roll segments.
+    pub fn new(seed: u64, contents: Contents, time_ms: i64) -> Self {
+        let mut random = Random::new(seed);
+        let keys = 4 << random.below(5);
+        let producer = |index: i64| Producer {
+            id: index * 1_000_000,
+            is_transactional: contents.transactions && index > 2,
+            ..Producer::default()
+        };
+        Self { random, contents, keys, time_ms, producers: (1..=5).map(producer).collect() }
+    }
+
+    /// The appends between two cleanings. Some rounds leave transactions open.
+    pub fn round(&mut self) -> Result<Vec<Step>, Failure> {
+        let mut steps = Vec::new();
+        for _ in 0..ROLLS {
+            for _ in 0..4 + self.random.below(12) {
+                steps.push(self.step()?);
+            }
+            for index in 0..self.producers.len() {
+                if self.producers[index].is_open && !self.random.one_in(3) {
+                    steps.push(self.marker(index));
+                }
+            }
+            self.time_ms += JUMP_MS;
+            steps.push(self.batch(BatchOptions::default(), 1)?);
+        }
+        Ok(steps)
+    }
+
+    fn step(&mut self) -> Result<Step, Failure> {
+        let count = 1 + self.random.below(6) as i32;
+        let index = self.random.below(self.producers.len() as u64 + 1) as usize;
+        let Some(producer) = self.producers.get_mut(index) else {
+            return self.batch(BatchOptions::default(), count);
+        };
+        // A transaction may end without having written to this partition.
+        if producer.is_transactional && self.random.one_in(if producer.is_open { 3 } else { 10 }) {
+            return Ok(self.marker(index));
+        }
+        match self.random.below(10) {
+            _ if producer.is_open => {}
+            0 => producer.bump_epoch(),
+            // A new producer takes over, so the old one's last batch has to stay.
+            1 | 2 => (producer.id, producer.epoch, producer.sequence) = (producer.id + 1, 0, 0),
+            _ => {}
+        }
+        let options = BatchOptions {
+            transactional: producer.is_transactional,
+            ..BatchOptions::transactional(producer.id, producer.epoch, producer.sequence)
+        };
+        producer.sequence += count;
+        producer.is_open = producer.is_transactional;
+        self.batch(options, count)
+    }
+
+    fn marker(&mut self, index: usize) -> Step {
+        let producer = &mut self.producers[index];
+        producer.is_open = false;
+        // As version 2 of the transaction protocol does (KIP-890).
+        if self.random.one_in(2) {
+            producer.bump_epoch();
+        }
+        Step::Marker { producer: (producer.id, producer.epoch), committed: !self.random.one_in(3) }
+    }
+
+    fn batch(&mut self, options: BatchOptions, count: i32) -> Result<Step, Failure> {
+        let Self { random, contents, .. } = self;
+        let mut builder = BatchBuilder::new(options);
+        for _ in 0..count {
+            // The empty key is a key like any other.
+            let key = vec![b'k'; random.below(self.keys) as usize];
+            let has_key = !(contents.keyless && random.one_in(10));
+            let words = random.below(if contents.large_values { 4000 } else { 8 });
+            let value = random.next().to_be_bytes().repeat(words as usize);
+            let headers = [("null", None), ("key", Some(&key[..])), ("key", Some(&[][..]))];
+            builder.push(
+                self.time_ms + random.below(60_000) as i64,
+                has_key.then_some(&key),
+                (!random.one_in(5)).then_some(&value),
+                &headers[..random.below(4) as usize],
+            );
+        }
+        let plain = builder.finish();
+        let codec = CODECS[random.below(CODECS.len() as u64) as usize];
+        if codec == Compression::None || contents.large_values {
+            return Ok(Step::Batch(plain));
+        }
+        let mut codecs = Codecs::new();
+        let (_, header) = Batch::parse(&plain)?.0.recompress(&mut codecs, codec, 1, usize::MAX)?;
+        Ok(Step::Batch([&header.encode()[..], codecs.body()].concat()))
+    }
+}
