@@ -418,33 +418,45 @@ fn a_group_named_a_thousand_times_has_a_bounded_answer() {
     }
 }
 
+/// Waits until the cleaner has compacted partition 0 of `topic` to at most `bytes_max`.
+pub fn await_compaction(broker: &Broker, topic: &str, bytes_max: u64) {
+    eventually("the compaction", || {
+        let files = std::fs::read_dir(broker.dir().path().join(format!("{topic}-0"))).ok()?;
+        let mut logs: Vec<_> = files.flatten().map(|file| file.path()).collect();
+        logs.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+        logs.sort();
+        // The active segment is not cleaned.
+        let (_, closed) = logs.split_last()?;
+        let bytes: Option<u64> = closed.iter().map(|log| Some(log.metadata().ok()?.len())).sum();
+        (1..=bytes_max).contains(&bytes?).then_some(())
+    });
+}
+
+/// Settings for one coordinator of each kind, whose log is compacted after every MiB.
+pub const COMPACT_SOON: [&str; 6] = [
+    "offsets.topic.num.partitions=1",
+    "offsets.topic.segment.bytes=1048576",
+    "transaction.state.log.num.partitions=1",
+    "transaction.state.log.segment.bytes=1048576",
+    "log.cleaner.backoff.ms=10",
+    "log.cleaner.min.cleanable.ratio=0",
+];
+
 #[test]
-fn rule_76_a_log_that_is_written_again_says_the_same() {
-    let set = vec![AT_ONCE, "offsets.topic.num.partitions=1"];
+fn rule_76_a_compacted_log_restores_members_and_offsets() {
+    let set = [&COMPACT_SOON[..], &[AT_ONCE]].concat();
     let broker = Broker::start_with(Options { set, ..Options::default() });
     broker.client().create("t", 1);
     broker.client().create("wide", 200);
     let mut client = coordinator(&broker, "wide");
     assert_eq!(commit(&mut client, "early", None, 5), ErrorCode::None);
-    for offset in 1..=30 {
+    for offset in 1..=6 {
         commit_much(&mut client, offset);
     }
-    let offsets = Topic { name: "__consumer_offsets".into(), id: Uuid::ZERO };
-    let start = eventually("the log's start moves", || {
-        let start = client.offset_as(7, &offsets, 0, -2).offset;
-        (start > 0).then_some(start)
-    });
-    assert!(start > 5000, "nearly all was said again: {start}");
-    // A recovery point goes with it: the old is not given up for what the disk does not have.
-    eventually("a snapshot of the producers", || {
-        let files = broker.dir().files().into_iter();
-        let mut names = files.filter_map(|(path, _)| {
-            let name = path.strip_prefix("__consumer_offsets-0/")?.strip_suffix(".snapshot")?;
-            name.parse::<i64>().ok()
-        });
-        names.any(|offset| offset >= start).then_some(())
-    });
-    commit_much(&mut client, 31);
+    let member = join_new(&mut client, "joined");
+    assert_eq!(sync(&mut client, "joined", &member).error_code, ErrorCode::None);
+    commit_much(&mut client, 7);
+    await_compaction(&broker, "__consumer_offsets", 900_000);
     let check = |client: &mut Client| {
         assert_eq!(committed(client, "early").0, 5, "it was written once, long ago");
         let request = OffsetFetchRequest {
@@ -458,7 +470,8 @@ fn rule_76_a_log_that_is_written_again_says_the_same() {
         let told: OffsetFetchResponse = client.call(&offset_fetch::API, 8, &request);
         let partitions = &told.groups[0].topics[0].partitions;
         assert_eq!(partitions.len(), 200);
-        assert!(partitions.iter().all(|partition| partition.committed_offset == 31));
+        assert!(partitions.iter().all(|partition| partition.committed_offset == 7));
+        assert_eq!(send_heartbeat(client, "joined", &member), ErrorCode::None);
     };
     check(&mut client);
     let broker = broker.restart();

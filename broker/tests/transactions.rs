@@ -5,8 +5,8 @@
 use crate::common::client::{Topic, fetch_request, produce_request};
 use crate::common::records::{build, values};
 use crate::common::{Broker, Client, Options, eventually, now_ms};
+use crate::groups::{COMPACT_SOON, await_compaction};
 use ringlog_broker::config::Advertise;
-use ringlog_wire::Uuid;
 use ringlog_wire::api::add_offsets_to_txn::{
     self, AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
 };
@@ -415,30 +415,30 @@ fn commit_much(client: &mut Client) {
     assert!(told.topics[0].partitions.iter().all(|partition| partition.error_code.is_none()));
 }
 
-/// A transaction that stays open keeps what is before it in the log; others may not take turns at
-/// that for ever.
 #[test]
-fn a_coordinators_log_becomes_short_whatever_transactions_do() {
-    let set = vec!["offsets.topic.num.partitions=1"];
-    let broker = Broker::start_with(Options { set, ..Options::default() });
+fn rule_76_compacted_logs_restore_committed_aborted_and_open_transactions() {
+    let broker = Broker::start_with(Options { set: COMPACT_SOON.to_vec(), ..Options::default() });
     let topic = broker.client().create("t", 1);
     broker.client().create("wide", 200);
-    let mut stays = init(&broker, "stays");
-    assert_eq!(commit_offset(&broker, &stays, 5, &topic, 1), ErrorCode::None);
-    let mut client = coordinator_of(&broker, KEY_GROUP, "much");
-    for _ in 0..(256 << 20) / 800_000 + 10 {
-        commit_much(&mut client);
+    let mut producer = init(&broker, "early");
+    for (offset, committed) in [(10, true), (20, false)] {
+        assert_eq!(commit_offset(&broker, &producer, 5, &topic, offset), ErrorCode::None);
+        assert_eq!(producer.end(&broker, 5, committed), ErrorCode::None);
+        eventually("the marker", || (stable_offset(&broker, &topic) == Ok(10)).then_some(()));
     }
-    let offsets = Topic { name: "__consumer_offsets".into(), id: Uuid::ZERO };
-    let start = |client: &mut Client| client.offset_as(7, &offsets, 0, -2).offset;
-    assert_eq!(start(&mut client), 0);
-    let comes = init(&broker, "comes");
-    let code = try_to_commit_offset(&broker, &comes, 5, &topic, 2);
-    assert_eq!(code, ErrorCode::CoordinatorLoadInProgress, "it has to be tried again");
-    assert_eq!(commit_offset(&broker, &stays, 5, &topic, 3), ErrorCode::None, "that is open");
-    assert_eq!(stays.end(&broker, 5, true), ErrorCode::None);
-    eventually("the log is short", || (start(&mut client) > 0).then_some(()));
-    assert_eq!(commit_offset(&broker, &comes, 5, &topic, 4), ErrorCode::None);
+    assert_eq!(producer.produce(&broker, 12, &topic, 0, "open"), ErrorCode::None);
+    let mut client = coordinator_of(&broker, KEY_GROUP, "much");
+    (0..4).for_each(|_| commit_much(&mut client));
+    let long_id = "x".repeat(30_000);
+    let epoch = (0..80).map(|_| init(&broker, &long_id).epoch).max().expect("an epoch");
+    await_compaction(&broker, "__consumer_offsets", 900_000);
+    await_compaction(&broker, "__transaction_state", 40_000);
+
+    let broker = broker.restart();
+    assert_eq!(eventually("the offset", || stable_offset(&broker, &topic).ok()), 10);
+    assert_eq!(init(&broker, &long_id).epoch, epoch + 1);
+    assert_eq!(producer.end(&broker, 5, true), ErrorCode::None);
+    assert_eq!(settled(&broker, &topic, 0, 2).0, ["open"]);
 }
 
 /// Their markers have nowhere to go, so each ends as soon as its decision is durable.

@@ -631,15 +631,6 @@ impl<M: Memory> Partition<M> {
         Ok(self.log.log_start_offset())
     }
 
-    /// Deletes the records before `offset`, after a coordinator has rewritten those still live.
-    pub fn drop_before(&mut self, offset: i64, out: &mut Advanced) {
-        if !self.log.is_failed() && offset > self.log.log_start_offset() {
-            assert!(offset <= self.high_watermark, "only what is durable stands for what was");
-            self.log.advance_log_start(offset);
-            self.wake_all(out);
-        }
-    }
-
     /// Checks that this node leads, in the epoch that a client names (KIP-320). An epoch of -1
     /// matches any (rule 51 of `wire/PROTOCOL.md`).
     pub fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {

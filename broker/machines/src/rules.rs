@@ -103,7 +103,12 @@ impl Values<'_> {
         }
     }
 
+    /// A coordinator's log is only ever compacted, whatever its topic says: retention would lose
+    /// committed offsets and transactions.
     fn cleanup(&self) -> CleanupPolicy {
+        if Kind::of_topic(self.topic).is_some() {
+            return CleanupPolicy { delete: false, compact: true };
+        }
         let policy = self.text("cleanup.policy");
         let has = |word: &str| policy.split(',').any(|part| trim(part) == word);
         CleanupPolicy { delete: has("delete"), compact: has("compact") }
@@ -274,6 +279,15 @@ mod tests {
     fn config_of(image: &Image, topic: &str) -> LogConfig {
         let sources = ConfigSources { image, statics: &BTreeMap::new(), node_id: 1 };
         log_config(sources, &BrokerDefaults::default(), topic)
+    }
+
+    #[test]
+    fn a_coordinators_log_is_compacted_whatever_its_topic_says() {
+        let image = image(&[(Kind::Groups.topic(), "cleanup.policy", "delete")]);
+        for kind in [Kind::Groups, Kind::Transactions] {
+            let cleanup = config_of(&image, kind.topic()).cleanup;
+            assert_eq!(cleanup, CleanupPolicy { delete: false, compact: true }, "{kind:?}");
+        }
     }
 
     #[test]

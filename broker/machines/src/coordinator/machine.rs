@@ -229,21 +229,6 @@ impl Machine {
     }
 }
 
-/// Whether a coordinator of that kind can read a record.
-///
-/// # Errors
-/// The reason why the record is unreadable.
-pub(super) fn check(kind: Kind, key: &[u8], value: Option<&[u8]>) -> Result<Read, String> {
-    match kind {
-        Kind::Groups => group_record(key, value).map(|(_, read)| read),
-        Kind::Transactions => {
-            let (record, read) = transaction_record(key, value)?;
-            txn::record::check(&record).map_err(|error| error.to_string())?;
-            Ok(read)
-        }
-    }
-}
-
 fn group_record(key: &[u8], value: Option<&[u8]>) -> Result<(GroupRecord, Read), String> {
     let record = GroupRecord::decode(key, value).map_err(|error| error.to_string())?;
     let read = match &record {

@@ -7,7 +7,6 @@
 //! durable. If an append fails, the machine is discarded and rebuilt from the log.
 
 mod clock;
-mod live;
 mod machine;
 mod replay;
 mod settings;
@@ -17,7 +16,6 @@ use ringlog_wire::Uuid;
 use crate::metadata::topic_config::ConfigSources;
 
 pub use clock::Clock;
-pub use live::Live;
 pub use machine::{Answer, Around, Ask, Command, Decision, Event, Machine, Markers};
 pub use replay::{Read, Replay, Replayed, replay};
 pub use settings::{group_config, transaction_config};

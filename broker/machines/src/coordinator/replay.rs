@@ -2,10 +2,10 @@
 //!
 //! Invariant: no record stops the replay. As in Kafka, a client with the id `__admin_client` may
 //! write to these topics, so a valid batch can hold an unreadable record. Such a record is skipped
-//! and reported, and its key keeps its previous value. (Kafka stops loading there, so one bad
-//! record can cost a whole partition of groups or transactional ids. Skipping is safe because the
-//! coordinator never wrote the record, so no response depended on it.) Records of unknown types,
-//! such as those of share and streams groups, are skipped too, as in Kafka.
+//! and reported, and its key keeps its previous value until compaction removes that. (Kafka stops
+//! loading there, so one bad record can cost a whole partition of groups or transactional ids.
+//! Skipping is safe because the coordinator never wrote the record, so no response depended on it.)
+//! Records of unknown types, such as those of share and streams groups, are skipped, as in Kafka.
 
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::batch::{Batch, BatchError, Codecs, Compression, INFLATED_BYTES_MAX};
@@ -152,8 +152,9 @@ mod tests {
     use ringlog_wire::records::group::{GroupRecord, OffsetCommitKey, OffsetCommitValue};
     use ringlog_wire::records::txn::{TransactionLogKey, TransactionLogValue, TransactionRecord};
 
-    use super::super::{Kind, Live, machine};
+    use super::super::{Clock, Kind, Machine};
     use super::*;
+    use crate::defaults::BrokerDefaults;
 
     /// The offsets of the records that a coordinator takes.
     struct Taken {
@@ -166,11 +167,13 @@ mod tests {
             &mut self,
             key: &[u8],
             value: Option<&[u8]>,
-            _producer: Option<(i64, i16)>,
+            producer: Option<(i64, i16)>,
             offset: i64,
-            _timestamp_ms: i64,
+            timestamp_ms: i64,
         ) -> Result<Read, String> {
-            let read = machine::check(self.kind, key, value)?;
+            let clock = Clock { now_ms: 0, wall_ms: 0 };
+            let mut machine = Machine::new(self.kind, &BrokerDefaults::default(), clock);
+            let read = machine.record(key, value, producer, offset, timestamp_ms)?;
             if read == Read::Known {
                 self.offsets.push(offset);
             }
@@ -319,17 +322,15 @@ mod tests {
         assert_eq!((taken, done.next), (vec![0, 5], 6), "{done:?}");
     }
 
-    /// A rewritten log holds the coordinator's state and the records of unknown types.
     #[test]
-    fn a_log_that_is_written_again_says_what_was_taken() {
-        let (key, value) = commit(7);
-        let unreadable = (key.clone(), Some(b"?".to_vec()));
-        let log = batch(0, &[(key.clone(), value.clone()), share_group(), unreadable]);
-        let mut live = Live::new(Kind::Groups);
-        let done = replay(&mut live, &mut Codecs::new(), &log, 0).expect("frames are sound");
-        assert_eq!((done.unknown, done.unreadable), (1, 1));
-        let expected = [(key, value), share_group()];
-        let expected = expected.map(|(key, value)| (key.expect("a key"), value));
-        assert_eq!(live.into_records(), expected);
+    fn gaps_and_batches_that_compaction_emptied_are_no_errors() {
+        let emptied = |base_offset, control| {
+            let options = BatchOptions::transactional(1, 0, -1);
+            let mut builder = BatchBuilder::new(BatchOptions { base_offset, control, ..options });
+            builder.push(0, None, None, &[]);
+            rebodied(&builder.finish(), |header| header.records_count = 0, &[])
+        };
+        let log = [emptied(3, false), batch(10, &[commit(7)]), emptied(20, true)].concat();
+        assert_eq!(read(Kind::Groups, &log), (vec![10], Replay { next: 21, ..Replay::default() }));
     }
 }

@@ -1,18 +1,18 @@
-//! Loads a coordinator from its log, and shortens long logs by rewriting their live records.
+//! Loads a coordinator from its log.
 //!
-//! Invariants: a coordinator serves only after its whole log has been replayed. A rewrite appends
-//! the latest value of each key as of that position, and only if no transaction is open there.
+//! Invariant: a coordinator serves only after its whole log has been replayed. The log is read by
+//! offset, as a consumer reads it, so the cleaner may replace segments meanwhile. Like a consumer,
+//! a load has to end within `delete.retention.ms`, or it may miss tombstones and markers.
 
 use std::collections::VecDeque;
 
-use ringlog_machines::coordinator::{self, Kind, Live, Machine, Replay, Replayed, Ticket};
-use ringlog_machines::partition::Advanced;
+use ringlog_machines::coordinator::{self, Kind, Machine, Replay, Ticket};
 use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::ReadPlan;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Coordinator, Coordinators, ROOM_BYTES, Reader};
+use super::{Coordinator, Coordinators, Reader};
 use crate::node::context::Context;
 use crate::node::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::node::event::Event;
@@ -21,34 +21,6 @@ use crate::node::event::Event;
 const LOAD_BYTES: usize = 1 << 20;
 /// The delay before an unreadable log is loaded again, in case the disk has recovered.
 const RELOAD_MS: i64 = 30_000;
-/// Logs up to this size are not rewritten.
-const REWRITE_BYTES_MIN: u64 = 16 << 20;
-/// Above this size, new transactions get the retriable COORDINATOR_LOAD_IN_PROGRESS until the log
-/// is rewritten, so that they cannot postpone the rewrite forever.
-const SETTLE_BYTES: u64 = 16 * REWRITE_BYTES_MIN;
-/// A size threshold that disables rewriting.
-const UNREADABLE: u64 = u64::MAX;
-/// Bytes of one batch when a log's content is written again.
-const REWRITE_BATCH_BYTES: usize = 256 << 10;
-
-impl Coordinator {
-    /// Whether its log is to be written again.
-    fn is_long(&self) -> bool {
-        self.fresh_bytes > self.rewrite_at_bytes
-    }
-
-    /// Whether new transactions must wait for a rewrite. Never true for a log that cannot be
-    /// rewritten.
-    pub fn must_settle(&self) -> bool {
-        self.is_long() && self.fresh_bytes > SETTLE_BYTES
-    }
-
-    /// Postpones the rewrite until the log has grown further, because each attempt reads all of it.
-    fn postpone_rewrite(&mut self) {
-        let part = (self.fresh_bytes / 4).max(REWRITE_BYTES_MIN / 16);
-        self.rewrite_at_bytes = self.fresh_bytes + part;
-    }
-}
 
 impl Coordinators {
     /// Begins the scheduled loads, for the partitions that this node still leads.
@@ -70,12 +42,8 @@ impl Coordinators {
                 machine: Machine::new(kind, &cx.shared.config.defaults, super::clock(cx)),
                 loaded_at: super::clock(cx),
                 bytes: 0,
-                reader: Some(Reader { next, reading: false, live: None }),
+                reader: Some(Reader { next, reading: false }),
                 held: VecDeque::new(),
-
-                rewritten: None,
-                fresh_bytes: hosted.partition.log.size_bytes(),
-                rewrite_at_bytes: REWRITE_BYTES_MIN,
                 deadline_ms: None,
             };
             self.remove(slot);
@@ -98,11 +66,7 @@ impl Coordinators {
             if from >= end {
                 return self.read_to_the_end(cx, slot);
             }
-            // Only a rewrite must include records that are not durable yet.
-            let upto = match reader.live {
-                Some(_) => end,
-                None => hosted.partition.high_watermark(),
-            };
+            let upto = hosted.partition.high_watermark();
             if from >= upto {
                 // Reading resumes when the log advances.
                 return;
@@ -157,12 +121,8 @@ impl Coordinators {
         let Some(reader) = &mut coordinator.reader else { return false };
         // A batch may lie across the log's chunks.
         let bytes = slices.iter().map(|slice| &slice[..]).collect::<Vec<&[u8]>>().concat();
-        let into: &mut dyn Replayed = match &mut reader.live {
-            Some(live) => live,
-            None => &mut coordinator.machine,
-        };
         self.codecs.allow(u64::MAX);
-        match coordinator::replay(into, &mut self.codecs, &bytes, from) {
+        match coordinator::replay(&mut coordinator.machine, &mut self.codecs, &bytes, from) {
             Ok(replayed) => {
                 reader.next = replayed.next;
                 self.weigh(slot);
@@ -197,17 +157,12 @@ impl Coordinators {
     fn read_to_the_end(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
         let of = coordinator.of;
-        let Some(reader) = coordinator.reader.take() else { return };
-        match reader.live {
-            Some(live) => self.rewrite(cx, slot, live),
-            None => {
-                let epoch = cx.world.leader_epoch(of.topic, of.index);
-                self.decide(cx, slot, |machine, around| machine.loaded(around, epoch));
-            }
-        }
+        coordinator.reader = None;
+        let epoch = cx.world.leader_epoch(of.topic, of.index);
+        self.decide(cx, slot, |machine, around| machine.loaded(around, epoch));
     }
 
-    /// Retries loads that failed or lacked memory, and starts rewriting logs that have grown long.
+    /// Retries loads that failed or lacked memory.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.core.steady_ms();
         let due = self.unread.extract_if(.., |(again_ms, _)| *again_ms <= now_ms);
@@ -225,102 +180,13 @@ impl Coordinators {
             }
             self.read_on(cx, slot);
         }
-        let is_busy = |it: &Coordinator| it.reader.is_some();
-        if cx.world.stopping || self.by_log.values().any(is_busy) {
-            return;
-        }
-        let is_settled = |slot: &Key| {
-            let hosted = cx.logs.get(*slot);
-            hosted.is_some_and(|it| it.partition.log.producers().first_unstable_offset().is_none())
-        };
-        let is_due = |(slot, it): &(&Key, &Coordinator)| it.is_long() && is_settled(slot);
-        let due = self.by_log.iter().find(is_due);
-        let Some((slot, bytes)) = due.map(|(slot, it)| (*slot, it.bytes)) else { return };
-        if !cx.make_room(bytes + ROOM_BYTES) {
-            if let Some(coordinator) = self.by_log.get_mut(&slot) {
-                coordinator.postpone_rewrite();
-            }
-            return;
-        }
-        let Some(hosted) = cx.logs.get(slot) else { return };
-        let next = hosted.partition.log.log_start_offset();
-        if let Some(coordinator) = self.by_log.get_mut(&slot) {
-            let live = Some(Live::new(coordinator.machine.kind()));
-            coordinator.reader = Some(Reader { next, reading: false, live });
-            self.read_on(cx, slot);
-        }
-    }
-
-    /// Appends the live records of a serving coordinator's log, which supersede all earlier ones.
-    fn rewrite(&mut self, cx: &mut Context<'_>, slot: Key, live: Live) {
-        let Some(hosted) = cx.logs.get(slot) else { return };
-        let from = hosted.partition.log.end_offset();
-        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
-        let live_bytes = live.bytes();
-        if !live.is_settled() {
-            // Rewritten values must not follow, and so override, those of an open transaction.
-            return coordinator.postpone_rewrite();
-        }
-        coordinator.rewrite_at_bytes = (live_bytes as u64 * 4).max(REWRITE_BYTES_MIN);
-        if !cx.make_room(live_bytes + ROOM_BYTES) {
-            if let Some(coordinator) = self.by_log.get_mut(&slot) {
-                coordinator.postpone_rewrite();
-            }
-            return;
-        }
-        let mut records = live.into_records().into_iter().peekable();
-        while records.peek().is_some() {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
-            let size = |(key, value): &(Vec<u8>, Option<Vec<u8>>)| {
-                key.len() + value.as_ref().map_or(0, Vec::len)
-            };
-            // A large record goes alone, as it came.
-            while let Some(record) =
-                records.next_if(|next| bytes == 0 || bytes + size(next) < REWRITE_BATCH_BYTES)
-            {
-                bytes += size(&record);
-                batch.push(record);
-            }
-            if self.append_decision(cx, slot, &batch, None).is_none() {
-                self.unload(cx, slot);
-                return self.schedule_load(slot);
-            }
-        }
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
-        let log = &mut hosted.partition.log;
-        log.checkpoint();
-        if let Some(coordinator) = self.by_log.get_mut(&slot) {
-            coordinator.fresh_bytes = 0;
-            coordinator.rewritten = Some((from, log.end_offset()));
-        }
-        cx.logs.touch(slot);
-    }
-
-    /// What lies before `offset` in a coordinator's log has been rewritten behind it.
-    pub fn drop_before(&mut self, cx: &mut Context<'_>, slot: Key, offset: i64) {
-        let Some(hosted) = cx.logs.get_mut(slot) else { return };
-        let mut advanced = Advanced::default();
-        hosted.partition.drop_before(offset, &mut advanced);
-        cx.emit(Event::Advanced(slot, advanced));
-        cx.logs.touch(slot);
     }
 
     fn loading_failed(&mut self, cx: &mut Context<'_>, slot: Key, why: &str) {
         let dir = cx.logs.get(slot).map(|hosted| hosted.partition.log.dir().to_path_buf());
         tracing::error!(partition = ?dir, why, "a coordinator's log cannot be read");
-        let coordinator = self.by_log.get_mut(&slot);
-        match coordinator.filter(|coordinator| coordinator.is_serving()) {
-            // The state in memory is intact; only the rewrite is abandoned.
-            Some(serving) => {
-                serving.reader = None;
-                serving.rewrite_at_bytes = UNREADABLE;
-            }
-            None => {
-                self.unload(cx, slot);
-                let again_ms = cx.core.steady_ms() + RELOAD_MS;
-                self.unread.push((again_ms, slot));
-            }
-        }
+        self.unload(cx, slot);
+        self.unread.push((cx.core.steady_ms() + RELOAD_MS, slot));
     }
 
     /// Unloads a coordinator, and answers its pending requests with NOT_COORDINATOR.

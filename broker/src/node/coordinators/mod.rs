@@ -15,8 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_machines::coordinator::{
-    Answer, Around, Ask, Clock, Command, Decision, Event, ImageView, Kind, Live, Machine, Markers,
-    Ticket,
+    Answer, Around, Ask, Clock, Command, Decision, Event, ImageView, Kind, Machine, Markers, Ticket,
 };
 use ringlog_machines::metadata::Delta;
 use ringlog_machines::partition::{TopicName, TopicPartition};
@@ -53,16 +52,10 @@ struct Coordinator {
     loaded_at: Clock,
     /// Bytes of the machine when it was last looked at.
     bytes: usize,
+    /// Present until the log has been replayed.
     reader: Option<Reader>,
     /// What is done when everything below the offset is durable; ascending.
     held: VecDeque<(i64, Vec<Command>)>,
-
-    /// The offset range of a rewrite. The log before it is deleted only once the range is flushed,
-    /// so that a power loss cannot lose old state.
-    rewritten: Option<(i64, i64)>,
-    /// The bytes appended since the last rewrite, and the threshold for the next one.
-    fresh_bytes: u64,
-    rewrite_at_bytes: u64,
     /// Its place in the order of deadlines, on the steady clock, milliseconds.
     deadline_ms: Option<i64>,
 }
@@ -72,14 +65,11 @@ struct Reader {
     next: i64,
     /// A read is under way.
     reading: bool,
-    /// During a rewrite, collects the live records. If `None`, records are replayed into the
-    /// machine.
-    live: Option<Live>,
 }
 
 impl Coordinator {
     fn is_serving(&self) -> bool {
-        self.reader.as_ref().is_none_or(|reader| reader.live.is_some())
+        self.reader.is_none()
     }
 }
 
@@ -284,7 +274,7 @@ impl Coordinators {
         let Decision { records, transactional, commands } = decision;
         let end = match records.is_empty() {
             true => cx.logs.get(slot).map(|hosted| hosted.partition.log.end_offset()),
-            false => self.append_decision(cx, slot, &records, transactional),
+            false => Self::append_decision(cx, slot, &records, transactional),
         };
         let Some(end) = end else {
             self.unload(cx, slot);
@@ -299,7 +289,6 @@ impl Coordinators {
     /// Appends a decision's records as one batch; says where the log ends then. `None` if the log
     /// did not take it.
     fn append_decision(
-        &mut self,
         cx: &mut Context<'_>,
         slot: Key,
         records: &[(Vec<u8>, Option<Vec<u8>>)],
@@ -325,9 +314,6 @@ impl Coordinators {
         match partition.append_as_coordinator(now_ms, &mut memory, &batch) {
             Ok(appended) => {
                 cx.logs.touch(slot);
-                if let Some(coordinator) = self.by_log.get_mut(&slot) {
-                    coordinator.fresh_bytes += bytes.len() as u64;
-                }
                 Some(appended.last_offset + 1)
             }
             Err(code) => {
@@ -347,12 +333,7 @@ impl Coordinators {
                 return self.read_on(cx, slot);
             }
             let Some(hosted) = cx.logs.get(slot) else { return };
-            let (log, durable) = (&hosted.partition.log, hosted.partition.high_watermark());
-            let is_flushed = |(_, end): &mut (i64, i64)| *end <= log.flushed_offset().min(durable);
-            if let Some((from, _)) = coordinator.rewritten.take_if(is_flushed) {
-                self.drop_before(cx, slot, from);
-                continue;
-            }
+            let durable = hosted.partition.high_watermark();
             if coordinator.held.front().is_none_or(|(end, _)| *end > durable) {
                 return;
             }

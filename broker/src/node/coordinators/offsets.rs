@@ -46,12 +46,7 @@ impl Coordinators {
             .logs
             .get_mut(slot)
             .map(|it| it.partition.begin_offsets_verification(producer.0, producer.1));
-        let must_settle = self.by_log.get(&slot).is_some_and(|it| it.must_settle());
         let guard = match begun.unwrap_or(Err(ErrorCode::NotCoordinator)) {
-            Ok(Some(_)) if must_settle => {
-                let code = ErrorCode::CoordinatorLoadInProgress;
-                return self.answer_asker(cx, ticket, Err(code));
-            }
             Ok(Some(guard)) => guard,
             Ok(None) => return self.decide_offsets(cx, slot, event),
             Err(code) => return self.answer_asker(cx, ticket, Err(code)),

@@ -1,7 +1,7 @@
 //! Seeded histories of a group that members of both protocols come to: it becomes a consumer group
 //! and a classic group again, members stall, leave and die, the coordinator restarts. What holds:
 //!
-//! - *replay*: replaying the log reproduces the state;
+//! - *replay*: replaying the log, whole or compacted, reproduces the state;
 //! - *one answer*: every ticket is answered once ([`Bench`] looks);
 //! - *epochs grow*: a group with members never goes back to an earlier generation, whatever its
 //!   kind, but for what a restart forgets;

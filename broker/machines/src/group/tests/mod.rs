@@ -1,6 +1,7 @@
 //! The test fixture: a clock, topics, ids, a log and the pending requests.
 
 mod both;
+pub(super) mod compacted;
 mod consumers;
 mod expire;
 mod heartbeat;
@@ -96,9 +97,18 @@ impl Entry {
 
 /// Reads a log.
 pub(super) fn read(config: &GroupConfig, log: &[Entry]) -> Groups {
+    read_at(config, log, 0..log.len())
+}
+
+/// Reads the entries at these offsets of a log.
+fn read_at(
+    config: &GroupConfig,
+    log: &[Entry],
+    offsets: impl IntoIterator<Item = usize>,
+) -> Groups {
     let mut groups = Groups::new(config.clone());
-    for (offset, entry) in log.iter().enumerate() {
-        match entry.clone() {
+    for offset in offsets {
+        match log[offset].clone() {
             Entry::Record(record, producer) => groups.replay(*record, producer, offset as i64, 0),
             Entry::Marker(producer_id, committed) => {
                 groups.replay_marker(producer_id, committed, offset as i64);

@@ -55,6 +55,10 @@ impl World {
         assert_eq!(states(&self.replayed(self.log.iter().flatten())), live, "replayed");
         let last: BTreeMap<&str, &TransactionRecord> =
             self.log.iter().flatten().map(|record| (key_of(record), record)).collect();
+        // The cleaner overtakes a load that has read the first half of the log.
+        let (read, unread) = self.log.split_at(self.log.len() / 2);
+        let left = unread.iter().flatten().filter(|it| std::ptr::eq(*it, last[key_of(it)]));
+        assert_eq!(states(&self.replayed(read.iter().flatten().chain(left))), live, "overtaken");
         assert_eq!(states(&self.replayed(last.into_values())), live, "compacted");
     }
 

@@ -14,6 +14,7 @@ use ringlog_wire::api::sync_group::SyncGroupRequest;
 use super::actor::{Actor, Owned, Random, classic_join, lists, pairs, told_classic};
 use super::*;
 use crate::group::consumer::{GroupState, MigrationPolicy};
+use crate::group::tests::{Entry, compacted};
 
 const SEEDS_DEFAULT: u64 = 300;
 const STEPS: usize = 250;
@@ -56,6 +57,8 @@ impl Sim {
             self.pass(2_000);
         }
         self.check_settled();
+        let log = self.fixture.log.iter().map(|record| Entry::record(record.clone(), None));
+        compacted::check(&log.collect::<Vec<_>>());
     }
 
     fn step(&mut self) {

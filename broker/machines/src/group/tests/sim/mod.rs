@@ -9,7 +9,7 @@
 //!   heartbeat from an earlier generation is rejected;
 //! - *offsets stay*: what was acknowledged is never read as less, unless it was deleted;
 //! - *one answer*: every ticket is answered once, by the coordinator or when it is unloaded;
-//! - *replay*: replaying the log reproduces the state.
+//! - *replay*: replaying the log, whole or compacted, reproduces the state.
 
 mod acts;
 mod member;

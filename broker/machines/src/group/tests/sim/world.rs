@@ -8,7 +8,7 @@ use ringlog_wire::ErrorCode;
 use super::member::{Member, PARTITIONS, Phase};
 use super::model::Model;
 use crate::coordinator::Ticket;
-use crate::group::tests::{Entry, Topics, read, uuid, written};
+use crate::group::tests::{Entry, Topics, compacted, read, uuid, written};
 use crate::group::{Command, Event, GroupConfig, Groups, Output, Response};
 
 /// What happened, over all.
@@ -95,6 +95,7 @@ impl World {
         }
         world.crash()?;
         world.compare()?;
+        compacted::check(&world.log);
         world.figures.records = world.log.len() as u64;
         Ok(world.figures)
     }
