@@ -57,6 +57,9 @@ impl ConsumerGroup {
             let session_ms = now_ms + i64::from(session_timeout_ms);
             self.timers.set(&member.id, TimerKind::Session, session_ms);
             self.expect_rebalance(now_ms, &member);
+            // If compaction removed the record by which a former owner released a partition, that
+            // member's later records have erased the present owner from the index. Restore it.
+            self.put_member(member);
         }
     }
 

@@ -105,6 +105,7 @@ impl Sim {
             self.bench.pass(2_000);
         }
         self.bench.check_log();
+        compacted::check(&self.bench.log);
         let mut all: Vec<i32> = self.actors.iter().flat_map(|actor| actor.owned.clone()).collect();
         all.sort_unstable();
         assert_eq!(all, [0, 1, 2, 3], "each partition has an owner: {:?}", self.actors);
@@ -145,6 +146,7 @@ impl Sim {
     fn restart(&mut self) {
         self.seen.restarts += 1;
         self.bench.check_log();
+        compacted::check(&self.bench.log);
         self.bench.restart();
         self.last = None;
         for actor in &mut self.actors {

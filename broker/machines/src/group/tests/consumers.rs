@@ -91,7 +91,6 @@ impl Bench {
 
     /// What is here is what the log has (rule 76 of `wire/PROTOCOL.md`).
     pub fn check_log(&self) {
-        compacted::check(&self.log);
         let again = read(&self.groups.config, &self.log);
         assert_eq!(written_consumers(&again), written_consumers(&self.groups));
         for (id, told) in written(&self.groups) {
