@@ -36,18 +36,22 @@ const BROKER_FLAGS: [&str; 4] = [
     "-XX:MinMetaspaceFreeRatio=50",
     "-XX:MaxMetaspaceFreeRatio=80",
 ];
+/// JVM flags for programs that end before the optimising compiler would pay off.
+const SHORT_RUN_FLAGS: [&str; 3] = ["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 /// Kafka's guide gives the broker 6 GB; most of a small machine stays for the page cache.
 const HEAP_MIB_MAX: u64 = 6144;
 
 /// Where Kafka's jars are.
 pub struct Kafka {
     libraries: PathBuf,
+    /// Whether a broker's speed matters, so that it needs the recommended JVM flags.
+    is_measured: bool,
 }
 
 impl Kafka {
     /// For experiments that run none of it.
     pub fn absent() -> Self {
-        Self { libraries: PathBuf::new() }
+        Self { libraries: PathBuf::new(), is_measured: true }
     }
 
     /// Whether it can be run.
@@ -75,7 +79,12 @@ impl Kafka {
             process::output_of(&mut command)?;
             fs::rename(&unfinished, &libraries)?;
         }
-        Ok(Self { libraries })
+        Ok(Self { libraries, is_measured: true })
+    }
+
+    /// For short runs that only compare answers: brokers get a JVM that starts with less CPU.
+    pub fn unmeasured(self) -> Self {
+        Self { is_measured: false, ..self }
     }
 
     /// Formats an empty data directory and starts a broker on `address` = 127.0.0.1:port; its
@@ -95,7 +104,10 @@ impl Kafka {
             let format = ["format", "-t", CLUSTER_ID, "-c", &settings, "--standalone"];
             process::output_of(self.tool("kafka.tools.StorageTool").args(format))?;
         }
-        let mut command = broker_words()?;
+        let mut command = match self.is_measured {
+            true => broker_words()?,
+            false => ["java"].into_iter().chain(SHORT_RUN_FLAGS).map(String::from).collect(),
+        };
         command.push("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn".into());
         command.extend(["-cp".into(), self.class_path(), "kafka.Kafka".into(), settings]);
         Server::start(Plan {
@@ -110,7 +122,7 @@ impl Kafka {
     /// A prepared command for one of Kafka's classes; arguments are the caller's to add.
     pub fn tool(&self, class: &str) -> Command {
         let mut command = Command::new("java");
-        command.args(["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]);
+        command.args(SHORT_RUN_FLAGS);
         command.args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp"]);
         command.args([&self.class_path(), class]);
         command
