@@ -93,7 +93,9 @@ impl Plan {
             Some(&LastBatch::Data { last_offset }) => header.last_offset() == last_offset,
             Some(&LastBatch::Marker { epoch, timestamp }) => {
                 header.is_control()
-                    && (header.producer_epoch, header.max_timestamp) == (epoch, timestamp)
+                    && header.producer_epoch == epoch
+                    && (header.max_timestamp == timestamp
+                        || !self.config.compaction.keeps_last_marker_only)
             }
             None => false,
         };
