@@ -426,7 +426,7 @@ fn rule_76_compacted_logs_restore_committed_aborted_and_open_transactions() {
         assert_eq!(producer.end(&broker, 5, committed), ErrorCode::None);
         eventually("the marker", || (stable_offset(&broker, &topic) == Ok(10)).then_some(()));
     }
-    assert_eq!(producer.produce(&broker, 12, &topic, 0, "open"), ErrorCode::None);
+    assert_eq!(producer.produce(&broker, 12, &topic, 0, "v1"), ErrorCode::None);
     let mut client = coordinator_of(&broker, KEY_GROUP, "much");
     (0..4).for_each(|_| commit_much(&mut client));
     let long_id = "x".repeat(30_000);
@@ -438,7 +438,7 @@ fn rule_76_compacted_logs_restore_committed_aborted_and_open_transactions() {
     assert_eq!(eventually("the offset", || stable_offset(&broker, &topic).ok()), 10);
     assert_eq!(init(&broker, &long_id).epoch, epoch + 1);
     assert_eq!(producer.end(&broker, 5, true), ErrorCode::None);
-    assert_eq!(settled(&broker, &topic, 0, 2).0, ["open"]);
+    assert_eq!(settled(&broker, &topic, 0, 2), (vec!["v1".to_string()], 0));
 }
 
 /// Their markers have nowhere to go, so each ends as soon as its decision is durable.

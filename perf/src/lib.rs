@@ -8,7 +8,7 @@
 //! | `hostile` | clients that mean harm, or too much, with well-behaved ones beside them |
 //! | `exactly-once` | transactions, Kafka Streams and Kafka Connect on a broker that is killed |
 //! | `equality` | compaction and retention leave what Apache Kafka's leave |
-//! | `compaction` | ten million updates are compacted, beside a producer whose latency is measured |
+//! | `compaction` | ten million updates are compacted, and a producer's latency is measured |
 //! | `soak` | an hour at half load: memory, descriptors and latency must not drift |
 //! | `record` | a proxy that keeps clients' frames as seeds for the fuzz targets |
 //! | `clients` | foreign clients and Kafka's own file checker against each way of running Ringlog |

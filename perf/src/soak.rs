@@ -1,4 +1,4 @@
-//! `cargo perf soak`: a long run at half load, with retention turning over and compaction beside it.
+//! `cargo perf soak`: a long run at half load, with retention and compaction at work.
 //!
 //! The load is idempotent producers and a consumer that checks every message, from a new process in
 //! each interval. One lasting connection updates a compacted topic and commits offsets; both are
@@ -37,6 +37,8 @@ const SETTINGS: [&str; 6] = [
     "offsets.topic.num.partitions=1",
     "offsets.topic.segment.bytes=1048576",
 ];
+/// How long the maximum rate is measured. Short, since a saturated broker postpones deletions.
+const CALIBRATION_SECONDS: u64 = 10;
 /// The pause between batches of updates, each of which is followed by a commit.
 const UPDATE_PAUSE: Duration = Duration::from_millis(50);
 const BATCH_UPDATES: u64 = 500;
@@ -47,6 +49,8 @@ const MEMORY_GROWTH_MIB_MAX: f64 = 16.0;
 /// Each partition may have one more file open, around a roll.
 const DESCRIPTOR_GROWTH_MAX: f64 = PARTITIONS as f64;
 const P999_RATIO_MAX: f64 = 1.1;
+/// One more segment in each partition, of four that are retained.
+const DISK_RATIO_MAX: f64 = 1.25;
 /// Disk use at which retention has evidently fallen behind and the run ends, MiB.
 const DISK_MIB_MAX: f64 = 20_480.0;
 
@@ -56,7 +60,7 @@ pub struct Arguments {
     /// How long the load runs; the first sixth is the warm-up
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(2..))]
     minutes: u64,
-    /// Forty seconds with small segments; latency and rate are printed but not judged
+    /// Forty seconds with small segments; latency, rate and disk use are printed but not judged
     #[arg(long, conflicts_with = "minutes")]
     quick: bool,
     /// Messages of 1000 bytes a second [default: half of the maximum, measured at the start]
@@ -93,7 +97,8 @@ const FULL: Scale = Scale {
     keys: 100_000,
 };
 
-/// One interval. Memory and descriptors are the medians of its samples, disk use is their maximum.
+/// One interval. Of its samples, memory is the median and disk use the maximum. Descriptors are the
+/// minimum, which a leak raises and files that are open for a moment do not.
 struct Interval {
     rate: f64,
     resident_mib: f64,
@@ -139,7 +144,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let rate = match arguments.rate {
         Some(rate) => rate,
         None => {
-            let most = soak.interval(scale.interval_seconds, None)?.rate;
+            let most = soak.interval(scale.interval_seconds.min(CALIBRATION_SECONDS), None)?.rate;
             promises.note("most messages a second", format!("{most:.0}"));
             most / 2.0
         }
@@ -221,7 +226,8 @@ impl Soak {
             let words: Vec<&str> = words.split_whitespace().collect();
             loadgen.run_checked("mix", address, &words).map_err(|failure| failure.to_string())
         };
-        let (mut resident, mut descriptors, mut disk_bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut resident, mut descriptors, mut disk_bytes) =
+            (Vec::new(), self.server.descriptors()?, 0);
         let (is_clean, report) = thread::scope(|scope| -> Result<(bool, Report), Failure> {
             let load = scope.spawn(load);
             for turn in (0u64..).take_while(|_| !load.is_finished()) {
@@ -232,7 +238,7 @@ impl Soak {
                 // About twenty samples, however long the interval is.
                 if turn.is_multiple_of(seconds) {
                     resident.push(self.server.resident_bytes()? as f64 / MIB);
-                    descriptors.push(self.server.descriptors()? as f64);
+                    descriptors = descriptors.min(self.server.descriptors()?);
                     disk_bytes = disk_bytes.max(used_bytes(&self.data.0));
                 }
             }
@@ -250,7 +256,7 @@ impl Soak {
         Ok(Interval {
             rate: report.messages_per_second,
             resident_mib: median(&resident).ok_or("no sample")?,
-            descriptors: median(&descriptors).ok_or("no sample")?,
+            descriptors: descriptors.min(self.server.descriptors()?) as f64,
             disk_mib: disk_bytes as f64 / MIB,
             p99_us: latency.p99_us,
             p999_us: latency.p999_us,
@@ -327,7 +333,7 @@ fn judge_drift(
     };
     let memory = medians("resident MiB", |it| it.resident_mib).map(|(early, late)| late - early)?;
     let files = medians("descriptors", |it| it.descriptors).map(|(early, late)| late - early)?;
-    medians("disk MiB", |it| it.disk_mib)?;
+    let disk = medians("disk MiB", |it| it.disk_mib).map(|(early, late)| late / early)?;
     medians("p99, µs", |it| it.p99_us)?;
     let p999 = medians("p99.9, µs", |it| it.p999_us).map(|(early, late)| late / early)?;
     let held = medians("messages a second", |it| it.rate).map(|(early, late)| early.min(late))?;
@@ -337,6 +343,7 @@ fn judge_drift(
         promises.note("p99.9, late ÷ early (not judged)", format!("{p999:.2}"));
     } else {
         promises.at_most("p99.9, late ÷ early", p999, P999_RATIO_MAX, "×");
+        promises.at_most("disk use, late ÷ early", disk, DISK_RATIO_MAX, "×");
         promises.at_least("rate held", 100.0 * held / rate, 99.0, "%");
     }
     Ok(())

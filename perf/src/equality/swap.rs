@@ -1,6 +1,6 @@
 //! Turns a finished compaction back into one that a crash interrupted.
 //!
-//! All files are the broker's own: the new segments, and the old ones that it renamed to `.deleted`.
+//! All files are the broker's own: the new segments, and the old ones it renamed to `.deleted`.
 
 use std::fs;
 
