@@ -51,6 +51,10 @@ impl Snapshots {
     /// Once a tick: deletes what has expired, and begins a snapshot if one is due.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.trim(cx);
+        // What space is left is for metadata records and committed offsets.
+        if cx.shared.space.is_full() {
+            return;
+        }
         let (id, written_ms) = (SnapshotId::of(&cx.world.image), cx.core.wall_ms());
         if cx.core.steady_ms() < self.retry_ms || !self.schedule.begin(written_ms, id) {
             return;
