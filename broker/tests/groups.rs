@@ -1,7 +1,7 @@
 //! Groups and committed offsets of a real broker, by raw frames.
 
 use crate::common::client::{Topic, produce_request};
-use crate::common::{Broker, Client, Options, eventually};
+use crate::common::{Broker, Client, Options, TIMEOUT, eventually, eventually_within};
 use ringlog_broker::config::Advertise;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::delete_groups::{self, DeleteGroupsRequest, DeleteGroupsResponse};
@@ -420,7 +420,8 @@ fn a_group_named_a_thousand_times_has_a_bounded_answer() {
 
 /// Waits until the cleaner has compacted partition 0 of `topic` to at most `bytes_max`.
 pub fn await_compaction(broker: &Broker, topic: &str, bytes_max: u64) {
-    eventually("the compaction", || {
+    // The cleaner has the lowest CPU priority, so other tests can delay it for long.
+    eventually_within(12 * TIMEOUT, "the compaction", || {
         let files = std::fs::read_dir(broker.dir().path().join(format!("{topic}-0"))).ok()?;
         let mut logs: Vec<_> = files.flatten().map(|file| file.path()).collect();
         logs.retain(|path| path.extension().is_some_and(|extension| extension == "log"));

@@ -267,13 +267,22 @@ pub fn free_ports(count: usize) -> SocketAddr {
 }
 
 /// Waits until `check` gives something.
-pub fn eventually<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
+pub fn eventually<T>(what: &str, check: impl FnMut() -> Option<T>) -> T {
+    eventually_within(TIMEOUT, what, check)
+}
+
+/// As [`eventually`], for what may take longer.
+pub fn eventually_within<T>(
+    timeout: Duration,
+    what: &str,
+    mut check: impl FnMut() -> Option<T>,
+) -> T {
     let begun = Instant::now();
     loop {
         if let Some(found) = check() {
             return found;
         }
-        assert!(begun.elapsed() < TIMEOUT, "{what} did not happen");
+        assert!(begun.elapsed() < timeout, "{what} did not happen");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
