@@ -57,6 +57,10 @@ pub async fn inject(node: &Node) {
             ![Fault::Crash(Crash::PowerLoss), Fault::Disk(DiskFault::Flush)].contains(it)
         });
     }
+    // Only with `memory` can a failed write lose what was read, and few nodes have that durability.
+    if node.history.borrow().durability == Durability::Memory && random.percent(50) {
+        faults = vec![Fault::Disk(DiskFault::Write), Fault::Reset];
+    }
     while sim::elapsed() < FAULTY_SPAN {
         let fault = (!faults.is_empty() && random.percent(30)).then(|| random.pick(&faults));
         if !node.is_up() {
