@@ -6,29 +6,30 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::offset_commit;
 use ringlog_wire::api::offset_fetch::{self, OffsetFetchRequest, OffsetFetchResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
-use ringlog_wire::batch::BatchOptions;
+use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use crate::common::client::{Client, Topic, produce_request};
 use crate::common::process::{Launch, Process};
 use crate::common::records::{self, batch};
-use crate::common::{Dir, eventually, now_ms};
+use crate::common::{Dir, TIMEOUT, eventually, now_ms};
 use crate::deleting::{create_with, delete};
 use crate::disk::{
     COMMIT_VERSION, GROUP, Mount, RESUMED_WITHIN, commit_offset, commit_request, committed,
     fill_up, run,
 };
+use crate::log_tool::assert_sound;
 
 const VALUE_BYTES: usize = 500_000;
 /// Requests that a producer has in flight: the most that idempotence allows.
 const IN_FLIGHT: i64 = 5;
-const FLAGS: &str =
-    "--shards 2 --memory 128M --set log.retention.ms=-1 --set offsets.topic.num.partitions=2";
+const FLAGS: &str = "--shards 2 --memory 128M --set log.retention.ms=-1 \
+                     --set log.cleaner.backoff.ms=100 --set offsets.topic.num.partitions=2";
 
 /// A broker on the root of a new file system, beside its `lost+found`.
 fn start(name: &str, mebibytes: usize) -> Option<(Mount, Process)> {
@@ -169,6 +170,7 @@ fn fill_under_load(name: &str, is_killed: bool) {
     fill_up(&filler);
     if is_killed {
         broker.stop("KILL");
+        assert_sound(&mount.at);
         fill_up(&filler);
         broker.start_again();
         client = broker.client();
@@ -212,6 +214,33 @@ fn retention_frees_a_full_disk_without_its_usual_delays() {
     let mut load = Load::new(&mut client, "retained", &configs);
     while load.produce(&mut client).is_ok() {}
     load.assert_resumes(&mut client);
+}
+
+#[test]
+fn compaction_frees_a_full_disk() {
+    let Some((mount, mut broker)) = start("compaction", 64) else { return };
+    let mut client = broker.client();
+    // The lag lets the disk fill first.
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("segment.bytes", "4194304"),
+        ("min.compaction.lag.ms", "3000"),
+    ];
+    let topic = create_with(&mut client, "compacted", &configs);
+    let mut update = || {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.push(now_ms(), Some(b"key"), Some(&value(0)), &[]);
+        client.produce(&topic, 0, builder.finish()).error_code.is_none().then_some(())
+    };
+    assert!((0..2000).any(|_| update().is_none()), "the disk fills");
+    // The cleaner has the lowest priority, and other tests keep the cores busy.
+    let deadline = Instant::now() + 12 * TIMEOUT;
+    while update().is_none() {
+        assert!(Instant::now() < deadline, "compaction frees nothing");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    broker.stop("TERM");
+    assert_sound(&mount.at);
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn tool(words: &str, path: impl AsRef<Path>) -> (i32, Vec<Value>) {
     (output.status.code().expect("no signal"), lines.collect())
 }
 
-fn assert_sound(path: impl AsRef<Path>) {
+pub fn assert_sound(path: impl AsRef<Path>) {
     let (code, lines) = tool("verify", path);
     assert_eq!(code, 0, "{lines:?}");
 }

@@ -6,6 +6,7 @@ use crate::common::client::{Topic, fetch_request, produce_request};
 use crate::common::records::{build, values};
 use crate::common::{Broker, Client, Options, eventually, now_ms};
 use crate::groups::{COMPACT_SOON, await_compaction};
+use crate::disk::{Mount, fill_up};
 use ringlog_broker::config::Advertise;
 use ringlog_wire::api::add_offsets_to_txn::{
     self, AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
@@ -261,6 +262,26 @@ fn rule_32_a_newer_producer_fences_the_older_and_aborts_its_transaction() {
         let (seen, aborted) = settled(&broker, &topic, 0, 4);
         assert_eq!((seen, aborted), (vec!["v-lost".to_string(), "v-kept".to_string()], 1));
     }
+}
+
+#[test]
+fn a_transaction_is_committed_on_a_full_disk() {
+    let mount = match Mount::make("transaction", &std::env::temp_dir(), 256, &[]) {
+        Ok(mount) => mount,
+        Err(why) => return println!("skipped: no file system of our own: {why}"),
+    };
+    let broker =
+        Broker::start_on(crate::common::Dir::at(mount.at.join("data")), Options::default());
+    let (topic, probe) = (broker.client().create("t", 1), broker.client().create("probe", 1));
+    let mut producer = init(&broker, "full");
+    assert_eq!(producer.produce(&broker, 12, &topic, 0, "v1"), ErrorCode::None);
+    fill_up(&mount.at.join("filler"));
+    eventually("producers to be refused", || {
+        let answer = broker.client().produce(&probe, 0, build(BatchOptions::default(), 0, &[b"v"]));
+        answer.error_message.filter(|why| why.contains("nearly full"))
+    });
+    assert_eq!(producer.end(&broker, 5, true), ErrorCode::None);
+    assert_eq!(settled(&broker, &topic, 0, 2).0, ["v1"]);
 }
 
 #[test]
