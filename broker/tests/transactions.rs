@@ -5,8 +5,8 @@
 use crate::common::client::{Topic, fetch_request, produce_request};
 use crate::common::records::{build, values};
 use crate::common::{Broker, Client, Options, eventually, now_ms};
-use crate::groups::{COMPACT_SOON, await_compaction};
 use crate::disk::{Mount, fill_up};
+use crate::groups::{COMPACT_SOON, await_compaction};
 use ringlog_broker::config::Advertise;
 use ringlog_wire::api::add_offsets_to_txn::{
     self, AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,

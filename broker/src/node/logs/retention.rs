@@ -77,13 +77,18 @@ impl RetentionChecks {
         {
             self.is_removing = true;
             let data = cx.shared.data.clone();
-            cx.run_background(REMOVAL_COST_BYTES, move || {
+            let remove = move || {
                 let result = paths.iter().try_for_each(|path| match data.remove(path) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                     removed => removed,
                 });
                 Completion::FilesRemoved(paths, result)
-            });
+            };
+            // On a full disk producers wait for this, so it must not have the lowest priority.
+            match cx.shared.space.is_full() {
+                true => cx.spawn_unordered(remove),
+                false => cx.run_background(REMOVAL_COST_BYTES, remove),
+            }
         }
     }
 
