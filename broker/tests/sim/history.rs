@@ -39,6 +39,11 @@ pub struct History {
     pub fetched_offsets: Vec<FetchedOffset>,
     pub topics: BTreeMap<Uuid, Topic>,
     pub record_deletions: Vec<RecordDeletion>,
+    /// The records sent to the compacted topic. A record's index here is its value.
+    pub updates: Vec<Update>,
+    pub scans: Vec<Scan>,
+    /// The scans that ended in a storage error.
+    pub unreadable_scans: Vec<Span>,
     /// The partitions that exist in the end.
     pub final_partitions: BTreeSet<Partition>,
     /// From this time on no client writes, and everything is read once more.
@@ -123,6 +128,20 @@ pub struct RecordDeletion {
     pub acknowledged: Option<Duration>,
 }
 
+pub struct Update {
+    pub key: u8,
+    pub sent: Duration,
+    /// The offset that was acknowledged.
+    pub offset: Option<i64>,
+}
+
+/// The compacted topic, read from its beginning to its high watermark.
+pub struct Scan {
+    pub span: Span,
+    /// Indexes into [`History::updates`], by offset.
+    pub records: BTreeMap<i64, usize>,
+}
+
 impl History {
     pub fn new(durability: Durability) -> History {
         History {
@@ -138,6 +157,9 @@ impl History {
             fetched_offsets: Vec::new(),
             topics: BTreeMap::new(),
             record_deletions: Vec::new(),
+            updates: Vec::new(),
+            scans: Vec::new(),
+            unreadable_scans: Vec::new(),
             final_partitions: BTreeSet::new(),
             final_reads_from: Duration::MAX,
         }

@@ -58,6 +58,8 @@ impl Node {
             ("metadata.log.max.record.bytes.between.snapshots", random.pick(&[1, 2000, 1 << 20])),
             ("metadata.log.max.snapshot.interval.ms", random.pick(&[0, 10_000])),
             ("metadata.max.retention.bytes", random.pick(&[0, 8000])),
+            ("log.cleaner.backoff.ms", random.pick(&[0, 4000])),
+            ("log.cleaner.dedupe.buffer.size", random.pick(&[400, 1 << 20])),
             ("log.roll.ms", random.pick(&[5000, 20_000, 3_600_000])),
             ("log.index.interval.bytes", random.pick(&[200, 4096])),
             ("log.message.timestamp.after.max.ms", i64::MAX as u64),

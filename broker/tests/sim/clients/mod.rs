@@ -5,6 +5,7 @@ mod connection;
 pub mod consumer;
 pub mod offsets;
 pub mod producer;
+pub mod table;
 pub mod transactional;
 
 use std::rc::Rc;
@@ -40,6 +41,7 @@ pub async fn pause(random: &mut Random, beats_max: u64) {
 pub fn spawn_all(node: &Rc<Node>) {
     spawn(node, 5, admin::act);
     spawn(node, 6, offsets::act);
+    spawn(node, 4, table::act);
     for is_idempotent in [true, sim::random().percent(50)] {
         let mut producer = producer::Producer::default();
         spawn(node, 5, async move |client| producer.act(client, is_idempotent).await);

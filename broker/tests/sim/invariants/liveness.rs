@@ -17,7 +17,7 @@ use crate::clients::consumer::{Consumer, list_offset};
 use crate::clients::producer::{Producer, VERSION_BY_ID};
 use crate::clients::transactional::Transactional;
 use crate::clients::{
-    Client, Failure, Outcome, PLAIN_GROUP, STABLE_TOPIC, TRANSACTIONAL_IDS, admin, offsets,
+    Client, Failure, Outcome, PLAIN_GROUP, STABLE_TOPIC, TRANSACTIONAL_IDS, admin, offsets, table,
 };
 use crate::history::Partition;
 use crate::node::Node;
@@ -48,6 +48,7 @@ pub async fn check(node: &Rc<Node>) {
     eventually(client, "producing", produce_everywhere).await;
     eventually(client, "committing an offset", offsets::commit).await;
     eventually(client, "a long poll", long_poll).await;
+    eventually(client, "compaction", is_compacted).await;
     if !client.history().may_have_lost(sim::elapsed()) {
         for id in TRANSACTIONAL_IDS {
             let commit = async |client: &mut Client| {
@@ -74,6 +75,14 @@ async fn eventually<T>(
         }
         client.forget_routes();
         sim::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Succeeds if only the latest update of each key and the few newest ones are left.
+async fn is_compacted(client: &mut Client) -> Outcome {
+    match table::update_and_scan(client).await? <= table::KEYS + 3 {
+        true => Ok(()),
+        false => Err(Failure::Code(ErrorCode::RequestTimedOut)),
     }
 }
 

@@ -5,6 +5,7 @@
 mod acknowledged;
 mod atomicity;
 mod committed_offsets;
+mod compaction;
 mod idempotence;
 mod integrity;
 mod isolation;
@@ -26,6 +27,7 @@ pub fn check(history: &History) {
     repeatable_reads::check(history);
     idempotence::check(history);
     isolation::check(history);
+    compaction::check(history);
     atomicity::check(history);
     committed_offsets::check(history);
 }

@@ -1,0 +1,30 @@
+//! A scan of the compacted topic finds every acknowledged update at its offset, or a later update
+//! of the same key. Only a fault makes the topic unreadable.
+
+use crate::history::History;
+
+pub fn check(history: &History) {
+    for scan in &history.scans {
+        for (id, update) in history.updates.iter().enumerate() {
+            let Some(offset) = update.offset else { continue };
+            if update.sent >= scan.span.start || history.may_lose(update.sent..scan.span.end) {
+                continue;
+            }
+            let mut later = scan.records.range(offset + 1..);
+            let is_kept = match scan.records.get(&offset) {
+                Some(found) => *found == id,
+                None => later.any(|(_, found)| history.updates[*found].key == update.key),
+            };
+            assert!(
+                is_kept,
+                "compaction: the update at offset {offset} is lost at {:?}",
+                scan.span
+            );
+        }
+    }
+    for span in &history.unreadable_scans {
+        let mut faults = history.losses.iter().map(|loss| &loss.span);
+        let is_excused = faults.any(|fault| fault.start <= span.end && span.start <= fault.end);
+        assert!(is_excused, "compaction: a read fails on a sound disk at {span:?}");
+    }
+}
