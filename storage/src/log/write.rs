@@ -87,6 +87,7 @@ impl<M: Memory> Log<M> {
         let before = index.checked_sub(1).and_then(|at| self.segments[at].writer.as_ref());
         let follows = before.is_none_or(|before| before.state == FileState::Open);
         let follows_sealed = index > 0 && before.is_none();
+        let follows = follows && !self.awaits_first_snapshot(index);
         let size_before = index.checked_sub(1).map_or(0, |at| self.segments[at].size);
         let segment = &mut self.segments[index];
         let writer = segment.writer.as_mut().expect("an open segment has a writer");
@@ -132,6 +133,14 @@ impl<M: Memory> Log<M> {
         self.take_writes(index, out);
         self.take_checkpoint_files(index, oldest, out);
         self.take_seal_step(index, oldest, out);
+    }
+
+    /// Whether a compacted log's second file has to wait. Until there is a producer snapshot,
+    /// recovery cannot tell a first segment that a power loss has emptied from a cleaned one.
+    fn awaits_first_snapshot(&self, index: usize) -> bool {
+        let first = &self.segments[0];
+        let has_snapshot = first.has_snapshot || self.recovery_point() > first.base_offset;
+        self.config.cleanup.compact && index == 1 && !has_snapshot
     }
 
     fn take_writes(&mut self, index: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {

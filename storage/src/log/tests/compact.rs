@@ -258,6 +258,26 @@ fn damage_to_any_byte_that_the_cleaner_uses_makes_the_log_uncleanable() {
 }
 
 #[test]
+fn a_power_loss_during_the_first_roll_leaves_no_gap() {
+    for seed in 0..500 {
+        let mut bench = Bench::new(compacted(EAGER));
+        bench.disk = SimDisk::new(seed);
+        bench.open(compacted(EAGER), CRASHED).unwrap();
+        bench.put_as(BatchOptions::default(), "a=1");
+        bench.log().roll_now();
+        bench.put_as(BatchOptions::default(), "b=1");
+        for _ in 0..seed % 16 {
+            bench.take().into_iter().for_each(|op| bench.disk.submit(op));
+            let Some(done) = bench.disk.step() else { break };
+            bench.log().done(done);
+        }
+        bench.disk.crash(crate::sim::Crash::Power);
+        bench.open(compacted(EAGER), CRASHED).unwrap();
+        assert_eq!(bench.offsets_left(), Vec::from_iter(0..bench.log().end_offset()), "{seed}");
+    }
+}
+
+#[test]
 fn opening_decides_a_swap_that_kafka_left_after_any_rename() {
     let all = |base, from, to| {
         let kinds = ["log", "index", "timeindex"];
