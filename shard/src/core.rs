@@ -108,7 +108,7 @@ pub(crate) struct Parts<M> {
     pub(crate) helper: Helper,
     /// The thread pool that all shards share, which runs jobs in any order.
     pub(crate) helpers: Arc<Helper>,
-    /// This shard's thread of the lowest CPU priority.
+    /// This shard's thread of low CPU priority.
     pub(crate) background: Helper,
     pub(crate) pool: Pool,
     pub(crate) listening: Vec<Listening>,
@@ -333,7 +333,7 @@ impl<M: Send + 'static> Core<M> {
         self.helpers.give(&self.mailbox, job);
     }
 
-    /// Like [`Core::blocking`], but on a thread of the lowest CPU priority. A stop waits only for
+    /// Like [`Core::blocking`], but on a thread of low CPU priority. A stop waits only for
     /// the job that is running, so jobs should be short.
     pub fn blocking_in_background(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
         self.background.give(&self.mailbox, job);

@@ -2,7 +2,7 @@
 //!
 //! Each shard has one for jobs that run one after the other, in order; all shards share several
 //! for jobs that may run in any order, because a disk takes many small flushes at once in the time
-//! of one. Each shard also has one of the lowest CPU priority, for work that nobody waits for.
+//! of one. Each shard also has one of low CPU priority, for work that nobody waits for.
 //! None is pinned. Each result reaches its shard through its mailbox.
 
 use std::io;
@@ -34,7 +34,7 @@ impl Helper {
         Helper::start_with(name, threads, || {})
     }
 
-    /// One thread of the lowest CPU priority.
+    /// One thread of low CPU priority.
     pub(crate) fn start_background(name: &str) -> io::Result<Helper> {
         Helper::start_with(name, 1, crate::uring::run_in_background)
     }

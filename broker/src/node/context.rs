@@ -131,7 +131,6 @@ impl Context<'_> {
     /// Runs a short blocking `job`, which moves about `bytes` to or from the disk, with the least
     /// share of disk and CPU. Jobs run in order. Those that have not begun when the shard stops are
     /// dropped.
-    #[allow(dead_code, reason = "for compaction and retention")]
     pub fn run_background(
         &mut self,
         bytes: u64,

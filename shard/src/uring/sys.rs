@@ -36,16 +36,16 @@ pub(super) fn enter(ring: &IoUring, queued: u32, wait: Wait) -> io::Result<()> {
     }
 }
 
-/// Gives the calling thread the highest nice value, and keeps it from preempting others when it
-/// wakes. Beside a busy shard it still gets 1.5 % of the core, five times as much as with
-/// `SCHED_IDLE`, which would also put its disk requests into a class that can starve.
+/// Gives the calling thread a low priority, and keeps it from preempting others when it
+/// wakes. Beside a busy shard it still gets a tenth of the core. `SCHED_IDLE` would give it
+/// almost none, and put its disk requests into a class that can starve.
 pub fn run_in_background() {
     let priority = libc::sched_param { sched_priority: 0 };
     // SAFETY: the calls read the structure and change how this thread is scheduled (on Linux a nice
     // value belongs to a thread). If they fail, the thread keeps its normal priority.
     unsafe {
         libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_BATCH, &raw const priority);
-        libc::setpriority(libc::PRIO_PROCESS, 0, 19);
+        libc::setpriority(libc::PRIO_PROCESS, 0, 10);
     }
 }
 

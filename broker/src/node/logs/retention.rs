@@ -25,6 +25,9 @@ const REMOVAL_COST_BYTES: u64 = 256 << 10;
 /// The delay before a failed removal is tried again, milliseconds.
 const RETRY_MS: i64 = 10_000;
 
+/// Removals that are this late, in milliseconds, do not keep up with the writes.
+const OVERDUE_MS: i64 = 2000;
+
 /// The retention checks of one shard. Times are steady milliseconds.
 #[derive(Debug, Default)]
 pub struct RetentionChecks {
@@ -84,8 +87,13 @@ impl RetentionChecks {
                 });
                 Completion::FilesRemoved(paths, result)
             };
-            // On a full disk producers wait for this, so it must not have the lowest priority.
-            match cx.shared.space.is_full() {
+            // Removals get normal priority when they fall behind, or producers wait for the space.
+            let is_behind = cx
+                .logs
+                .deleted_files
+                .next_due_ms()
+                .is_some_and(|due_ms| now_ms - due_ms > OVERDUE_MS);
+            match is_behind || cx.shared.space.is_full() {
                 true => cx.spawn_unordered(remove),
                 false => cx.run_background(REMOVAL_COST_BYTES, remove),
             }
