@@ -1,4 +1,5 @@
-//! The APIs that are served: one module each, and the list of them.
+//! Kafka's APIs, one module each, and the list of those that are served. The others are sent to
+//! controllers.
 //!
 //! Invariant: [`API_LIST`] is what ApiVersions advertises and what a request's prefix is checked
 //! against. The two differ in one place: Produce is advertised from version 0, because librdkafka
@@ -6,12 +7,17 @@
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
+pub mod allocate_producer_ids;
 pub mod alter_client_quotas;
 pub mod alter_configs;
+pub mod alter_partition;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
+pub mod assign_replicas_to_dirs;
+pub mod broker_heartbeat;
+pub mod broker_registration;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
 pub mod create_acls;
@@ -37,8 +43,10 @@ pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
 pub mod elements;
 pub mod end_txn;
+pub mod envelope;
 pub mod expire_delegation_token;
 pub mod fetch;
+pub mod fetch_snapshot;
 pub mod find_coordinator;
 pub mod heartbeat;
 pub mod incremental_alter_configs;

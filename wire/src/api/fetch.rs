@@ -14,10 +14,12 @@ use crate::error::ErrorCode;
 use crate::message::messages;
 use crate::uuid::Uuid;
 
+mod arriving;
 mod response_view;
 mod view;
 mod write;
 
+pub use arriving::{ArrivingRecords, ArrivingResponse};
 pub use response_view::{PartitionDataIter, PartitionDataView, ResponseTopicIter};
 pub use response_view::{ResponseTopicView, ResponseView};
 pub use view::{ForgottenIter, ForgottenView, IndexIter, PartitionIter, PartitionView};
@@ -27,6 +29,17 @@ pub use write::{PartitionResult, ResponseWriter};
 /// Numbers.
 pub const API: Api =
     Api { key: 1, name: "Fetch", min: 4, max: 18, advertised_min: 4, flexible_from: 12 };
+
+impl FetchRequest {
+    /// An empty request of a replica, which names itself in the field that `version` has for it.
+    pub fn of_replica(version: i16, replica_id: i32, replica_epoch: i64) -> FetchRequest {
+        let replica_state = ReplicaState { replica_id, replica_epoch };
+        match version {
+            ..15 => FetchRequest { replica_id, ..FetchRequest::default() },
+            _ => FetchRequest { replica_state, ..FetchRequest::default() },
+        }
+    }
+}
 
 messages! {
     /// Asks for records.

@@ -68,6 +68,27 @@ apis! {
     fetch_agrees: fetch FetchRequest FetchResponse fetch::API.versions();
     // The oracle's schemas end at 10; version 11 is in `golden`.
     list_offsets_agrees: list_offsets ListOffsetsRequest ListOffsetsResponse 1..=10;
+    broker_registration_agrees: broker_registration
+        BrokerRegistrationRequest BrokerRegistrationResponse
+        broker_registration::API.versions();
+    broker_heartbeat_agrees: broker_heartbeat
+        BrokerHeartbeatRequest BrokerHeartbeatResponse
+        broker_heartbeat::API.versions();
+    alter_partition_agrees: alter_partition
+        AlterPartitionRequest AlterPartitionResponse
+        alter_partition::API.versions();
+    allocate_producer_ids_agrees: allocate_producer_ids
+        AllocateProducerIdsRequest AllocateProducerIdsResponse
+        allocate_producer_ids::API.versions();
+    envelope_agrees: envelope
+        EnvelopeRequest EnvelopeResponse
+        envelope::API.versions();
+    fetch_snapshot_agrees: fetch_snapshot
+        FetchSnapshotRequest FetchSnapshotResponse
+        fetch_snapshot::API.versions();
+    assign_replicas_to_dirs_agrees: assign_replicas_to_dirs
+        AssignReplicasToDirsRequest AssignReplicasToDirsResponse
+        assign_replicas_to_dirs::API.versions();
     metadata_agrees: metadata MetadataRequest MetadataResponse metadata::API.versions();
     api_versions_agrees: api_versions ApiVersionsRequest ApiVersionsResponse
         api_versions::API.versions();

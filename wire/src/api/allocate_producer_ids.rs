@@ -1,0 +1,39 @@
+//! AllocateProducerIds · key 67 · v0
+//!
+//! Broker to controller (KIP-730).
+
+use super::Api;
+use crate::error::ErrorCode;
+use crate::message::messages;
+
+/// Key and versions.
+pub const API: Api = Api {
+    key: 67,
+    name: "AllocateProducerIds",
+    min: 0,
+    max: 0,
+    advertised_min: 0,
+    flexible_from: 0,
+};
+
+messages! {
+    /// Asks for a block of unused producer ids.
+    AllocateProducerIdsRequest, flexible 0 {
+        /// The broker that asks.
+        broker_id: i32 => 0+;
+        /// The epoch of its registration.
+        broker_epoch: i64 => 0+, default -1;
+    }
+
+    /// The block.
+    AllocateProducerIdsResponse, flexible 0 {
+        /// For how long the sender is throttled.
+        throttle_time_ms: i32 => 0+;
+        /// The error of the whole request.
+        error_code: ErrorCode => 0+;
+        /// Its first id.
+        producer_id_start: i64 => 0+;
+        /// How many ids it has.
+        producer_id_len: i32 => 0+;
+    }
+}

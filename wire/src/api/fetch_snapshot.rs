@@ -1,0 +1,97 @@
+//! FetchSnapshot · key 59 · v0
+//!
+//! To the leader of the metadata log (KIP-630).  Left out: v1, whose additions matter to voters.
+
+use super::Api;
+use crate::error::ErrorCode;
+use crate::message::messages;
+
+/// Key and versions.
+pub const API: Api =
+    Api { key: 59, name: "FetchSnapshot", min: 0, max: 0, advertised_min: 0, flexible_from: 0 };
+
+messages! {
+    /// Asks for a part of a snapshot.
+    FetchSnapshotRequest, flexible 0 {
+        /// The cluster's id.
+        cluster_id: Option<String> => 0+, null 0+, tag 0;
+        /// The node that asks.
+        replica_id: i32 => 0+, default -1;
+        /// The most bytes wanted.
+        max_bytes: i32 => 0+, default i32::MAX;
+        /// The metadata topic.
+        topics: Vec<TopicRequest> => 0+;
+    }
+
+    /// A topic whose snapshots are wanted.
+    TopicRequest, flexible 0 {
+        /// Its name.
+        name: String => 0+;
+        /// Its partitions.
+        partitions: Vec<PartitionRequest> => 0+;
+    }
+
+    /// The part that is wanted.
+    PartitionRequest, flexible 0 {
+        /// The partition.
+        partition: i32 => 0+;
+        /// The leader epoch that the sender knows.
+        current_leader_epoch: i32 => 0+;
+        /// The snapshot.
+        snapshot_id: SnapshotId => 0+;
+        /// The first byte wanted.
+        position: i64 => 0+;
+    }
+
+    /// A snapshot's name.
+    SnapshotId, flexible 0 {
+        /// The offset after the last record that it covers.
+        end_offset: i64 => 0+;
+        /// That record's epoch.
+        epoch: i32 => 0+;
+    }
+
+    /// A part of a snapshot.
+    FetchSnapshotResponse, flexible 0 {
+        /// For how long the sender is throttled.
+        throttle_time_ms: i32 => 0+;
+        /// The error of the whole request.
+        error_code: ErrorCode => 0+;
+        /// The metadata topic.
+        topics: Vec<TopicResponse> => 0+;
+    }
+
+    /// The parts of one topic.
+    TopicResponse, flexible 0 {
+        /// Its name.
+        name: String => 0+;
+        /// Its partitions.
+        partitions: Vec<PartitionResponse> => 0+;
+    }
+
+    /// The part.
+    PartitionResponse, flexible 0 {
+        /// The partition.
+        index: i32 => 0+;
+        /// Why there is none.
+        error_code: ErrorCode => 0+;
+        /// The snapshot.
+        snapshot_id: SnapshotId => 0+;
+        /// The leader as the responder knows it.
+        current_leader: CurrentLeader => 0+, tag 0, default CurrentLeader::default();
+        /// Bytes of the whole snapshot.
+        size: i64 => 0+;
+        /// Where the part begins.
+        position: i64 => 0+;
+        /// The bytes, cut anywhere.
+        unaligned_records: Vec<u8> => 0+;
+    }
+
+    /// The leader of the metadata log.
+    CurrentLeader, flexible 0 {
+        /// Its node id, or -1.
+        leader_id: i32 => 0+;
+        /// Its epoch.
+        leader_epoch: i32 => 0+;
+    }
+}
