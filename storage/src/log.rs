@@ -51,6 +51,7 @@ pub use read::{Batches, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES
 pub use retention::Expired;
 pub use time::{OpenBatch, TimeAnswer, TimePlan, TimeStep};
 pub use transactions::{AbortedPlan, AbortedSearch};
+pub use truncate::Truncation;
 
 use crate::config::{Durability, LogConfig};
 use crate::epochs::{EpochCache, EpochEnd};
@@ -160,6 +161,9 @@ struct Checkpoints {
     recovery_point: i64,
     /// Whether a checkpoint of the active segment was requested and has not begun yet.
     requested: bool,
+    /// From the first to the last gap in a follower's offsets that recovery could still take for
+    /// damage. It allows gaps only below a checkpoint.
+    gaps: std::ops::Range<i64>,
     /// Offsets of producer snapshots that are not segment bases, oldest first.
     mid_snapshots: VecDeque<i64>,
     /// The leader epochs have changed since their file was last written.
@@ -196,6 +200,8 @@ impl<M: Memory> Log<M> {
             Durability::Written => self.written,
             Durability::Synced => self.flushed,
         };
+        let Checkpoints { recovery_point, gaps, .. } = &self.checkpoints;
+        let durable = if *recovery_point < gaps.end { durable.min(gaps.start) } else { durable };
         self.first_awaiting_flush().map_or(durable, |offset| offset.min(durable))
     }
 

@@ -227,11 +227,19 @@ impl<C: Chunk> Tail<C> {
             last.first_batch = last.first_batch.filter(|first| first.position < at);
         }
         let chunk = make(&before);
-        assert!(chunk.len() == before.len() + bytes, "the block's bytes, then the batch");
+        assert!(chunk.len() >= before.len() + bytes, "the block's bytes, then the batch");
         self.capacity += chunk.capacity() as u64;
         self.chunks
             .push_back(Placed { first_batch: self.block_first, ..Placed::new(at, chunk, now_ms) });
         self.end += bytes as u64;
+    }
+
+    /// Adds a batch of `bytes` that the adopted chunk holds already, behind the last one.
+    pub fn adopt_next(&mut self, offset: i64, bytes: usize) {
+        self.begin_batch(offset);
+        self.end += bytes as u64;
+        let last = self.chunks.back().expect("a chunk was adopted");
+        assert!(self.end <= last.at + last.chunk.len() as u64, "the chunk holds the batch");
     }
 
     fn chunk_index(&self, position: u64) -> usize {

@@ -47,6 +47,8 @@ pub(crate) struct Disk {
     latency: Micros,
     /// A flush has failed while this process ran: flushing the volume reports that too.
     has_lost_writes: bool,
+    /// How often the power has failed.
+    pub(crate) boots: u64,
     pub(super) stalled_until: Micros,
     /// What fails, in how many percent of the cases, and until when.
     pub(super) fault: Option<(DiskFault, u64, Micros)>,
@@ -85,6 +87,7 @@ impl Disk {
             latency: random.pick(&[50, 1000, 10_000]),
             random,
             has_lost_writes: false,
+            boots: 0,
             stalled_until: 0,
             fault: None,
             capacity: None,
@@ -106,6 +109,7 @@ impl Disk {
     pub(super) fn crash(&mut self, how: Crash) {
         (self.planned_crash, self.has_lost_writes) = (None, false);
         if how == Crash::PowerLoss {
+            self.boots += 1;
             self.files.iter_mut().for_each(|file| file.lose_power(&mut self.random));
             self.dirs.iter_mut().for_each(|dir| dir.lose_power(&mut self.random));
         }

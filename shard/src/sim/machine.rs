@@ -73,6 +73,16 @@ impl Machine {
         (!has_crashed).then_some(result)
     }
 
+    /// Runs `code` on the machine's files from outside its process: no fault strikes it.
+    pub fn inspect<R>(self, code: impl FnOnce() -> R) -> R {
+        let faults = self.change(|it| (it.disk.fault.take(), it.disk.planned_crash.take()));
+        let outer = CURRENT.replace(Some(self));
+        let result = code();
+        CURRENT.set(outer);
+        self.change(|it| (it.disk.fault, it.disk.planned_crash) = faults);
+        result
+    }
+
     /// Whether a shard or a helper job is running. [`crate::Handle::join`] cannot wait in a
     /// simulation: call it when this is false.
     pub fn is_running(self) -> bool {
@@ -152,6 +162,13 @@ impl Machine {
         let shards = self.change(|state| state.shards.clone());
         if !shards.is_empty() {
             let index = random().pick(&shards);
+            with(|world| world.shard(index).stalled_until = after(span));
+        }
+    }
+
+    /// No shard gets a processor for `span`, as between SIGSTOP and SIGCONT.
+    pub fn pause(self, span: Duration) {
+        for index in self.change(|state| state.shards.clone()) {
             with(|world| world.shard(index).stalled_until = after(span));
         }
     }

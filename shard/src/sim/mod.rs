@@ -33,11 +33,11 @@ use std::time::{Duration, Instant};
 pub use disk::DiskFault;
 pub use machine::{Crash, Machine};
 pub(crate) use net::Socket;
-pub use net::{CLIENT_IP, partition};
+pub use net::{CLIENT_IP, cut, partition};
 pub(crate) use process::{Helper, background, start_shards};
 pub use random::{Random, random, shuffled};
 pub(crate) use ring::Ring;
-pub use task::{Stream, sleep, spawn};
+pub use task::{Listener, Signal, Stream, sleep, spawn};
 
 /// The true wall clock when a simulation begins: 2026-01-01, in milliseconds since 1970.
 const EPOCH_MS: i64 = 1_767_225_600_000;

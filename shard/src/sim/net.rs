@@ -25,7 +25,7 @@ pub(super) type SocketId = usize;
 pub(super) struct Network {
     pub(super) sockets: Vec<SocketState>,
     pub(super) listeners: BTreeMap<SocketId, Listener>,
-    /// Until when nothing passes between two addresses; the lower address comes first.
+    /// Until when nothing passes from the first address to the second.
     partitions: BTreeMap<(IpAddr, IpAddr), Micros>,
     latency: Micros,
     /// Bytes that a shard may have sent on a connection and its peer not read.
@@ -85,7 +85,13 @@ impl Network {
 
 /// Holds back what is sent between two addresses from now on, until `span` has passed.
 pub fn partition(one: IpAddr, other: IpAddr, span: Duration) {
-    with(|world| world.net.partitions.insert((one.min(other), one.max(other)), after(span)));
+    cut(one, other, span);
+    cut(other, one, span);
+}
+
+/// A [`partition`] in one direction only.
+pub fn cut(from: IpAddr, to: IpAddr, span: Duration) {
+    with(|world| world.net.partitions.insert((from, to), after(span)));
 }
 
 impl World {
@@ -173,7 +179,7 @@ impl World {
         let net = &mut self.net;
         let Some(to) = net.sockets[from].peer else { return };
         let [one, other] = [from, to].map(|id| net.sockets[id].address.ip());
-        let healed = net.partitions.get(&(one.min(other), one.max(other))).copied().unwrap_or(0);
+        let healed = net.partitions.get(&(one, other)).copied().unwrap_or(0);
         let arrival = healed.max(NOW.get()) + self.random.latency(net.latency);
         let arrival = arrival.max(net.sockets[from].last_arrival);
         net.sockets[from].last_arrival = arrival;
@@ -211,6 +217,8 @@ impl World {
         listeners.entry(chosen).or_default().backlog.push_back(id);
         self.transmit(id, Packet::Established);
         self.continue_accept(chosen);
+        // A listening task waits as the reader of its socket.
+        self.continue_receive(chosen);
     }
 }
 

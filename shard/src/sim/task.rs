@@ -1,6 +1,8 @@
 //! Tasks: what happens outside the simulated machines, written as `async` code. A task may await
 //! only what this module offers, one thing at a time.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
@@ -65,7 +67,53 @@ pub async fn sleep(span: Duration) {
     wait(span, |_| None::<()>).await;
 }
 
-/// A task's TCP connection from [`CLIENT_IP`], closed when dropped.
+/// Lets tasks wait for something that another task does.
+#[derive(Debug, Default)]
+pub struct Signal(RefCell<BTreeSet<usize>>);
+
+impl Signal {
+    /// Waits for the next [`Signal::notify`], or until `timeout` has passed.
+    pub async fn wait(&self, timeout: Duration) {
+        let task = with(|world| world.tasks.polled);
+        self.0.borrow_mut().insert(task);
+        wait(timeout, |_| (!self.0.borrow().contains(&task)).then_some(())).await;
+        self.0.borrow_mut().remove(&task);
+    }
+
+    /// Wakes the tasks that wait.
+    pub fn notify(&self) {
+        for task in self.0.take() {
+            with(|world| world.wake_task(task, NOW.get()));
+        }
+    }
+}
+
+/// A task's listening socket, closed when dropped.
+#[derive(Debug)]
+pub struct Listener(Socket);
+
+impl Listener {
+    /// Listens on an address that no machine has.
+    pub fn bind(address: SocketAddr) -> Listener {
+        Listener(Socket(with(|world| {
+            let socket = world.open_socket(address.ip());
+            world.net.sockets[socket].address = address;
+            world.net.listeners.entry(socket).or_default();
+            socket
+        })))
+    }
+
+    /// Waits for a connection; `None` after `timeout`.
+    pub async fn accept(&self, timeout: Duration) -> Option<Stream> {
+        let ready = |world: &mut World| {
+            world.net.sockets[self.0.0].reader = Some(Reader::Task(world.tasks.polled));
+            world.net.listeners.get_mut(&self.0.0)?.backlog.pop_front()
+        };
+        wait(timeout, ready).await.map(|socket| Stream(Socket(socket)))
+    }
+}
+
+/// A task's TCP connection, from [`CLIENT_IP`] or to a [`Listener`], closed when dropped.
 #[derive(Debug)]
 pub struct Stream(Socket);
 

@@ -265,7 +265,7 @@ impl<M: Memory> Log<M> {
     }
 
     /// Adds a batch to the active segment. `put` is given its offset, and its header as stored.
-    fn place(
+    pub(super) fn place(
         &mut self,
         now_ms: i64,
         header: &BatchHeader,

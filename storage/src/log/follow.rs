@@ -4,7 +4,7 @@
 //! Invariant: a batch is stored byte for byte as the leader has it. Leader epochs, producers and
 //! transactions are updated as recovery would, so that the follower can take over at any time.
 
-use ringlog_wire::batch::Batch;
+use ringlog_wire::batch::{Batch, BatchHeader};
 
 use super::{AppendError, Appended, Log};
 use crate::epochs::EpochEnd;
@@ -15,10 +15,12 @@ impl<M: Memory> Log<M> {
     /// Appends a batch at the offset and in the leader epoch that its header gives. The caller has
     /// checked the CRC. Sequence numbers and producer epochs are not checked: the leader did that.
     ///
+    /// A leader's log has gaps if it was ever compacted, whatever its policy is now. A batch behind
+    /// a gap counts as durable only after a checkpoint, which this requests.
+    ///
     /// # Errors
-    /// [`AppendError::UnexpectedOffset`] unless the batch begins at the log's end. Only a compacted
-    /// log may skip offsets, because recovery cuts any other log at a gap. After an error nothing
-    /// has changed.
+    /// [`AppendError::UnexpectedOffset`] if the batch begins before the log's end, or too far
+    /// behind the base of an empty segment. After an error nothing has changed.
     pub fn append_as_follower(
         &mut self,
         now_ms: i64,
@@ -29,11 +31,9 @@ impl<M: Memory> Log<M> {
         self.check_batch(header, header.partition_leader_epoch)?;
         let next = header.base_offset.checked_add(i64::from(header.last_offset_delta) + 1);
         let next = next.ok_or(AppendError::Malformed)?;
-        // A new segment begins at the log's end, and indexes hold 32-bit distances from there.
-        let is_allowed_gap = self.config.cleanup.compact
-            && header.base_offset > self.end
-            && next - self.end <= i64::from(i32::MAX);
-        if header.base_offset != self.end && !is_allowed_gap {
+        // Indexes hold 32-bit distances from their segment's base.
+        let (end, is_far) = (self.end, next.saturating_sub(self.end) > i64::from(i32::MAX));
+        if header.base_offset < end || (is_far && self.active().size == 0) {
             let found = header.base_offset;
             return Err(AppendError::UnexpectedOffset { expected: self.end, found });
         }
@@ -41,7 +41,57 @@ impl<M: Memory> Log<M> {
         let marker = header.is_control().then(|| Marker::decode(batch)).flatten();
         #[cfg(test)]
         let marker = marker.filter(|_| !self.config.planted(crate::Planted::FollowerSkipsMarkers));
-        self.append_checked(now_ms, memory, header, batch.body(), marker.as_ref())
+        if is_far {
+            // The log rolls, and a new segment begins at its end.
+            self.end = header.base_offset;
+        }
+        let appended = self.append_checked(now_ms, memory, header, batch.body(), marker.as_ref());
+        let appended = appended.inspect_err(|_| self.end = end)?;
+        if header.base_offset > end {
+            let gaps = &mut self.checkpoints.gaps;
+            *gaps = if self.checkpoints.recovery_point < gaps.end { gaps.start } else { end }..next;
+            self.checkpoint();
+        }
+        Ok(appended)
+    }
+
+    /// Whether [`Log::adopt_as_follower`] takes these batches, which begin `start` bytes into their
+    /// chunk: they continue the active segment without a gap, a marker or a roll.
+    pub fn can_adopt(&self, now_ms: i64, headers: &[BatchHeader], start: usize) -> bool {
+        let (mut end, mut epoch, mut size) = (self.end, i32::MIN, self.active().size);
+        let is_aligned = size > 0 && start == self.last_block_bytes();
+        is_aligned
+            && headers.iter().all(|header| {
+                let continues = header.base_offset == end && header.partition_leader_epoch >= epoch;
+                epoch = header.partition_leader_epoch;
+                end = end.saturating_add(i64::from(header.last_offset_delta) + 1);
+                size += header.size() as u64;
+                continues
+                    && end < i64::MAX
+                    && size <= self.config.segment_bytes
+                    && !header.is_control()
+                    && self.check_batch(header, epoch).is_ok()
+                    && !self.must_roll(header, now_ms)
+            })
+    }
+
+    /// Appends batches without a copy, if [`Log::can_adopt`] allows it. `make` is given the bytes
+    /// that their chunk has to begin with; the batches, and nothing else, follow there.
+    pub fn adopt_as_follower(
+        &mut self,
+        now_ms: i64,
+        headers: &[BatchHeader],
+        make: impl FnOnce(&[u8]) -> M::Chunk,
+    ) {
+        let Some((first, rest)) = headers.split_first() else { return };
+        self.place(now_ms, first, None, |tail, offset, _| {
+            tail.adopt(offset, first.size(), now_ms, make)
+        });
+        for header in rest {
+            self.place(now_ms, header, None, |tail, offset, _| {
+                tail.adopt_next(offset, header.size())
+            });
+        }
     }
 
     /// The offset to give to [`Log::truncate_to`] when the leader reports `diverging`: the end, in

@@ -267,6 +267,7 @@ impl<M: Memory> Log<M> {
             checkpoints: Checkpoints {
                 recovery_point: outcome.end,
                 requested: false,
+                gaps: 0..0,
                 mid_snapshots: outcome.kept_snapshots,
                 epochs_dirty: false,
                 epochs_in_flight: false,

@@ -4,13 +4,63 @@
 //! is built anew from them by the same code that recovers one. So there is no second way to get
 //! memory, indexes, epochs and producers into agreement.
 
-use super::Log;
+use std::path::Path;
+
 use super::open::{OpenError, RecoveryHint, RecoveryReport, at, flushed, remove_if_there};
 use super::scan::{ScanFrom, Scanner};
+use super::{EPOCHS_NAME, Log};
 use crate::ops::{Disk, Memory};
 use crate::segment::{SEGMENT_SUFFIXES, file_name};
 
+/// What a follower does to its log when it does not fit the leader's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Truncation {
+    /// Drop every batch that holds this offset or a later one.
+    To(i64),
+    /// Drop everything, and continue at this offset.
+    RestartAt(i64),
+}
+
 impl<M: Memory> Log<M> {
+    /// Truncates the log and opens it anew, without open files. No op may be in flight. The caller
+    /// has first lowered the log's checkpointed offsets to the truncation's. A crash meanwhile
+    /// leaves a prefix of the log.
+    ///
+    /// # Errors
+    /// The disk's. The log is then to be opened as after a crash.
+    pub fn truncate(
+        mut self,
+        disk: &mut dyn Disk,
+        truncation: Truncation,
+    ) -> Result<(Log<M>, RecoveryReport), OpenError> {
+        let (dir, config, topic_id) = (self.dir.clone(), self.config.clone(), self.topic_id);
+        let hint = match truncation {
+            Truncation::To(offset) if offset >= self.log_start => {
+                let loses_batches = offset < self.end;
+                let report = self.truncate_to(disk, offset)?;
+                if loses_batches {
+                    return Ok((self, report));
+                }
+                let (log_start, recovery_point) = (self.log_start, self.end);
+                self.as_closed = false;
+                flushed(&dir, self.close(disk))?;
+                RecoveryHint { clean: true, log_start, recovery_point, ..RecoveryHint::default() }
+            }
+            Truncation::To(log_start) | Truncation::RestartAt(log_start) => {
+                remove_segments(disk, &dir)?;
+                RecoveryHint { log_start, ..RecoveryHint::default() }
+            }
+        };
+        let (log, report) =
+            Log::open(disk, dir.to_str().expect("it came as text"), config, hint, topic_id)?;
+        // Only the name of its segment tells where an empty log begins.
+        if log.size_bytes() == 0 {
+            let path = dir.join(log.active().log_name());
+            at(&path, disk.replace(&path, &[]))?;
+        }
+        Ok((log, report))
+    }
+
     /// Drops every batch that holds `offset` or more. No op may be in flight. Slices handed out
     /// before stay valid; plans do not. The caller replaces `recovery-point-offset-checkpoint`
     /// before it appends anything.
@@ -101,4 +151,18 @@ impl<M: Memory> Log<M> {
         let ended = at(&path, scanned)?;
         Ok(start.unwrap_or((ended.next.unwrap_or(offset), ended.position)))
     }
+}
+
+/// Removes all segments, newest first, with their indexes, snapshots and leader epochs.
+fn remove_segments(disk: &mut dyn Disk, dir: &Path) -> Result<(), OpenError> {
+    let mut names: Vec<_> = at(dir, disk.list(dir))?.into_iter().map(|entry| entry.name).collect();
+    names.retain(|name| name.starts_with(|first: char| first.is_ascii_digit()));
+    names.sort();
+    for name in names.iter().rev().map(String::as_str).chain([EPOCHS_NAME]) {
+        at(dir, remove_if_there(disk, &dir.join(name)))?;
+        if name.ends_with(".log") || name == EPOCHS_NAME {
+            flushed(dir, disk.sync_dir(dir))?;
+        }
+    }
+    Ok(())
 }

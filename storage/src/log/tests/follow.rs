@@ -15,10 +15,10 @@ fn replicate(bench: &mut Bench, offset: i64, epoch: i32) -> Result<Vec<u8>, Appe
 }
 
 #[test]
-fn a_follower_refuses_overlaps_gaps_and_older_epochs() {
+fn a_follower_refuses_overlaps_and_older_epochs() {
     let mut bench = Bench::new(config());
     replicate(&mut bench, 0, 5).expect("appended");
-    for found in [i64::MIN, 0, 2] {
+    for found in [i64::MIN, 0] {
         let refused = Err(AppendError::UnexpectedOffset { expected: 1, found });
         assert_eq!(replicate(&mut bench, found, 5), refused);
     }
@@ -55,4 +55,56 @@ fn a_follower_drops_an_epoch_in_which_it_led_and_wrote_nothing() {
     let offset = log.truncation_offset(crate::epochs::EpochEnd { epoch: 1, end_offset: 2 });
     log.truncate_to(&mut bench.disk, offset).expect("truncated");
     replicate(&mut bench, 1, 1).expect("the new leader has more of epoch 1");
+}
+
+#[test]
+fn gaps_in_a_log_that_is_no_longer_compacted_survive_a_crash() {
+    let mut bench = Bench::new(config());
+    let far = 5 * i64::from(i32::MAX);
+    let batches = [0, 10, far, far + 7].map(|at| replicate(&mut bench, at, 1).expect("appended"));
+    bench.settle();
+    assert_eq!(bench.log().durable_offset(), far + 8);
+    bench.open(config(), CRASHED).expect("it opens");
+    for (in_gap, next_batch) in [0, 1, 11, far + 1].into_iter().zip(&batches) {
+        assert_eq!(bench.read(in_gap, far + 8, 1, true).as_ref(), Ok(next_batch));
+    }
+}
+
+#[test]
+fn adopted_batches_are_read_and_recovered_like_copied_ones() {
+    use crate::{Chunk, Memory};
+    let mut leader = Bench::new(config());
+    let batches = [0, 1, 2, 3].map(|at| replicate(&mut leader, at, 1).expect("appended"));
+    let headers = [1, 2].map(|at| *Batch::parse(&batches[at]).expect("a batch").0.header());
+    let mut bench = Bench::new(config());
+    replicate(&mut bench, 0, 1).expect("appended");
+    let start = batches[0].len();
+    assert!(!bench.log().can_adopt(1000, &headers, start + 1), "misplaced in the chunk");
+    assert!(!bench.log().can_adopt(1000, &headers[1..], start), "a gap");
+    assert!(bench.log().can_adopt(1000, &headers, start));
+    let mut chunk = bench.memory.take(crate::CHUNK_SIZES[0]).expect("memory");
+    bench.log().adopt_as_follower(1000, &headers, |before| {
+        chunk.append(&[before, &batches[1], &batches[2]].concat());
+        chunk
+    });
+    replicate(&mut bench, 3, 1).expect("appended");
+    assert_eq!(bench.read(2, 4, usize::MAX, true), Ok(batches[2..].concat()));
+    bench.settle();
+    bench.open(config(), CRASHED).expect("it opens");
+    assert_eq!(bench.read(0, 4, 1 << 20, true), Ok(batches.concat()));
+}
+
+#[test]
+fn a_restarted_log_is_empty_at_its_new_start_after_a_crash() {
+    let mut bench = Bench::new(config());
+    replicate(&mut bench, 0, 3).expect("appended");
+    for (truncation, start) in
+        [(crate::Truncation::RestartAt(90), 90), (crate::Truncation::To(40), 40)]
+    {
+        bench.settle();
+        bench.log.take().expect("open").truncate(&mut bench.disk, truncation).expect("truncated");
+        bench.open(config(), CRASHED).expect("it opens");
+        assert_eq!((bench.log().log_start_offset(), bench.log().end_offset()), (start, start));
+        replicate(&mut bench, start, 1).expect("the old epochs are gone");
+    }
 }

@@ -11,7 +11,7 @@ impl World {
     pub(super) fn replicate(&mut self, bytes: &[u8]) -> Result<Appended, AppendError> {
         let end = self.model.end();
         if self.random.chance(1, 8) {
-            let wrong = end + self.random.pick(&[-1, 1]);
+            let wrong = end - self.random.pick(&[1, 2]);
             assert!(self.replicate_at(bytes, wrong).is_err(), "appended at {wrong}, not {end}");
         }
         self.replicate_at(bytes, end)
