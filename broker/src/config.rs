@@ -3,6 +3,7 @@
 //!
 //! Invariant: a [`Config`] is complete and checked; nothing below `main` reads the environment.
 
+pub mod cluster;
 pub mod file;
 mod origin;
 
@@ -152,6 +153,12 @@ pub struct Flags {
     /// Kafka's node.id [default: 1]
     #[arg(long, env = "RINGLOG_NODE_ID")]
     pub node_id: Option<i32>,
+    /// Be a broker of the KRaft cluster that has these controllers [default: a single node]
+    #[arg(long, env = "RINGLOG_JOIN", value_name = "HOST:PORT,…")]
+    pub join: Option<String>,
+    /// Join only the cluster with this id [default: the data directory's, or the controllers']
+    #[arg(long, env = "RINGLOG_CLUSTER_ID", allow_hyphen_values = true)]
+    pub cluster_id: Option<String>,
     /// Shards, one core each [default: the cores the process may use]
     #[arg(long, env = "RINGLOG_SHARDS")]
     pub shards: Option<usize>,
@@ -228,6 +235,8 @@ pub struct Config {
     pub advertised_port: Option<u16>,
     /// Kafka's node.id.
     pub node_id: i32,
+    /// The cluster that this broker joins; `None` for a single node.
+    pub cluster: Option<cluster::ClusterConfig>,
     /// Number of shards, 1..=[`SHARDS_MAX`].
     pub shards: usize,
     /// Cores to pin to; `None` = no pinning.
@@ -385,14 +394,11 @@ impl Config {
             ));
         }
         let spin_micros = flags.spin_micros.or(file.spin_micros).unwrap_or(SPIN_MICROS);
-        let defaults = BrokerDefaults::parse(&[file.set, flags.set].concat())?;
-        for key in &defaults.unused {
-            tracing::warn!(key, "a setting of Kafka's that means nothing here is passed over");
-        }
-        for key in defaults.set.keys() {
-            if let Some(reason) = no_effect::of_broker(key) {
-                tracing::warn!(key, "{reason}");
-            }
+        let mut defaults = broker_defaults(&[file.set, flags.set].concat())?;
+        let (join, cluster_id) = (flags.join.or(file.join), flags.cluster_id.or(file.cluster_id));
+        let cluster = cluster::resolve(join, cluster_id, &mut defaults)?;
+        if cluster.is_some() && advertise == Advertise::Shard {
+            return Err("--advertise: a broker in a cluster is advertised as one node".into());
         }
         let mut statics = defaults.set.clone();
         if let Some(durability) = flags.durability.or(file.durability) {
@@ -402,6 +408,7 @@ impl Config {
         let http_listen = http_listen(flags.http_listen.or(file.http_listen).as_deref())?;
         Ok(Config {
             http_listen,
+            cluster,
             data_dir: flags.data_dir.or(file.data_dir).unwrap_or("./ringlog-data".into()),
             listen,
             advertised_host,
@@ -424,10 +431,12 @@ impl Config {
 
     /// The settings of a log of `topic`.
     pub fn log_config(&self, around: ConfigSources<'_>, topic: &str) -> LogConfig {
-        LogConfig {
-            producers_max: self.producers_per_shard(),
-            ..rules::log_config(around, &self.defaults, topic)
+        let mut config = rules::log_config(around, &self.defaults, topic);
+        if self.cluster.is_some() {
+            // Other replicas rely on what this one has sent or acknowledged, also after `kill -9`.
+            config.durability = config.durability.max(ringlog_storage::Durability::Written);
         }
+        LogConfig { producers_max: self.producers_per_shard(), ..config }
     }
 
     /// Idempotent producers that the logs of a shard remember together: their part of its memory.
@@ -472,6 +481,20 @@ impl Config {
         let port = advertised.map(|port| u16::try_from(port).expect("resolve() left room"));
         port.unwrap_or_else(|| self.listen_of(shard).port())
     }
+}
+
+/// Reads Kafka's settings, and warns of those without effect.
+fn broker_defaults(settings: &[String]) -> Result<BrokerDefaults, String> {
+    let defaults = BrokerDefaults::parse(settings)?;
+    for key in &defaults.unused {
+        tracing::warn!(key, "a setting of Kafka's that means nothing here is passed over");
+    }
+    for key in defaults.set.keys() {
+        if let Some(reason) = no_effect::of_broker(key) {
+            tracing::warn!(key, "{reason}");
+        }
+    }
+    Ok(defaults)
 }
 
 fn http_listen(text: Option<&str>) -> Result<Option<HttpListen>, String> {

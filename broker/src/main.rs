@@ -13,11 +13,9 @@ use clap::error::ContextKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use ringlog_broker::config::{Config, Flags, LogFormat, Machine, Origins, cores_of_quota, file};
-use ringlog_broker::node::Message;
 use ringlog_broker::tool::log::{self, LogArgs};
 use ringlog_broker::tool::topic::{self, TopicArgs};
 use ringlog_broker::{check, serve};
-use ringlog_shard::{Remote, ShardId};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use tracing_subscriber::EnvFilter;
@@ -147,8 +145,8 @@ fn serve_until_signal(config: Config) -> Result<ExitCode, String> {
     signal_hook::flag::register(SIGXFSZ, xfsz).map_err(|error| format!("SIGXFSZ: {error}"))?;
     let mut signals =
         Signals::new([SIGTERM, SIGINT, SIGHUP]).map_err(|error| format!("signals: {error}"))?;
-    let shards = config.shards;
-    let started = Arc::new(OnceLock::<Remote<Message>>::new());
+
+    let started = Arc::new(OnceLock::<Box<dyn Fn() + Send + Sync>>::new());
     let running = Arc::clone(&started);
     std::thread::spawn(move || {
         let mut is_stopping = false;
@@ -160,7 +158,7 @@ fn serve_until_signal(config: Config) -> Result<ExitCode, String> {
                 );
                 continue;
             }
-            let Some(remote) = running.get() else {
+            let Some(stop) = running.get() else {
                 // Whatever is on the disk now is what a crash could have left.
                 tracing::info!(signal, "told to stop before the logs were open");
                 std::process::exit(ENDED_BY_SIGNAL);
@@ -170,15 +168,13 @@ fn serve_until_signal(config: Config) -> Result<ExitCode, String> {
                 std::process::exit(ENDED_BY_SIGNAL);
             }
             tracing::info!(signal, "stopping");
-            for shard in 0..shards {
-                remote.post(ShardId(shard as u16), Message::Stop);
-            }
+            stop();
         }
     });
     let data_dir = config.data_dir.clone();
     let server = serve::start(config, serve::Clocks { wall_ms, now })
         .map_err(|error| check::with_remedy(error, &data_dir))?;
-    let _ = started.set(server.remote());
+    let _ = started.set(server.stopper());
     server.wait()?;
     Ok(ExitCode::SUCCESS)
 }

@@ -84,6 +84,11 @@ impl Offline {
         self.lock().get(&TopicPartition { topic, index }).copied()
     }
 
+    /// All offline partitions.
+    pub fn all(&self) -> BTreeMap<TopicPartition, Cause> {
+        self.lock().clone()
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Cause>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

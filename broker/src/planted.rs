@@ -33,11 +33,45 @@ pub enum Bug {
     IgnoreMarkerError,
     /// A group's coordinator takes an abort marker for a commit.
     CommitAbortedOffsets,
+    /// Break 1: a fetch session drops the follower's last epoch, so no divergence is found.
+    SessionForgetsEpoch,
+    /// Break 2: metadata of a version that is newer than a single node's is skipped.
+    SkipNewMetadata,
+    /// Break 3: a follower's fetch acknowledges records that it has not written yet.
+    FetchAheadOfDisk,
+    /// Break 4: a broker claims its previous epoch although the machine was restarted.
+    ClaimAfterPowerLoss,
+    /// Break 5: a follower keeps the first offset that has diverged.
+    TruncateOneLate,
+    /// Break 6: the heartbeats of a running broker lag behind the metadata.
+    ReportOldMetadata,
+    /// Break 7: a leader gives its batches the previous leader epoch.
+    StampOldEpoch,
+    /// Break 8: a marker that another broker has not answered counts as written.
+    LoseRemoteMarker,
+    /// Break 9: a new coordinator loads only what it knew to be committed as a follower.
+    LoadToHighWatermark,
+    /// Break 10: a forwarded request lacks its client's principal.
+    ForwardWithoutPrincipal,
 }
 
 impl Bug {
-    /// All of them.
-    pub const ALL: &[Bug] = &[
+    /// Those that need a cluster: one for each of the likeliest breaks in `broker/KRAFT.md` G.
+    pub const OF_CLUSTERS: &[Bug] = &[
+        Bug::SessionForgetsEpoch,
+        Bug::SkipNewMetadata,
+        Bug::FetchAheadOfDisk,
+        Bug::ClaimAfterPowerLoss,
+        Bug::TruncateOneLate,
+        Bug::ReportOldMetadata,
+        Bug::StampOldEpoch,
+        Bug::LoseRemoteMarker,
+        Bug::LoadToHighWatermark,
+        Bug::ForwardWithoutPrincipal,
+    ];
+
+    /// Those that a single node shows.
+    pub const OF_NODES: &[Bug] = &[
         Bug::AcknowledgeEarly,
         Bug::IgnoreDiskError,
         Bug::DropRemoteWake,

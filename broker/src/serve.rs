@@ -6,12 +6,16 @@
 //! at a time → run. The stop is Kafka's (`broker/KRAFT.md` A5): logs closed, the controller's last
 //! records, checkpoints, the marker last.
 
+mod join;
+
 use std::collections::{BTreeMap, HashMap};
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use ringlog_machines::datadir::{
     self, Kind, OwnedFiles, PRODUCER_HISTORIES, PartitionEnd, Root, Step,
@@ -20,7 +24,7 @@ use ringlog_machines::metadata::topic_config::ConfigSources;
 use ringlog_machines::metadata::{Command, Controller, Endpoint, Image, Node, Settings, placement};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::Pool;
-use ringlog_shard::fs::{DataDir, Lock};
+use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::probe::{self, Level};
 use ringlog_shard::{Host, ListenOn, ListenerConfig, ShardConfig, ShardId, threads};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
@@ -29,15 +33,16 @@ use ringlog_storage::{Log, LookBack, RecoveryHint};
 use ringlog_wire::Uuid;
 use ringlog_wire::records::PartitionChangeRecord;
 
+pub use self::join::{Joining, join};
 use crate::api::topology;
 pub use crate::clocks::Clocks;
 use crate::config::{Advertise, Config, Executor, FetchPath, Io};
 use crate::connections::{self, Connections};
 use crate::http::{self, Http};
 use crate::node::{
-    BlockingDisk, ClosedShard, ControllerStart, DeletedDirs, DiskSpace, LogMemory, Message,
-    NodeShard, OpenedLog, PoolMemory, Shared, Startup, append_batch, carry_out, load_metadata,
-    open_metadata_log, random_uuid,
+    BlockingDisk, ClosedShard, Cluster, Control, ControllerStart, DeletedDirs, DiskSpace,
+    LogMemory, Message, NodeShard, OpenedLog, PoolMemory, Shared, Startup, append_batch, carry_out,
+    load_metadata, open_metadata_log, random_uuid,
 };
 
 /// Memory for the metadata log's records, beside that of the shards.
@@ -68,79 +73,132 @@ pub struct Server {
     shared: Arc<Shared>,
     http: Option<Http>,
     now_ms: fn() -> i64,
+    /// In a cluster.
+    control: Option<join::ControlHandle>,
     _lock: Lock,
 }
 
-/// Starts serving.
+/// Starts serving. A broker that joins a cluster waits here until a controller has registered it.
 ///
 /// # Errors
 /// One sentence: what is in the way, and what to do about it.
-pub fn start(mut config: Config, clocks: Clocks) -> Result<Server, String> {
-    let begun = (clocks.now)();
-    let http = http::start(&config, clocks)?;
-    let path = config.data_dir.display().to_string();
-    let data = DataDir::create(&config.data_dir)
-        .map_err(|error| format!("--data-dir {path}: cannot be created: {error}"))?;
-    let volume = data.volume().map(Arc::new).map_err(|e| format!("--data-dir {path}: {e}"))?;
-    let in_dir = |error: String| format!("--data-dir {path}: {error}");
-    let (lock, fresh) = take_directory(&data, &path)?;
-    let space = Arc::new(DiskSpace::new(data.clone()));
-    space.release_if_short();
-    if fresh {
-        format(&config, &data, clocks).map_err(in_dir)?;
+pub fn start(config: Config, clocks: Clocks) -> Result<Server, String> {
+    if config.cluster.is_some() {
+        return join(config, clocks)?.wait();
     }
-    let mut root = open_root(&data, config.node_id).map_err(in_dir)?;
-    let (controller, image) = start_controller(&config, &data, &root, clocks)
-        .map_err(|error| format!("--data-dir {path}: {error}"))?;
-    let deleted_dirs = Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space)));
-    let logs = open_logs(&config, &data, &mut root, &image, &deleted_dirs)?;
-    let ends = write_recovery_points(&data, &root, &image, &logs)?;
-    let count: usize = logs.iter().map(Vec::len).sum();
-    let allocates = probe_volume(&mut config, &data);
-    space.measure(false);
-    let connections = Connections::new(connection_limits(&config));
-    let (statics, node_id) = (&config.statics, config.node_id);
-    connections.reconfigure(ConfigSources { image: &image, statics, node_id });
-    let closed = Mutex::new(Vec::new());
-    let (short_shards, answering) = (AtomicUsize::new(0), AtomicUsize::new(config.shards));
-    let shared = Arc::new(Shared {
-        config,
-        data,
-        volume,
-        allocates,
-        connections,
-        short_shards,
-        volume_load: Default::default(),
-        offline: Default::default(),
-        answering,
-        space,
-        deleted_dirs,
-        closed,
-    });
-    let controller = ControllerStart { ends, ..controller };
-    let handle = run_shards(&shared, &image, logs, controller)?;
-    let config = &shared.config;
-    for (shard, address) in handle.local_addrs().iter().enumerate() {
-        tracing::info!(%address, shard, "listening");
+    let starting = Starting::new(config, clocks)?;
+    let Starting { config, data, .. } = &starting;
+    if starting.is_blank {
+        format(config, data, clocks).map_err(in_dir(config))?;
     }
-    if let Some(http) = &http {
-        http.serve(handle.remote());
+    let root = read_root(data, config.node_id).map_err(in_dir(config))?;
+    run_steps(data, &root.steps).map_err(in_dir(config))?;
+    let (controller, image) =
+        start_controller(config, data, &root, clocks).map_err(in_dir(config))?;
+    starting.serve(root, &image, Some(controller), None)
+}
+
+/// Attributes an error to the data directory.
+fn in_dir<E: Display>(config: &Config) -> impl Fn(E) -> String {
+    |error| format!("--data-dir {}: {error}", config.data_dir.display())
+}
+
+fn run_steps(data: &DataDir, steps: &[Step]) -> Result<(), String> {
+    steps.iter().try_for_each(|step| {
+        carry_out(data, step).map_err(|error| format!("{}: {error}", step.path()))
+    })
+}
+
+/// A broker that has its data directory and its HTTP port, and no metadata yet.
+struct Starting {
+    config: Config,
+    clocks: Clocks,
+    begun: Instant,
+    http: Option<Http>,
+    data: DataDir,
+    volume: Arc<Volume>,
+    space: Arc<DiskSpace>,
+    lock: Lock,
+    /// The directory has to be formatted.
+    is_blank: bool,
+}
+
+impl Starting {
+    fn new(config: Config, clocks: Clocks) -> Result<Starting, String> {
+        let begun = (clocks.now)();
+        let http = http::start(&config, clocks)?;
+        let data = DataDir::create(&config.data_dir)
+            .map_err(|error| format!("cannot be created: {error}"))
+            .map_err(in_dir(&config))?;
+        let volume = data.volume().map(Arc::new).map_err(in_dir(&config))?;
+        let (lock, is_blank) = take_directory(&data, &config)?;
+        let space = Arc::new(DiskSpace::new(data.clone()));
+        space.release_if_short();
+        Ok(Starting { config, clocks, begun, http, data, volume, space, lock, is_blank })
     }
-    let (shards, elapsed_ms) = (config.shards, ((clocks.now)() - begun).as_millis() as u64);
-    let (advertise, node_id, version) = (config.advertise.name(), config.node_id, VERSION);
-    let durability = config.durability.name();
-    tracing::info!(
-        version,
-        node_id,
-        shards,
-        advertise,
-        durability,
-        partitions = count,
-        elapsed_ms,
-        data_dir = path,
-        "serving"
-    );
-    Ok(Server { handle, shared, http, now_ms: clocks.wall_ms, _lock: lock })
+
+    /// Opens the logs that `image` gives this node and runs the shards, with a `controller` of
+    /// their own or as part of a `cluster`.
+    fn serve(
+        self,
+        mut root: Root,
+        image: &Arc<Image>,
+        controller: Option<ControllerStart>,
+        cluster: Option<Arc<Cluster>>,
+    ) -> Result<Server, String> {
+        let Starting { mut config, clocks, begun, http, data, volume, space, lock, .. } = self;
+        let deleted_dirs = Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space)));
+        let (logs, is_intact) = open_logs(&config, &data, &mut root, image, &deleted_dirs)?;
+        let ends = write_recovery_points(&data, &root, image, &logs)?;
+        let partitions: usize = logs.iter().map(Vec::len).sum();
+        let allocates = probe_volume(&mut config, &data);
+        space.measure(false);
+        let connections = Connections::new(connection_limits(&config));
+        let (statics, node_id) = (&config.statics, config.node_id);
+        connections.reconfigure(ConfigSources { image, statics, node_id });
+        let shared = Arc::new(Shared {
+            answering: AtomicUsize::new(config.shards),
+            config,
+            cluster,
+            data,
+            volume,
+            allocates,
+            connections,
+            short_shards: Default::default(),
+            volume_load: Default::default(),
+            offline: Default::default(),
+            space,
+            deleted_dirs,
+            closed: Default::default(),
+        });
+        let mut startups: Vec<_> =
+            logs.into_iter().map(|logs| Startup { logs, ..Startup::default() }).collect();
+        (startups[0].controller, startups[0].ends) = (controller, ends);
+        let handle = run_shards(&shared, image, startups)?;
+        for (shard, address) in handle.local_addrs().iter().enumerate() {
+            tracing::info!(%address, shard, "listening");
+        }
+        if let Some(cluster) = &shared.cluster {
+            let offline = Arc::clone(&shared.offline);
+            cluster.post(Control::Serve { shards: handle.remote(), offline, is_intact });
+        }
+        if let Some(http) = &http {
+            http.serve(handle.remote());
+        }
+        let config = &shared.config;
+        tracing::info!(
+            version = VERSION,
+            node_id,
+            shards = config.shards,
+            advertise = config.advertise.name(),
+            durability = config.durability.name(),
+            partitions,
+            elapsed_ms = ((clocks.now)() - begun).as_millis() as u64,
+            data_dir = config.data_dir.display().to_string(),
+            "serving"
+        );
+        Ok(Server { handle, shared, http, now_ms: clocks.wall_ms, control: None, _lock: lock })
+    }
 }
 
 /// Adapts the way of writing to the file system; says whether that can preallocate.
@@ -155,12 +213,13 @@ fn probe_volume(config: &mut Config, data: &DataDir) -> bool {
 
 /// Locks the directory if it may be ours; says whether it is to be formatted. A directory that is
 /// refused is left as it was.
-fn take_directory(data: &DataDir, path: &str) -> Result<(Lock, bool), String> {
+fn take_directory(data: &DataDir, config: &Config) -> Result<(Lock, bool), String> {
+    let path = config.data_dir.display();
     let told = |error: std::io::Error| format!("--data-dir {path}: {error}");
     let classify = || {
         let entries = list(data).map_err(told)?;
         let ours = read_if_there(data, datadir::RINGLOG_PROPERTIES).map_err(told)?;
-        datadir::classify(&entries, ours.as_deref())
+        datadir::classify(&entries, ours.as_deref(), config.cluster.is_some())
             .map_err(|refusal| format!("--data-dir {path}: {refusal}"))
     };
     classify()?;
@@ -212,9 +271,8 @@ fn format(config: &Config, data: &DataDir, clocks: Clocks) -> Result<(), String>
     Ok(())
 }
 
-/// Reads the files at the root, and takes the marker of a clean stop away before any log is
-/// touched.
-fn open_root(data: &DataDir, node_id: i32) -> Result<Root, String> {
+/// Reads the files at the root. Its steps are to be run before any log is touched.
+fn read_root(data: &DataDir, node_id: i32) -> Result<Root, String> {
     use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
     let read = |path: &str| {
         read_if_there(data, path).map_err(|error| format!("{path} cannot be read: {error}"))
@@ -232,9 +290,6 @@ fn open_root(data: &DataDir, node_id: i32) -> Result<Root, String> {
     let root = datadir::open(node_id, &files).map_err(|refusal| refusal.to_string())?;
     for warning in &root.warnings {
         tracing::warn!(warning, "a checkpoint is of no use");
-    }
-    for step in &root.steps {
-        carry_out(data, step).map_err(|error| format!("{step:?}: {error}"))?;
     }
     Ok(root)
 }
@@ -277,8 +332,8 @@ fn start_controller(
     let clean = RecoveryHint { clean: true, ..RecoveryHint::default() };
     let log = open_metadata_log(config, data, clean)?;
     snapshots.appended(log.size_bytes().saturating_sub(loaded_bytes));
-    let (pool, ends) = (control_pool(0)?, Vec::new());
-    Ok((ControllerStart { controller, log, pool, snapshots, ends }, image))
+    let pool = control_pool(0)?;
+    Ok((ControllerStart { controller, log, pool, snapshots }, image))
 }
 
 /// Memory for the metadata log, with room for `bytes` that are written at once.
@@ -311,14 +366,15 @@ fn close_metadata(data: &DataDir, log: Log<LogMemory>) -> Result<(), String> {
     log.close(&mut BlockingDisk(data.clone())).map_err(|error| format!("the metadata log: {error}"))
 }
 
-/// Opens the log of every partition of this node, by shard.
+/// Opens the log of every partition of this node, by shard. Also says whether they have all that
+/// their checkpoints know of.
 fn open_logs(
     config: &Config,
     data: &DataDir,
     root: &mut Root,
     image: &Arc<Image>,
     deleted_dirs: &DeletedDirs,
-) -> Result<Vec<Vec<OpenedLog>>, String> {
+) -> Result<(Vec<Vec<OpenedLog>>, bool), String> {
     let entries = list(data).map_err(|error| error.to_string())?;
     let mut found = datadir::Found::sort(&entries).map_err(|refusal| refusal.to_string())?;
     let ids = topic_ids(data, &found)?;
@@ -330,6 +386,11 @@ fn open_logs(
         tracing::warn!(?step, "a directory of no partition is set aside");
         carry_out(data, step).map_err(|error| format!("{step:?}: {error}"))?;
     }
+    let is_lost = |live: &datadir::LivePartition| {
+        let key = (live.topic.clone(), live.partition);
+        !ids.contains_key(&live.dir) && root.high_watermarks.offsets.get(&key) > Some(&0)
+    };
+    let mut is_intact = !placed.live.iter().any(is_lost);
     let rewrites = root.drop_stale_checkpoints(&placed.live);
     if !rewrites.is_empty() {
         tracing::warn!(
@@ -352,9 +413,12 @@ fn open_logs(
     let opened = threads::map(config.shards.max(OPENING_THREADS_MIN), placed.live, open);
     let mut homes: Vec<Vec<OpenedLog>> = (0..config.shards).map(|_| Vec::new()).collect();
     for log in opened {
+        is_intact &= !log.opened.as_ref().is_ok_and(|(opened, report)| {
+            report.lost_below_recovery_point || opened.end_offset() < log.hint.high_watermark
+        });
         homes[placement::shard_of(log.of.topic, log.of.index, config.shards)].push(log);
     }
-    Ok(homes)
+    Ok((homes, is_intact))
 }
 
 /// What was recovered is flushed: said at once, so that a crash loop never scans the same bytes
@@ -467,8 +531,7 @@ fn connection_limits(config: &Config) -> connections::Limits {
 fn run_shards(
     shared: &Arc<Shared>,
     image: &Arc<Image>,
-    logs: Vec<Vec<OpenedLog>>,
-    controller: ControllerStart,
+    startups: Vec<Startup>,
 ) -> Result<ringlog_shard::Handle<Message>, String> {
     let config = &shared.config;
     let listeners = match config.advertise {
@@ -497,10 +560,7 @@ fn run_shards(
         connections_max: usize::MAX,
         ..ShardConfig::default()
     };
-    // Shard 0 runs the controller.
-    let mut controller = Some(controller);
-    let startup = |logs| Mutex::new(Startup { logs, controller: controller.take() });
-    let startups: Vec<_> = logs.into_iter().map(startup).collect();
+    let startups: Vec<_> = startups.into_iter().map(Mutex::new).collect();
     let (shared, image) = (Arc::clone(shared), Arc::clone(image));
     let make = move |shard: ShardId| {
         let startup = std::mem::take(&mut *startups[shard.index()].lock().expect("taken once"));
@@ -510,16 +570,20 @@ fn run_shards(
 }
 
 impl Server {
-    /// A sender for other threads.
-    pub fn remote(&self) -> ringlog_shard::Remote<Message> {
-        self.handle.remote()
+    /// Returns what does [`Server::stop`] on any thread.
+    pub fn stopper(&self) -> Box<dyn Fn() + Send + Sync> {
+        let (shards, cluster) = (self.handle.remote(), self.shared.cluster.clone());
+        Box::new(move || match &cluster {
+            Some(cluster) => cluster.post(Control::Stop),
+            None => {
+                (0..shards.shards()).for_each(|it| shards.post(ShardId(it as u16), Message::Stop))
+            }
+        })
     }
 
-    /// Asks every shard to stop cleanly; [`Server::wait`] completes the stop.
+    /// Begins a clean stop, in a cluster with a controlled shutdown. [`Server::wait`] completes it.
     pub fn stop(&self) {
-        for shard in 0..self.shared.config.shards {
-            self.handle.post(ShardId(shard as u16), Message::Stop);
-        }
+        self.stopper()();
     }
 
     /// Has the controller write and publish a change of a partition, without waiting for it. No
@@ -542,14 +606,15 @@ impl Server {
         self.handle.join().map_err(|error| format!("a shard ended: {error}"))?;
         let closed =
             std::mem::take(&mut *self.shared.closed.lock().expect("the shards have ended"));
-        finish(&self.shared, closed, (self.now_ms)())
+        let left = self.control.map_or(Ok(()), join::ControlHandle::join);
+        finish(&self.shared, closed, (self.now_ms)()).and(left)
     }
 }
 
 fn finish(shared: &Shared, closed: Vec<ClosedShard>, now_ms: i64) -> Result<(), String> {
     let (mut ends, mut histories) = (Vec::new(), Vec::new());
     let mut clean = closed.len() == shared.config.shards;
-    let mut broker_epoch = None;
+    let mut broker_epoch = shared.cluster.as_ref().map(|it| it.broker_epoch().unwrap_or(-1));
     for shard in closed {
         for log in shard.logs {
             clean &= log.clean;
@@ -568,6 +633,9 @@ fn finish(shared: &Shared, closed: Vec<ClosedShard>, now_ms: i64) -> Result<(), 
         }
     }
     clean &= broker_epoch.is_some();
+    if shared.cluster.is_some() && !clean {
+        run_steps(&shared.data, &[Step::Remove(datadir::BROKER_SESSION.into())])?;
+    }
     let histories = Step::Replace(PRODUCER_HISTORIES.into(), history::encode(&histories));
     let plan = datadir::stop_plan(&ends, histories, broker_epoch.filter(|_| clean));
     for step in plan.before_close.iter().chain(&plan.after_close) {

@@ -1,5 +1,7 @@
 //! Log compaction in a running broker. Storage's tests have the rules for single records.
 
+#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
@@ -100,7 +102,7 @@ impl Table {
 }
 
 #[test]
-fn the_latest_values_stay_in_merged_segments_across_a_restart() {
+fn rule_67_the_latest_values_stay_in_merged_segments_across_a_restart() {
     let broker = start(&[]);
     let mut table = Table::create(&broker, "t", "compact");
     table.put_all(&["aa", "bca", "ab", "a"]);

@@ -1,5 +1,7 @@
 //! Snapshots of the metadata log: trimming, and starting from intact and damaged ones.
 
+#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
+
 use std::fs;
 use std::path::PathBuf;
 

@@ -19,6 +19,7 @@
 //! This module does no I/O. The caller lists and reads files, and runs the [`Step`]s in order,
 //! making each durable (file and directory) before the next.
 
+mod member;
 mod start;
 mod stop;
 
@@ -32,6 +33,7 @@ use ringlog_wire::Uuid;
 use crate::metadata::bootstrap::Node;
 use crate::metadata::{format, ids};
 
+pub use member::{BROKER_SESSION, BrokerSession, member_format_steps};
 pub use start::{
     Found, LivePartition, OwnedFiles, Placement, Root, next_epoch, open, place, quorum_state_step,
     removed_topics,
@@ -48,6 +50,10 @@ pub const RESERVE: &str = "ringlog.reserve";
 pub const LOST_AND_FOUND: &str = "lost+found";
 /// The version of the directory's layout that this build reads and writes.
 pub const FORMAT_VERSION: i32 = 1;
+
+/// The version of a directory whose metadata is kept by a cluster's controllers. A single node
+/// would take all of its partitions for strays, so builds without `--join` must refuse it.
+const MEMBER_FORMAT_VERSION: i32 = 2;
 /// The lock file; it exists as soon as any process has inspected the directory.
 pub const LOCK: &str = ".lock";
 /// The file that holds a new cluster's feature levels.
@@ -83,6 +89,17 @@ pub enum Step {
     Rename(String, String),
 }
 
+impl Step {
+    /// The file or directory that it acts on.
+    pub fn path(&self) -> &str {
+        let (Step::CreateDir(path)
+        | Step::Replace(path, _)
+        | Step::Remove(path)
+        | Step::Rename(path, _)) = self;
+        path
+    }
+}
+
 /// The classification of a usable data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -95,6 +112,10 @@ pub enum Kind {
 /// Why a directory was rejected. It has not been modified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
+    /// It belongs to a broker in a cluster, and this is a single node.
+    Member,
+    /// It belongs to a single node, and this broker joins a cluster.
+    SingleNode,
     /// Apache Kafka formatted it.
     Kafka,
     /// It holds what is neither ours nor Kafka's.
@@ -136,10 +157,18 @@ pub enum Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Refusal::Member => f.write_str(
+                "the data directory belongs to a broker in a cluster: start with --join, or choose \
+                 another --data-dir. Nothing was touched.",
+            ),
+            Refusal::SingleNode => f.write_str(
+                "the data directory belongs to a single node, which is a cluster of its own: start \
+                 without --join, or choose another --data-dir. Nothing was touched.",
+            ),
             Refusal::Kafka => f.write_str(
                 "Apache Kafka wrote this data directory (it has a meta.properties and no \
-                 ringlog.properties). Taking over Kafka's data is not supported yet: choose \
-                 another --data-dir. Nothing was touched.",
+                 ringlog.properties). A broker's is taken over with --join; a controller's is not \
+                 supported yet: choose another --data-dir. Nothing was touched.",
             ),
             Refusal::Foreign { names } => write!(
                 f,
@@ -182,25 +211,29 @@ impl fmt::Display for Refusal {
 impl std::error::Error for Refusal {}
 
 /// What the directory is. `ours` is the content of [`RINGLOG_PROPERTIES`] where there is one.
+/// A broker that `joins` a cluster also takes a directory of Apache Kafka.
 ///
 /// # Errors
 /// When the directory is not to be touched.
-pub fn classify(entries: &[Entry], ours: Option<&[u8]>) -> Result<Kind, Refusal> {
+pub fn classify(entries: &[Entry], ours: Option<&[u8]>, joins: bool) -> Result<Kind, Refusal> {
     let Some(ours) = ours else {
         if has(entries, META_PROPERTIES) {
-            return Err(Refusal::Kafka);
+            return if joins { Ok(Kind::Ours) } else { Err(Refusal::Kafka) };
         }
         let first_write = format!("{RINGLOG_PROPERTIES}{TMP_SUFFIX}");
         let names = unexpected_entries(entries, &[LOCK, LOST_AND_FOUND, &first_write]);
         return if names.is_empty() { Ok(Kind::Blank) } else { Err(Refusal::Foreign { names }) };
     };
     let keys = properties(ours);
-    match keys.get("format.version").map(String::as_str) {
-        Some(version) if version == FORMAT_VERSION.to_string() => {}
+    let is_member = match keys.get("format.version").map(String::as_str) {
+        Some(version) if version == FORMAT_VERSION.to_string() => false,
+        Some(version) if version == MEMBER_FORMAT_VERSION.to_string() => true,
         Some(version) => return Err(Refusal::Version { found: version.to_string() }),
         None => return Err(damaged(RINGLOG_PROPERTIES, "format.version is missing".into())),
-    }
+    };
     match keys.get("state").map(String::as_str) {
+        Some("ready") if is_member && !joins => Err(Refusal::Member),
+        Some("ready") if joins && !is_member => Err(Refusal::SingleNode),
         Some("ready") => Ok(Kind::Ours),
         Some("formatting") => {
             let files = [RINGLOG_PROPERTIES, META_PROPERTIES, BOOTSTRAP_CHECKPOINT];
@@ -245,9 +278,9 @@ fn properties(bytes: &[u8]) -> BTreeMap<String, String> {
     text.lines().filter(|line| !line.trim_start().starts_with('#')).filter_map(pair).collect()
 }
 
-fn ringlog_properties(state: &str) -> Vec<u8> {
+fn ringlog_properties(version: i32, state: &str) -> Vec<u8> {
     let head = "# Written by Ringlog; Apache Kafka ignores this file.";
-    format!("{head}\nformat.version={FORMAT_VERSION}\nstate={state}\n").into_bytes()
+    format!("{head}\nformat.version={version}\nstate={state}\n").into_bytes()
 }
 
 /// A new cluster's and directory's names.
@@ -280,12 +313,12 @@ pub fn format_steps(now_ms: i64, node: &Node, cluster_id: &str) -> Vec<Step> {
     };
     let quorum = format!("{METADATA_DIR}/{QUORUM_CHECKPOINT}");
     vec![
-        Step::Replace(RINGLOG_PROPERTIES.into(), ringlog_properties("formatting")),
+        Step::Replace(RINGLOG_PROPERTIES.into(), ringlog_properties(FORMAT_VERSION, "formatting")),
         Step::CreateDir(METADATA_DIR.into()),
         Step::Replace(quorum, format::quorum_checkpoint(now_ms, node)),
         Step::Replace(BOOTSTRAP_CHECKPOINT.into(), format::bootstrap_checkpoint(now_ms)),
         Step::Replace(META_PROPERTIES.into(), meta.render().into_bytes()),
-        Step::Replace(RINGLOG_PROPERTIES.into(), ringlog_properties("ready")),
+        Step::Replace(RINGLOG_PROPERTIES.into(), ringlog_properties(FORMAT_VERSION, "ready")),
     ]
 }
 

@@ -52,6 +52,8 @@ pub struct Wanted {
     pub offset: i64,
     /// The epoch of the last record read, -1 = none.
     pub last_fetched_epoch: i32,
+    /// A follower's log start offset, -1 for a consumer.
+    pub log_start: i64,
     /// Most bytes.
     pub bytes_max: usize,
 }
@@ -63,6 +65,8 @@ pub struct Seen {
     pub has_records: bool,
     /// Whether there is an error, or the reader's log has diverged.
     pub must_be_sent: bool,
+    /// Whether the reader is a follower that lags or is not in the ISR: each of its fetches counts.
+    pub is_catching_up: bool,
     /// The high watermark.
     pub high_watermark: i64,
     /// The log's first offset.
@@ -94,7 +98,7 @@ impl Entry {
     /// Whether the partition can become idle after this response. It cannot if it has records that
     /// did not fit.
     pub fn may_become_idle(&self, seen: &Seen) -> bool {
-        let is_behind = self.wanted.offset < seen.high_watermark;
+        let is_behind = self.wanted.offset < seen.high_watermark || seen.is_catching_up;
         !seen.has_records && !seen.must_be_sent && !is_behind
     }
 }
@@ -413,7 +417,7 @@ impl Sessions {
 }
 
 /// The epoch after this one.
-fn next_epoch(epoch: i32) -> i32 {
+pub(crate) fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
 }
 
@@ -425,7 +429,13 @@ mod tests {
 
     fn asked(indexes: &[i32]) -> Vec<Asked> {
         let name = Arc::new(TopicName { name: "t".into(), id: Uuid([1; 16]) });
-        let wanted = Wanted { leader_epoch: -1, offset: 0, last_fetched_epoch: -1, bytes_max: 9 };
+        let wanted = Wanted {
+            leader_epoch: -1,
+            offset: 0,
+            last_fetched_epoch: -1,
+            bytes_max: 9,
+            log_start: -1,
+        };
         let one = |&index: &i32| (Named::Id(name.id), Arc::clone(&name), index, wanted);
         indexes.iter().map(one).collect()
     }
@@ -447,7 +457,13 @@ mod tests {
     }
 
     fn seen(records: bool, high_watermark: i64) -> Seen {
-        Seen { has_records: records, must_be_sent: false, high_watermark, log_start: 0 }
+        Seen {
+            has_records: records,
+            must_be_sent: false,
+            is_catching_up: false,
+            high_watermark,
+            log_start: 0,
+        }
     }
 
     #[test]

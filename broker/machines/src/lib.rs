@@ -5,6 +5,7 @@
 //!
 //! - [`partition`]: one partition's log, replicas, high watermark and waiters.
 //! - [`metadata`]: the image of Kafka's metadata log, and the controller that writes it.
+//! - [`cluster`]: a broker's side of a cluster whose controllers run elsewhere.
 //! - [`group`], [`txn`]: the two kinds of [`coordinator`].
 //! - [`validate`], [`rules`], [`defaults`]: what a batch must satisfy, and the settings behind it.
 //! - [`fetch_session`], [`topics`], [`datadir`]: fetch sessions, where partitions are, and the
@@ -12,6 +13,7 @@
 //! - [`space`]: who gets the last free bytes of a volume.
 #![forbid(unsafe_code)]
 
+pub mod cluster;
 pub mod coordinator;
 pub mod datadir;
 pub mod defaults;

@@ -1,7 +1,7 @@
 //! One replica of a partition as a state machine: its log, its [`Role`], its high watermark and the
 //! requests that wait for them. Replication is in `leader.rs` and `follower.rs`.
 //!
-//! Invariants: only its shard touches it. Only a leader serves clients. The high watermark is the
+//! Invariants: only its shard touches it. Only a leader takes writes. The high watermark is the
 //! smallest durable offset of the in-sync replicas, and goes back only when a follower truncates. A
 //! write is acknowledged when it is durable here (acks = 1) or below the high watermark (acks =
 //! all). A single broker is a leader whose list of followers is empty.
@@ -31,10 +31,9 @@ use crate::metadata::image::NO_LEADER;
 use crate::rules::TopicRules;
 use crate::slab::Key;
 use follower::Follower;
-use leader::Leader;
 
-pub use follower::{FetchPosition, FollowerError, LeaderRecords};
-pub use leader::ReplicaRead;
+pub use follower::{FetchPosition, FollowerError};
+pub use leader::{FollowerFetch, IsrChange, Leader, Replica};
 pub use verification::{Guard, VERIFICATIONS_MAX, Verifications};
 
 /// A topic's name and id.
@@ -102,6 +101,8 @@ pub enum Isolation {
     Uncommitted,
     /// Only records below the last stable offset, with the list of aborted transactions.
     Committed,
+    /// For followers: everything that is durable here, replicated or not.
+    Replica,
 }
 
 impl Isolation {
@@ -185,6 +186,8 @@ pub struct Partition<M: Memory> {
     pub log: Log<M>,
     state: State,
     high_watermark: i64,
+    /// The durable offset of which waiting followers were last told.
+    announced: i64,
     /// Writes with acks = 1 and with acks = all, sorted by their exclusive end offsets.
     leader_waiters: VecDeque<(i64, Waiter)>,
     all_waiters: VecDeque<(i64, Waiter)>,
@@ -214,6 +217,7 @@ impl<M: Memory> Partition<M> {
             log,
             state: State::Follower(Follower::new(NO_LEADER)),
             high_watermark,
+            announced: 0,
             leader_waiters: VecDeque::new(),
             all_waiters: VecDeque::new(),
             watchers: Vec::new(),
@@ -235,17 +239,19 @@ impl<M: Memory> Partition<M> {
         let leads = role == Role::Leader;
         let has_changed = leads != self.is_leader() || metadata.leader_epoch != self.leader_epoch;
         self.leader_epoch = metadata.leader_epoch;
+        let leader_id = if role == Role::Follower { metadata.leader } else { NO_LEADER };
+        let follows_it = matches!(&self.state, State::Follower(it) if it.leader_id == leader_id);
         if has_changed && leads {
-            self.state = State::Leader(Leader::default());
-            self.wake_all(out);
-        } else if !leads {
-            let leader_id = if role == Role::Follower { metadata.leader } else { NO_LEADER };
+            self.state = State::Leader(Leader::new(self.leader_epoch, self.log.end_offset()));
+        } else if !leads && (has_changed || !follows_it) {
             self.state = State::Follower(Follower::new(leader_id));
             self.verifications.clear();
             self.fail(ErrorCode::NotLeaderOrFollower, out);
         }
         if let State::Leader(leader) = &mut self.state {
             leader.set_replicas(metadata);
+            // Waiting fetches have to meet the new epoch and ISR.
+            self.wake_all(out);
         }
         self.advance(out);
         has_changed
@@ -260,11 +266,10 @@ impl<M: Memory> Partition<M> {
         if self.is_leader() { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }
 
-    /// Whether this leader has let consumers or followers read records that are not written. If
-    /// the log then fails, their offsets may be reused only in a new leader epoch.
+    /// Whether this leader has let consumers read records that are not written, which only a single
+    /// node does. If the log then fails, their offsets may be reused only in a new leader epoch.
     pub fn has_exposed_unwritten(&self) -> bool {
-        let State::Leader(leader) = &self.state else { return false };
-        self.log.written_offset() < self.high_watermark.max(leader.sent_offset)
+        self.is_leader() && self.log.written_offset() < self.high_watermark
     }
 
     /// Applies changed topic settings.
@@ -288,6 +293,7 @@ impl<M: Memory> Partition<M> {
         match isolation {
             Isolation::Uncommitted => self.high_watermark,
             Isolation::Committed => self.last_stable_offset(),
+            Isolation::Replica => self.log.durable_offset(),
         }
     }
 
@@ -483,6 +489,9 @@ impl<M: Memory> Partition<M> {
         out: &mut Advanced,
     ) -> Result<Appended, ErrorCode> {
         self.check_leader()?;
+        if self.is_under_min_isr() {
+            return Err(ErrorCode::NotEnoughReplicas);
+        }
         let appended = self.log.append_marker(now_ms, memory, marker, version, self.leader_epoch);
         let appended = appended.map_err(append_error)?;
         self.verifications.end_by_marker(marker, version);
@@ -547,7 +556,7 @@ impl<M: Memory> Partition<M> {
         }
         let durable = self.log.durable_offset();
         let replicated = match &self.state {
-            State::Leader(leader) => leader.replicated_offset(durable),
+            State::Leader(leader) => leader.replicated_offset(durable, self.rules.min_isr),
             State::Follower(follower) => follower.replicated_offset(durable),
         };
         // The durable offset goes back when a topic gets a stronger durability, and a follower's is
@@ -560,6 +569,13 @@ impl<M: Memory> Partition<M> {
             self.log.replicated(high_watermark);
             self.wake_all(out);
         }
+        if std::mem::replace(&mut self.announced, durable) < durable && !self.followers().is_empty()
+        {
+            self.wake_all(out);
+        }
+        if let State::Follower(follower) = &self.state {
+            self.log.advance_log_start(follower.leader_log_start.min(high_watermark));
+        }
     }
 
     /// Fails every waiting write with `code`, and wakes every waiting fetch.
@@ -570,7 +586,8 @@ impl<M: Memory> Partition<M> {
         self.wake_all(out);
     }
 
-    /// Plans a consumer's read from offset `from`: whole batches that its isolation level allows.
+    /// Plans a read from offset `from`: whole batches that the isolation level allows. A follower
+    /// serves consumers too (KIP-392), but leaves it to the leader to say what is out of range.
     ///
     /// # Errors
     /// Kafka's code (rule 48 of `wire/PROTOCOL.md`).
@@ -581,11 +598,11 @@ impl<M: Memory> Partition<M> {
         bytes_max: usize,
         min_one: bool,
     ) -> Result<ReadPlan<SliceOf<M>>, ErrorCode> {
-        self.check_leader()?;
         if self.log.is_failed() {
             return Err(ErrorCode::KafkaStorageError);
         }
         if from > self.log.end_offset() || from < self.log.log_start_offset() {
+            self.check_leader()?;
             return Err(ErrorCode::OffsetOutOfRange);
         }
         let upto = self.readable_offset(isolation);

@@ -55,6 +55,8 @@ pub struct TopicRules {
     /// The broker's `transaction.partition.verification.enable`: a transaction's coordinator is
     /// asked before its first batch is appended.
     pub verifies_transactions: bool,
+    /// `min.insync.replicas`.
+    pub min_isr: usize,
 }
 
 impl Default for TopicRules {
@@ -69,6 +71,7 @@ impl Default for TopicRules {
             compacted: false,
             validation: Validation::Records,
             verifies_transactions: true,
+            min_isr: 1,
         }
     }
 }
@@ -173,6 +176,7 @@ impl TopicRules {
                 "header" => Validation::Header,
                 _ => Validation::Records,
             },
+            min_isr: values.number(topic_config::MIN_INSYNC_REPLICAS).max(1) as usize,
             verifies_transactions: sources
                 .broker_value("transaction.partition.verification.enable")
                 .is_none_or(|value| trim(value).eq_ignore_ascii_case("true")),

@@ -7,7 +7,7 @@
 
 use ringlog_machines::metadata;
 use ringlog_machines::metadata::alter::{
-    ConfigChanges, Op, RESOURCE_BROKER_LOGGER, Refusal, ResourceChange,
+    ConfigChanges, Op, RESOURCE_BROKER_LOGGER, Refusal, ResourceChange, check_before_forwarding,
 };
 use ringlog_machines::metadata::image::RESOURCE_BROKER;
 use ringlog_machines::metadata::request::ControlAsk;
@@ -20,7 +20,7 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message as _;
 
 use super::outcome::{ControllerCall, error_of};
-use super::{Outcome, Reply, ReplyTo, Request, World, topology};
+use super::{Outcome, Reply, ReplyTo, Request, World, forward, topology};
 
 /// A resource of a request: kind and name, as the client gave them.
 pub type Resource = (i8, String);
@@ -48,7 +48,7 @@ pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
         });
         named.push((resource.resource_type, resource.resource_name));
     }
-    pass_on(request, ask, named, bytes)
+    pass_on(world, request, ask, named, bytes)
 }
 
 /// Passes an IncrementalAlterConfigs request to the controller.
@@ -75,16 +75,28 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
         });
         named.push((resource.resource_type, resource.resource_name));
     }
-    pass_on(request, ask, named, bytes)
+    pass_on(world, request, ask, named, bytes)
 }
 
 fn pass_on(
+    world: &World,
     request: &Request<'_>,
     ask: ConfigChanges,
     named: Vec<Resource>,
     bytes: usize,
 ) -> Outcome {
     let to = request.reply_to();
+    if world.config.cluster.is_some() {
+        let results: Vec<_> = ask.resources.iter().map(check_before_forwarding).collect();
+        if results.iter().all(Result::is_ok) {
+            return forward::handle(request);
+        }
+        // A request is forwarded whole or not at all.
+        let text = "Not changed, because another resource of the request is invalid.";
+        let skipped = |()| Err((ErrorCode::InvalidRequest, text.to_string()));
+        let results = results.into_iter().map(|result| result.and_then(skipped)).collect();
+        return Outcome::Reply(reply(to, named, results));
+    }
     let respond = Box::new(move |_: &World, answer| {
         let results = match answer {
             Ok(metadata::Reply::AlterConfigs(results)) => results,

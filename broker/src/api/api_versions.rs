@@ -49,7 +49,11 @@ fn range(api: &'static ringlog_wire::api::Api) -> ApiVersion {
 }
 
 fn answer(world: &World, version: i16) -> ApiVersionsResponse {
-    let supported = features::SUPPORTED.iter().filter(|(_, min, _)| version >= 4 || *min > 0);
+    let mut supported = match world.config.cluster {
+        Some(_) => features::supported_as_broker(),
+        None => features::supported(),
+    };
+    supported.retain(|range| version >= 4 || range.min > 0);
     // The quorum's own level stands in control records.
     let quorum = world.image.quorum.kraft_version.filter(|level| *level > 0);
     let quorum = quorum.map(|level| (features::KRAFT_VERSION, level));
@@ -64,10 +68,11 @@ fn answer(world: &World, version: i16) -> ApiVersionsResponse {
         api_keys: API_LIST.iter().map(range).collect(),
         throttle_time_ms: 0,
         supported_features: supported
-            .map(|(name, min, max)| SupportedFeature {
-                name: (*name).into(),
-                min_version: *min,
-                max_version: *max,
+            .into_iter()
+            .map(|range| SupportedFeature {
+                name: range.name,
+                min_version: range.min,
+                max_version: range.max,
             })
             .collect(),
         finalized_features_epoch: world.image.applied.offset.max(0),

@@ -3,7 +3,8 @@
 //! The log start offset moves at once (rule 64 of `wire/PROTOCOL.md`), and is returned when it is
 //! in `log-start-offset-checkpoint`, so that no crash undoes it. If that file cannot be written the
 //! answer is KAFKA_STORAGE_ERROR, though the deletion goes on. Segments entirely below the offset
-//! are deleted right away; Kafka waits for its next retention check. The timeout is unused.
+//! are deleted right away; Kafka waits for its next retention check. In a cluster the answer also
+//! waits, up to the timeout, until all live followers have deleted.
 
 use ringlog_machines::metadata::names::is_internal;
 use ringlog_wire::api::delete_records::{
@@ -24,7 +25,8 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let mut questions = Vec::new();
     for topic in &view.topics {
         for partition in &topic.partitions {
-            let question = Question::DeleteRecords { before: partition.offset };
+            let question =
+                Question::DeleteRecords { before: partition.offset, timeout_ms: view.timeout_ms };
             let placed = world.placed(&topic.name, partition.partition_index);
             questions.push(match placed {
                 Ok(_) if is_internal(&topic.name) => Err(ErrorCode::InvalidTopicException),

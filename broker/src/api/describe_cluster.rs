@@ -10,7 +10,7 @@ use ringlog_wire::api::describe_cluster::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World, operations, topology};
+use super::{Outcome, Request, World, operations};
 
 /// Answers a DescribeCluster request.
 pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
@@ -41,7 +41,7 @@ fn refused(error_code: ErrorCode, text: String) -> DescribeClusterResponse {
 
 fn answer(world: &World, view: &DescribeClusterRequest) -> DescribeClusterResponse {
     let config = &world.config;
-    let own = topology::brokers(config).into_iter().map(|broker| DescribeClusterBroker {
+    let own = world.brokers().into_iter().map(|broker| DescribeClusterBroker {
         broker_id: broker.node_id,
         host: broker.host,
         port: broker.port,
@@ -62,8 +62,7 @@ fn answer(world: &World, view: &DescribeClusterRequest) -> DescribeClusterRespon
     });
     DescribeClusterResponse {
         cluster_id: world.image.cluster_id.to_string(),
-        // As in Metadata: requests for the controller are passed on inside.
-        controller_id: world.broker_of_shard(0),
+        controller_id: world.controller_id(),
         brokers: own.chain(fenced).collect(),
         cluster_authorized_operations: match view.include_cluster_authorized_operations {
             true => operations::CLUSTER,

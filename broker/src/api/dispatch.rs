@@ -7,10 +7,10 @@ use super::{
     delegation_tokens, delete_groups, delete_records, delete_topics, describe_cluster,
     describe_configs, describe_groups, describe_log_dirs, describe_producers, describe_quorum,
     describe_topic_partitions, describe_transactions, elect_leaders, end_txn, find_coordinator,
-    heartbeat, init_producer_id, join_group, leave_group, list_config_resources, list_groups,
-    list_offsets, list_partition_reassignments, list_transactions, metadata, offset_commit,
-    offset_delete, offset_fetch, offset_for_leader_epoch, sasl, scram_credentials, sync_group,
-    txn_offset_commit, update_features, write_txn_markers,
+    forward, heartbeat, init_producer_id, join_group, leave_group, list_config_resources,
+    list_groups, list_offsets, list_partition_reassignments, list_transactions, metadata,
+    offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, sasl, scram_credentials,
+    sync_group, txn_offset_commit, update_features, write_txn_markers,
 };
 
 /// Whether the reply may have megabytes. A connection has one such request in progress at a time,
@@ -37,6 +37,9 @@ pub fn may_answer_much(key: i16) -> bool {
 /// Hands a request other than Produce and Fetch to its handler.
 pub fn dispatch(world: &World, request: &Request<'_>) -> Outcome {
     match request.api.key {
+        key if world.config.cluster.is_some() && forward::is_forwarded(key) => {
+            forward::handle(request)
+        }
         2 => list_offsets::handle(world, request),
         3 => metadata::handle(world, request),
         8 => offset_commit::handle(world, request),

@@ -1,5 +1,5 @@
 //! Fetch · key 1 · v4–18.  v12: diverging epochs (KIP-595).  v13: topics by id.  v16: who leads
-//! instead (KIP-951). Not done yet: followers.
+//! instead (KIP-951). Followers send it too, and consumers may send it to a follower (KIP-392).
 //!
 //! This file parses the request and encodes the reply; `node/data/fetch.rs` reads and waits.
 
@@ -28,6 +28,40 @@ pub type Groups = Vec<(Arc<TopicName>, usize)>;
 /// The topics, and their asks, each with its place.
 pub type Planned = (Groups, Vec<(FetchAsk, Result<Place, ErrorCode>)>);
 
+/// Who sends a fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Requester {
+    /// A consumer of before version 11, which only a leader serves.
+    OldConsumer,
+    /// A consumer, with some broker of its rack if it is to be sent to a replica there.
+    Consumer(Option<i32>),
+    /// A follower's node id and broker epoch.
+    Follower(i32, i64),
+}
+
+impl Requester {
+    /// The sender of a request, and which records it may read.
+    pub fn of(world: &World, view: &RequestView<'_>) -> (Requester, Isolation) {
+        if view.replica_id() >= 0 {
+            return (
+                Requester::Follower(view.replica_id(), view.replica_epoch()),
+                Isolation::Replica,
+            );
+        }
+        let requester = match &world.config.cluster {
+            _ if view.version() < 11 => Requester::OldConsumer,
+            Some(cluster) if cluster.selects_by_rack => {
+                let mut brokers = world.image.brokers.values();
+                Requester::Consumer(
+                    brokers.find(|it| it.rack.as_deref() == Some(view.rack_id())).map(|it| it.id),
+                )
+            }
+            _ => Requester::Consumer(None),
+        };
+        (requester, Isolation::of(view.isolation_level()))
+    }
+}
+
 /// What a fetch asks of one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchAsk {
@@ -41,6 +75,8 @@ pub struct FetchAsk {
     pub offset: i64,
     /// The epoch of the last record fetched, -1 = none.
     pub last_fetched_epoch: i32,
+    /// A follower's log start offset, -1 for a consumer.
+    pub log_start: i64,
     /// Most bytes of this partition.
     pub bytes_max: usize,
     /// Its place in the reader's session, if it has one.
@@ -64,6 +100,12 @@ pub struct Fetched {
     pub log_start: i64,
     /// Where the client's log leaves this one: (epoch, end offset) (KIP-595).
     pub diverging: Option<(i32, i64)>,
+    /// The end of what is durable here; -1 on error.
+    pub durable: i64,
+    /// The replica that the consumer shall read from instead (KIP-392).
+    pub preferred_replica: Option<i32>,
+    /// Whether the reader is a follower that lags or is not in the ISR.
+    pub is_catching_up: bool,
     /// Whole batches.
     pub slices: Vec<Slice>,
     /// For readers of committed records: the aborted transactions that these meet.
@@ -81,14 +123,22 @@ impl Fetched {
             last_stable: -1,
             log_start: -1,
             diverging: None,
+            durable: -1,
+            preferred_replica: None,
+            is_catching_up: false,
             slices: Vec::new(),
             aborted: Vec::new(),
         }
     }
 
-    /// The log's marks as they were: (high watermark, log start).
-    pub fn marks(&self) -> (i64, i64) {
-        (self.high_watermark, self.log_start)
+    /// The log's marks as they were: (high watermark, log start, durable end).
+    pub fn marks(&self) -> (i64, i64, i64) {
+        (self.high_watermark, self.log_start, self.durable)
+    }
+
+    /// Whether the reader has to hear of it at once, even without records.
+    pub fn is_urgent(&self) -> bool {
+        !self.error.is_none() || self.diverging.is_some() || self.preferred_replica.is_some()
     }
 
     /// The offset below which such a reader may see everything.
@@ -96,6 +146,7 @@ impl Fetched {
         match isolation {
             Isolation::Uncommitted => self.high_watermark,
             Isolation::Committed => self.last_stable,
+            Isolation::Replica => self.durable,
         }
     }
 
@@ -201,6 +252,7 @@ fn ask(entry: usize, from: TopicPartition, view: &PartitionView) -> FetchAsk {
         leader_epoch: view.current_leader_epoch,
         offset: view.fetch_offset,
         last_fetched_epoch: view.last_fetched_epoch,
+        log_start: view.log_start_offset,
         bytes_max: usize::try_from(view.max_bytes).unwrap_or(0),
         place: 0,
     }
@@ -231,10 +283,7 @@ pub fn reply(
                 ErrorCode::KafkaStorageError if to.version <= 5 => ErrorCode::NotLeaderOrFollower,
                 error => error,
             };
-            let leader = match error {
-                ErrorCode::NotLeaderOrFollower => world.leader_of(topic.id, index),
-                _ => None,
-            };
+            let leader = world.leader_hint(topic.id, index, error);
             leaders.extend(leader.map(|(id, _)| id));
             let aborted = fetched.aborted.iter().map(|txn| (txn.producer_id, txn.first_offset));
             let aborted: Vec<_> = aborted.collect();
@@ -246,6 +295,7 @@ pub fn reply(
                 // `wire/PROTOCOL.md`).
                 aborted_transactions: is_committed.then_some(&aborted[..]),
                 diverging_epoch: fetched.diverging,
+                preferred_read_replica: fetched.preferred_replica.unwrap_or(-1),
                 current_leader: leader,
                 ..PartitionResult::error(index, error)
             };

@@ -8,7 +8,6 @@
 use ringlog_machines::coordinator::{Kind, partition_of};
 use ringlog_machines::metadata::placement;
 use ringlog_machines::metadata::request::ControlAsk;
-use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use ringlog_wire::api::find_coordinator::{
@@ -18,7 +17,7 @@ use ringlog_wire::api::find_coordinator::{
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World, topology};
+use super::{Outcome, Request, World};
 
 /// Most keys of one request: each costs more memory than the bytes that name it.
 const KEYS_MAX: usize = 100_000;
@@ -72,29 +71,26 @@ fn creation(world: &World, kind: Kind) -> CreateTopicsRequest {
 /// The coordinators' topic, as Kafka creates it.
 pub fn topic_of(world: &World, kind: Kind) -> CreatableTopic {
     let defaults = &world.config.defaults;
-    let (partitions, segment_bytes, compression) = match kind {
-        Kind::Groups => ("offsets.topic.num.partitions", "offsets.topic.segment.bytes", "producer"),
-        Kind::Transactions => (
-            "transaction.state.log.num.partitions",
-            "transaction.state.log.segment.bytes",
-            "uncompressed",
-        ),
+    let (prefix, compression) = match kind {
+        Kind::Groups => ("offsets.topic", "producer"),
+        Kind::Transactions => ("transaction.state.log", "uncompressed"),
     };
+    let number = |name| defaults.number(&format!("{prefix}.{name}"));
     let mut configs = vec![
         ("cleanup.policy", "compact".to_string()),
         ("compression.type", compression.to_string()),
-        ("segment.bytes", defaults.text(segment_bytes)),
+        ("segment.bytes", number("segment.bytes").to_string()),
     ];
     if kind == Kind::Transactions {
-        configs.push(("min.insync.replicas", "1".to_string()));
+        configs.push(("min.insync.replicas", number("min.isr").to_string()));
         configs.push(("unclean.leader.election.enable", "false".to_string()));
     }
     let config =
         |(name, value): (&str, _)| CreatableTopicConfig { name: name.into(), value: Some(value) };
     CreatableTopic {
         name: kind.topic().into(),
-        num_partitions: i32::try_from(defaults.number(partitions)).expect("it was checked"),
-        replication_factor: 1,
+        num_partitions: i32::try_from(number("num.partitions")).expect("it was checked"),
+        replication_factor: i16::try_from(number("replication.factor")).expect("it was checked"),
         configs: configs.into_iter().map(config).collect(),
         ..CreatableTopic::default()
     }
@@ -102,17 +98,15 @@ pub fn topic_of(world: &World, kind: Kind) -> CreatableTopic {
 
 /// Says where the coordinator of a key is; `None` if there is none now.
 fn locator(world: &World) -> impl FnMut(Kind, &str) -> Option<NodeEndpoint> {
-    let brokers = topology::brokers(&world.config);
+    let brokers = world.brokers();
     let shards = world.config.shards;
     move |kind, key| {
         let topic = world.topics.named(kind.topic())?;
         let index = partition_of(key, i32::try_from(topic.places.len()).ok().filter(|n| *n > 0)?);
-        if world.role(TopicPartition { topic: topic.name.id, index }) != Role::Leader {
-            return None;
-        }
-        let shard = placement::shard_of(topic.name.id, index, shards);
-        // As one broker, the process has one entry.
-        brokers.get(shard.min(brokers.len() - 1)).cloned()
+        let partition = world.image.partition(topic.name.id, index)?;
+        let leader =
+            world.outside_leader(placement::shard_of(topic.name.id, index, shards), partition);
+        brokers.iter().find(|broker| broker.node_id == leader).cloned()
     }
 }
 

@@ -11,7 +11,7 @@ use ringlog_wire::api::list_config_resources::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World, topology};
+use super::{Outcome, Request, World};
 
 /// The kinds of resources, in the order in which Kafka tells them.
 const KINDS: [i8; 5] = [
@@ -49,7 +49,7 @@ fn resources(world: &World, kind: i8) -> Vec<ConfigResource> {
             world.image.topics_by_name().map(|topic| topic.name.to_string()).collect()
         }
         RESOURCE_BROKER | RESOURCE_BROKER_LOGGER => {
-            let brokers = topology::brokers(&world.config);
+            let brokers = world.brokers();
             brokers.into_iter().map(|broker| broker.node_id.to_string()).collect()
         }
         RESOURCE_GROUP => group_config::configured_groups(&world.image).map(String::from).collect(),

@@ -34,7 +34,10 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let mut topics = Vec::with_capacity(view.topics.len());
     let mut asks = Vec::new();
     let mut places = Vec::new();
-    let isolation = Isolation::of(view.isolation_level);
+    let isolation = match view.replica_id {
+        -1 => Isolation::of(view.isolation_level),
+        _ => Isolation::Replica,
+    };
     let twice = named_twice(&view);
     let mut told = HashSet::new();
     for topic in &view.topics {
@@ -72,7 +75,14 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         }
         topics.push((name, indexes));
     }
-    let respond = request.respond(move |found: Vec<_>| response(&topics, &found));
+    let version = request.version;
+    let respond = request.respond(move |mut found: Vec<OffsetFound>| {
+        // Clients of before KIP-207 do not know this code.
+        let unknown =
+            found.iter_mut().filter(|it| version < 5 && it.error == ErrorCode::OffsetNotAvailable);
+        unknown.for_each(|it| it.error = ErrorCode::LeaderNotAvailable);
+        response(&topics, &found)
+    });
     Outcome::FindOffsets(asks.into_iter().zip(places).collect(), respond)
 }
 

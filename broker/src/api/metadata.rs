@@ -19,7 +19,7 @@ use ringlog_wire::api::metadata::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World, find_coordinator, operations, topology};
+use super::{Outcome, Request, World, find_coordinator, operations};
 
 /// Most topics that one request may create by asking for them; the rest are unknown until it asks
 /// again.
@@ -41,12 +41,15 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         let response = answer(world, request.version, &view, &HashMap::new());
         return Outcome::Reply(to.answer(&response));
     }
+    // What is not set on this broker is left to the controller.
+    let defaults = &world.config.defaults;
+    let if_set = |name| if defaults.set.contains_key(name) { defaults.number(name) } else { -1 };
     let topics = missing.into_iter().map(|name| match Kind::of_topic(&name) {
         Some(kind) => find_coordinator::topic_of(world, kind),
         None => CreatableTopic {
             name,
-            num_partitions: -1,
-            replication_factor: -1,
+            num_partitions: if_set("num.partitions") as i32,
+            replication_factor: if_set("default.replication.factor") as i16,
             ..CreatableTopic::default()
         },
     });
@@ -136,7 +139,8 @@ fn answer(
     view: &MetadataRequest,
     refused: &HashMap<String, ErrorCode>,
 ) -> MetadataResponse {
-    let brokers: Vec<_> = topology::brokers(&world.config)
+    let brokers: Vec<_> = world
+        .brokers()
         .into_iter()
         .map(|broker| MetadataResponseBroker {
             node_id: broker.node_id,
@@ -164,8 +168,7 @@ fn answer(
             topic.topic_authorized_operations = operations::TOPIC;
         }
     }
-    // Any broker will do: requests for the controller are passed on inside.
-    let controller_id = world.broker_of_shard(0);
+    let controller_id = world.controller_id();
     MetadataResponse {
         brokers,
         cluster_id: Some(world.image.cluster_id.to_string()),

@@ -7,6 +7,7 @@ use ringlog_machines::topics::Place;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
+use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
 
@@ -34,6 +35,8 @@ pub enum Outcome {
     FindOffsets(Vec<(OffsetAsk, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
     /// Ask the controller.
     AskController(ControllerCall),
+    /// Have the controller of the cluster answer.
+    Forward(EnvelopeRequest),
     /// Take an unused producer id.
     TakeProducerId(Respond<Result<i64, ErrorCode>>),
 }

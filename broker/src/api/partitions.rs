@@ -13,8 +13,8 @@ use ringlog_wire::error::ErrorCode;
 pub enum Question {
     /// Where leader epoch `epoch` ends, of one who believes in `current_epoch` (-1 = none).
     EpochEnd { current_epoch: i32, epoch: i32 },
-    /// Delete everything before this offset, -1 = the high watermark.
-    DeleteRecords { before: i64 },
+    /// Delete everything before this offset, -1 = the high watermark, on all live replicas.
+    DeleteRecords { before: i64, timeout_ms: i32 },
     /// The partition's idempotent producers.
     Producers,
     /// Bytes of its segments.

@@ -32,8 +32,7 @@ pub struct Entry {
     pub log_append_time: i64,
     /// The log's first offset, -1 on error.
     pub log_start: i64,
-    /// The shard that owns the partition, where that is the error.
-    pub leader: Option<usize>,
+
     /// Whether it is final.
     pub done: bool,
 }
@@ -48,7 +47,7 @@ impl Entry {
             base_offset: -1,
             log_append_time: -1,
             log_start: -1,
-            leader: None,
+
             done: true,
         }
     }
@@ -156,8 +155,8 @@ pub fn reply(
         for (topic, count) in topics {
             writer.topic(&topic.name, topic.id, *count);
             for entry in entries.by_ref().take(*count) {
-                let leader = entry.leader.map(|shard| world.broker_of_shard(shard));
-                leaders.extend(leader);
+                let leader = world.leader_hint(topic.id, entry.index, entry.error);
+                leaders.extend(leader.map(|(id, _)| id));
                 let refusal = entry.refusal.as_deref();
                 problems.clear();
                 if let Some(refusal) = refusal {
@@ -176,8 +175,7 @@ pub fn reply(
                     log_start_offset: entry.log_start,
                     record_errors: &problems,
                     error_message: refusal.map(|it| it.why).filter(|why| !why.is_empty()),
-                    current_leader: leader
-                        .map(|id| (id, world.leader_epoch(topic.id, entry.index))),
+                    current_leader: leader,
                 });
             }
         }

@@ -34,14 +34,20 @@ pub fn statics(config: &Config, shard: usize) -> BTreeMap<String, String> {
     let (host, port) = (&config.advertised_host, config.advertised_port_of(shard));
     let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
     let mut statics = config.statics.clone();
+    let (listener, roles) = match &config.cluster {
+        Some(cluster) => (&*cluster.listener, "broker"),
+        None => {
+            statics.insert("broker.rack".into(), rack(config));
+            ("PLAINTEXT", "broker,controller")
+        }
+    };
     let own = [
-        ("advertised.listeners", format!("PLAINTEXT://{host}:{port}")),
+        ("advertised.listeners", format!("{listener}://{host}:{port}")),
         ("broker.id", id.clone()),
-        ("broker.rack", rack(config)),
-        ("listeners", format!("PLAINTEXT://{listen}")),
+        ("listeners", format!("{listener}://{listen}")),
         ("log.dirs", config.data_dir.display().to_string()),
         ("node.id", id),
-        ("process.roles", "broker,controller".to_string()),
+        ("process.roles", roles.to_string()),
     ];
     statics.extend(own.map(|(name, value)| (name.to_string(), value)));
     statics
@@ -52,7 +58,7 @@ pub fn rack(config: &Config) -> String {
     format!("node-{}", config.node_id)
 }
 
-/// Every broker that clients are told of.
+/// The brokers that a single node appears as.
 pub fn brokers(config: &Config) -> Vec<NodeEndpoint> {
     let shards = match config.advertise {
         Advertise::Node => 1,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ringlog_machines::cluster::directories::DIRECTORY_LOST;
 use ringlog_machines::coordinator::{Kind, partition_of};
 use ringlog_machines::metadata::topic_config::ConfigSources;
 use ringlog_machines::metadata::{Image, PartitionImage, placement};
@@ -13,6 +14,7 @@ use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::topology::{broker_of_shard, brokers};
+use crate::config::cluster::Address;
 use crate::config::{Advertise, Config};
 use crate::offline::Offline;
 
@@ -97,12 +99,57 @@ impl World {
         broker_of_shard(&self.config, shard)
     }
 
+    /// Where a broker of the cluster is reached, unless it is fenced or lacks this one's listener.
+    pub fn address_of(&self, id: i32) -> Option<Address> {
+        let listener = &self.config.cluster.as_ref()?.listener;
+        let broker = self.image.brokers.get(&id).filter(|broker| !broker.fenced)?;
+        let endpoint = broker.endpoints.iter().find(|endpoint| endpoint.name == *listener)?;
+        Some(Address { host: endpoint.host.clone(), port: endpoint.port })
+    }
+
+    /// Whether a broker is registered and not fenced.
+    pub fn is_alive(&self, id: i32) -> bool {
+        self.image.brokers.get(&id).is_some_and(|broker| !broker.fenced)
+    }
+
+    /// Every broker that clients are told of.
+    pub fn brokers(&self) -> Vec<NodeEndpoint> {
+        if self.config.cluster.is_none() {
+            return brokers(&self.config);
+        }
+        let reachable = self.image.brokers.values().filter_map(|broker| {
+            let Address { host, port } = self.address_of(broker.id)?;
+            Some(NodeEndpoint {
+                node_id: broker.id,
+                host,
+                port: port.into(),
+                rack: broker.rack.clone(),
+            })
+        });
+        reachable.collect()
+    }
+
+    /// The broker to which clients send requests for the controller. Any passes them on.
+    pub fn controller_id(&self) -> i32 {
+        match self.config.cluster.is_none() || self.is_alive(self.config.node_id) {
+            true => self.broker_of_shard(0),
+            false => self.brokers().first().map_or(-1, |broker| broker.node_id),
+        }
+    }
+
+    /// The leader of a partition, if that is another broker of the cluster.
+    pub fn remote_leader(&self, of: TopicPartition) -> Option<i32> {
+        self.config.cluster.as_ref()?;
+        let leader = self.image.partition(of.topic, of.index)?.leader;
+        (leader >= 0 && leader != self.config.node_id).then_some(leader)
+    }
+
     /// Where the brokers of these ids are reached.
     pub fn endpoints(&self, ids: &[i32]) -> Vec<NodeEndpoint> {
         if ids.is_empty() {
             return Vec::new();
         }
-        let mut brokers = brokers(&self.config);
+        let mut brokers = self.brokers();
         brokers.retain(|broker| ids.contains(&broker.node_id));
         brokers
     }
@@ -118,14 +165,18 @@ impl World {
         metadata.map_or(Role::Elsewhere, |metadata| Role::of(self.config.node_id, metadata))
     }
 
-    /// The broker id and leader epoch of a partition that another shard of this node leads.
-    pub fn leader_of(&self, topic: Uuid, index: i32) -> Option<(i32, i32)> {
-        match self.topics.with_id(topic)?.place(index)? {
-            Place::Remote(shard) if self.role(TopicPartition { topic, index }) == Role::Leader => {
-                Some((self.broker_of_shard(shard), self.leader_epoch(topic, index)))
-            }
-            _ => None,
+    /// The broker id and leader epoch to name beside `error`, if it means that the client's are out
+    /// of date (KIP-951).
+    pub fn leader_hint(&self, topic: Uuid, index: i32, error: ErrorCode) -> Option<(i32, i32)> {
+        if !matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
+            return None;
         }
+        let partition = self.image.partition(topic, index).filter(|it| self.is_alive(it.leader))?;
+        let leader =
+            self.outside_leader(placement::shard_of(topic, index, self.config.shards), partition);
+        let is_news =
+            error == ErrorCode::FencedLeaderEpoch || leader != self.broker_of_shard(self.shard);
+        is_news.then_some((leader, partition.leader_epoch))
     }
 
     /// Node ids of the metadata log as clients see them, for a partition whose home is `home`.
@@ -163,6 +214,12 @@ impl World {
         index: i32,
         partition: &PartitionImage,
     ) -> (Vec<i32>, Vec<i32>) {
+        if self.config.cluster.is_some() {
+            let replicas = partition.replicas.iter().zip(&partition.directories);
+            let offline =
+                replicas.filter(|(id, dir)| !self.is_alive(**id) || **dir == DIRECTORY_LOST);
+            return (partition.isr.clone(), offline.map(|(id, _)| *id).collect());
+        }
         let home = placement::shard_of(topic, index, self.config.shards);
         let offline = self.offline.cause(topic, index).map(|_| self.broker_of_shard(home));
         let mut isr = self.outside_ids(home, &partition.isr);

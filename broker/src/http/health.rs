@@ -45,7 +45,11 @@ pub fn starting_is_healthy() -> Verdict {
 
 /// The shards do not run yet.
 pub fn starting_is_not_ready() -> Verdict {
-    Verdict::of("", vec!["the logs are being opened".into()], json!({}))
+    Verdict::of(
+        "",
+        vec!["the metadata is being read or the logs are being opened".into()],
+        json!({}),
+    )
 }
 
 fn silent(shards: usize, snapshots: &[Snapshot]) -> Vec<String> {
@@ -108,6 +112,9 @@ pub fn ready(shards: usize, snapshots: &[Snapshot]) -> Verdict {
     let mut reasons = silent(shards, snapshots);
     reasons.extend(metadata_failure(snapshots));
     reasons.extend(nothing_left(snapshots));
+    if snapshots.iter().any(|found| found.is_fenced) {
+        reasons.push("the broker is fenced or hands its partitions over".into());
+    }
     if snapshots.iter().any(|found| found.stopping) {
         reasons.push("the broker is stopping".into());
     }
@@ -133,6 +140,7 @@ mod tests {
         Snapshot {
             shard,
             stopping: false,
+            is_fenced: false,
             logs_opening: 0,
             logs_failed: 0,
             logs_lost: 0,

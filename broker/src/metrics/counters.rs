@@ -183,6 +183,8 @@ pub struct Counters {
     pub slowest_disk_operation: Option<(Duration, DiskKindOf)>,
     /// Logs that failed, or could not be opened.
     pub log_failures: u64,
+    /// Leaders and followers.
+    pub replication: super::replication::ReplicationFigures,
     /// What retention and compaction have done.
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory.
@@ -222,6 +224,7 @@ impl Default for Counters {
             connections_refused: [0; Refused::ALL.len()],
             slowest_disk_operation: None,
             log_failures: 0,
+            replication: Default::default(),
             cleanup: CleanupCounters::default(),
             producers_evicted: 0,
             apart: HashMap::new(),

@@ -11,6 +11,7 @@
 
 pub mod counters;
 pub mod histogram;
+pub mod replication;
 pub mod report;
 pub mod snapshot;
 pub mod text;

@@ -318,10 +318,12 @@ fn partitions(text: &mut Text, shards: &[Shard<'_>]) {
 }
 
 fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<ControllerFigures>) {
+    let replication: Vec<_> = shards.iter().map(|shard| shard.figures.replication).collect();
+    super::replication::report(text, &replication);
     let online = total(shards, |figures| figures.partitions_online as u64);
     let offline = total(shards, |figures| figures.partitions_offline as u64);
     let mut gauge = |name, help, value: u64| text.single(name, Kind::Gauge, help, value);
-    gauge("kafka_server_replicamanager_leadercount", "Partitions led here.", online);
+
     gauge(
         "kafka_server_replicamanager_partitioncount",
         "Partitions that have a replica here.",
@@ -331,16 +333,6 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<Controller
         "kafka_server_replicamanager_offlinereplicacount",
         "Replicas here whose log cannot be used.",
         offline,
-    );
-    gauge(
-        "kafka_server_replicamanager_underreplicatedpartitions",
-        "Partitions led here with fewer replicas in sync than they have; one node has none.",
-        0,
-    );
-    gauge(
-        "kafka_server_replicamanager_underminisrpartitioncount",
-        "Partitions led here with fewer replicas in sync than min.insync.replicas.",
-        0,
     );
     if let Some(controller) = controller {
         let active = u64::from(controller.is_serving && !controller.is_failed);

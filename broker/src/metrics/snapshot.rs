@@ -86,6 +86,8 @@ pub struct Figures {
     pub memory: Vec<MemoryUse>,
     /// Logs that failed, or could not be opened, since the start.
     pub log_failures: u64,
+    /// Leaders and followers.
+    pub replication: super::replication::ReplicationFigures,
     /// What retention and compaction have done since the start.
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory, since the start.
@@ -137,6 +139,8 @@ pub struct Snapshot {
     pub shard: usize,
     /// It is about to stop.
     pub stopping: bool,
+    /// The cluster gives this broker no partitions: it is fenced or in controlled shutdown.
+    pub is_fenced: bool,
     /// Logs that are being opened.
     pub logs_opening: usize,
     /// Logs that the disk refuses.

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringlog_machines::coordinator::Ask;
+use ringlog_machines::coordinator::{Ask, Kind};
 use ringlog_machines::metadata::Image;
 use ringlog_machines::metadata::request::ControlAsk;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::topics::{Place, Topics};
+use ringlog_machines::txn;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::{ErrorCode, Uuid};
@@ -16,9 +17,10 @@ use ringlog_wire::{ErrorCode, Uuid};
 use crate::api::outcome::Respond;
 use crate::api::{Reply, ReplyTo, World};
 use crate::metrics::{Counters, TopicCounters};
+use crate::node::cluster::handle::Control;
 use crate::node::disk::scheduler::Class;
 use crate::node::disk::state::{DiskState, Queued};
-use crate::node::event::Event;
+use crate::node::event::{Event, Verification};
 use crate::node::limiter::LogLimiter;
 use crate::node::logs::table::Logs;
 use crate::node::message::{Completion, ControllerCaller, CoordinatorCaller, Message, ShardCore};
@@ -142,7 +144,36 @@ impl Context<'_> {
 
     /// Sends the controller a request that holds about `bytes`; `caller` gets the answer.
     pub fn ask_controller(&mut self, caller: ControllerCaller, ask: ControlAsk, bytes: usize) {
-        self.post(0, Message::Control { caller, ask, bytes });
+        let Some(cluster) = &self.shared.cluster else {
+            return self.post(0, Message::Control { caller, ask, bytes });
+        };
+        cluster.post(Control::Ask(self.world.shard, ask));
+        if let ControllerCaller::Client(_) = caller {
+            // As with Kafka, a client that makes a topic by using it asks again until it is there.
+            self.post(
+                self.world.shard,
+                Message::Controlled { caller, answer: Err(ErrorCode::NotController) },
+            );
+        }
+    }
+
+    /// Asks a transaction's coordinator, on whichever broker it is.
+    pub fn verify_transaction(&mut self, verification: Verification) {
+        let of = self.world.coordinator_of(Kind::Transactions, &verification.transactional_id);
+        if let Some(broker) = of.ok().and_then(|of| self.world.remote_leader(of)) {
+            return self.emit(Event::SendVerification(broker, verification));
+        }
+        let Verification { caller, transactional_id, producer, partitions, add } = verification;
+        let (producer_id, producer_epoch) = producer;
+        let event = move |to| txn::Event::Verify {
+            to,
+            transactional_id,
+            producer_id,
+            producer_epoch,
+            partitions,
+            add,
+        };
+        self.ask_coordinator(caller, of, Ask::Transaction(Box::new(event)));
     }
 
     /// Asks the coordinator of a partition, on whichever shard it is. `caller` gets the answer, or

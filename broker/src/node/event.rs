@@ -2,13 +2,33 @@
 //! before the shard takes its next request, message or completion.
 
 use ringlog_machines::coordinator::Markers;
-use ringlog_machines::partition::Advanced;
+use ringlog_machines::partition::{Advanced, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 
 use crate::api::partitions::Found;
 use crate::node::disk::read::{ColdRead, ReadFor};
+use crate::node::message::CoordinatorCaller;
+
+/// A leader's question to a transaction's coordinator: do these partitions belong to it?
+pub struct Verification {
+    /// Who gets the answer.
+    pub caller: CoordinatorCaller,
+    pub transactional_id: String,
+    /// The producer's id and epoch.
+    pub producer: (i64, i16),
+    pub partitions: Vec<(String, i32)>,
+    /// Whether they are added if they do not (KIP-890).
+    pub add: bool,
+}
+
+/// A transaction's markers for the partitions that one other broker leads.
+pub struct RemoteMarker {
+    /// The query that gets an answer for each partition.
+    pub query: Key,
+    pub markers: Markers,
+}
 
 /// Something that another part of the same shard has to act on.
 pub enum Event {
@@ -18,6 +38,12 @@ pub enum Event {
     Elected(Key),
     /// A leadership has ended: its epoch is over, or the log has failed or is being deleted.
     Resigned(Key),
+    /// A partition follows this broker, in a new epoch or with a newly opened log.
+    Follow(TopicPartition, i32),
+    /// Markers go to this broker.
+    SendMarker(i32, RemoteMarker),
+    /// A verification goes to this broker.
+    SendVerification(i32, Verification),
     /// An operation of the log in this slot has failed.
     LogFailed(Key),
     /// Batches are wanted from the disk.

@@ -17,7 +17,7 @@ use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::Delta;
 use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
 use ringlog_machines::metadata::snapshot_schedule::SnapshotFile;
-use ringlog_machines::partition::{Acks, Isolation, TopicPartition};
+use ringlog_machines::partition::{Acks, Isolation, IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::validate::Refusal;
 use ringlog_shard::ConnId;
@@ -26,7 +26,8 @@ use ringlog_storage::{AbortedPlan, AbortedSearch, DiskError, Log, OpenError, Rec
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::records::PartitionChangeRecord;
 
-use crate::api::fetch::{FetchAsk, Fetched};
+use crate::api::ReplyTo;
+use crate::api::fetch::{FetchAsk, Fetched, Requester};
 use crate::api::partitions::{Answer, OffsetAsk, OffsetFound, Question};
 use crate::metrics::{Detail, Snapshot};
 use crate::node::disk::handles::FileJob;
@@ -66,6 +67,8 @@ pub struct ProducePart {
     pub to: TopicPartition,
     /// The records as the client sent them.
     pub records: OnBus,
+    /// Whether their predecessors were refused because the partition was not known yet.
+    pub is_overtaking: bool,
 }
 
 /// Records on their way from one shard to another: memory that the sender answers for until the
@@ -141,6 +144,8 @@ pub struct FetchPart {
     pub bytes_max: usize,
     /// Which records its reader wants to see.
     pub isolation: Isolation,
+    /// Who that is.
+    pub requester: Requester,
     /// The session of the reader: whatever moves is told under its place there, once. Without one,
     /// the fetch is told once when there is more.
     pub session: Option<Key>,
@@ -168,13 +173,13 @@ pub struct Answered {
     pub result: Result<Answer, ErrorCode>,
 }
 
-/// The DeleteRecords questions of one query that have succeeded in memory.
+/// What waits for the checkpoint files to be written.
 #[derive(Debug)]
-pub struct RecordDeletions {
-    /// The query on the asking shard.
-    pub request: Key,
-    /// The places of the questions in it.
-    pub entries: Vec<u32>,
+pub enum AfterCheckpoint {
+    /// These entries of a DeleteRecords query.
+    Deletions { request: Key, entries: Vec<u32> },
+    /// The truncation of a follower's log.
+    Truncation(TopicPartition),
 }
 
 /// Which part of the asking shard gets a coordinator's answer.
@@ -247,9 +252,14 @@ pub enum Message {
     DeltaApplied,
     /// Recovery points have moved.
     RecoveryPoints(Vec<(TopicPartition, PartitionEnd)>),
-    /// Write the checkpoint files now. Answer with [`Message::Answers`], which has an error for
-    /// each entry if that failed, and is empty otherwise.
-    SaveLogStarts(RecordDeletions),
+    /// Write the offsets that were just reported, and answer then.
+    SaveCheckpoints(AfterCheckpoint),
+    /// Whether the files were written that a truncation waits for.
+    CheckpointsSaved(TopicPartition, bool),
+    /// The controller has refused a leader's proposal.
+    IsrChangeRefused(TopicPartition, IsrChange),
+    /// The controller's response to a forwarded request, or why there is none.
+    Forwarded(ReplyTo, Result<Vec<u8>, ErrorCode>),
     /// A job of this shard on a helper thread has ended.
     Completed(Box<Completion>),
     /// The HTTP thread asks for health or metrics.

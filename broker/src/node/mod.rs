@@ -6,7 +6,9 @@
 //! | `clients` | connections, frames, backpressure |
 //! | `data` | produces, fetches and other requests for partitions, across shards |
 //! | `coordinators` | the group and transaction coordinators of this shard's partitions |
-//! | `controller` | the controller, on shard 0 |
+//! | `controller` | the controller of a single node, on shard 0 |
+//! | `cluster` | in its place in a cluster: the thread that talks to the controllers |
+//! | `peers` | connections to other brokers: replica fetchers, transaction markers |
 //! | `publish` | changes of metadata, applied to this shard |
 //! | `logs` | opening, checkpointing and closing logs; retention |
 //! | `disk` | their reads and writes |
@@ -17,6 +19,7 @@
 //! `Parts::commit` at the end of the turn → `disk/writer.rs` → `Parts::commit` (acknowledge).
 
 mod clients;
+mod cluster;
 mod context;
 mod controller;
 mod coordinators;
@@ -29,6 +32,7 @@ mod memory;
 mod message;
 mod outbox;
 mod parts;
+mod peers;
 mod publish;
 mod shared;
 mod shutdown;
@@ -39,10 +43,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::Image;
+use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::{Landing, ReadBuf};
 use ringlog_shard::{CloseReason, ConnId, Service, ShardId};
 
+pub(crate) use self::cluster::handle::{Cluster, Control};
+pub(crate) use self::cluster::{ControlStart, ControlThread};
 use self::context::TICK;
 pub(crate) use self::context::random_uuid;
 pub(crate) use self::controller::load::{load_metadata, open_metadata_log};
@@ -72,6 +80,8 @@ pub(crate) struct Startup {
     pub logs: Vec<OpenedLog>,
     /// For shard 0.
     pub controller: Option<ControllerStart>,
+    /// For shard 0: what the checkpoint files say.
+    pub ends: Vec<(TopicPartition, PartitionEnd)>,
 }
 
 /// One shard of the broker.
@@ -91,7 +101,7 @@ impl NodeShard {
         image: Arc<Image>,
         startup: Startup,
     ) -> NodeShard {
-        let coordinators = Coordinators::new(&shared.config, image.applied.offset);
+        let coordinators = Coordinators::new(image.applied.offset);
         NodeShard {
             common: Common::new(shared, shard, image),
             clients: Clients::default(),
@@ -119,6 +129,7 @@ impl NodeShard {
         let (cx, clients, parts) = (self.common.context(core), &self.clients, &self.parts);
         let (now, is_serving) = (cx.core.now(), !cx.world.stopping);
         let needs_tick = !is_serving
+            || cx.shared.cluster.is_some()
             || clients.needs_tick()
             || !cx.logs.is_empty()
             || !cx.disk.space.is_settled()
@@ -145,15 +156,15 @@ impl Service for NodeShard {
     type Message = Message;
 
     fn start(&mut self, core: &mut ShardCore) {
-        let Startup { logs, controller } = std::mem::take(&mut self.startup);
+        let Startup { logs, controller, ends } = std::mem::take(&mut self.startup);
         self.run(core, |cx, _, parts| {
             cx.disk.handles.reserve(cx.shared, logs.len());
             parts.producers.round_ms = cx.core.steady_ms();
             parts.retention.start(cx);
             Publisher::start(cx);
             logs.into_iter().for_each(|log| parts.lifecycle.adopt(cx, log));
-            if let Some(ControllerStart { controller, log, pool, snapshots, ends }) = controller {
-                parts.checkpoints.begin(ends);
+            parts.checkpoints.begin(ends);
+            if let Some(ControllerStart { controller, log, pool, snapshots }) = controller {
                 parts.controller =
                     Some(LocalController::start(cx, controller, log, pool, snapshots));
             }
@@ -167,11 +178,17 @@ impl Service for NodeShard {
     }
 
     fn received(&mut self, core: &mut ShardCore, conn: ConnId, bytes: &[u8]) {
-        self.run(core, |cx, clients, parts| clients.received(cx, parts, conn, bytes));
+        self.run(core, |cx, clients, parts| match parts.peers.owns(conn) {
+            true => parts.peers.received(cx, conn, bytes),
+            false => clients.received(cx, parts, conn, bytes),
+        });
     }
 
     fn landed(&mut self, core: &mut ShardCore, conn: ConnId, landing: Landing) {
-        self.run(core, |cx, clients, parts| clients.landed(cx, parts, conn, landing));
+        self.run(core, |cx, clients, parts| match parts.peers.owns(conn) {
+            true => parts.peers.landed(cx, conn, landing),
+            false => clients.landed(cx, parts, conn, landing),
+        });
     }
 
     fn drained(&mut self, core: &mut ShardCore, conn: ConnId) {
@@ -180,6 +197,9 @@ impl Service for NodeShard {
 
     fn closed(&mut self, core: &mut ShardCore, conn: ConnId, why: CloseReason) {
         self.run(core, |cx, clients, parts| {
+            if parts.peers.owns(conn) {
+                return parts.peers.closed(cx, conn, why);
+            }
             clients.closed(cx, conn, why);
             parts.fetches.disconnected(cx, conn);
             parts.offsets.disconnected(conn);
@@ -234,6 +254,7 @@ impl Service for NodeShard {
             clients.resume_stalled(cx, parts);
             clients.resume_inputs(cx, parts);
             parts.commit(cx);
+            parts.peers.poll(cx);
             parts.producers.evict_producers(cx);
             parts.space.poll(cx);
             cx.outbox.flush(cx.core);

@@ -16,6 +16,7 @@ use crate::api::dispatch::dispatch;
 use crate::api::outcome::{ControllerCall, Respond};
 use crate::api::partitions::Answer;
 use crate::api::{Outcome, ReplyTo, Request};
+use crate::node::cluster::handle::{Control, Forward};
 use crate::node::context::Context;
 use crate::node::controller::LocalController;
 use crate::node::coordinators::Coordinators;
@@ -37,8 +38,10 @@ use crate::node::logs::cleaner::LogCleaner;
 use crate::node::logs::flushes::FlushTimers;
 use crate::node::logs::lifecycle::Lifecycle;
 use crate::node::logs::producers::ProducerUpkeep;
+use crate::node::logs::replication;
 use crate::node::logs::retention::RetentionChecks;
 use crate::node::message::{Answered, Completion, ControllerCaller, CoordinatorCaller, Message};
+use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
 use crate::planted::Bug;
 
@@ -56,6 +59,7 @@ pub struct Parts {
     /// Clients' requests that wait for the controller.
     pub controller_calls: Slab<(ReplyTo, Respond<ControlAnswer>)>,
     pub publisher: Publisher,
+    pub peers: Peers,
     pub lifecycle: Lifecycle,
     pub retention: RetentionChecks,
     pub cleaner: LogCleaner,
@@ -109,6 +113,10 @@ impl Parts {
                 let key = self.controller_calls.insert((to, respond));
                 cx.ask_controller(ControllerCaller::Client(key), ask, bytes);
             }
+            Outcome::Forward(envelope) => {
+                let cluster = cx.shared.cluster.as_ref().expect("a single node forwards nothing");
+                cluster.post(Control::Forward(Forward { shard: cx.world.shard, to, envelope }));
+            }
             Outcome::TakeProducerId(respond) => {
                 self.coordinators.producer_ids.serve(cx, (to, respond))
             }
@@ -157,6 +165,8 @@ impl Parts {
         hosted.partition.advance(&mut advanced);
         self.notify(cx, slot, &mut advanced);
         self.advanced = advanced;
+        replication::propose_isr(cx, slot);
+        self.queries.check_deletions(cx, slot);
         match &mut self.controller {
             Some(controller) if cx.logs.metadata == Some(slot) => controller.progress(cx),
             _ => self.coordinators.progress(cx, slot),
@@ -187,7 +197,7 @@ impl Parts {
 
     /// A message from shard `from`, or from a helper thread.
     pub fn message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
-        let Parts { produces, fetches, offsets, queries, coordinators, lifecycle, .. } = self;
+        let Parts { produces, fetches, offsets, queries, coordinators, .. } = self;
         match message {
             Message::Produce(forwarded) => produces.serve_shard(cx, from, forwarded),
             Message::Produced { request, results } => produces.produced(cx, request, results),
@@ -223,6 +233,14 @@ impl Parts {
                     coordinators.offsets_verified(cx, key, answer);
                 }
             },
+            message => self.control_message(cx, from, message),
+        }
+    }
+
+    /// The messages that are not part of a client's request to a partition or coordinator.
+    fn control_message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
+        let Parts { coordinators, lifecycle, .. } = self;
+        match message {
             Message::Control { caller, ask, bytes } => {
                 if let Some(controller) = &mut self.controller {
                     controller.asked(cx, from, caller, ask, bytes);
@@ -232,8 +250,19 @@ impl Parts {
                 cx.ask_controller(ControllerCaller::Nobody, ControlAsk::ChangePartition(change), 0);
             }
             Message::Controlled { caller, answer } => self.controlled(cx, caller, answer),
+            Message::Forwarded(to, Ok(response)) => cx.reply(to, api::forward::reply(&response)),
+            Message::Forwarded(to, Err(code)) => {
+                cx.close(to.conn, format!("{} cannot be forwarded: {code}", to.api.name));
+            }
+            Message::IsrChangeRefused(of, change) => {
+                replication::isr_change_refused(cx, of, &change)
+            }
+            Message::CheckpointsSaved(of, is_saved) => {
+                lifecycle.checkpoints_saved(cx, of, is_saved)
+            }
             Message::Delta(delta) => {
                 self.publisher.apply(cx, &delta, lifecycle, &mut self.checkpoints, coordinators);
+                self.peers.brokers_changed(cx);
             }
             Message::DeltaApplied => {
                 if let Some(controller) = &mut self.controller {
@@ -241,11 +270,9 @@ impl Parts {
                 }
             }
             Message::RecoveryPoints(ends) => self.checkpoints.reported(ends),
-            Message::SaveLogStarts(of) => self.checkpoints.save_log_starts(cx, from, of),
+            Message::SaveCheckpoints(of) => self.checkpoints.save(cx, from, of),
             Message::Completed(completion) => self.completed(cx, *completion),
-            Message::Snapshot { .. } | Message::Stop => {
-                unreachable!("these are for the whole node")
-            }
+            _ => unreachable!("the caller or the whole node takes the others"),
         }
     }
 
@@ -335,6 +362,9 @@ impl Parts {
                 Event::Advanced(slot, mut advanced) => self.notify(cx, slot, &mut advanced),
                 Event::Elected(slot) => self.coordinators.schedule_load(slot),
                 Event::Resigned(slot) => self.coordinators.unload(cx, slot),
+                Event::Follow(of, leader) => self.peers.follow(cx, of, leader),
+                Event::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),
+                Event::SendVerification(broker, asked) => self.peers.verify(cx, broker, asked),
                 Event::LogFailed(slot) => self.produces.log_failed(cx, slot),
                 Event::Read(read) => self.reader.start_read(cx, read),
                 Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
@@ -393,7 +423,11 @@ impl Parts {
 
     /// When [`Parts::timer`] or [`Parts::commit`] has something to do.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
-        let requests = [self.fetches.deadline(), self.coordinators.deadline(cx)];
+        let requests = [
+            self.fetches.deadline(),
+            self.peers.deadline(cx.core.now()),
+            self.coordinators.deadline(cx),
+        ];
         let disk = [cx.disk.scheduler.deadline(cx.core.now(), &cx.shared.volume_load)];
         requests.into_iter().chain(disk).flatten().chain(self.cleaner.deadline(cx)).min()
     }
@@ -417,6 +451,8 @@ impl Parts {
     /// Housekeeping, once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.produces.expire(cx);
+        self.queries.tick(cx);
+        replication::tick(cx);
         self.space.tick(cx);
         self.writer.tick(cx);
         self.producers.tick(cx);

@@ -13,6 +13,7 @@ use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_wire::Uuid;
 
+use crate::node::cluster::handle::Control;
 use crate::node::context::Context;
 use crate::node::coordinators::Coordinators;
 use crate::node::logs::checkpoints::Checkpoints;
@@ -54,9 +55,6 @@ impl Publisher {
         }
         coordinators.note_topics_version(delta);
         if !names.is_empty() {
-            if cx.world.shard == 0 {
-                checkpoints.forget_deleted(cx);
-            }
             coordinators.topics_deleted(cx, &names);
         }
         for (topic, indexes) in delta.changed_topics() {
@@ -68,6 +66,9 @@ impl Publisher {
         refresh_partitions(cx, delta);
         // These concern the whole process, so one shard does them.
         if cx.world.shard == 0 {
+            if !names.is_empty() || delta.removes_replica_from(cx.shared.config.node_id) {
+                checkpoints.forget_deleted(cx);
+            }
             cx.shared.connections.reconfigure(cx.world.config_sources());
             no_effect::warnings(delta).iter().for_each(|line| tracing::warn!("{line}"));
         }
@@ -83,7 +84,10 @@ impl Publisher {
     ) {
         if self.is_applying && lifecycle.is_settled() && !checkpoints.names_deleted() {
             self.is_applying = false;
-            cx.post(0, Message::DeltaApplied);
+            match &cx.shared.cluster {
+                Some(cluster) => cluster.post(Control::DeltaApplied),
+                None => cx.post(0, Message::DeltaApplied),
+            }
         }
     }
 

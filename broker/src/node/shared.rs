@@ -12,6 +12,7 @@ use ringlog_storage::producer::ProducerHistory;
 
 use crate::config::Config;
 use crate::connections::Connections;
+use crate::node::cluster::handle::Cluster;
 use crate::node::disk::deleted_dirs::DeletedDirs;
 use crate::node::disk::scheduler::VolumeLoad;
 use crate::node::disk::space::DiskSpace;
@@ -22,6 +23,8 @@ use crate::offline::Offline;
 pub struct Shared {
     /// The configuration.
     pub config: Config,
+    /// `None` on a single node.
+    pub cluster: Option<Arc<Cluster>>,
     /// The data directory.
     pub data: DataDir,
     /// What it is on, from before the first write: it tells of all that failed since.

@@ -57,9 +57,11 @@ pub fn snapshot(
         }
     };
     let (shard, stopping) = (cx.world.shard, cx.world.stopping);
+    let own = cx.world.image.brokers.get(&cx.shared.config.node_id);
     Snapshot {
         shard,
         stopping,
+        is_fenced: own.is_none_or(|broker| broker.fenced || broker.in_controlled_shutdown),
         logs_opening,
         logs_failed,
         logs_lost,
@@ -96,6 +98,7 @@ fn figures(
         memory: Vec::new(),
         cleanup: counters.cleanup,
         log_failures: counters.log_failures,
+        replication: counters.replication,
         producers_evicted: counters.producers_evicted,
         partitions_online: 0,
         partitions_offline: 0,
@@ -103,6 +106,10 @@ fn figures(
         gone: counters.gone,
         partitions: Vec::new(),
     };
+    if cx.world.shard == 0 {
+        let partitions = cx.world.image.topics.values().flat_map(|topic| topic.partitions.values());
+        figures.replication.leaderless = partitions.filter(|it| it.leader < 0).count() as u64;
+    }
     let cached = walk_logs(cx, &parts.lifecycle.outages, &mut figures, partitions_max);
     figures.memory = memory(cx, clients, parts, cached);
     figures
@@ -132,6 +139,7 @@ fn walk_logs(
             continue;
         }
         figures.partitions_online += 1;
+        figures.replication.add(partition);
         if figures.partitions.len() < partitions_max {
             figures.partitions.push(PartitionFigures {
                 topic: partition.topic.clone(),

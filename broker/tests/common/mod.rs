@@ -16,9 +16,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use ringlog_broker::config::{Advertise, Config, Executor, Flags, Io, Machine};
-use ringlog_broker::node::Message;
 use ringlog_broker::serve::{self, Clocks, Server};
-use ringlog_shard::ShardId;
 
 pub use client::Client;
 
@@ -205,10 +203,7 @@ impl Broker {
 
     fn end(&mut self) -> Result<(), String> {
         let Some(server) = self.server.take() else { return Ok(()) };
-        let remote = server.remote();
-        for shard in 0..self.options.shards {
-            remote.post(ShardId(shard as u16), Message::Stop);
-        }
+        server.stop();
         server.wait()
     }
 }

@@ -26,6 +26,8 @@ pub struct History {
     pub retention: Option<Duration>,
     /// When the node's wall clock was set, and how far ahead of the true time.
     pub clock_leads: Vec<(Duration, Duration)>,
+    /// Whether it is a cluster's. A deposed or a new leader may then show an old high watermark.
+    pub is_replicated: bool,
     pub losses: Vec<Loss>,
     /// A batch's index here is the key of its records.
     pub batches: Vec<SentBatch>,
@@ -108,6 +110,8 @@ pub struct FetchedOffset {
     pub span: Span,
     /// An index into [`History::commits`]; `None` if nothing is committed.
     pub commit: Option<usize>,
+    /// The coordinator may have had a successor already.
+    pub may_be_stale: bool,
 }
 
 #[derive(Default)]
@@ -148,6 +152,7 @@ impl History {
             durability,
             retention: None,
             clock_leads: Vec::new(),
+            is_replicated: false,
             losses: Vec::new(),
             batches: Vec::new(),
             transactions: Vec::new(),
@@ -174,6 +179,11 @@ impl History {
     /// Whether the node was allowed to lose data at any time before `time`.
     pub fn may_have_lost(&self, time: Duration) -> bool {
         self.may_lose(Duration::ZERO..time)
+    }
+
+    /// Whether a read may have been answered from outdated knowledge of its partition.
+    pub fn may_be_stale(&self, read: &Read) -> bool {
+        self.is_replicated && read.span.start < self.final_reads_from
     }
 
     pub fn all_reads(&self) -> impl Iterator<Item = (&Partition, &Read)> {

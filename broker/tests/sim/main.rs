@@ -21,18 +21,23 @@
 //! at a time. Each must fail one of 500 seeds that passes without it.
 //!
 //! Not covered: group membership, compression, memory pressure, and topics whose durability differs
-//! from their node's. Several nodes share the thread and the network, but are no cluster.
+//! from their node's.
+//!
+//! The tests named `cluster…` do the same with replicated brokers (`cluster`), and take their count
+//! of seeds from `RINGLOG_CLUSTER_SEEDS`.
 //!
 //! The broker stays deterministic as long as it takes time, randomness, files and threads from the
 //! shard crate, and never acts in the iteration order of a `std` hash map.
 
 mod clients;
+mod cluster;
 mod faults;
 mod history;
 mod invariants;
 mod node;
 
 use std::ops::Range;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -42,8 +47,6 @@ use tracing_subscriber::fmt::format::Writer;
 
 use node::Node;
 
-/// Seeds of a plain `cargo test`.
-const SEEDS_DEFAULT: u64 = 50;
 /// A planted bug must be found within so many seeds.
 const SEEDS_PLANTED_MAX: u64 = 500;
 /// For how long clients work and faults are injected.
@@ -51,26 +54,56 @@ const FAULTY_SPAN: Duration = Duration::from_secs(60);
 /// Failed seeds after which a run gives up.
 const FAILURES_MAX: usize = 20;
 
+/// What is simulated.
+struct Scenario {
+    main: fn() -> Pin<Box<dyn Future<Output = ()>>>,
+    bugs: &'static [Bug],
+    /// The filter that selects its main test.
+    test: &'static str,
+    /// The variable that has the count of seeds, and the count without it.
+    seeds: (&'static str, u64),
+}
+
+const NODES: Scenario = Scenario {
+    main: || Box::pin(exercise_nodes()),
+    bugs: Bug::OF_NODES,
+    test: "seeds",
+    seeds: ("RINGLOG_SEEDS", 50),
+};
+
+const CLUSTER: Scenario = Scenario {
+    main: || Box::pin(cluster::exercise()),
+    bugs: Bug::OF_CLUSTERS,
+    test: "clusters",
+    seeds: ("RINGLOG_CLUSTER_SEEDS", 20),
+};
+
 /// Runs one seed. The error is the message of a violated invariant or of any other panic.
-fn simulate(seed: u64, bug: Option<Bug>) -> Result<Trace, String> {
+fn simulate(scenario: &Scenario, seed: u64, bug: Option<Bug>) -> Result<Trace, String> {
+    let exercise = (scenario.main)();
     let main = async move {
         if let Some(bug) = bug {
             sim::plant(bug as u32);
         }
-        let count = if sim::random().percent(5) { sim::random().range(2..4) } else { 1 };
-        let nodes: Vec<_> = (0..count).map(|_| Rc::new(Node::draw())).collect();
-        nodes.iter().for_each(|node| sim::spawn(exercise(node.clone())));
-        // Every task holds its node until it ends.
-        while nodes.iter().any(|node| Rc::strong_count(node) > 1) {
-            sim::sleep(Duration::from_secs(1)).await;
-        }
-        nodes.iter().for_each(|node| invariants::check(&node.history.borrow()));
+        exercise.await;
     };
     let run = std::panic::AssertUnwindSafe(|| sim::run(seed, main));
     std::panic::catch_unwind(run).map_err(|panic| {
         let literal = panic.downcast_ref::<&str>().map(|text| text.to_string());
         literal.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default()
     })
+}
+
+/// One node, or a few that share nothing but the thread and the network.
+async fn exercise_nodes() {
+    let count = if sim::random().percent(5) { sim::random().range(2..4) } else { 1 };
+    let nodes: Vec<_> = (0..count).map(|_| Rc::new(Node::draw())).collect();
+    nodes.iter().for_each(|node| sim::spawn(exercise(node.clone())));
+    // Every task holds its node until it ends.
+    while nodes.iter().any(|node| Rc::strong_count(node) > 1) {
+        sim::sleep(Duration::from_secs(1)).await;
+    }
+    nodes.iter().for_each(|node| invariants::check(&node.history.borrow()));
 }
 
 async fn exercise(node: Rc<Node>) {
@@ -85,7 +118,7 @@ fn number_from(variable: &str) -> Option<u64> {
 }
 
 /// The seeds that the environment asks for, or one in `divisor` of them.
-fn chosen_seeds(divisor: u64) -> Range<u64> {
+fn chosen_seeds(scenario: &Scenario, divisor: u64) -> Range<u64> {
     if let Ok(filter) = std::env::var("RINGLOG_LOG") {
         let time: fn(&mut Writer<'_>) -> _ = |out| write!(out, "{:.6?}", sim::elapsed());
         let lines = tracing_subscriber::fmt().with_env_filter(filter).with_timer(time);
@@ -93,7 +126,7 @@ fn chosen_seeds(divisor: u64) -> Range<u64> {
         let _ = lines.with_ansi(false).try_init();
     }
     let first = number_from("RINGLOG_FIRST_SEED").unwrap_or(0);
-    let count = number_from("RINGLOG_SEEDS").unwrap_or(SEEDS_DEFAULT).div_ceil(divisor);
+    let count = number_from(scenario.seeds.0).unwrap_or(scenario.seeds.1).div_ceil(divisor);
     number_from("RINGLOG_SEED").map_or(first..first + count, |seed| seed..seed + 1)
 }
 
@@ -101,40 +134,73 @@ fn replay_line(seed: u64, test: &str) -> String {
     format!("replay: RINGLOG_SEED={seed} cargo test --test sim {test}")
 }
 
+fn check_invariants(scenario: &Scenario) {
+    let failure = |seed| {
+        let why = simulate(scenario, seed, None).err()?;
+        // With `--nocapture` a long run shows it at once.
+        eprintln!("{}", replay_line(seed, scenario.test));
+        Some(format!("FAILED {why}   {}", replay_line(seed, scenario.test)))
+    };
+    let failures: Vec<_> =
+        chosen_seeds(scenario, 1).filter_map(failure).take(FAILURES_MAX).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+fn check_determinism(scenario: &Scenario) {
+    let mut previous = None;
+    for seed in chosen_seeds(scenario, 5) {
+        let trace = simulate(scenario, seed, None);
+        assert_eq!(trace, simulate(scenario, seed, None), "{}", replay_line(seed, "same_trace"));
+        assert_ne!(previous.replace(trace.clone()), Some(trace), "another seed, another trace");
+    }
+}
+
+fn find_planted_bugs(scenario: &Scenario) {
+    let (first, mut missed) = (chosen_seeds(scenario, 1).start, Vec::new());
+    for &bug in scenario.bugs {
+        let failure = |seed| Some((seed, simulate(scenario, seed, Some(bug)).err()?));
+        let Some((seed, why)) = (first..first + SEEDS_PLANTED_MAX).find_map(failure) else {
+            missed.push(bug);
+            continue;
+        };
+        assert!(
+            simulate(scenario, seed, None).is_ok(),
+            "it fails anyway: {}",
+            replay_line(seed, scenario.test)
+        );
+        println!("{bug:?} is found by seed {seed}: {why}");
+    }
+    assert!(missed.is_empty(), "not found within {SEEDS_PLANTED_MAX} seeds: {missed:?}");
+}
+
 #[test]
 fn seeds_violate_no_invariant() {
-    let failure = |seed| {
-        let why = simulate(seed, None).err()?;
-        // With `--nocapture` a long run shows it at once.
-        eprintln!("{}", replay_line(seed, "seeds"));
-        Some(format!("FAILED {why}   {}", replay_line(seed, "seeds")))
-    };
-    let failures: Vec<_> = chosen_seeds(1).filter_map(failure).take(FAILURES_MAX).collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    check_invariants(&NODES);
 }
 
 #[test]
 fn a_seed_gives_the_same_trace_twice() {
-    let mut previous = None;
-    for seed in chosen_seeds(5) {
-        let trace = simulate(seed, None);
-        assert_eq!(trace, simulate(seed, None), "{}", replay_line(seed, "same_trace"));
-        assert_ne!(previous.replace(trace.clone()), Some(trace), "another seed, another trace");
-    }
+    check_determinism(&NODES);
 }
 
 #[test]
 #[ignore = "takes hundreds of seeds; CI runs it"]
 fn planted_bugs_are_found() {
-    let (first, mut missed) = (chosen_seeds(1).start, Vec::new());
-    for &bug in Bug::ALL {
-        let failure = |seed| Some((seed, simulate(seed, Some(bug)).err()?));
-        let Some((seed, why)) = (first..first + SEEDS_PLANTED_MAX).find_map(failure) else {
-            missed.push(bug);
-            continue;
-        };
-        assert!(simulate(seed, None).is_ok(), "it fails anyway: {}", replay_line(seed, "seeds"));
-        println!("{bug:?} is found by seed {seed}: {why}");
-    }
-    assert!(missed.is_empty(), "not found within {SEEDS_PLANTED_MAX} seeds: {missed:?}");
+    find_planted_bugs(&NODES);
+}
+
+#[test]
+fn clusters_violate_no_invariant() {
+    check_invariants(&CLUSTER);
+}
+
+#[test]
+fn cluster_gives_the_same_trace_twice() {
+    check_determinism(&CLUSTER);
+}
+
+#[test]
+#[ignore = "takes hundreds of seeds; CI runs it"]
+fn cluster_reveals_planted_bugs() {
+    find_planted_bugs(&CLUSTER);
 }

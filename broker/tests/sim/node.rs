@@ -1,6 +1,7 @@
 //! One broker on one simulated machine: its settings, and starting and stopping its process.
 
 use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use ringlog_broker::config::{self, Advertise, Config, DurabilityFlag, Flags, Io};
@@ -8,6 +9,8 @@ use ringlog_broker::serve::{self, Clocks, Server};
 use ringlog_shard::sim::{self, Crash, Machine};
 use ringlog_storage::Durability;
 
+use crate::FAULTY_SPAN;
+use crate::clients::Target;
 use crate::history::{History, Loss};
 
 /// The port of shard 0.
@@ -169,5 +172,23 @@ impl Node {
             let survives = survives(self.had_flush_faults.get());
             losses.push(Loss { span: self.started.get()..now, survives });
         }
+    }
+}
+
+impl Target for Node {
+    fn history(&self) -> &RefCell<History> {
+        &self.history
+    }
+
+    fn clients(&self) -> &Cell<usize> {
+        &self.clients
+    }
+
+    fn address(&self, port: u16) -> SocketAddr {
+        SocketAddr::new(self.machine.ip(), port)
+    }
+
+    fn workload(&self) -> (Duration, u64) {
+        (FAULTY_SPAN, 1)
     }
 }

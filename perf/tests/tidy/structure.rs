@@ -13,12 +13,12 @@ const FIELDS_MAX: usize = 20;
 /// The broker's top-level modules, highest first, and the modules that each may use. All may use
 /// `machines`, which is a crate of its own and cannot use them.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("serve", &["http", "node", "api", "connections", "config", "clocks"]),
+    ("serve", &["planted", "http", "node", "api", "connections", "config", "clocks"]),
     ("tool", &[]),
     ("check", &["config"]),
     ("http", &["node", "metrics", "config", "offline", "clocks"]),
     ("node", &["api", "connections", "metrics", "config", "offline", "planted"]),
-    ("api", &["config", "offline"]),
+    ("api", &["planted", "config", "offline"]),
     ("connections", &["metrics"]),
     ("metrics", &["offline"]),
     ("config", &[]),

@@ -69,8 +69,10 @@ pub trait TopicsView {
     fn version(&self) -> i64;
     /// The version of the last topic that was created; at most [`TopicsView::version`].
     fn created_version(&self) -> i64;
-    /// The rack of this broker, which has all partitions.
-    fn rack(&self) -> Option<&str>;
+    /// The racks of a partition's replicas, sorted.
+    fn racks(&self, _topic: Uuid, _index: i32) -> Vec<&str> {
+        Vec::new()
+    }
     /// What a `consumer.*` setting is for a group now, in milliseconds; `None` leaves the value
     /// that the coordinator started with.
     fn group_millis(&self, _group_id: &str, _name: &str) -> Option<i32> {
@@ -87,8 +89,6 @@ pub struct ImageView<'a> {
     pub version: i64,
     /// See [`TopicsView::created_version`].
     pub created_version: i64,
-    /// See [`TopicsView::rack`].
-    pub rack: &'a str,
 }
 
 impl TopicsView for ImageView<'_> {
@@ -112,8 +112,13 @@ impl TopicsView for ImageView<'_> {
         self.created_version
     }
 
-    fn rack(&self) -> Option<&str> {
-        Some(self.rack)
+    fn racks(&self, topic: Uuid, index: i32) -> Vec<&str> {
+        let image = self.metadata.image;
+        let replicas = image.partition(topic, index).into_iter().flat_map(|it| &it.replicas);
+        let mut racks: Vec<_> =
+            replicas.filter_map(|id| image.brokers.get(id)?.rack.as_deref()).collect();
+        racks.sort_unstable();
+        racks
     }
 
     fn group_millis(&self, group_id: &str, name: &str) -> Option<i32> {

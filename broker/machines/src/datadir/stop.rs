@@ -42,6 +42,18 @@ pub struct PartitionEnd {
 }
 
 impl PartitionEnd {
+    /// Lowers the offsets for a truncation to `offset`, and returns them as a start would read
+    /// them.
+    pub fn lower_to(&mut self, offset: i64) -> RecoveryHint {
+        let PartitionEnd { high_watermark, flushed, log_start, cleaner_offset, .. } = self;
+        let [high_watermark, recovery_point, log_start, cleaner_offset] =
+            [high_watermark, flushed, log_start, cleaner_offset].map(|it| {
+                *it = offset.min(*it);
+                *it
+            });
+        RecoveryHint { clean: false, high_watermark, recovery_point, log_start, cleaner_offset }
+    }
+
     /// The entry for a log that could not be opened: it keeps its previous checkpoint values.
     pub fn unopened(topic: &str, partition: i32, hint: RecoveryHint) -> PartitionEnd {
         PartitionEnd {

@@ -84,7 +84,7 @@ impl Dir {
     }
 
     fn classify(&self) -> Result<Kind, Refusal> {
-        classify(&self.entries(), self.file(RINGLOG_PROPERTIES).as_deref())
+        classify(&self.entries(), self.file(RINGLOG_PROPERTIES).as_deref(), false)
     }
 }
 

@@ -307,6 +307,24 @@ fn check_room_for_group(id: &str, group_count: usize) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// Checks a change of broker settings in a cluster. Kafka's controllers store any name and value
+/// for a broker: they rely on the broker that forwards the request.
+///
+/// # Errors
+/// INVALID_REQUEST for another broker's id, a setting that is not dynamic, or an invalid value.
+pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Refusal> {
+    if resource.kind != RESOURCE_BROKER {
+        return Ok(());
+    }
+    check_form(resource)?;
+    let invalid = |text| (ErrorCode::InvalidRequest, text);
+    let name = resource.name.clone().map_err(invalid)?;
+    let values = apply_changes(resource, Configs::new(), &Configs::new())?;
+    let asked: Vec<&str> = values.keys().map(String::as_str).collect();
+    broker_config::check(&borrowed(&values), &asked).map_err(invalid)?;
+    broker_config::check_scope(&name, &asked).map_err(invalid)
+}
+
 /// The checks that apply to every resource type.
 fn check_form(resource: &ResourceChange) -> Result<(), Refusal> {
     let mut seen = BTreeSet::new();

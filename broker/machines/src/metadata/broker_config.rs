@@ -1,9 +1,10 @@
 //! Broker settings: Kafka 4.3's names, defaults and checks, for all that has a meaning here, and
 //! two of ours (`ringlog.durability`, `ringlog.validation`).
 //!
-//! Source: `KafkaConfig` and `DynamicBrokerConfig` of Kafka 4.3.1, asked while they ran. Ours are
-//! narrower where one node cannot follow (replication factors of 1), and listeners are fixed while
-//! the broker runs. What Kafka has and this broker does not use is in [`super::unused_config`].
+//! Source: `KafkaConfig` and `DynamicBrokerConfig` of Kafka 4.3.1, asked while they ran.
+//! Replication factors default to 1 unless the broker joins a cluster, and listeners are fixed
+//! while the broker runs. What Kafka has and this broker does not use is in
+//! [`super::unused_config`].
 //!
 //! Invariant: every broker setting that is the default of a topic setting is listed here.
 
@@ -69,6 +70,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "advertised.listeners", List, NONE, Static;
     "authorizer.class.name", Word(NOTHING), "", Static;
     "auto.create.topics.enable", Boolean, "true", Static;
+    "broker.heartbeat.interval.ms", Int(1, INT_MAX), "2000", Static;
     "broker.id", Int(i32::MIN, INT_MAX), "-1", Static;
     "broker.rack", Text, NONE, Static;
     "compression.gzip.level", GzipLevel, "-1", Dynamic;
@@ -77,7 +79,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "compression.zstd.level", Int(-131_072, 22), "3", Dynamic;
     "connections.max.idle.ms", Long(-1, LONG_MAX), "600000", Static;
     "controlled.shutdown.enable", Boolean, "true", Static;
-    "default.replication.factor", Int(1, 1), "1", Static;
+    "default.replication.factor", Int(1, 32_767), "1", Static;
     "delete.topic.enable", Boolean, "true", Static;
     "fetch.max.bytes", Int(1024, INT_MAX), "57671680", Static;
     "group.consumer.assignment.interval.ms", Int(0, INT_MAX), "1000", Dynamic;
@@ -97,6 +99,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "group.max.session.timeout.ms", Int(i32::MIN, INT_MAX), "1800000", Static;
     "group.max.size", Int(1, INT_MAX), "2147483647", Static;
     "group.min.session.timeout.ms", Int(i32::MIN, INT_MAX), "6000", Static;
+    "inter.broker.listener.name", Text, NONE, Static;
     "listener.security.protocol.map",
         Text,
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", Static;
@@ -156,10 +159,16 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "offsets.retention.check.interval.ms", Long(1, LONG_MAX), "600000", Static;
     "offsets.retention.minutes", Int(1, INT_MAX), "10080", Static;
     "offsets.topic.num.partitions", Int(1, INT_MAX), "50", Static;
-    "offsets.topic.replication.factor", Int(1, 1), "1", Static;
+    "offsets.topic.replication.factor", Int(1, 32_767), "1", Static;
     "offsets.topic.segment.bytes", Int(1, INT_MAX), "104857600", Static;
     "process.roles", List, NONE, Static;
     "producer.id.expiration.ms", Int(1, INT_MAX), "86400000", Dynamic;
+    "replica.fetch.max.bytes", Int(0, INT_MAX), "1048576", Static;
+    "replica.fetch.response.max.bytes", Int(0, INT_MAX), "10485760", Static;
+    "replica.fetch.wait.max.ms", Int(1, INT_MAX), "500", Static;
+    "replica.lag.time.max.ms", Long(1, LONG_MAX), "30000", Static;
+    "replica.selector.class", Text, NONE, Static;
+    "replica.socket.timeout.ms", Int(1, INT_MAX), "30000", Static;
     "ringlog.durability", Word(DURABILITIES), "written", Dynamic;
     "ringlog.validation", Word(VALIDATIONS), "records", Dynamic;
     "security.inter.broker.protocol", Word(PLAINTEXT), "PLAINTEXT", Static;
@@ -169,9 +178,9 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "transaction.partition.verification.enable", Boolean, "true", Dynamic;
     "transaction.remove.expired.transaction.cleanup.interval.ms",
         Int(1, INT_MAX), "3600000", Static;
-    "transaction.state.log.min.isr", Int(1, 1), "1", Static;
+    "transaction.state.log.min.isr", Int(1, 32_767), "1", Static;
     "transaction.state.log.num.partitions", Int(1, INT_MAX), "50", Static;
-    "transaction.state.log.replication.factor", Int(1, 1), "1", Static;
+    "transaction.state.log.replication.factor", Int(1, 32_767), "1", Static;
     "transaction.state.log.segment.bytes", Int(1, INT_MAX), "104857600", Static;
     "transactional.id.expiration.ms", Int(1, INT_MAX), "604800000", Static;
     "unclean.leader.election.enable", Boolean, "false", Dynamic;

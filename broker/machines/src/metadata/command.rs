@@ -101,6 +101,8 @@ pub enum StartError {
     },
     /// The log uses static voters.
     KraftVersion(i16),
+    /// The log has a metadata.version that this controller does not write.
+    MetadataVersion(i16),
 }
 
 impl fmt::Display for StartError {
@@ -116,6 +118,9 @@ impl fmt::Display for StartError {
                     voters.join(", "),
                     name(node)
                 )
+            }
+            StartError::MetadataVersion(level) => {
+                write!(f, "metadata.version {level} is too new for this version of Ringlog")
             }
             StartError::KraftVersion(version) => {
                 write!(

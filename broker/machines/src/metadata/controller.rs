@@ -393,6 +393,11 @@ fn own_voter(node: &Node) -> Voter {
 }
 
 fn check_quorum(node: &Node, image: &Image) -> Result<(), StartError> {
+    if let Some(level) =
+        image.metadata_version().filter(|it| *it > super::features::METADATA_VERSION_LEVEL)
+    {
+        return Err(StartError::MetadataVersion(level));
+    }
     let quorum = &image.quorum;
     match quorum.kraft_version {
         None if image.applied == Position::START => return Ok(()),

@@ -55,6 +55,16 @@ impl Delta {
         self.keys.topics.iter().filter_map(|(id, indexes)| Some((self.new.topic(*id)?, indexes)))
     }
 
+    /// Whether a reassignment takes a replica from broker `node_id`.
+    pub fn removes_replica_from(&self, node_id: i32) -> bool {
+        self.changed_topics().any(|(topic, indexes)| {
+            let has = |image: &Image, index| {
+                image.partition(topic.id, index).is_some_and(|it| it.replicas.contains(&node_id))
+            };
+            indexes.iter().any(|index| has(&self.old, *index) && !has(&self.new, *index))
+        })
+    }
+
     /// Whether a topic was created.
     pub fn creates_topics(&self) -> bool {
         self.changed_topics().any(|(topic, _)| self.old.topic(topic.id).is_none())

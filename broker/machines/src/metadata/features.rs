@@ -7,7 +7,7 @@
 //! neither group type, so it does not say so; `kafka-features` can raise them after a change to
 //! Kafka.
 
-use super::image::FeatureRange;
+use super::image::{FeatureRange, Image};
 
 /// The feature that gates record and request versions.
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -41,26 +41,36 @@ pub fn supported() -> Vec<FeatureRange> {
     SUPPORTED.iter().map(|&(name, min, max)| FeatureRange { name: name.into(), min, max }).collect()
 }
 
-/// True when this build can fold a log at that metadata.version.
-pub fn knows_metadata_version(level: i16) -> bool {
-    SUPPORTED
-        .iter()
-        .any(|&(name, min, max)| name == METADATA_VERSION && (min..=max).contains(&level))
+/// The newest metadata.version whose records this build reads: 4.4-IV2. Its own controller writes
+/// them only up to [`METADATA_VERSION_LEVEL`].
+pub const METADATA_VERSION_READ_MAX: i16 = 33;
+
+/// The feature ranges of a broker whose controllers run elsewhere.
+pub fn supported_as_broker() -> Vec<FeatureRange> {
+    let widen = |range: FeatureRange| match range.name.as_str() {
+        METADATA_VERSION => FeatureRange { max: METADATA_VERSION_READ_MAX, ..range },
+        _ => range,
+    };
+    supported().into_iter().map(widen).collect()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn supports_as_broker(name: &str, level: i16) -> bool {
+    supported_as_broker().iter().any(|it| it.name == name && (it.min..=it.max).contains(&level))
+}
 
-    #[test]
-    fn fresh_levels_are_supported() {
-        for (feature, level) in FRESH {
-            assert!(
-                SUPPORTED
-                    .iter()
-                    .any(|(name, min, max)| name == feature && (min..=max).contains(&level)),
-                "{feature}"
-            );
-        }
-    }
+/// True when this build can fold a log at that metadata.version.
+pub fn knows_metadata_version(level: i16) -> bool {
+    supports_as_broker(METADATA_VERSION, level)
+}
+
+/// Tells the operator which of a cluster's features keep this broker out.
+pub fn unsupported(image: &Image) -> String {
+    let lacking = image.features.iter().filter(|(name, level)| !supports_as_broker(name, **level));
+    let (levels, flags): (String, String) = lacking
+        .map(|(name, level)| (format!(" {name}={level}"), format!(" --feature {name}")))
+        .unzip();
+    format!(
+        "the cluster has features that this version of Ringlog does not support:{levels}. If \
+         nothing uses them, run: kafka-features.sh --bootstrap-controller HOST:PORT disable{flags}"
+    )
 }

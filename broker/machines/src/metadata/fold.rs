@@ -155,7 +155,7 @@ impl fmt::Display for FoldError {
                 f,
                 "metadata record {offset}: metadata.version {level} is not known to this version \
                  of Ringlog (up to {})",
-                features::METADATA_VERSION_LEVEL
+                features::METADATA_VERSION_READ_MAX
             ),
             Transaction { offset } => {
                 write!(
@@ -203,6 +203,13 @@ impl Fold {
         let new = Arc::new(self.image.clone());
         let old = std::mem::replace(base, Arc::clone(&new));
         Some(Delta { old, new, keys: std::mem::take(&mut self.changed) })
+    }
+
+    /// Goes on from a later snapshot's image. Returns the delta to it, if this fold makes deltas.
+    pub fn skip_to(&mut self, snapshot: Image) -> Option<Delta> {
+        let old = std::mem::replace(self, Fold::new(snapshot)).delta_base?;
+        let new = self.delta_base.insert(Arc::new(self.published().clone()));
+        Some(Delta::between(old, Arc::clone(new)))
     }
 
     /// The image that may be published: without the records of an open transaction.

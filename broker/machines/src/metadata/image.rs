@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use ringlog_wire::Uuid;
 
+use super::broker_config;
 use super::map::PersistentMap;
 use super::names;
 use super::security::SecurityImage;
@@ -284,12 +285,20 @@ impl Image {
 
     /// The value of a dynamic config that is set on this broker.
     pub fn broker_config(&self, node_id: i32, name: &str) -> Option<&str> {
-        self.config(RESOURCE_BROKER, &node_id.to_string(), name)
+        self.valid_broker_config(&node_id.to_string(), name)
     }
 
     /// The value of a cluster-wide dynamic default.
     pub fn cluster_config(&self, name: &str) -> Option<&str> {
-        self.config(RESOURCE_BROKER, "", name)
+        self.valid_broker_config("", name)
+    }
+
+    /// Apache Kafka's controllers store broker configs unchecked, and brokers ignore invalid ones.
+    fn valid_broker_config(&self, broker: &str, name: &str) -> Option<&str> {
+        let is_valid = |value: &&str| {
+            !broker_config::is_static(name) && broker_config::check_one(name, value).is_ok()
+        };
+        self.config(RESOURCE_BROKER, broker, name).filter(is_valid)
     }
 
     /// All settings of a resource, if it has any.

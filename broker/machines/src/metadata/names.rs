@@ -6,6 +6,9 @@ use std::fmt;
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// The metadata log's own topic: nobody creates it.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
+
+/// Its id (`broker/KRAFT.md` A6).
+pub const METADATA_TOPIC_ID: ringlog_wire::Uuid = ringlog_wire::Uuid(1u128.to_be_bytes());
 /// Where share groups keep their state: they are not served.
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 

@@ -22,8 +22,6 @@ const UNKNOWN: &str = "has no effect: Kafka 4.3 has no broker setting of this na
 fn of_topic(name: &str) -> Option<&'static str> {
     match name {
         "compression.lz4.level"
-        | "follower.replication.throttled.replicas"
-        | "leader.replication.throttled.replicas"
         | "local.retention.bytes"
         | "local.retention.ms"
         | "preallocate"
@@ -41,6 +39,7 @@ pub fn of_broker(name: &str) -> Option<&'static str> {
     let base = broker_config::without_listener(name).unwrap_or(name);
     match name {
         "controlled.shutdown.enable" | "max.incremental.fetch.session.cache.slots" => Some(UNUSED),
+        "follower.replication.throttled.rate" | "leader.replication.throttled.rate" => None,
         _ if broker_config::find(name).is_some() => None,
         _ if base.contains("ssl.") || base.contains("sasl.") => Some(NO_SECURITY),
         _ if broker_config::is_known(base) => Some(UNUSED),

@@ -9,8 +9,10 @@
 //! Invariant: at most [`PRODUCERS_MAX`] are remembered, each for [`REMEMBERED_MS`] at most.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use ringlog_storage::producer::ProducerTable;
+use ringlog_wire::Uuid;
 use ringlog_wire::batch::BatchHeader;
 
 use crate::partition::TopicPartition;
@@ -89,9 +91,45 @@ impl EarlyProducers {
     }
 }
 
+/// The same for partitions that this broker's metadata lacks so far: in a cluster, a client may
+/// learn of them first. They have no owner yet, so the connection's shard remembers the refusal.
+#[derive(Debug, Default)]
+pub struct UnknownPartitions(EarlyProducers);
+
+impl UnknownPartitions {
+    /// A request names a topic by its id, or else by its name.
+    fn key((name, id): (&str, Uuid), index: i32) -> TopicPartition {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(name);
+        TopicPartition {
+            topic: if id.is_zero() { Uuid(u128::from(hash).to_be_bytes()) } else { id },
+            index,
+        }
+    }
+
+    /// These records were refused. `topic` is the name and id in their request.
+    pub fn refused(&mut self, topic: (&str, Uuid), index: i32, records: &[u8], now_ms: i64) {
+        if let Ok(header) = BatchHeader::parse(records) {
+            self.0.refused(Self::key(topic, index), &header, now_ms);
+        }
+    }
+
+    /// Whether these records follow refused ones that have not come again on this shard.
+    #[inline]
+    pub fn is_overtaking(&mut self, topic: (&str, Uuid), index: i32, records: &[u8]) -> bool {
+        !self.0.0.is_empty()
+            && BatchHeader::parse(records)
+                .is_ok_and(|header| self.0.must_wait(Self::key(topic, index), &header))
+    }
+
+    /// Forgets refusals that their producers no longer retry.
+    pub fn expire(&mut self, now_ms: i64) {
+        self.0.expire(now_ms);
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use ringlog_wire::Uuid;
+
     use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
     use super::*;
@@ -108,6 +146,16 @@ mod tests {
 
     fn header(producer_id: i64, epoch: i16, sequence: i32) -> BatchHeader {
         BatchHeader::parse(&batch(producer_id, epoch, sequence)).expect("a header")
+    }
+
+    #[test]
+    fn a_refusal_for_an_unknown_topic_is_found_by_its_name() {
+        let (mut unknown, topic) = (UnknownPartitions::default(), ("new", Uuid::ZERO));
+        unknown.refused(topic, 0, &batch(7, 0, 0), 0);
+        assert!(unknown.is_overtaking(topic, 0, &batch(7, 0, 1)));
+        assert!(!unknown.is_overtaking(("other", Uuid::ZERO), 0, &batch(7, 0, 1)));
+        assert!(!unknown.is_overtaking(topic, 0, &batch(7, 0, 0)));
+        assert!(!unknown.is_overtaking(topic, 0, &batch(7, 0, 1)));
     }
 
     #[test]

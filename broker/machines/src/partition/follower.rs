@@ -4,9 +4,10 @@
 //! Invariants: a fetch acknowledges everything below its offset, so it names only a durable offset.
 //! An answer is applied only while leader epoch and log end are those of its request.
 
-use ringlog_storage::epochs::EpochEnd;
-use ringlog_storage::{AppendError, Disk, Memory, OpenError};
-use ringlog_wire::batch::{Batch, BatchError};
+use std::fmt;
+
+use ringlog_storage::{AppendError, Memory, Truncation};
+use ringlog_wire::batch::{Batch, BatchError, BatchHeader};
 
 use super::{Partition, State};
 use crate::metadata::image::NO_LEADER;
@@ -15,14 +16,18 @@ use crate::metadata::image::NO_LEADER;
 #[derive(Debug)]
 pub(super) struct Follower {
     /// The leader's node id, or [`NO_LEADER`].
-    leader_id: i32,
+    pub(super) leader_id: i32,
     /// The high watermark in the leader's last answer that found no divergence.
     leader_high_watermark: i64,
+    /// The log start offset in that answer.
+    pub(super) leader_log_start: i64,
+    /// What has to be done to the log before it can follow.
+    truncation: Option<Truncation>,
 }
 
 impl Follower {
     pub(super) fn new(leader_id: i32) -> Follower {
-        Follower { leader_id, leader_high_watermark: 0 }
+        Follower { leader_id, leader_high_watermark: 0, leader_log_start: 0, truncation: None }
     }
 
     /// How much of what is durable here is known to be on every in-sync replica.
@@ -41,17 +46,8 @@ pub struct FetchPosition {
     pub offset: i64,
     /// The newest leader epoch in its log, -1 if there is none.
     pub last_epoch: i32,
-}
-
-/// A leader's answer to a follower that has not diverged.
-#[derive(Clone, Copy, Debug)]
-pub struct LeaderRecords<'a> {
-    /// Record batches. The last one may be cut short.
-    pub batches: &'a [u8],
-    /// The leader's high watermark.
-    pub high_watermark: i64,
-    /// The leader's log start offset.
-    pub log_start_offset: i64,
+    /// Its log start offset.
+    pub log_start: i64,
 }
 
 /// Why a leader's answer was not applied.
@@ -65,27 +61,80 @@ pub enum FollowerError {
     NewerEpoch(i32),
     /// The log refused a batch.
     Append(AppendError),
-    /// The logs diverge at this offset, before the log's start: the replica has to be rebuilt.
-    BeforeLogStart(i64),
-    /// The disk failed during truncation: the log has to be reopened.
-    Truncate(OpenError),
+    /// The log is empty, and begins inside the leader's first batch or very far before it. It has
+    /// to restart at that batch's base offset, and then to repeat the fetch.
+    StartsAt(i64),
+}
+
+impl fmt::Display for FollowerError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            FollowerError::Stale => out.write_str("the replica has changed since the fetch"),
+            FollowerError::Corrupt(error) => write!(out, "the leader sent a bad batch: {error}"),
+            FollowerError::NewerEpoch(epoch) => write!(out, "leader epoch {epoch} is unknown here"),
+            FollowerError::Append(error) => error.fmt(out),
+            FollowerError::StartsAt(base) => write!(out, "the first batch begins at {base}"),
+        }
+    }
 }
 
 impl<M: Memory> Partition<M> {
-    /// The node to fetch from, and the position. `None` if this node leads, nobody does, the log
-    /// has failed, or the last append is not durable yet.
-    pub fn next_fetch(&self) -> Option<(i32, FetchPosition)> {
-        let State::Follower(Follower { leader_id, .. }) = self.state else { return None };
-        let offset = self.log.end_offset();
-        if leader_id == NO_LEADER || self.log.is_failed() || self.log.durable_offset() < offset {
+    /// The node to fetch from. `None` if this node leads, nobody does, or the log has to be
+    /// truncated or reopened first.
+    pub fn followed(&self) -> Option<i32> {
+        let State::Follower(Follower { leader_id, truncation: None, .. }) = self.state else {
             return None;
-        }
-        let last_epoch = self.log.epochs().latest().map_or(-1, |latest| latest.epoch);
-        Some((leader_id, FetchPosition { leader_epoch: self.leader_epoch, offset, last_epoch }))
+        };
+        (leader_id != NO_LEADER && !self.log.is_failed()).then_some(leader_id)
     }
 
-    /// Appends the leader's answer to the fetch at `position`. The high watermark follows in
-    /// [`Partition::advance`].
+    /// The position of the next fetch. `None` if nobody is followed, or the last append is not
+    /// durable yet.
+    pub fn next_fetch(&self) -> Option<FetchPosition> {
+        self.followed()?;
+        Some(self.position()).filter(|end| self.log.durable_offset() >= end.offset)
+    }
+
+    /// Where the log ends, durable or not.
+    pub fn position(&self) -> FetchPosition {
+        let (offset, log_start) = (self.log.end_offset(), self.log.log_start_offset());
+        let last_epoch = self.log.epochs().latest().map_or(-1, |latest| latest.epoch);
+        FetchPosition { leader_epoch: self.leader_epoch, offset, last_epoch, log_start }
+    }
+
+    /// The records between this log's end and the high watermark that its leader last sent.
+    pub fn follower_lag(&self) -> u64 {
+        let State::Follower(follower) = &self.state else { return 0 };
+        follower.leader_high_watermark.saturating_sub(self.log.end_offset()).max(0) as u64
+    }
+
+    /// Whether the answer to a fetch at `position` still applies. An empty log may have fetched
+    /// ahead of its end: see [`FollowerError::StartsAt`].
+    pub fn is_at(&self, position: FetchPosition) -> bool {
+        self.next_fetch().is_some_and(|now| {
+            let is_ahead = now.offset < position.offset && now.offset == now.log_start;
+            (now.leader_epoch, now.last_epoch) == (position.leader_epoch, position.last_epoch)
+                && (now.offset == position.offset || is_ahead)
+        })
+    }
+
+    /// Notes the leader's offsets from its answer to the fetch at `position`, which found no
+    /// divergence. This replica's follow in [`Partition::advance`].
+    pub fn leader_answered(
+        &mut self,
+        position: FetchPosition,
+        high_watermark: i64,
+        log_start: i64,
+    ) {
+        if let State::Follower(follower) = &mut self.state
+            && position.leader_epoch == self.leader_epoch
+        {
+            (follower.leader_high_watermark, follower.leader_log_start) =
+                (high_watermark, log_start);
+        }
+    }
+
+    /// Appends the batches that answer the fetch at `position`. The last one may be cut short.
     ///
     /// # Errors
     /// See [`FollowerError`]. Batches before a refused one stay in the log.
@@ -94,53 +143,75 @@ impl<M: Memory> Partition<M> {
         now_ms: i64,
         memory: &mut impl Memory<Chunk = M::Chunk>,
         position: FetchPosition,
-        answer: LeaderRecords<'_>,
+        batches: &[u8],
     ) -> Result<(), FollowerError> {
-        self.follower_at(position)?.leader_high_watermark = answer.high_watermark;
-        self.log.advance_log_start(answer.log_start_offset.min(self.high_watermark));
-        let mut rest = answer.batches;
-        loop {
-            let (batch, after) = match Batch::parse(rest) {
-                Err(BatchError::Truncated { .. }) => return Ok(()),
-                parsed => parsed.map_err(FollowerError::Corrupt)?,
-            };
-            batch.verify_crc().map_err(FollowerError::Corrupt)?;
-            let epoch = batch.header().partition_leader_epoch;
-            if epoch > position.leader_epoch {
-                return Err(FollowerError::NewerEpoch(epoch));
-            }
-            self.log.append_as_follower(now_ms, memory, &batch).map_err(FollowerError::Append)?;
-            rest = after;
+        if !self.is_at(position) {
+            return Err(FollowerError::Stale);
         }
-    }
-
-    /// Truncates the log because the leader answered the fetch at `position` with `diverging`.
-    /// After an unclean election this lowers the high watermark. It blocks, and the conditions of
-    /// [`Log::truncate_to`](ringlog_storage::Log::truncate_to) apply.
-    ///
-    /// # Errors
-    /// See [`FollowerError`].
-    pub fn truncate_diverged(
-        &mut self,
-        disk: &mut dyn Disk,
-        position: FetchPosition,
-        diverging: EpochEnd,
-    ) -> Result<(), FollowerError> {
-        self.follower_at(position)?;
-        let offset = self.log.truncation_offset(diverging);
-        if offset < self.log.log_start_offset() {
-            return Err(FollowerError::BeforeLogStart(offset));
+        for batch in checked_batches(batches, position.leader_epoch) {
+            let batch = batch?;
+            let base = batch.header().base_offset;
+            let is_empty = self.log.end_offset() == self.log.log_start_offset();
+            self.log.append_as_follower(now_ms, memory, &batch).map_err(|error| match error {
+                AppendError::UnexpectedOffset { .. } if is_empty && base >= 0 => {
+                    FollowerError::StartsAt(base)
+                }
+                error => FollowerError::Append(error),
+            })?;
         }
-        self.log.truncate_to(disk, offset).map_err(FollowerError::Truncate)?;
-        self.high_watermark = self.high_watermark.min(self.log.end_offset());
         Ok(())
     }
 
-    fn follower_at(&mut self, position: FetchPosition) -> Result<&mut Follower, FollowerError> {
-        let is_current = self.next_fetch().is_some_and(|(_, next)| next == position);
-        match &mut self.state {
-            State::Follower(follower) if is_current => Ok(follower),
-            _ => Err(FollowerError::Stale),
+    /// The headers of the whole batches among `bytes`, the answer to the fetch at `position`, if
+    /// [`Log::adopt_as_follower`](ringlog_storage::Log::adopt_as_follower) can take them where they
+    /// are: `start` bytes into a chunk.
+    pub fn adoptable(
+        &self,
+        now_ms: i64,
+        position: FetchPosition,
+        bytes: &[u8],
+        start: usize,
+    ) -> Option<Vec<BatchHeader>> {
+        let headers =
+            checked_batches(bytes, position.leader_epoch).map(|it| Some(*it.ok()?.header()));
+        let headers = headers.collect::<Option<Vec<_>>>()?;
+        (self.is_at(position) && self.log.can_adopt(now_ms, &headers, start)).then_some(headers)
+    }
+
+    /// Stops following until the log is truncated. A new leader epoch withdraws the request.
+    pub fn request_truncation(&mut self, truncation: Truncation) {
+        if let State::Follower(follower) = &mut self.state {
+            follower.truncation = Some(truncation);
         }
     }
+
+    /// What the owner has to give to [`Log::truncate`](ringlog_storage::Log::truncate), which
+    /// blocks. The new log gets a new `Partition`.
+    pub fn requested_truncation(&self) -> Option<Truncation> {
+        match &self.state {
+            State::Follower(follower) => follower.truncation,
+            State::Leader(_) => None,
+        }
+    }
+}
+
+/// The whole batches of a leader's answer, up to the first that is damaged or too new.
+fn checked_batches(
+    mut bytes: &[u8],
+    leader_epoch: i32,
+) -> impl Iterator<Item = Result<Batch<'_>, FollowerError>> {
+    std::iter::from_fn(move || {
+        let parsed = Batch::parse(std::mem::take(&mut bytes));
+        match parsed.and_then(|(batch, rest)| batch.verify_crc().map(|()| (batch, rest))) {
+            Err(BatchError::Truncated { .. }) => None,
+            Err(error) => Some(Err(FollowerError::Corrupt(error))),
+            Ok((batch, _)) if batch.header().partition_leader_epoch > leader_epoch => {
+                Some(Err(FollowerError::NewerEpoch(batch.header().partition_leader_epoch)))
+            }
+            Ok((batch, rest)) => {
+                bytes = rest;
+                Some(Ok(batch))
+            }
+        }
+    })
 }

@@ -1,104 +1,316 @@
-//! The leader's side of replication: how far each follower has come (`broker/KRAFT.md` D2, D4, D5).
+//! The leader's side of replication: how far each follower has come, and which of them are in sync
+//! (`broker/KRAFT.md` D2, D4, D5).
 //!
-//! Invariants: a follower's offset counts only if it was reported in this leader epoch, by a log
-//! that has not diverged. The in-sync replicas (ISR) are those of the metadata: the leader does not
-//! yet ask the controller to change them, nor does it enforce `min.insync.replicas`.
+//! Invariants:
+//! - A follower's offset counts only if it was reported in this leader epoch, by a log that has not
+//!   diverged.
+//! - The high watermark waits for every replica that the controller may have in the in-sync set
+//!   (ISR): those of the metadata, and those of an undecided proposal.
+//! - It stands still while the ISR is below `min.insync.replicas`, so the replicas that left last
+//!   remain eligible leaders (KIP-966).
 
+use ringlog_storage::Memory;
 use ringlog_storage::epochs::EpochEnd;
-use ringlog_storage::{Memory, ReadPlan};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Advanced, FetchPosition, Partition, SliceOf, State, read_error};
-use crate::metadata::PartitionImage;
+use super::{FetchPosition, Partition, State};
+use crate::metadata::{BrokerImage, PartitionImage};
 
-/// The offset of a follower that has not fetched in this epoch: below every high watermark.
-const OFFSET_UNKNOWN: i64 = -1;
+/// An offset or broker epoch of a follower that has not fetched in this leader epoch.
+const UNKNOWN: i64 = -1;
+
+/// How long the high watermark waits for a follower that is about to join the ISR and does not
+/// fetch: twice the wait of one fetch.
+const JOINING_MS_MAX: i64 = 1000;
 
 /// What the leader knows of one follower.
 #[derive(Clone, Copy, Debug)]
-struct Replica {
-    id: i32,
-    is_in_sync: bool,
-    /// The follower holds everything below this offset durably.
-    durable_offset: i64,
+pub struct Replica {
+    /// Its node id.
+    pub id: i32,
+    /// Whether the metadata has it in the ISR.
+    pub is_in_sync: bool,
+    /// It holds everything below this offset durably; -1 before its first fetch.
+    pub durable_offset: i64,
+    /// Its log start offset; -1 before its first fetch.
+    pub log_start: i64,
+    broker_epoch: i64,
+    /// It keeps up but is not in the ISR. The high watermark waits for it, because under a steady
+    /// load it would never reach it otherwise.
+    is_joining: bool,
+    /// When it last had all that the leader had.
+    caught_up_ms: Option<i64>,
+    /// The time of its last fetch, and the leader's durable offset then.
+    last_fetch: Option<(i64, i64)>,
+}
+
+impl Replica {
+    fn new(id: i32) -> Replica {
+        Replica {
+            id,
+            is_in_sync: false,
+            durable_offset: UNKNOWN,
+            log_start: UNKNOWN,
+            broker_epoch: UNKNOWN,
+            is_joining: false,
+            caught_up_ms: None,
+            last_fetch: None,
+        }
+    }
+
+    fn fetched(&mut self, now_ms: i64, fetch: &FollowerFetch<'_>, leader_end: i64) {
+        let FetchPosition { offset, log_start, .. } = fetch.position;
+        let is_same_log = self.is_in_sync && self.broker_epoch == fetch.broker_epoch;
+        if is_same_log && offset < self.durable_offset {
+            // A late request from a connection that the follower has given up.
+            return;
+        }
+        let caught_up_ms = match self.last_fetch.replace((now_ms, leader_end)) {
+            _ if offset >= leader_end => Some(now_ms),
+            before => before.filter(|(_, end)| offset >= *end).map(|(then_ms, _)| then_ms),
+        };
+        self.caught_up_ms = self.caught_up_ms.max(caught_up_ms);
+        self.is_joining = !self.is_in_sync && fetch.is_eligible() && self.keeps_up(now_ms);
+        (self.durable_offset, self.log_start) = (offset, log_start);
+        self.broker_epoch = fetch.broker_epoch;
+    }
+
+    fn keeps_up(&self, now_ms: i64) -> bool {
+        self.caught_up_ms.is_some_and(|at_ms| now_ms - at_ms <= JOINING_MS_MAX)
+    }
+}
+
+/// A follower's fetch of one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct FollowerFetch<'a> {
+    /// Its node id.
+    pub replica_id: i32,
+    /// Its broker epoch (KIP-903); -1 before Fetch v15.
+    pub broker_epoch: i64,
+    /// Its registration in the leader's metadata.
+    pub broker: Option<&'a BrokerImage>,
+    /// Where its log ends.
+    pub position: FetchPosition,
+}
+
+impl FollowerFetch<'_> {
+    /// Whether the controller would take its broker into an ISR.
+    fn is_eligible(&self) -> bool {
+        self.broker.is_some_and(|broker| {
+            let is_current = [UNKNOWN, broker.epoch].contains(&self.broker_epoch);
+            is_current && !broker.fenced && !broker.in_controlled_shutdown
+        })
+    }
+}
+
+/// A leader's proposal for a new ISR.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IsrChange {
+    /// The leader's epoch.
+    pub leader_epoch: i32,
+    /// The partition epoch that it is based on.
+    pub partition_epoch: i32,
+    /// Node id and broker epoch of each member besides the leader.
+    pub followers: Vec<(i32, i64)>,
+    /// Tells it from earlier proposals with the same content.
+    attempt: u64,
 }
 
 /// A leader's state, for one leader epoch.
-#[derive(Debug, Default)]
-pub(super) struct Leader {
+#[derive(Debug)]
+pub struct Leader {
+    epoch: i32,
+    partition_epoch: i32,
+    /// The log's end at the election. Anything below may have been committed by an earlier leader.
+    start_offset: i64,
     followers: Vec<Replica>,
-    /// Followers may have been sent everything below this offset.
-    pub(super) sent_offset: i64,
+    /// The members of the undecided proposal, if there is one.
+    proposed: Option<Vec<(i32, i64)>>,
+    /// Whether [`Partition::take_isr_change`] has handed that out.
+    is_sent: bool,
+    attempts: u64,
 }
 
 impl Leader {
+    pub(super) fn new(epoch: i32, start_offset: i64) -> Leader {
+        Leader {
+            epoch,
+            partition_epoch: -1,
+            start_offset,
+            followers: Vec::new(),
+            proposed: None,
+            is_sent: false,
+            attempts: 0,
+        }
+    }
+
     /// Takes the replicas and the ISR from the metadata. Followers that stay keep their offsets.
     pub(super) fn set_replicas(&mut self, metadata: &PartitionImage) {
         let replica = |&id: &i32| {
+            let is_in_sync = metadata.isr.contains(&id);
             let known = self.followers.iter().find(|follower| follower.id == id);
-            let durable_offset = known.map_or(OFFSET_UNKNOWN, |known| known.durable_offset);
-            Replica { id, is_in_sync: metadata.isr.contains(&id), durable_offset }
+            // One that has left the ISR may come back with less than it had.
+            let known = known.filter(|known| is_in_sync || !known.is_in_sync);
+            Replica { is_in_sync, ..known.copied().unwrap_or(Replica::new(id)) }
         };
         let followers = metadata.replicas.iter().filter(|id| **id != metadata.leader);
         self.followers = followers.map(replica).collect();
+        if metadata.partition_epoch != self.partition_epoch {
+            // The controller has either taken the proposal, or will refuse it for its epoch.
+            (self.partition_epoch, self.proposed) = (metadata.partition_epoch, None);
+        }
     }
 
-    /// The smallest durable offset in the ISR, given the leader's own.
     #[inline]
-    pub(super) fn replicated_offset(&self, own_durable: i64) -> i64 {
-        let in_sync = self.followers.iter().filter(|follower| follower.is_in_sync);
-        in_sync.map(|follower| follower.durable_offset).fold(own_durable, i64::min)
+    fn is_below(&self, min_isr: usize) -> bool {
+        let in_sync = self.followers.iter().filter(|follower| follower.is_in_sync).count();
+        1 + in_sync < min_isr.min(1 + self.followers.len())
     }
-}
 
-/// The leader's answer to a follower's fetch.
-pub enum ReplicaRead<S> {
-    /// The logs agree: these batches come next.
-    Records(ReadPlan<S>),
-    /// The follower has records that the leader has not, and must truncate.
-    Diverging(EpochEnd),
+    /// How far the high watermark may move, given the leader's own durable offset.
+    #[inline]
+    pub(super) fn replicated_offset(&self, own_durable: i64, min_isr: usize) -> i64 {
+        if self.is_below(min_isr) {
+            return UNKNOWN;
+        }
+        let is_proposed = |id| self.proposed.iter().flatten().any(|(member, _)| *member == id);
+        let counts = |it: &&Replica| it.is_in_sync || it.is_joining || is_proposed(it.id);
+        self.followers.iter().filter(counts).map(|it| it.durable_offset).fold(own_durable, i64::min)
+    }
+
+    /// Proposes the followers that satisfy `is_member` as the ISR, if that is a change.
+    fn propose(&mut self, is_member: impl Fn(&Replica) -> bool) {
+        if self.proposed.is_none() && self.followers.iter().any(|it| is_member(it) != it.is_in_sync)
+        {
+            let members = self.followers.iter().filter(|it| is_member(it));
+            self.proposed = Some(members.map(|it| (it.id, it.broker_epoch)).collect());
+            self.is_sent = false;
+        }
+    }
 }
 
 impl<M: Memory> Partition<M> {
-    /// Serves the fetch of follower `replica_id`, which acknowledges everything below its offset.
-    /// Unlike a consumer, a follower reads past the high watermark, up to what is durable here:
-    /// `bytes_max` at most, but at least one batch.
+    /// The other replicas, if this node leads.
+    pub fn followers(&self) -> &[Replica] {
+        match &self.state {
+            State::Leader(leader) => &leader.followers,
+            State::Follower(_) => &[],
+        }
+    }
+
+    /// Whether this node leads with fewer in-sync replicas than `min.insync.replicas`, or than the
+    /// partition has replicas if those are fewer.
+    pub fn is_under_min_isr(&self) -> bool {
+        matches!(&self.state, State::Leader(leader) if leader.is_below(self.rules.min_isr))
+    }
+
+    /// Whether this leader's high watermark may still be below its predecessor's (KIP-207).
+    pub fn is_high_watermark_stale(&self) -> bool {
+        matches!(&self.state, State::Leader(leader) if self.high_watermark < leader.start_offset)
+    }
+
+    /// Notes a follower's fetch, which acknowledges everything below its offset. Returns where the
+    /// follower must truncate if its log has diverged; nothing is noted then. Call
+    /// [`Partition::advance`] and [`Partition::take_isr_change`] afterwards.
     ///
     /// # Errors
-    /// Those of [`Partition::check_epoch`]; NOT_LEADER_OR_FOLLOWER; UNKNOWN_LEADER_EPOCH for a node
-    /// that is no replica; OFFSET_OUT_OF_RANGE for an offset or last epoch outside the log;
-    /// KAFKA_STORAGE_ERROR.
-    pub fn read_for_follower(
+    /// Those of [`Partition::check_epoch`]; NOT_LEADER_OR_FOLLOWER for an outdated broker epoch;
+    /// UNKNOWN_LEADER_EPOCH for a node that is no replica; OFFSET_OUT_OF_RANGE for an offset or
+    /// last epoch outside the log; KAFKA_STORAGE_ERROR.
+    pub fn follower_fetched(
         &mut self,
-        replica_id: i32,
-        position: FetchPosition,
-        bytes_max: usize,
-        out: &mut Advanced,
-    ) -> Result<ReplicaRead<SliceOf<M>>, ErrorCode> {
-        let FetchPosition { leader_epoch, offset, last_epoch } = position;
+        now_ms: i64,
+        fetch: &FollowerFetch<'_>,
+    ) -> Result<Option<(i32, i64)>, ErrorCode> {
+        let FetchPosition { leader_epoch, offset, last_epoch, .. } = fetch.position;
         self.check_epoch(leader_epoch)?;
         let is_epoch_unknown = last_epoch >= 0 && self.end_of_epoch(last_epoch).is_none();
         let diverging = self.diverging(last_epoch, offset);
-        let State::Leader(leader) = &mut self.state else {
+        let is_outdated =
+            fetch.broker.is_some_and(|it| (0..it.epoch).contains(&fetch.broker_epoch));
+        let (State::Leader(leader), false) = (&mut self.state, is_outdated) else {
             return Err(ErrorCode::NotLeaderOrFollower);
         };
-        let follower = leader.followers.iter_mut().find(|follower| follower.id == replica_id);
-        let follower = follower.ok_or(ErrorCode::UnknownLeaderEpoch)?;
+        let follower = leader.followers.iter_mut().find(|it| it.id == fetch.replica_id);
+        let follower = follower.ok_or(match leader_epoch {
+            -1 => ErrorCode::NotLeaderOrFollower,
+            _ => ErrorCode::UnknownLeaderEpoch,
+        })?;
         if self.log.is_failed() {
             return Err(ErrorCode::KafkaStorageError);
         }
-        if is_epoch_unknown || offset < self.log.log_start_offset() {
+        let is_beyond = diverging.is_none() && offset > self.log.end_offset();
+        if is_epoch_unknown || is_beyond || offset < self.log.log_start_offset() {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        if let Some((epoch, end_offset)) = diverging {
-            return Ok(ReplicaRead::Diverging(EpochEnd { epoch, end_offset }));
+        if diverging.is_some() {
+            return Ok(diverging);
         }
-        let durable = self.log.durable_offset();
-        let plan = self.log.read(offset, durable, bytes_max, true).map_err(read_error)?;
-        follower.durable_offset = offset;
-        leader.sent_offset = leader.sent_offset.max(durable);
-        self.advance(out);
-        Ok(ReplicaRead::Records(plan))
+        follower.fetched(now_ms, fetch, self.log.durable_offset());
+        let has_all_committed = offset >= self.high_watermark.max(leader.start_offset);
+        if !follower.is_in_sync && has_all_committed && fetch.is_eligible() {
+            follower.caught_up_ms = Some(now_ms);
+            leader.propose(|it| it.is_in_sync || it.id == fetch.replica_id);
+        }
+        Ok(None)
+    }
+
+    /// Proposes to drop the followers from the ISR that have lagged for more than `lag_ms_max`
+    /// (`replica.lag.time.max.ms`). Call it about once a second. Returns whether
+    /// [`Partition::advance`] and [`Partition::take_isr_change`] may have something new.
+    pub fn check_followers(&mut self, now_ms: i64, lag_ms_max: i64) -> bool {
+        let State::Leader(leader) = &mut self.state else { return false };
+        let mut has_changed = false;
+        for follower in &mut leader.followers {
+            // A fetch session does not look at a partition while its follower has everything.
+            let has_all = follower.durable_offset >= self.log.durable_offset();
+            if follower.is_in_sync && (has_all || follower.caught_up_ms.is_none()) {
+                follower.caught_up_ms = Some(now_ms);
+            }
+            if follower.is_joining && !follower.keeps_up(now_ms) {
+                (follower.is_joining, has_changed) = (false, true);
+            }
+        }
+        // Followers of a failed log are not the ones at fault.
+        if !self.log.is_failed() {
+            leader.propose(|it| it.is_in_sync && it.caught_up_ms >= Some(now_ms - lag_ms_max));
+        }
+        has_changed || leader.proposed.is_some()
+    }
+
+    /// The new proposal for the controller, if there is one.
+    pub fn take_isr_change(&mut self) -> Option<IsrChange> {
+        let State::Leader(leader) = &mut self.state else { return None };
+        let followers = leader.proposed.as_ref().filter(|_| !leader.is_sent)?.clone();
+        (leader.is_sent, leader.attempts) = (true, leader.attempts + 1);
+        let Leader { epoch: leader_epoch, partition_epoch, attempts: attempt, .. } = *leader;
+        Some(IsrChange { leader_epoch, partition_epoch, followers, attempt })
+    }
+
+    /// The controller has refused a proposal: the ISR stays that of the metadata.
+    pub fn isr_change_refused(&mut self, change: &IsrChange) {
+        if let State::Leader(leader) = &mut self.state
+            && (leader.epoch, leader.attempts) == (change.leader_epoch, change.attempt)
+        {
+            leader.proposed = None;
+        }
+    }
+
+    /// The leader's state, to carry it over the reopening of a failed log: forgetting an undecided
+    /// proposal would let the high watermark pass a member of the ISR.
+    pub fn into_leader(self) -> Option<Leader> {
+        match self.state {
+            State::Leader(leader) => Some(leader),
+            State::Follower(_) => None,
+        }
+    }
+
+    /// Continues from [`Partition::into_leader`]. Call it before [`Partition::apply_metadata`].
+    pub fn resume(&mut self, before: Leader) {
+        self.leader_epoch = before.epoch;
+        let start_offset = before.start_offset.min(self.log.end_offset());
+        // A refusal may have been missed meanwhile, so the proposal is sent again.
+        self.state = State::Leader(Leader { is_sent: false, start_offset, ..before });
     }
 
     /// Where a follower whose last record is of `epoch` must cut its log before it fetches `offset`

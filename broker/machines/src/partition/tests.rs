@@ -2,6 +2,7 @@
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
+mod isr;
 mod replication;
 
 use ringlog_storage::sim::{Fault, FaultPoint, SimDisk, SimMemory};

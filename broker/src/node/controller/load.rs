@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use ringlog_machines::datadir::METADATA_DIR;
+use ringlog_machines::metadata::names::METADATA_TOPIC_ID;
 use ringlog_machines::metadata::snapshot::{self, SnapshotError, SnapshotId};
 use ringlog_machines::metadata::snapshot_schedule::{
     SnapshotFile, SnapshotSchedule, SnapshotSettings,
@@ -14,14 +15,10 @@ use ringlog_machines::metadata::snapshot_schedule::{
 use ringlog_machines::metadata::{Fold, Image};
 use ringlog_shard::fs::{DataDir, Entry};
 use ringlog_storage::{Durability, Log, LogConfig, RecoveryHint};
-use ringlog_wire::Uuid;
 
 use crate::config::Config;
 use crate::node::disk::blocking::BlockingDisk;
 use crate::node::memory::LogMemory;
-
-/// The metadata topic's own id (`broker/KRAFT.md` A6).
-pub const METADATA_TOPIC_ID: Uuid = Uuid(1u128.to_be_bytes());
 
 /// Recovers the metadata log, and returns it with all that it says and with its snapshots.
 ///

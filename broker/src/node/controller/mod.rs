@@ -14,7 +14,7 @@ mod snapshots;
 
 use std::sync::Arc;
 
-use ringlog_machines::datadir::PartitionEnd;
+use ringlog_machines::metadata::names::METADATA_TOPIC_ID;
 use ringlog_machines::metadata::request::ControlAsk;
 use ringlog_machines::metadata::snapshot_schedule::SnapshotSchedule;
 use ringlog_machines::metadata::{
@@ -28,7 +28,6 @@ use ringlog_storage::Log;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::Batch;
 
-use self::load::METADATA_TOPIC_ID;
 use self::queue::{Asked, Queue};
 use self::replies::{Origin, PendingReplies};
 use self::snapshots::Snapshots;
@@ -49,8 +48,6 @@ pub struct ControllerStart {
     pub pool: Pool,
     /// Its snapshots.
     pub snapshots: SnapshotSchedule,
-    /// What the checkpoint files say.
-    pub ends: Vec<(TopicPartition, PartitionEnd)>,
 }
 
 /// The controller that runs in this process.

@@ -16,6 +16,7 @@ use super::{Coordinator, Coordinators, Reader};
 use crate::node::context::Context;
 use crate::node::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::node::event::Event;
+use crate::planted::Bug;
 
 /// Bytes of a log that are read at a time.
 const LOAD_BYTES: usize = 1 << 20;
@@ -63,7 +64,9 @@ impl Coordinators {
             }
             let log = &hosted.partition.log;
             let (from, end) = (reader.next.max(log.log_start_offset()), log.end_offset());
-            if from >= end {
+            let stops_early =
+                Bug::LoadToHighWatermark.is_planted() && from >= hosted.partition.high_watermark();
+            if from >= end || stops_early {
                 return self.read_to_the_end(cx, slot);
             }
             let upto = hosted.partition.high_watermark();

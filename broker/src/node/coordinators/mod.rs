@@ -27,8 +27,6 @@ use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 use ringlog_wire::error::ErrorCode;
 
 use crate::api::partitions::Answers;
-use crate::api::topology;
-use crate::config::Config;
 use crate::node::context::{Context, random_uuid};
 use crate::node::controller::producer_ids::ProducerIdPool;
 use crate::node::event;
@@ -97,8 +95,7 @@ pub struct Coordinators {
     topics_version: i64,
     /// The metadata offset at which a topic was last created.
     topics_created_version: i64,
-    /// The name of this node's rack.
-    rack: String,
+
     /// Decompresses batches of logs that Apache Kafka wrote.
     codecs: Codecs,
     /// Logs whose coordinators are to be rebuilt.
@@ -111,11 +108,11 @@ pub struct Coordinators {
 
 impl Coordinators {
     /// No coordinator yet, on a shard that starts with the metadata up to `offset`.
-    pub fn new(config: &Config, offset: i64) -> Coordinators {
+    pub fn new(offset: i64) -> Coordinators {
         Coordinators {
             topics_version: offset,
             topics_created_version: offset,
-            rack: topology::rack(config),
+
             ..Coordinators::default()
         }
     }
@@ -179,6 +176,12 @@ impl Coordinators {
     }
 }
 
+/// Whether a log has records that wait for more replicas, as every later answer would.
+fn is_stalled(cx: &Context<'_>, slot: Key) -> bool {
+    let partition = cx.logs.get(slot).map(|hosted| &hosted.partition);
+    partition.is_some_and(|it| it.is_under_min_isr() && it.high_watermark() < it.log.end_offset())
+}
+
 fn clock(cx: &Context<'_>) -> Clock {
     Clock { now_ms: cx.core.steady_ms(), wall_ms: cx.core.wall_ms() }
 }
@@ -195,6 +198,7 @@ impl Coordinators {
     ) {
         let refusal = match self.serving(cx, of) {
             _ if cx.world.stopping => Err(ErrorCode::NotCoordinator),
+            Ok(slot) if is_stalled(cx, slot) => Err(ErrorCode::CoordinatorNotAvailable),
             Ok(_) if !cx.make_room(ROOM_BYTES) => Err(ErrorCode::CoordinatorLoadInProgress),
             served => served,
         };
@@ -249,7 +253,6 @@ impl Coordinators {
                 metadata: cx.world.config_sources(),
                 version: self.topics_version,
                 created_version: self.topics_created_version,
-                rack: &self.rack,
             },
             new_uuid: &mut random_uuid,
             next_producer_id: &mut || producer_ids.take(),

@@ -4,7 +4,7 @@
 //!
 //! Invariant: the offsets are appended in the same turn in which the confirmation is rechecked.
 
-use ringlog_machines::coordinator::{Answer, Ask, Event, Kind, Ticket};
+use ringlog_machines::coordinator::{Answer, Event, Kind, Ticket};
 use ringlog_machines::partition::Guard;
 use ringlog_machines::slab::Key;
 use ringlog_machines::{group, txn};
@@ -12,6 +12,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::Coordinators;
 use crate::node::context::Context;
+use crate::node::event;
 use crate::node::message::CoordinatorCaller;
 
 /// From this version of TxnOffsetCommit on the group's partition joins the transaction by itself.
@@ -51,21 +52,19 @@ impl Coordinators {
             Ok(None) => return self.decide_offsets(cx, slot, event),
             Err(code) => return self.answer_asker(cx, ticket, Err(code)),
         };
-        let id = request.transactional_id.clone();
+        let transactional_id = request.transactional_id.clone();
         let partition = cx.world.offsets_partition_of(&request.group_id);
-        let transactional_id = id.clone();
-        let verify = move |to| txn::Event::Verify {
-            to,
-            transactional_id,
-            producer_id: producer.0,
-            producer_epoch: producer.1,
-            partitions: vec![(Kind::Groups.topic().to_string(), partition)],
-            add: version >= ADDS_SINCE,
-        };
+        let partitions = vec![(Kind::Groups.topic().to_string(), partition)];
         let waiting = Verification { slot, ticket, event, version, producer, guard };
         let caller = CoordinatorCaller::OffsetCommit(self.verifying.insert(waiting));
-        let coordinator = cx.world.coordinator_of(Kind::Transactions, &id);
-        cx.ask_coordinator(caller, coordinator, Ask::Transaction(Box::new(verify)));
+        let add = version >= ADDS_SINCE;
+        cx.verify_transaction(event::Verification {
+            caller,
+            transactional_id,
+            producer,
+            partitions,
+            add,
+        });
     }
 
     /// The transaction's coordinator has answered.

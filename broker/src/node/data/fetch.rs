@@ -9,6 +9,7 @@
 
 mod aborted;
 mod enough;
+mod replicas;
 mod sessions;
 
 use std::collections::BTreeSet;
@@ -27,7 +28,7 @@ use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::FxHashMap;
 
-use crate::api::fetch::{FetchAsk, Fetched, Groups};
+use crate::api::fetch::{FetchAsk, Fetched, Groups, Requester};
 use crate::api::{ReplyTo, fetch};
 use crate::node::context::Context;
 use crate::node::disk::read::{ColdRead, ReadFor, within_a_read};
@@ -92,6 +93,7 @@ struct Pass {
 pub struct PendingFetch {
     origin: Origin,
     reader: Reader,
+    requester: Requester,
     /// Each topic and how many of the asks are its.
     topics: Groups,
     asks: Vec<(FetchAsk, Result<Place, ErrorCode>)>,
@@ -116,10 +118,16 @@ impl PendingFetch {
     /// Whether it need not wait for more (rules 45 and 46 of `wire/PROTOCOL.md`). What costs more
     /// is asked later.
     fn is_enough(&self, now: Instant) -> bool {
-        let told = |r: &Fetched| !r.error.is_none() || r.diverging.is_some();
         let bytes: usize = self.results.iter().map(Fetched::bytes).sum();
-        if bytes >= self.bytes_min || self.deadline <= now || self.results.iter().any(told) {
+        if bytes >= self.bytes_min
+            || self.deadline <= now
+            || self.results.iter().any(Fetched::is_urgent)
+        {
             return true;
+        }
+        if self.isolation == Isolation::Replica {
+            // What a throttle holds back is no reason to answer.
+            return false;
         }
         let counted = self.asks.iter().zip(&self.results);
         let bytes: usize =
@@ -133,8 +141,10 @@ fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -
     let wait = Duration::from_millis(at_least_0(view.max_wait_ms()) as u64).min(FETCH_WAIT_MAX);
     let bytes_max =
         at_least_0(view.max_bytes()).min(cx.shared.config.defaults.fetch_max_bytes as usize);
+    let (requester, isolation) = Requester::of(cx.world, view);
     let mut pending = PendingFetch {
         origin: Origin::Client(to),
+        requester,
         reader,
         topics: Vec::new(),
         asks: Vec::new(),
@@ -143,7 +153,7 @@ fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -
         pass: 0,
         bytes_min: at_least_0(view.min_bytes()).min(bytes_max),
         bytes_max,
-        isolation: Isolation::of(view.isolation_level()),
+        isolation,
         deadline: cx.core.now() + wait,
         rests_until: cx.core.now(),
         woken: false,
@@ -293,8 +303,9 @@ impl Fetches {
         (pending.woken, pending.is_short) = (false, false);
         let pass = pending.pass;
         let asks = std::mem::take(&mut pending.asks);
-        let (bytes_max, isolation) = (pending.bytes_max, pending.isolation);
-        let Pass { results, colds, remote } = self.read_asks(cx, &asks, bytes_max, isolation);
+        let PendingFetch { bytes_max, isolation, requester, .. } = *pending;
+        let Pass { results, colds, remote } =
+            self.read_asks(cx, &asks, bytes_max, (requester, isolation));
         let Some(pending) = self.pending.get_mut(key) else { return };
         pending.rests_until = cx.core.now() + rest_after(asks.len(), reader);
         pending.asks = asks;
@@ -309,7 +320,8 @@ impl Fetches {
         };
         for (shard, asks) in remote {
             // Each owner reads within the whole answer's limit; what is too much is dropped later.
-            let part = FetchPart { request: key, pass, bytes_max, isolation, session, asks };
+            let part =
+                FetchPart { request: key, pass, bytes_max, requester, isolation, session, asks };
             cx.post(shard, Message::Fetch(part));
         }
         for (at, bytes_max, cold) in colds {
@@ -323,7 +335,7 @@ impl Fetches {
         cx: &mut Context<'_>,
         asks: &[(FetchAsk, Result<Place, ErrorCode>)],
         bytes_max: usize,
-        isolation: Isolation,
+        reading: (Requester, Isolation),
     ) -> Pass {
         let mut left = bytes_max;
         let mut results = Vec::with_capacity(asks.len());
@@ -343,7 +355,7 @@ impl Fetches {
                 place => {
                     let bytes_max = ask.bytes_max.min(left);
                     let (result, cold) =
-                        self.fetch_partition(cx, ask, place, isolation, bytes_max, !found);
+                        self.fetch_partition(cx, ask, place, reading, bytes_max, !found);
                     // The answer is full: what the disk would bring had to be dropped.
                     let cold = cold.filter(|_| bytes_max > 0 || !found);
                     left = left.saturating_sub(result.bytes());
@@ -371,7 +383,7 @@ impl Fetches {
         let Some(pending) = self.pending.get(request).filter(|p| p.pass == pass) else { return };
         let (ask, place) = pending.asks[at];
         let (from, upto) = (ask.offset, pending.results[at].readable(pending.isolation));
-        let Ok(Place::Open(slot)) = place else { return };
+        let Ok(Place::Open(slot) | Place::Follower(slot)) = place else { return };
         match cold {
             Cold::Records(plan) => {
                 let purpose = ReadFor::Fetch { request, pass, at, from, upto, bytes_max };
@@ -386,49 +398,45 @@ impl Fetches {
     /// One partition, as far as memory goes; what must be read from files comes as a plan.
     fn fetch_partition(
         &self,
-        cx: &Context<'_>,
+        cx: &mut Context<'_>,
         ask: &FetchAsk,
         place: Result<Place, ErrorCode>,
-        isolation: Isolation,
+        (requester, isolation): (Requester, Isolation),
         bytes_max: usize,
         min_one: bool,
     ) -> (Fetched, Option<Cold>) {
         let error = |code| (Fetched::error(ask, code), None);
         let slot = match place {
-            Ok(Place::Open(slot)) => slot,
+            Ok(Place::Open(slot) | Place::Follower(slot)) => slot,
             Ok(Place::Failed) => return error(ErrorCode::KafkaStorageError),
-            Ok(Place::Opening | Place::Remote(_) | Place::Follower(_) | Place::Elsewhere) => {
+            Ok(Place::Opening | Place::Remote(_) | Place::Elsewhere) => {
                 return error(ErrorCode::NotLeaderOrFollower);
             }
             Err(code) => return error(code),
         };
-        let Some(hosted) = cx.logs.get(slot).filter(|hosted| !hosted.deleted) else {
-            return error(ErrorCode::NotLeaderOrFollower);
+        let mut result = replicas::admit(cx, slot, ask, requester)
+            .unwrap_or_else(|code| Fetched::error(ask, code));
+        let Some(hosted) = cx.logs.get(slot).filter(|_| !result.is_urgent()) else {
+            return (result, None);
         };
-        let partition = &hosted.partition;
-        if let Err(code) = partition.check_epoch(ask.leader_epoch) {
-            return error(code);
-        }
-        let mut result = Fetched {
-            high_watermark: partition.high_watermark(),
-            last_stable: partition.last_stable_offset(),
-            log_start: partition.log.log_start_offset(),
-            ..Fetched::error(ask, ErrorCode::None)
-        };
-        result.diverging = partition.diverging(ask.last_fetched_epoch, ask.offset);
-        if result.diverging.is_some() {
+        let throttle = replicas::throttle(cx, &hosted.partition, requester);
+        if throttle.is_some_and(|(throttle, _)| throttle.is_exceeded(cx.core.steady_ms())) {
             return (result, None);
         }
-        match partition.read(ask.offset, isolation, bytes_max, min_one) {
-            Ok(ReadPlan::Empty) => (result, None),
+        let (bytes, cold) = match hosted.partition.read(ask.offset, isolation, bytes_max, min_one) {
+            Ok(ReadPlan::Empty) => (0, None),
             Ok(ReadPlan::Memory { slices, .. }) => {
                 result.slices = slices;
                 let next = self.add_aborted(cx, ask, place, isolation, &mut result);
-                (result, next.map(Cold::Aborted))
+                (result.bytes(), next.map(Cold::Aborted))
             }
-            Ok(plan) => (result, Some(Cold::Records(within_a_read(plan)))),
-            Err(code) => error(code),
+            Ok(plan) => (bytes_at_most(&plan, bytes_max), Some(Cold::Records(within_a_read(plan)))),
+            Err(code) => return error(code),
+        };
+        if let Some((throttle, rate)) = throttle {
+            throttle.record(cx.core.steady_ms(), bytes, rate);
         }
+        (result, cold)
     }
 
     /// A read from files, for a fetch, has ended.
@@ -510,19 +518,18 @@ impl Fetches {
         }
     }
 
-    /// (high watermark, log start) of a partition that this node still leads.
-    fn marks(&self, cx: &Context<'_>, slot: Key) -> Option<(i64, i64)> {
+    /// What [`Fetched::marks`] would be now.
+    fn marks(&self, cx: &Context<'_>, slot: Key) -> Option<(i64, i64, i64)> {
         let partition = &cx.logs.get(slot)?.partition;
-        partition
-            .is_leader()
-            .then(|| (partition.high_watermark(), partition.log.log_start_offset()))
+        let log = &partition.log;
+        Some((partition.high_watermark(), log.log_start_offset(), log.durable_offset()))
     }
 
     /// Begins or ends watching the partitions of fetch `key` that are here.
     fn watch_all(&mut self, cx: &mut Context<'_>, key: Key, watcher: Watcher, begin: bool) {
         let Some(pending) = self.pending.get(key) else { return };
         for (_, place) in &pending.asks {
-            let Ok(Place::Open(slot)) = *place else { continue };
+            let Ok(Place::Open(slot) | Place::Follower(slot)) = *place else { continue };
             let Some(hosted) = cx.logs.get_mut(slot) else { continue };
             match begin {
                 true => hosted.partition.watch(watcher),
@@ -582,7 +589,13 @@ impl Fetches {
         if cx.core.queued_bytes(to.conn) >= OUTPUT_PER_CONNECTION_MAX {
             results.iter_mut().for_each(|result| result.clear());
         }
-        count_fetched(cx, &pending.asks, &results);
+        match pending.requester {
+            Requester::Follower(..) => {
+                cx.counters.replication.bytes_out +=
+                    results.iter().map(Fetched::bytes).sum::<usize>() as u64;
+            }
+            _ => count_fetched(cx, &pending.asks, &results),
+        }
         let (topics, results, session) = match pending.reader {
             Reader::Sessionless => (pending.topics, results, 0),
             Reader::New { by_id } => {
@@ -602,7 +615,7 @@ impl Fetches {
 
     /// Another shard's fetch wants these partitions of this shard.
     pub fn serve_shard(&mut self, cx: &mut Context<'_>, shard: usize, part: FetchPart) {
-        let FetchPart { request, pass, bytes_max, isolation, session, asks } = part;
+        let FetchPart { request, pass, bytes_max, requester, isolation, session, asks } = part;
         let place = |ask: &FetchAsk| {
             let topic = cx.world.topics.with_id(ask.from.topic).ok_or(ErrorCode::UnknownTopicId)?;
             topic.place(ask.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)
@@ -610,6 +623,7 @@ impl Fetches {
         let places: Vec<_> = asks.iter().map(place).collect();
         let pending = PendingFetch {
             origin: Origin::Shard { shard, request, pass, session },
+            requester,
             reader: Reader::Sessionless,
             topics: Vec::new(),
             bytes_max,
@@ -641,7 +655,7 @@ impl Fetches {
             .iter()
             .zip(&pending.results)
             .filter(|((_, place), result)| {
-                matches!(*place, Ok(Place::Open(slot))
+                matches!(*place, Ok(Place::Open(slot) | Place::Follower(slot))
                     if result.high_watermark >= 0 && self.marks(cx, slot) != Some(result.marks()))
             })
             .map(|((ask, _), _)| ask.place)
@@ -664,7 +678,7 @@ impl Fetches {
     fn watch_places(&mut self, cx: &mut Context<'_>, key: Key, shard: usize, session: Key) {
         let Some(pending) = self.pending.get(key) else { return };
         for (ask, place) in &pending.asks {
-            let Ok(Place::Open(slot)) = *place else { continue };
+            let Ok(Place::Open(slot) | Place::Follower(slot)) = *place else { continue };
             let Some(hosted) = cx.logs.get_mut(slot) else { continue };
             let watcher = SessionWatcher { shard, session, place: ask.place };
             hosted.partition.watch_session(watcher);

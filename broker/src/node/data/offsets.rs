@@ -135,6 +135,11 @@ impl OffsetLookups {
         let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let partition = &hosted.partition;
         partition.check_epoch(ask.leader_epoch)?;
+        let needs_end = ask.isolation != Isolation::Replica
+            && ![EARLIEST, EARLIEST_LOCAL].contains(&ask.timestamp);
+        if needs_end && partition.is_high_watermark_stale() {
+            return Err(ErrorCode::OffsetNotAvailable);
+        }
         let start = partition.log.log_start_offset();
         let high = partition.readable_offset(ask.isolation);
         let high_watermark = partition.readable_offset(Isolation::Uncommitted);

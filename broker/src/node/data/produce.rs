@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ringlog_machines::metadata::names;
-use ringlog_machines::partition::early::EarlyProducers;
+use ringlog_machines::partition::early::{EarlyProducers, UnknownPartitions};
 use ringlog_machines::partition::{
     Acks, Guard, Partition, Role, TopicName, TopicPartition, Waiter, WaitsFor,
 };
@@ -67,6 +67,8 @@ struct Terms {
     transactional_id: Option<Arc<str>>,
     /// What waits for the transaction's coordinator.
     unverified: Vec<Unverified>,
+    /// [`ProducePart::is_overtaking`] for the records that are being appended.
+    is_overtaking: bool,
     /// The records of the only partition, if they came apart from the request.
     landed: Option<Landing>,
 }
@@ -74,7 +76,15 @@ struct Terms {
 impl Terms {
     fn new(acks: Acks, version: i16, transactional_id: Option<Arc<str>>) -> Terms {
         let (problems_left, unverified) = (RECORD_ERRORS_MAX, Vec::new());
-        Terms { acks, version, problems_left, transactional_id, unverified, landed: None }
+        Terms {
+            acks,
+            version,
+            problems_left,
+            transactional_id,
+            unverified,
+            is_overtaking: false,
+            landed: None,
+        }
     }
 
     /// A partition's records: those in the request, or apart from it.
@@ -131,12 +141,13 @@ fn admit_in_order(
     early: &mut EarlyProducers,
     hosted: &Hosted,
     header: &BatchHeader,
+    is_overtaking: bool,
     has_space: bool,
     steady_ms: i64,
 ) -> Result<(), Refusal> {
     // A log that knows the producer detects sequence gaps itself.
     let is_unknown = || hosted.partition.log.producers().get(header.producer_id).is_none();
-    let overtakes = early.must_wait(hosted.of, header) && is_unknown();
+    let overtakes = (early.must_wait(hosted.of, header) || is_overtaking) && is_unknown();
     if !has_space {
         if is_unknown() {
             early.refused(hosted.of, header, steady_ms);
@@ -165,6 +176,7 @@ pub struct Produces {
     backlog: VecDeque<(usize, Forwarded)>,
     /// Producers whose batches were refused while their log was not open or the disk was full.
     early: EarlyProducers,
+    unknown: UnknownPartitions,
     /// Decompresses batches, one at a time.
     codecs: Codecs,
 }
@@ -269,6 +281,13 @@ impl Produces {
         for partition in view.partitions() {
             let index = partition.index;
             let place = topic.as_ref().and_then(|topic| topic.place(index));
+            let named = (view.name, view.topic_id);
+            let records = plan.terms.records(partition.records).unwrap_or_default();
+            if place.is_none() {
+                self.unknown.refused(named, index, records, cx.core.steady_ms());
+            }
+            plan.terms.is_overtaking =
+                place.is_some() && self.unknown.is_overtaking(named, index, records);
             // An unknown partition takes precedence over other errors.
             let entry = match (place, &refusal) {
                 (_, Some(refusal)) if plan.refused_first => {
@@ -321,7 +340,8 @@ impl Produces {
             Place::Remote(shard) if cx.world.forwards() => {
                 let records = plan.terms.records(records).unwrap_or_default();
                 let records = OnBus::new(records, &self.bus_bytes);
-                let part = ProducePart { entry, to, records };
+                let part =
+                    ProducePart { entry, to, records, is_overtaking: plan.terms.is_overtaking };
                 match plan.remote.iter_mut().find(|(other, _)| *other == shard) {
                     Some((_, parts)) => parts.push(part),
                     None => plan.remote.push((shard, vec![part])),
@@ -331,10 +351,7 @@ impl Produces {
                     _ => Entry::waiting(to.index),
                 }
             }
-            Place::Remote(shard) => Entry {
-                leader: (cx.world.role(to) == Role::Leader).then_some(shard),
-                ..Entry::refused(to.index, ErrorCode::NotLeaderOrFollower)
-            },
+            Place::Remote(_) => Entry::refused(to.index, ErrorCode::NotLeaderOrFollower),
             Place::Opening | Place::Failed | Place::Follower(_) | Place::Elsewhere => {
                 let records = plan.terms.records(records);
                 Entry::refused(to.index, self.refuse_early(cx, to, Some(place), records))
@@ -350,15 +367,14 @@ impl Produces {
         place: Option<Place>,
         records: Option<&[u8]>,
     ) -> ErrorCode {
-        // The retry goes to another node, so later batches must not wait for it here.
-        if cx.world.role(to) != Role::Leader {
-            return ErrorCode::NotLeaderOrFollower;
-        }
+        // This node may be the leader by the time that the next batch arrives.
         if let Some(Ok(header)) = records.map(BatchHeader::parse) {
             self.early.refused(to, &header, cx.core.steady_ms());
         }
         match place {
-            Some(Place::Failed) => ErrorCode::KafkaStorageError,
+            Some(Place::Failed) if cx.world.role(to) == Role::Leader => {
+                ErrorCode::KafkaStorageError
+            }
             _ => ErrorCode::NotLeaderOrFollower,
         }
     }
@@ -376,7 +392,16 @@ impl Produces {
         verified: Option<Guard>,
     ) -> Result<(), Refusal> {
         let left = self.codecs.left();
+        let shift_epoch = |cx: &mut Context<'_>, by| {
+            if Bug::StampOldEpoch.is_planted()
+                && let Some(hosted) = cx.logs.get_mut(slot)
+            {
+                hosted.partition.leader_epoch += by;
+            }
+        };
+        shift_epoch(cx, -1);
         let appended = self.check_and_append(cx, slot, terms, records, waiter, verified);
+        shift_epoch(cx, 1);
         if self.codecs.left() != left || appended.is_err() {
             // The log has the batch, so the decompression buffers can be released.
             self.codecs.trim();
@@ -409,7 +434,14 @@ impl Produces {
         let batch = validate::check(records, around, &mut self.codecs)?;
         let header = *batch.header();
         let has_space = cx.disk.space.admit(&cx.shared.space, header.size() as u64);
-        admit_in_order(&mut self.early, hosted, &header, has_space, cx.core.steady_ms())?;
+        admit_in_order(
+            &mut self.early,
+            hosted,
+            &header,
+            terms.is_overtaking,
+            has_space,
+            cx.core.steady_ms(),
+        )?;
         let partition = &mut hosted.partition;
         let origin = match produce_version >= VERSION_2_FROM {
             true => Origin::ClientOfVersion2,
@@ -417,6 +449,9 @@ impl Produces {
         };
         let memory = &mut PoolMemory(cx.core.pool());
         let appended = match verified {
+            _ if acks == Acks::All && partition.is_under_min_isr() => {
+                Err(ErrorCode::NotEnoughReplicas)
+            }
             None if !partition.transaction_is_verified(&header, origin) => {
                 let why = "Too many transactions are being verified.";
                 let guard = partition.begin_verification(&header).map_err(|code| (code, why))?;
@@ -433,7 +468,12 @@ impl Produces {
             Some(guard) => partition.append_verified((guard, origin), now_ms, memory, &batch),
         };
         let appended = appended.map_err(|error| {
-            if matches!(error, ErrorCode::RequestTimedOut | ErrorCode::KafkaStorageError) {
+            if matches!(
+                error,
+                ErrorCode::RequestTimedOut
+                    | ErrorCode::KafkaStorageError
+                    | ErrorCode::NotEnoughReplicas
+            ) {
                 self.early.refused(hosted.of, &header, cx.core.steady_ms());
             }
             (error, "The log did not take the batch.")
@@ -486,7 +526,8 @@ impl Produces {
         let mut terms = Terms::new(acks, version, transactional_id);
         self.codecs.allow(INFLATED_BYTES_MAX);
 
-        for ProducePart { entry, to, records } in parts {
+        for ProducePart { entry, to, records, is_overtaking } in parts {
+            terms.is_overtaking = is_overtaking;
             let place = cx.world.place(to);
             let waiter = Waiter {
                 what: WaitsFor::Produce,
@@ -581,6 +622,7 @@ impl Produces {
     /// become durable.
     pub fn expire(&mut self, cx: &mut Context<'_>) {
         self.early.expire(cx.core.steady_ms());
+        self.unknown.expire(cx.core.steady_ms());
         let now = cx.core.now();
         let late: Vec<Key> = self
             .pending

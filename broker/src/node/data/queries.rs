@@ -5,7 +5,7 @@
 //! markers, which are answered when every replica has them, and DeleteRecords, which waits for the
 //! checkpoint; one message per owner and request, whatever the number of partitions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_machines::coordinator::Markers;
 use ringlog_machines::partition::{Acks, Advanced, Waiter, WaitsFor};
@@ -21,9 +21,9 @@ use crate::api::outcome::{PartitionCall, Respond};
 use crate::api::partitions::{Answer, Answers, Question, Questions};
 use crate::node::context::Context;
 use crate::node::coordinators::Coordinators;
-use crate::node::event::Event;
+use crate::node::event::{Event, RemoteMarker};
 use crate::node::memory::PoolMemory;
-use crate::node::message::{Answered, Completion, Message, Query, RecordDeletions};
+use crate::node::message::{AfterCheckpoint, Answered, Completion, Message, Query};
 use crate::planted::Bug;
 
 /// The most producers that one shard lists in a response: about 10 MiB.
@@ -45,10 +45,36 @@ struct Pending {
     origin: Origin,
 }
 
+/// An entry of a DeleteRecords request that waits for the followers.
+struct Deletion {
+    query: Key,
+    entry: u32,
+    log_start: i64,
+    deadline_ms: i64,
+}
+
+impl Deletion {
+    /// How it has ended, if it has.
+    fn outcome(&self, cx: &Context<'_>, slot: Key) -> Option<Result<(), ErrorCode>> {
+        let Some(hosted) = cx.logs.get(slot).filter(|it| it.partition.is_leader()) else {
+            return Some(Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let mut alive = hosted.partition.followers().iter().filter(|it| cx.world.is_alive(it.id));
+        match alive.all(|follower| follower.log_start >= self.log_start) {
+            true => Some(Ok(())),
+            false => {
+                (self.deadline_ms <= cx.core.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))
+            }
+        }
+    }
+}
+
 /// The queries in progress on one shard.
 #[derive(Default)]
 pub struct Queries {
     pending: Slab<Pending>,
+    /// By the slot of their partition.
+    deletions: BTreeMap<Key, Vec<Deletion>>,
 }
 
 impl Queries {
@@ -80,6 +106,32 @@ impl Queries {
 
     /// Writes a transaction's markers, and tells its coordinator of each.
     pub fn write_markers(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        coordinator: (Key, u64),
+        mut markers: Markers,
+    ) {
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+        for (topic, index) in std::mem::take(&mut markers.partitions) {
+            let leader =
+                cx.world.placed(&topic, index).ok().and_then(|(of, _)| cx.world.remote_leader(of));
+            by_leader.entry(leader).or_default().push((topic, index));
+        }
+        for (leader, partitions) in by_leader {
+            let markers = Markers { partitions, ..markers.clone() };
+            let Some(leader) = leader else {
+                self.write_markers_here(cx, coordinators, coordinator, markers);
+                continue;
+            };
+            let answers = vec![Err(ErrorCode::UnknownServerError); markers.partitions.len()];
+            let origin = Origin::Coordinator(coordinator, markers.clone());
+            let query = self.pending.insert(Pending { answers, outstanding: 1, origin });
+            cx.emit(Event::SendMarker(leader, RemoteMarker { query, markers }));
+        }
+    }
+
+    fn write_markers_here(
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
@@ -177,7 +229,15 @@ impl Queries {
                     .map(Err),
                 Ok((_, place, question)) => {
                     let answer = self.answer_here(cx, place, question, &mut told);
-                    if let (Ok(Answer::LowWatermark(_)), Place::Open(slot)) = (&answer, place) {
+                    if let (&Ok(Answer::LowWatermark(log_start)), Place::Open(slot)) =
+                        (&answer, place)
+                        && let Question::DeleteRecords { timeout_ms, .. } = question
+                    {
+                        let deadline_ms = cx.core.steady_ms() + i64::from(timeout_ms);
+                        self.await_followers(
+                            slot,
+                            Deletion { query: key, entry, log_start, deadline_ms },
+                        );
                         deletions.push((entry, slot));
                     }
                     Some(answer)
@@ -201,6 +261,40 @@ impl Queries {
         key
     }
 
+    fn await_followers(&mut self, slot: Key, deletion: Deletion) {
+        let Some(pending) = self.pending.get_mut(deletion.query) else { return };
+        pending.outstanding += 1;
+        self.deletions.entry(slot).or_default().push(deletion);
+    }
+
+    /// Ends the deletions in the log in `slot` that all live followers have made, or that are late.
+    pub fn check_deletions(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(mut deletions) = self.deletions.remove(&slot) else { return };
+        deletions.retain(|deletion| {
+            let Some(outcome) = deletion.outcome(cx, slot) else { return true };
+            let failure =
+                outcome.err().map(|code| Answered { entry: deletion.entry, result: Err(code) });
+            cx.post(
+                cx.world.shard,
+                Message::Answers {
+                    request: deletion.query,
+                    answers: failure.into_iter().collect(),
+                },
+            );
+            false
+        });
+        if !deletions.is_empty() {
+            self.deletions.insert(slot, deletions);
+        }
+    }
+
+    /// Times deletions out, once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        for slot in self.deletions.keys().copied().collect::<Vec<_>>() {
+            self.check_deletions(cx, slot);
+        }
+    }
+
     /// Holds a query back until the log start offsets of its (entry, slot) pairs are on disk.
     fn await_checkpoint(&mut self, cx: &mut Context<'_>, request: Key, deletions: Vec<(u32, Key)>) {
         let Some(pending) = self.pending.get_mut(request) else { return };
@@ -209,7 +303,7 @@ impl Queries {
         let report = |slot| Some(cx.logs.get_mut(slot)?.report_offsets());
         let ends = slots.into_iter().filter_map(report).collect();
         cx.post(0, Message::RecoveryPoints(ends));
-        cx.post(0, Message::SaveLogStarts(RecordDeletions { request, entries }));
+        cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::Deletions { request, entries }));
     }
 
     /// Writes a marker, and answers the question `entry` of `key` when every replica has it.
@@ -235,7 +329,10 @@ impl Queries {
         let now_ms = cx.core.wall_ms();
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
         let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
-        if is_own && let Some(known) = partition.log.producers().get(marker.producer_id) {
+        if is_own
+            && cx.shared.cluster.is_none()
+            && let Some(known) = partition.log.producers().get(marker.producer_id)
+        {
             // On a single node there is no other coordinator: whatever epoch a client's marker has
             // claimed (WriteTxnMarkers), this one's are written, or its transaction never ends.
             marker.coordinator_epoch = marker.coordinator_epoch.max(known.coordinator_epoch);
@@ -287,7 +384,7 @@ impl Queries {
                 partition.check_epoch(current_epoch)?;
                 Ok(Answer::EpochEnd(partition.end_of_epoch(epoch)))
             }
-            Question::DeleteRecords { before } => {
+            Question::DeleteRecords { before, .. } => {
                 let mut advanced = Advanced::default();
                 let low = partition.delete_records(before, &mut advanced)?;
                 cx.emit(Event::Advanced(slot, advanced));

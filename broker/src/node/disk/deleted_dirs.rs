@@ -94,7 +94,12 @@ impl DeletedDirs {
             return Ok(());
         }
         let mut removed = BTreeSet::new();
-        for entry in self.data.list(METADATA_DIR)?.iter().filter(|it| it.name.ends_with(".log")) {
+        let entries = match self.data.list(METADATA_DIR) {
+            // A broker in a cluster has no metadata log.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            entries => entries?,
+        };
+        for entry in entries.iter().filter(|it| it.name.ends_with(".log")) {
             let segment = self.data.read_file(Path::new(METADATA_DIR).join(&entry.name))?;
             removed.extend(datadir::removed_topics(&segment).into_iter().filter(is_unknown));
         }

@@ -13,13 +13,13 @@ use std::io;
 use std::sync::Arc;
 
 use ringlog_machines::datadir::{self, PartitionEnd};
-use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_wire::ErrorCode;
 
 use crate::node::context::Context;
 use crate::node::disk::blocking::carry_out;
-use crate::node::message::{Answered, Completion, Message, RecordDeletions};
+use crate::node::message::{AfterCheckpoint, Answered, Completion, Message};
 use crate::planted::Bug;
 
 /// What shard 0 knows of every partition's recovery point.
@@ -34,10 +34,10 @@ pub struct Checkpoints {
     has_deletions: bool,
     /// The write in flight removes deleted topics.
     writes_deletions: bool,
-    /// The DeleteRecords requests that wait for the next write, each with its shard.
-    waiting: Vec<(usize, RecordDeletions)>,
+    /// What waits for the next write, each with its shard.
+    waiting: Vec<(usize, AfterCheckpoint)>,
     /// Those that wait for the write in flight.
-    in_write: Vec<(usize, RecordDeletions)>,
+    in_write: Vec<(usize, AfterCheckpoint)>,
 }
 
 impl Checkpoints {
@@ -73,8 +73,8 @@ impl Checkpoints {
         self.ends.extend(ends);
     }
 
-    /// Writes the log start offsets that shard `from` has just reported, and answers it then.
-    pub fn save_log_starts(&mut self, cx: &mut Context<'_>, from: usize, of: RecordDeletions) {
+    /// Writes the offsets that shard `from` has just reported, and answers it then.
+    pub fn save(&mut self, cx: &mut Context<'_>, from: usize, of: AfterCheckpoint) {
         self.waiting.push((from, of));
         self.dirty = true;
         self.write(cx);
@@ -90,8 +90,7 @@ impl Checkpoints {
         self.writing = true;
         self.in_write = std::mem::take(&mut self.waiting);
         // A shard may have reported a topic before it learned of its deletion.
-        let image = &cx.world.image;
-        self.ends.retain(|of, _| image.topic(of.topic).is_some());
+        self.ends.retain(|of, _| cx.world.role(*of) != Role::Elsewhere);
         let ends: Vec<_> = self.ends.values().cloned().collect();
         let data = cx.shared.data.clone();
         // Deleting topics and records must work on a full disk.
@@ -123,10 +122,16 @@ impl Checkpoints {
     /// A write has ended. One that failed is repeated at the next tick.
     pub fn written(&mut self, cx: &mut Context<'_>, result: io::Result<()>) {
         self.writing = false;
-        for (shard, RecordDeletions { request, entries }) in self.in_write.drain(..) {
+        for (shard, waiter) in self.in_write.drain(..) {
             let refusal = |entry| Answered { entry, result: Err(ErrorCode::KafkaStorageError) };
-            let answers = entries.into_iter().filter(|_| result.is_err()).map(refusal).collect();
-            cx.post(shard, Message::Answers { request, answers });
+            let message = match waiter {
+                AfterCheckpoint::Deletions { request, entries } => {
+                    let refused = entries.into_iter().filter(|_| result.is_err());
+                    Message::Answers { request, answers: refused.map(refusal).collect() }
+                }
+                AfterCheckpoint::Truncation(of) => Message::CheckpointsSaved(of, result.is_ok()),
+            };
+            cx.post(shard, message);
         }
         let had_deletions = std::mem::take(&mut self.writes_deletions);
         let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());

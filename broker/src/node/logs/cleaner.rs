@@ -187,7 +187,11 @@ fn settings(cx: &Context<'_>) -> CleanerSettings {
 fn is_compacted(cx: &Context<'_>, slot: Key) -> bool {
     cx.logs.get(slot).is_some_and(|hosted| {
         let log = &hosted.partition.log;
-        log.config().cleanup.compact && !log.is_failed() && !hosted.deleted && !cx.world.stopping
+        log.config().cleanup.compact
+            && !log.is_failed()
+            && !hosted.deleted
+            && hosted.partition.requested_truncation().is_none()
+            && !cx.world.stopping
     })
 }
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use ringlog_machines::datadir;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
-use ringlog_machines::partition::{Advanced, Partition, Role, TopicName, TopicPartition};
+use ringlog_machines::partition::{Advanced, Leader, Partition, Role, TopicName, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
-use ringlog_storage::{Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport};
+use ringlog_storage::{Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport, Truncation};
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::FxHashMap;
@@ -24,7 +24,7 @@ use crate::node::event::Event;
 use crate::node::logs::outages::Outages;
 use crate::node::logs::table::Hosted;
 use crate::node::memory::LogMemory;
-use crate::node::message::{Completion, ControllerCaller, Opened};
+use crate::node::message::{AfterCheckpoint, Completion, ControllerCaller, Message, Opened};
 use crate::node::shared::ClosedLog;
 use crate::offline::Cause;
 use crate::planted::Bug;
@@ -47,6 +47,7 @@ pub struct OpenedLog {
 }
 
 /// A log that is being opened on a helper thread, or is to be once more.
+#[derive(Default)]
 struct OpeningLog {
     hint: RecoveryHint,
     /// An image counts as applied only after it.
@@ -55,6 +56,10 @@ struct OpeningLog {
     failed_ms: Option<i64>,
     /// Whether the hint has been reported to shard 0.
     told: bool,
+    /// The state of a leader whose log has failed.
+    leader: Option<Leader>,
+    /// A follower's log, which is truncated instead of being opened from its files alone.
+    truncating: Option<Box<(Log<LogMemory>, Truncation)>>,
 }
 
 /// The logs of a shard that are on their way in or out.
@@ -77,7 +82,7 @@ impl Lifecycle {
     pub fn adopt(&mut self, cx: &mut Context<'_>, OpenedLog { of, hint, opened }: OpenedLog) {
         if let Err(error) = &opened {
             let failed_ms = Some(tried_again_from(error, cx.core.steady_ms()));
-            let opening = OpeningLog { hint, of_image: false, failed_ms, told: false };
+            let opening = OpeningLog { hint, failed_ms, ..OpeningLog::default() };
             self.opening.insert(of, opening);
         }
         self.place_opened(cx, of, hint, opened);
@@ -85,7 +90,7 @@ impl Lifecycle {
 
     /// Makes a partition what the image says: creates the log of a new replica, and gives an open
     /// one its role. A log that is being opened gets its role when it is open. A replica that is
-    /// taken from this node stops serving; the next start sets its directory aside.
+    /// taken from this node is deleted.
     pub fn apply_role(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
         match cx.world.place(of) {
             Some(Place::Elsewhere) if cx.world.role(of) != Role::Elsewhere => {
@@ -93,6 +98,7 @@ impl Lifecycle {
                 self.changing += 1;
                 self.open_log(cx, of, RecoveryHint::default(), true);
             }
+            Some(place) if cx.world.role(of) == Role::Elsewhere => self.drop_replica(cx, of, place),
             Some(Place::Open(slot) | Place::Follower(slot)) => lead_or_follow(cx, slot),
             _ => {}
         }
@@ -121,6 +127,9 @@ impl Lifecycle {
         let (rules, config) = cx.world.settings_of(&name.name);
         let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
         partition.log.reconfigure(config);
+        if let Some(leader) = self.opening.get_mut(&of).and_then(|opening| opening.leader.take()) {
+            partition.resume(leader);
+        }
 
         let slot = cx.logs.insert(Hosted::new(of, partition));
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
@@ -157,8 +166,9 @@ impl Lifecycle {
         hint: RecoveryHint,
         of_image: bool,
     ) {
-        let opening = OpeningLog { hint, of_image, failed_ms: None, told: false };
-        self.opening.insert(of, opening);
+        let opening = self.opening.entry(of).or_default();
+        (opening.hint, opening.of_image) = (hint, of_image);
+        (opening.failed_ms, opening.told) = (None, false);
         self.to_open.push_back(of);
         self.open_next(cx);
     }
@@ -175,15 +185,19 @@ impl Lifecycle {
                 }
                 continue;
             };
-            let Some(&OpeningLog { hint, of_image, .. }) = self.opening.get(&of) else { continue };
+            let Some(opening) = self.opening.get_mut(&of) else { continue };
+            let (hint, of_image, truncating) =
+                (opening.hint, opening.of_image, opening.truncating.take());
             self.opens += 1;
             let name = Arc::clone(&topic.name);
             let (_, config) = cx.world.settings_of(&topic.name.name);
-            let data = cx.shared.data.clone();
+            let mut disk = BlockingDisk(cx.shared.data.clone());
             let deleted = Arc::clone(&cx.shared.deleted_dirs);
             let open = move || {
-                let opened =
-                    open_or_replace(BlockingDisk(data), &deleted, &name, of.index, config, hint);
+                let opened = match truncating.map(|boxed| *boxed) {
+                    Some((log, truncation)) => log.truncate(&mut disk, truncation),
+                    None => open_or_replace(disk, &deleted, &name, of.index, config, hint),
+                };
                 Completion::LogOpened(of, Box::new(opened))
             };
             // No topic is deleted before the image that made it is applied. Later one may be, while
@@ -201,7 +215,8 @@ impl Lifecycle {
         self.open_next(cx);
         let failed_ms =
             opened.as_ref().err().map(|error| tried_again_from(error, cx.core.steady_ms()));
-        let hint = self.opening.get(&of).map(|opening| opening.hint).unwrap_or_default();
+        // The replica may have been taken from this node meanwhile.
+        let Some(hint) = self.opening.get(&of).map(|opening| opening.hint) else { return };
         self.place_opened(cx, of, hint, opened);
         let Some(mut opening) = self.opening.remove(&of) else { return };
         if std::mem::take(&mut opening.of_image) {
@@ -250,8 +265,50 @@ impl Lifecycle {
             cx.emit(Event::Resigned(slot));
         }
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
-        if hosted.deleted && quiet && !hosted.partition.log.is_cleaning() {
-            self.remove_log(cx, slot);
+        let log = &hosted.partition.log;
+        match hosted.partition.requested_truncation() {
+            _ if !quiet || log.is_cleaning() => {}
+            _ if hosted.deleted => self.remove_log(cx, slot),
+            Some(truncation) if !log.is_failed() && !cx.world.stopping => {
+                self.truncate(cx, slot, truncation)
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes a follower's log out of service to truncate it. Its checkpoints are lowered first:
+    /// after a crash, they would vouch for records that were written later and never flushed.
+    fn truncate(&mut self, cx: &mut Context<'_>, slot: Key, truncation: Truncation) {
+        let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
+        let (Truncation::To(offset) | Truncation::RestartAt(offset)) = truncation;
+        let ((of, mut end), log) = (hosted.report_offsets(), hosted.partition.log);
+        let (partition, log_end) = (log.dir().display(), log.end_offset());
+        match offset < end.high_watermark && log.size_bytes() > 0 {
+            true => {
+                tracing::warn!(%partition, log_end, ?truncation, "dropping committed records")
+            }
+            false => {
+                tracing::info!(%partition, log_end, ?truncation, "truncating to follow the leader")
+            }
+        }
+        let hint = end.lower_to(offset);
+        let truncating = Some(Box::new((log, truncation)));
+        self.opening.insert(of, OpeningLog { hint, truncating, ..OpeningLog::default() });
+        cx.post(0, Message::RecoveryPoints(vec![(of, end)]));
+        cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::Truncation(of)));
+    }
+
+    /// Goes on with a truncation. Without lowered checkpoints the log is only reopened, and its
+    /// leader asks for the truncation again.
+    pub fn checkpoints_saved(&mut self, cx: &mut Context<'_>, of: TopicPartition, is_saved: bool) {
+        let Some(opening) = self.opening.get_mut(&of).filter(|it| it.truncating.is_some()) else {
+            return;
+        };
+        if is_saved {
+            self.to_open.push_back(of);
+            self.open_next(cx);
+        } else {
+            (opening.truncating, opening.failed_ms) = (None, Some(cx.core.steady_ms()));
         }
     }
 
@@ -318,13 +375,7 @@ impl Lifecycle {
             if self.must_lead_again(cx, slot) {
                 continue;
             }
-            let Some(mut hosted) = cx.logs.remove(slot) else { continue };
-
-            let mut advanced = Advanced::default();
-            hosted.partition.fail(ErrorCode::KafkaStorageError, &mut advanced);
-            cx.counters.apart.entry(hosted.of.topic).or_default().add(&hosted.counts);
-            cx.emit(Event::Advanced(slot, advanced));
-            cx.world.set_place(hosted.of, Place::Opening);
+            let Some(hosted) = take_out(cx, slot, ErrorCode::KafkaStorageError) else { continue };
             let log = &hosted.partition.log;
             let hint = RecoveryHint {
                 clean: false,
@@ -333,6 +384,7 @@ impl Lifecycle {
                 log_start: log.log_start_offset(),
                 high_watermark: hosted.partition.high_watermark(),
             };
+            self.opening.entry(hosted.of).or_default().leader = hosted.partition.into_leader();
             self.open_log(cx, hosted.of, hint, false);
         }
         self.open_failed_again(cx, before);
@@ -344,27 +396,51 @@ impl Lifecycle {
         if let Some(counts) = cx.counters.apart.remove(&id) {
             cx.counters.gone.add(&counts);
         }
-        let name = &topic.name;
         for (index, place) in (0..).zip(&topic.places) {
-            let slot = match *place {
-                Place::Remote(_) | Place::Elsewhere => continue,
-                Place::Open(slot) | Place::Follower(slot) => slot,
-                Place::Opening | Place::Failed => {
-                    self.changing += 1;
-                    // The helper runs jobs in order, so a pending reopen finishes first.
-                    self.remove_dir(cx, name, index);
-                    continue;
-                }
-            };
-            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
-            hosted.deleted = true;
-            self.changing += 1;
-            let mut advanced = Advanced::default();
-            hosted.partition.fail(ErrorCode::UnknownTopicOrPartition, &mut advanced);
-            cx.emit(Event::Advanced(slot, advanced));
-            cx.emit(Event::Resigned(slot));
-            cx.logs.touch(slot);
+            self.drop_log(cx, &topic.name, index, *place, ErrorCode::UnknownTopicOrPartition);
         }
+    }
+
+    /// A reassignment has taken a replica from this node.
+    fn drop_replica(&mut self, cx: &mut Context<'_>, of: TopicPartition, place: Place) {
+        let topic = cx.world.topics.with_id(of.topic).map(|topic| Arc::clone(&topic.name));
+        let (Some(topic), false) = (topic, matches!(place, Place::Remote(_) | Place::Elsewhere))
+        else {
+            return;
+        };
+        self.opening.remove(&of);
+        self.to_open.retain(|other| *other != of);
+        self.drop_log(cx, &topic, of.index, place, ErrorCode::NotLeaderOrFollower);
+        cx.world.set_place(of, Place::Elsewhere);
+    }
+
+    /// Has a log removed as soon as nothing of it is in flight. What waits for it fails with
+    /// `code`.
+    fn drop_log(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic: &TopicName,
+        index: i32,
+        place: Place,
+        code: ErrorCode,
+    ) {
+        let slot = match place {
+            Place::Remote(_) | Place::Elsewhere => return,
+            Place::Open(slot) | Place::Follower(slot) => slot,
+            Place::Opening | Place::Failed => {
+                self.changing += 1;
+                // The helper runs jobs in order, so a pending reopen finishes first.
+                return self.remove_dir(cx, topic, index);
+            }
+        };
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        hosted.deleted = true;
+        self.changing += 1;
+        let mut advanced = Advanced::default();
+        hosted.partition.fail(code, &mut advanced);
+        cx.emit(Event::Advanced(slot, advanced));
+        cx.emit(Event::Resigned(slot));
+        cx.logs.touch(slot);
     }
 
     /// Removes a deleted log with nothing in flight.
@@ -378,7 +454,7 @@ impl Lifecycle {
 
     fn remove_dir(&self, cx: &mut Context<'_>, topic: &TopicName, index: i32) {
         let dir = partition_dir(&topic.name, index);
-        let marked = datadir::delete_dir(&topic.name, index, topic.id);
+        let marked = datadir::delete_dir(&topic.name, index, random_uuid());
         let deleted = Arc::clone(&cx.shared.deleted_dirs);
         cx.spawn(move || {
             deleted.remove(&dir, marked);
@@ -422,19 +498,41 @@ impl Lifecycle {
     }
 }
 
+/// Removes a log from the table until it is opened again. What waits for it fails with `code`.
+fn take_out(cx: &mut Context<'_>, slot: Key, code: ErrorCode) -> Option<Hosted> {
+    let mut hosted = cx.logs.remove(slot)?;
+    let mut advanced = Advanced::default();
+    hosted.partition.fail(code, &mut advanced);
+    cx.disk.handles.close_readers(slot);
+    cx.counters.apart.entry(hosted.of.topic).or_default().add(&hosted.counts);
+    cx.emit(Event::Advanced(slot, advanced));
+    cx.world.set_place(hosted.of, Place::Opening);
+    Some(hosted)
+}
+
 /// Gives an open partition its role, leader epoch and replicas from the image. A coordinator lasts
 /// for one leader epoch: another leader may have written to its log between two of them.
 fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
     let Some(&mut Hosted { of, ref mut partition, .. }) = cx.logs.get_mut(slot) else { return };
     let Some(metadata) = cx.world.image.partition(of.topic, of.index) else { return };
     let (led, mut advanced) = (partition.is_leader(), Advanced::default());
+    let in_sync_before = 1 + partition.followers().iter().filter(|it| it.is_in_sync).count();
     let has_changed = partition.apply_metadata(cx.shared.config.node_id, metadata, &mut advanced);
-    let leads = partition.is_leader();
+    let (leads, followed) = (partition.is_leader(), partition.followed());
+    if leads && !has_changed {
+        cx.counters.replication.isr_shrinks += u64::from(metadata.isr.len() < in_sync_before);
+        cx.counters.replication.isr_expands += u64::from(metadata.isr.len() > in_sync_before);
+    }
+    // A leader that resumes with a reopened log has lost its coordinator.
+    let is_new = has_changed || cx.world.place(of) != Some(Place::Open(slot));
     cx.world.set_place(of, if leads { Place::Open(slot) } else { Place::Follower(slot) });
     if has_changed && led {
         cx.emit(Event::Resigned(slot));
     }
-    if has_changed && leads {
+    if let Some(leader) = followed.filter(|_| has_changed) {
+        cx.emit(Event::Follow(of, leader));
+    }
+    if is_new && leads {
         cx.emit(Event::Elected(slot));
     }
     cx.emit(Event::Advanced(slot, advanced));

@@ -51,6 +51,8 @@ pub struct Hosted {
     pub reported_recovery_point: i64,
     /// The log start offset last reported to shard 0.
     pub reported_log_start: i64,
+    /// The high watermark last reported to shard 0.
+    pub reported_high_watermark: i64,
 }
 
 impl Hosted {
@@ -72,6 +74,7 @@ impl Hosted {
             producers_counted: 0,
             reported_recovery_point: 0,
             reported_log_start: 0,
+            reported_high_watermark: 0,
         }
     }
 
@@ -88,6 +91,7 @@ impl Hosted {
             cleaner_offset: log.cleaner_offset(),
         };
         (self.reported_recovery_point, self.reported_log_start) = (end.flushed, end.log_start);
+        self.reported_high_watermark = end.high_watermark;
         (self.of, end)
     }
 

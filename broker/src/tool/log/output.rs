@@ -15,7 +15,7 @@ const EXIT_UNREADABLE: u8 = 2;
 /// Builds the fields of a line from `name: value` pairs.
 macro_rules! fields {
     ($($name:ident: $value:expr),* $(,)?) => {
-        vec![$((stringify!($name), ringlog_wire::value::Value::from($value))),*]
+        Vec::from([$((stringify!($name), ringlog_wire::value::Value::from($value))),*])
     };
 }
 pub(super) use fields;

@@ -2,7 +2,6 @@
 
 use std::cell::RefMut;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,9 +13,9 @@ use ringlog_wire::client::encode_request;
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Reader, header};
 
-use super::TOPICS;
+use super::{TOPICS, Target};
 use crate::history::{History, Partition};
-use crate::node::{Node, PORT};
+use crate::node::PORT;
 
 /// Why a client did not get what it wanted.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -43,7 +42,7 @@ struct Connection {
 }
 
 pub struct Client {
-    pub node: Rc<Node>,
+    pub target: Rc<dyn Target>,
     pub random: Random,
     /// After so long without a byte of a response, the connection is given up.
     pub timeout: Duration,
@@ -56,9 +55,9 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(node: &Rc<Node>) -> Client {
+    pub fn new(target: Rc<dyn Target>) -> Client {
         Client {
-            node: node.clone(),
+            target,
             random: sim::random(),
             timeout: Duration::from_millis(sim::random().pick(&[1500, 3000])),
             connections: BTreeMap::new(),
@@ -68,12 +67,12 @@ impl Client {
     }
 
     pub fn history(&self) -> RefMut<'_, History> {
-        self.node.history.borrow_mut()
+        self.target.history().borrow_mut()
     }
 
     pub fn send(&mut self, port: u16, api: &Api, version: i16, request: &impl Message) {
         let connection = self.connections.entry(port).or_insert_with(|| Connection {
-            stream: Stream::connect(SocketAddr::new(self.node.machine.ip(), port)),
+            stream: Stream::connect(self.target.address(port)),
             input: Vec::new(),
             sent: 0,
             received: 0,

@@ -8,14 +8,15 @@ pub mod producer;
 pub mod table;
 pub mod transactional;
 
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 pub use connection::{Client, Failure, Outcome};
 use ringlog_shard::sim::{self, Random};
 
-use crate::FAULTY_SPAN;
-use crate::node::Node;
+use crate::history::History;
 
 /// A topic that is never deleted, so that requests may name it by name.
 pub const STABLE_TOPIC: &str = "stable";
@@ -28,6 +29,33 @@ pub const PLAIN_GROUP: &str = "plain";
 /// The distance of the moments at which clients and faults act, in microseconds.
 const BEAT_MICROS: u64 = 1_300_000;
 
+/// What clients talk to: one node, or a cluster.
+pub trait Target {
+    fn history(&self) -> &RefCell<History>;
+
+    /// Counts the clients of [`spawn_all`] that are still at work.
+    fn clients(&self) -> &Cell<usize>;
+
+    /// Where a new connection to `port` leads.
+    fn address(&self, port: u16) -> SocketAddr;
+
+    /// Until when the clients of [`spawn_all`] work, and by how much their pauses are divided.
+    fn workload(&self) -> (Duration, u64);
+
+    /// Whether `transaction.version` is 2.
+    fn has_transactions_v2(&self) -> bool {
+        true
+    }
+
+    /// Whether the broker at a port may have been unaware of a lost leadership since that time.
+    fn may_be_deposed(&self, _port: u16, _since: Duration) -> bool {
+        false
+    }
+
+    /// A producer has recorded acknowledgements.
+    fn acknowledged(&self) {}
+}
+
 /// Sleeps until shortly after one of the next `beats_max` beats. Because all act around the same
 /// moments, few requests are enough for many races.
 pub async fn pause(random: &mut Random, beats_max: u64) {
@@ -37,8 +65,8 @@ pub async fn pause(random: &mut Random, beats_max: u64) {
     sim::sleep(Duration::from_micros(micros - into_beat)).await;
 }
 
-/// Starts the clients of the faulty minute.
-pub fn spawn_all(node: &Rc<Node>) {
+/// Starts the clients that work while faults strike.
+pub fn spawn_all(node: &Rc<impl Target + 'static>) {
     spawn(node, 5, admin::act);
     spawn(node, 6, offsets::act);
     spawn(node, 4, table::act);
@@ -58,21 +86,22 @@ pub fn spawn_all(node: &Rc<Node>) {
 
 /// Starts a client that repeats `act`, with pauses of up to `beats_max` beats.
 fn spawn(
-    node: &Rc<Node>,
+    node: &Rc<impl Target + 'static>,
     beats_max: u64,
     mut act: impl AsyncFnMut(&mut Client) -> Outcome + 'static,
 ) {
-    let mut client = Client::new(node);
-    node.clients.update(|count| count + 1);
+    let mut client = Client::new(node.clone());
+    let (until, pace) = node.workload();
+    node.clients().update(|count| count + 1);
     sim::spawn(async move {
-        while sim::elapsed() < FAULTY_SPAN {
+        while sim::elapsed() < until {
             if act(&mut client).await.is_err() || client.random.percent(10) {
                 client.forget_routes();
             }
             if client.random.percent(80) {
-                pause(&mut client.random, beats_max).await;
+                pause(&mut client.random, beats_max.div_ceil(pace)).await;
             }
         }
-        client.node.clients.update(|count| count - 1);
+        client.target.clients().update(|count| count - 1);
     });
 }

@@ -64,10 +64,12 @@ impl Producer {
             }
         }
         let outcome = self.flush(client, VERSION_BY_ID, None).await;
-        let gives_up = matches!(
-            outcome,
-            Err(Failure::Code(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownTopicId))
-        );
+        let is_deleted =
+            |it: &Pending| client.history().topics[&it.partition.topic_id].delete_requested;
+        let gives_up = match outcome {
+            Err(Failure::Code(ErrorCode::UnknownTopicId)) => self.pending.iter().any(is_deleted),
+            _ => outcome == Err(Failure::Code(ErrorCode::OutOfOrderSequenceNumber)),
+        };
         if gives_up || !is_idempotent {
             *self = Producer::default();
         }
@@ -152,6 +154,7 @@ impl Producer {
                 }
                 outcome = outcome.and(Failure::of(code));
             }
+            client.target.acknowledged();
         }
         outcome
     }

@@ -61,6 +61,7 @@ impl Transactional {
     /// One transaction; it is left open if `commit` is `None`.
     pub async fn transact(&mut self, client: &mut Client, commit: Option<bool>) -> Outcome {
         if self.producer.identity.is_none() {
+            self.is_version_2 &= client.target.has_transactions_v2();
             self.run(client, Step::Init).await?;
         }
         let transaction = client.history().transactions.len();

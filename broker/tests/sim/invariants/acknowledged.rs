@@ -13,7 +13,7 @@ pub fn check(history: &History) {
         let reads = history.reads.get(&batch.partition).into_iter().flatten();
         for read in reads.filter(|read| read.span.start >= request.end) {
             let found = read.batch_at(*offset).map(|it| (it.id, it.header.base_offset));
-            let is_there = read.high_watermark > *offset
+            let is_there = (read.high_watermark > *offset || history.may_be_stale(read))
                 && found.is_none_or(|found| found == (Some(id), *offset));
             assert!(
                 is_there || history.may_lose(request.start..read.span.end),

@@ -41,7 +41,7 @@ pub fn check(history: &History) {
         };
         let (found, latest) = (fetched.commit, history.commits.iter().rposition(is_binding));
         assert!(
-            found >= latest,
+            found >= latest || fetched.may_be_stale,
             "committed_offsets: {group} has {found:?} for {partition:?} at {at:?}, not {latest:?}"
         );
     }

@@ -4,7 +4,9 @@
 use crate::history::History;
 
 pub fn check(history: &History) {
-    for scan in &history.scans {
+    for (index, scan) in history.scans.iter().enumerate() {
+        // Before the faults are over, a replica may show an old high watermark.
+        let may_end_early = history.is_replicated && index + 1 < history.scans.len();
         for (id, update) in history.updates.iter().enumerate() {
             let Some(offset) = update.offset else { continue };
             if update.sent >= scan.span.start || history.may_lose(update.sent..scan.span.end) {
@@ -13,6 +15,7 @@ pub fn check(history: &History) {
             let mut later = scan.records.range(offset + 1..);
             let is_kept = match scan.records.get(&offset) {
                 Some(found) => *found == id,
+                None if may_end_early && later.clone().next().is_none() => true,
                 None => later.any(|(_, found)| history.updates[*found].key == update.key),
             };
             assert!(

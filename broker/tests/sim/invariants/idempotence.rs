@@ -16,10 +16,18 @@ pub fn check(history: &History) {
         });
         // A producer may be forgotten together with its deleted records.
         let start = deletions.map(|it| it.before).max().unwrap_or(0);
+        let is_whole = start == 0
+            && history.retention.is_none()
+            && history.final_partitions.contains(partition)
+            && !history.may_have_lost(history.final_reads_from);
         let mut latest = BTreeMap::new();
         for (offset, batch) in log.range(start..).filter(|(_, it)| it.header.has_producer_id()) {
             let Some(id) = batch.id else { continue };
             let before = latest.insert((batch.header.producer_id, batch.header.producer_epoch), id);
+            assert!(
+                before.is_some() || batch.header.base_sequence == 0 || !is_whole,
+                "idempotence: batch {id} at offset {offset} of {partition:?} overtakes the first"
+            );
             assert!(
                 before < Some(id),
                 "idempotence: batch {id}, first sent at {:?}, follows batch {before:?} at offset \

@@ -30,7 +30,7 @@ pub async fn check(node: &Rc<Node>) {
     while node.clients.get() > 0 {
         sim::sleep(RETRY_PAUSE).await;
     }
-    let client = &mut Client::new(node);
+    let client = &mut Client::new(node.clone());
     client.timeout = SPAN_MAX;
     if node.had_disk_errors() && node.had_disk_faults.get() {
         // A log of durability `memory` needs the controller to be opened again.
@@ -40,6 +40,13 @@ pub async fn check(node: &Rc<Node>) {
         node.stop().await;
         node.start();
     }
+    check_service(client).await;
+    node.stop().await;
+}
+
+/// The part that a cluster has in common with a single node.
+pub async fn check_service(client: &mut Client) {
+    client.timeout = SPAN_MAX;
     eventually(client, "creating topics", admin::create_missing).await;
     // No producer comes back for the open transactions: they must time out.
     read_everything(client).await;
@@ -59,7 +66,6 @@ pub async fn check(node: &Rc<Node>) {
     }
     client.history().final_reads_from = sim::elapsed();
     read_everything(client).await;
-    node.stop().await;
 }
 
 async fn eventually<T>(
@@ -105,7 +111,7 @@ async fn long_poll(client: &mut Client) -> Outcome {
     let (mut consumer, end) = (Consumer::new(false), list_offset(client, partition, LATEST).await?);
     consumer.positions.insert(partition, end);
     consumer.fetch(client, &[partition], 0).await?;
-    let mut other = Client::new(&client.node);
+    let mut other = Client::new(client.target.clone());
     sim::spawn(async move {
         sim::sleep(RETRY_PAUSE).await;
         eventually(&mut other, "producing", produce_everywhere).await;

@@ -1,6 +1,7 @@
 //! A log loses its first records only to DeleteRecords or, when they are old enough, to retention.
 //! In particular a topic does not inherit the log start of an earlier topic of the same name. An
-//! acknowledged DeleteRecords is never undone.
+//! acknowledged DeleteRecords is never undone, except in a cluster: there, as in Kafka, a replica
+//! that was down may become the leader before it has learned of it.
 
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ pub fn check(history: &History) {
             for deletion in deletions.clone().filter(|it| it.is_topic_certain) {
                 assert!(
                     start >= deletion.before
+                        || history.is_replicated
                         || deletion.acknowledged.is_none_or(|it| it > at.start),
                     "log_start: {partition:?} begins at {start} at {at:?}, though records before \
                      {} were deleted",

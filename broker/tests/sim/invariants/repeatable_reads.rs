@@ -13,7 +13,9 @@ pub fn check(history: &History) {
             if let Some(earlier) = reads[..index].iter().rfind(|it| it.span.end <= at.start) {
                 let (from, to) = (earlier.high_watermark, read.high_watermark);
                 assert!(
-                    from <= to || history.may_lose(earlier.span.start..at.end),
+                    from <= to
+                        || history.may_be_stale(read)
+                        || history.may_lose(earlier.span.start..at.end),
                     "repeatable_reads: the high watermark of {partition:?} goes back from {from} \
                      to {to} at {at:?}"
                 );

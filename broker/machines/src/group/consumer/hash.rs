@@ -13,13 +13,15 @@
 use ringlog_wire::Uuid;
 use twox_hash::XxHash3_64;
 
+use crate::coordinator::TopicsView;
+
 /// A topic, as far as a change of it concerns a group.
 pub(super) struct Topic<'a> {
     pub id: Uuid,
     pub name: &'a str,
     pub partitions: i32,
-    /// The rack of the broker that has all partitions.
-    pub rack: Option<&'a str>,
+    /// Knows the racks of its replicas.
+    pub view: &'a dyn TopicsView,
 }
 
 impl Topic<'_> {
@@ -32,7 +34,7 @@ impl Topic<'_> {
         bytes.extend(self.partitions.to_le_bytes());
         for partition in 0..self.partitions {
             bytes.extend(partition.to_le_bytes());
-            if let Some(rack) = self.rack {
+            for rack in self.view.racks(self.id, partition) {
                 let units = rack.encode_utf16().count() as i32;
                 bytes.extend(units.to_le_bytes());
                 put_string(&mut bytes, rack);

@@ -59,7 +59,7 @@ impl After {
     pub fn hash(&self, view: &dyn TopicsView) -> i64 {
         let existing = self.topics.keys().filter_map(|name| {
             let (id, partitions) = view.named(name)?;
-            Some(hash::Topic { id, name, partitions, rack: view.rack() })
+            Some(hash::Topic { id, name, partitions, view })
         });
         hash::of_group(existing)
     }

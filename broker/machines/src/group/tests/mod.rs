@@ -72,10 +72,6 @@ impl TopicsView for Topics {
     fn created_version(&self) -> i64 {
         self.0.len() as i64
     }
-
-    fn rack(&self) -> Option<&str> {
-        None
-    }
 }
 
 pub(super) fn uuid(number: u128) -> Uuid {

@@ -59,22 +59,25 @@ impl Cluster {
 
     /// One round trip for one batch, if the node has a fetch to send. Nothing is written yet.
     fn fetch(&mut self, node: usize) {
-        let Some((leader, position)) = self.nodes[node].partition.next_fetch() else { return };
-        let [leader, follower] = self.nodes.get_disjoint_mut([leader as usize, node]).unwrap();
+        let Some(position) = self.nodes[node].partition.next_fetch() else { return };
+        let [leader, follower] =
+            self.nodes.get_disjoint_mut([self.metadata.leader as usize, node]).unwrap();
         let Bench { disk, memory, partition } = follower;
-        let read = leader.partition.read_for_follower(node as i32, position, 1, &mut self.out);
-        let applied = match read.expect("served") {
-            ReplicaRead::Diverging(end) => partition.truncate_diverged(disk, position, end),
-            ReplicaRead::Records(plan) => {
-                let answer = LeaderRecords {
-                    batches: &leader.one_batch(position.offset, plan),
-                    high_watermark: leader.partition.high_watermark(),
-                    log_start_offset: leader.partition.log.log_start_offset(),
-                };
-                partition.append_as_follower(1000, memory, position, answer)
-            }
-        };
-        applied.expect("applied");
+        let diverging = leader.partition.follower_fetched(0, &fetch_of(node as i32, position));
+        leader.partition.advance(&mut self.out);
+        if let Some((epoch, end_offset)) = diverging.expect("served") {
+            let offset = partition
+                .log
+                .truncation_offset(ringlog_storage::epochs::EpochEnd { epoch, end_offset });
+            partition.log.truncate_to(disk, offset).expect("truncated");
+            self.crash(node);
+            self.nodes[node].partition.apply_metadata(node as i32, &self.metadata, &mut self.out);
+            return;
+        }
+        let plan = leader.partition.read(position.offset, Isolation::Replica, 1, true);
+        let batch = leader.one_batch(position.offset, plan.expect("read"));
+        partition.leader_answered(position, leader.partition.high_watermark(), 0);
+        partition.append_as_follower(1000, memory, position, &batch).expect("appended");
     }
 
     fn catch_up(&mut self, nodes: &[usize]) {
@@ -114,6 +117,10 @@ impl Cluster {
         assert_eq!(self.high_watermarks(), [numbers.len() as i64; 3]);
         numbers
     }
+}
+
+fn fetch_of(replica_id: i32, position: FetchPosition) -> FollowerFetch<'static> {
+    FollowerFetch { replica_id, broker_epoch: -1, broker: None, position }
 }
 
 impl Bench {
@@ -191,7 +198,7 @@ fn a_deposed_leader_refuses_clients_and_drops_what_only_it_had() {
     assert_eq!(cluster.answers(), [NOT_LEADER]);
     let deposed = &mut cluster.nodes[0];
     assert_eq!(deposed.append(0, 1), Err(NOT_LEADER));
-    assert_eq!(deposed.partition.read(0, Isolation::Uncommitted, 9, true).err(), Some(NOT_LEADER));
+    assert_eq!(deposed.partition.check_epoch(-1), Err(NOT_LEADER));
     assert_eq!(deposed.partition.delete_records(1, &mut cluster.out), Err(NOT_LEADER));
     cluster.produce(Acks::All);
     cluster.fetch(0);
@@ -237,9 +244,9 @@ fn bad_fetches_acknowledge_nothing() {
     let mut cluster = Cluster::new();
     cluster.set_isr(&[0, 1]);
     cluster.produce(Acks::All);
-    let good = FetchPosition { leader_epoch: 1, offset: 1, last_epoch: 1 };
+    let good = FetchPosition { leader_epoch: 1, offset: 1, last_epoch: 1, log_start: 0 };
     let mut error = |replica, position| {
-        cluster.nodes[0].partition.read_for_follower(replica, position, 1, &mut cluster.out).err()
+        cluster.nodes[0].partition.follower_fetched(0, &fetch_of(replica, position)).err()
     };
     assert_eq!(error(7, good), Some(ErrorCode::UnknownLeaderEpoch), "no replica");
     let fenced = FetchPosition { leader_epoch: 0, ..good };
@@ -258,11 +265,9 @@ fn bad_answers_append_nothing() {
     cluster.produce(Acks::All);
     let good = cluster.nodes[0].segment().to_vec();
     let Bench { memory, partition, .. } = &mut cluster.nodes[1];
-    let (_, position) = partition.next_fetch().expect("it follows");
-    let mut append = |position, batches: &[u8]| {
-        let answer = LeaderRecords { batches, high_watermark: 0, log_start_offset: 0 };
-        partition.append_as_follower(1, memory, position, answer)
-    };
+    let position = partition.next_fetch().expect("it follows");
+    let mut append =
+        |position, batches: &[u8]| partition.append_as_follower(1, memory, position, batches);
     let late = FetchPosition { leader_epoch: 0, ..position };
     assert_eq!(append(late, &good), Err(FollowerError::Stale));
     let cut_short = &good[..good.len() - 1];

@@ -35,13 +35,15 @@ impl Fetches {
         isolation: Isolation,
         fetched: &mut Fetched,
     ) -> Option<Next> {
-        if isolation == Isolation::Uncommitted || fetched.bytes() == 0 {
+        if isolation != Isolation::Committed || fetched.bytes() == 0 {
             return None;
         }
         let upto = end_of(fetched).expect("records have an end");
         let mut search = AbortedSearch::new(ask.offset, upto);
         let found = match place {
-            Ok(Place::Open(slot)) => self.find_aborted(cx, slot, &mut search),
+            Ok(Place::Open(slot) | Place::Follower(slot)) => {
+                self.find_aborted(cx, slot, &mut search)
+            }
             _ => Err(ErrorCode::NotLeaderOrFollower),
         };
         match found {
@@ -74,7 +76,7 @@ impl Fetches {
             pending.results[at] = fetched;
         }
         match (next, place) {
-            (Some(next), Ok(Place::Open(slot))) => {
+            (Some(next), Ok(Place::Open(slot) | Place::Follower(slot))) => {
                 read_index(cx, (request, pass, at), slot, next);
             }
             _ => self.fetch_part_done(cx, request),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use ringlog_machines::fetch_session::{Asked, Named, Seen, Wanted};
-use ringlog_machines::partition::{SessionWatcher, TopicPartition};
+use ringlog_machines::partition::{Isolation, SessionWatcher, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_wire::api::fetch::RequestView;
@@ -15,12 +15,14 @@ use ringlog_wire::error::ErrorCode;
 use super::{Fetches, PendingFetch, Reader, group};
 use crate::api::fetch::{FetchAsk, Fetched, Groups, Planned, topic_name};
 use crate::node::context::Context;
+use crate::planted::Bug;
 
 /// What a pass has seen of a partition, as the session understands it.
 fn seen(fetched: &Fetched) -> Seen {
     Seen {
         has_records: fetched.bytes() > 0,
-        must_be_sent: !fetched.error.is_none() || fetched.diverging.is_some(),
+        must_be_sent: fetched.is_urgent(),
+        is_catching_up: fetched.is_catching_up,
         high_watermark: fetched.high_watermark,
         log_start: fetched.log_start,
     }
@@ -57,6 +59,7 @@ impl Fetches {
                     leader_epoch: partition.current_leader_epoch,
                     offset: partition.fetch_offset,
                     last_fetched_epoch: partition.last_fetched_epoch,
+                    log_start: partition.log_start_offset,
                     bytes_max: usize::try_from(partition.max_bytes).unwrap_or(0),
                 };
                 asked.push((named.clone(), Arc::clone(&name), partition.index, wanted));
@@ -92,7 +95,12 @@ impl Fetches {
                 from: TopicPartition { topic: id, index: entry.index },
                 leader_epoch: entry.wanted.leader_epoch,
                 offset: entry.wanted.offset,
-                last_fetched_epoch: entry.wanted.last_fetched_epoch,
+                last_fetched_epoch: if Bug::SessionForgetsEpoch.is_planted() {
+                    -1
+                } else {
+                    entry.wanted.last_fetched_epoch
+                },
+                log_start: entry.wanted.log_start,
                 bytes_max: entry.wanted.bytes_max,
                 place,
             };
@@ -111,7 +119,9 @@ impl Fetches {
         fetched: &Fetched,
     ) -> bool {
         match place {
-            Ok(Place::Open(slot)) => self.marks(cx, slot) == Some(fetched.marks()),
+            Ok(Place::Open(slot) | Place::Follower(slot)) => {
+                self.marks(cx, slot) == Some(fetched.marks())
+            }
             _ => true,
         }
     }
@@ -142,7 +152,7 @@ impl Fetches {
         place: Result<Place, ErrorCode>,
     ) {
         let watcher = SessionWatcher { shard: cx.world.shard, session, place: ask.place };
-        if let Ok(Place::Open(slot)) = place
+        if let Ok(Place::Open(slot) | Place::Follower(slot)) = place
             && let Some(hosted) = cx.logs.get_mut(slot)
         {
             hosted.partition.watch_session(watcher);
@@ -212,6 +222,7 @@ impl Fetches {
                 leader_epoch: ask.leader_epoch,
                 offset: ask.offset,
                 last_fetched_epoch: ask.last_fetched_epoch,
+                log_start: ask.log_start,
                 bytes_max: ask.bytes_max,
             };
             (named(by_id, &name.name, name.id), Arc::clone(name), ask.from.index, wanted)
@@ -244,6 +255,10 @@ impl Fetches {
             && session.waiting == Some(fetch)
         {
             session.waiting = None;
+            // A follower begins a new session on its next connection, perhaps on another shard.
+            if self.pending.get(fetch).is_some_and(|it| it.isolation == Isolation::Replica) {
+                self.sessions.remove(key);
+            }
         }
     }
 }

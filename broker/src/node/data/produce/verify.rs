@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::coordinator::Answer;
 use ringlog_machines::partition::{Acks, Guard, TopicPartition, Waiter};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
@@ -18,6 +18,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{Produces, Terms, fail_unacked};
 use crate::node::context::Context;
+use crate::node::event::Verification;
 use crate::node::message::{CoordinatorCaller, Message, ProduceFor, Produced};
 
 /// Most bytes of records of one shard that wait for coordinators.
@@ -124,26 +125,22 @@ impl Produces {
             producer = Some(batch.producer);
             waiting.push((batch, owner));
         }
-        let Some((producer_id, producer_epoch)) = producer else { return };
+        let Some(producer) = producer else { return };
         let named = |of: &TopicPartition| {
             let topic = cx.world.topics.with_id(of.topic);
             (topic.map_or_else(String::new, |topic| topic.name.name.to_string()), of.index)
         };
-        let (id, partitions) = (transactional_id.to_string(), asked.iter().map(named).collect());
-        let coordinator = cx.world.coordinator_of(Kind::Transactions, &id);
-        let event = move |to| txn::Event::Verify {
-            to,
-            transactional_id: id,
-            producer_id,
-            producer_epoch,
-            partitions,
+        let verification = Verification {
+            caller: CoordinatorCaller::Produce(key),
+            transactional_id: transactional_id.to_string(),
+            producer,
+            partitions: asked.iter().map(named).collect(),
             add: owner.version >= VERSION_2_FROM,
         };
         let inserted =
             self.verifications.insert(PendingVerification { transactional_id, asked, waiting });
         assert!(inserted == key, "nothing else was asked meanwhile");
-        let ask = Ask::Transaction(Box::new(event));
-        cx.ask_coordinator(CoordinatorCaller::Produce(key), coordinator, ask);
+        cx.verify_transaction(verification);
     }
 
     /// A coordinator has answered, partition by partition: what waits is appended or refused.

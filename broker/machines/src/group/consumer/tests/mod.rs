@@ -68,9 +68,7 @@ impl TopicsView for World {
     fn version(&self) -> i64 {
         self.version
     }
-    fn rack(&self) -> Option<&str> {
-        None
-    }
+
     fn created_version(&self) -> i64 {
         self.created
     }

@@ -1,0 +1,277 @@
+//! A broker's registration and heartbeats (`broker/KRAFT.md` C2 and C4 to C7).
+//!
+//! ```text
+//! Starting ──fenced, caught up──► Loading ──logs open──► Running ──► ShuttingDown
+//! ```
+//!
+//! Invariants:
+//! - A broker opens its logs only once the metadata shows it fenced. So it never leads twice in one
+//!   leader epoch, and after a crash its partitions get other leaders as soon as it is restarted.
+//! - It claims its previous epoch, and thereby stays an eligible leader (KIP-966), only if it has
+//!   lost nothing. It withdraws the claim before it is unfenced if opening the logs disproves it.
+
+use ringlog_wire::api::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use ringlog_wire::api::broker_registration::{
+    BrokerRegistrationRequest, BrokerRegistrationResponse,
+};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use crate::metadata::{BrokerImage, Image, features};
+
+/// The pause between requests while this or another broker waits for a change of state.
+const HURRIED_INTERVAL_MS: i64 = 25;
+
+/// The pause after a refused request.
+const RETRY_MS: i64 = 250;
+
+/// How long a starting broker waits for another session under its id to end: Kafka's
+/// `initial.broker.registration.timeout.ms`, several times the controllers' session timeout.
+const DUPLICATE_WAIT_MS: i64 = 60_000;
+
+/// How far a broker is in its life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Phase {
+    /// It registers and catches up with the metadata.
+    Starting,
+    /// It opens its logs.
+    Loading,
+    /// It asks to be unfenced, and serves.
+    Running,
+    /// It waits for its leaderships to move.
+    ShuttingDown,
+}
+
+/// A request for the active controller.
+#[derive(Debug, PartialEq)]
+pub enum Request {
+    /// BrokerRegistration.
+    Register(BrokerRegistrationRequest),
+    /// BrokerHeartbeat.
+    Heartbeat(BrokerHeartbeatRequest),
+}
+
+/// A broker's standing with the controllers.
+pub struct Membership {
+    registration: BrokerRegistrationRequest,
+    /// The previous process's incarnation, if this one may take over its session.
+    predecessor: Option<Uuid>,
+    interval_ms: i64,
+    phase: Phase,
+    epoch: Option<i64>,
+    /// The metadata version at the last registration. A newer one may store more of it.
+    registered_at_version: Option<i16>,
+    last_heartbeat: BrokerHeartbeatResponse,
+    reported_offset: i64,
+    sent_ms: i64,
+    was_refused: bool,
+    /// Heartbeats that have asked for the shutdown.
+    shutdown_heartbeats: u32,
+    duplicate_since_ms: Option<i64>,
+}
+
+impl Membership {
+    /// A broker that is not registered yet. `interval_ms` is `broker.heartbeat.interval.ms`.
+    pub fn new(
+        registration: BrokerRegistrationRequest,
+        predecessor: Option<Uuid>,
+        interval_ms: i64,
+    ) -> Membership {
+        Membership {
+            registration,
+            predecessor,
+            interval_ms,
+            phase: Phase::Starting,
+            epoch: None,
+            registered_at_version: None,
+            last_heartbeat: BrokerHeartbeatResponse::default(),
+            reported_offset: -1,
+            sent_ms: 0,
+            was_refused: false,
+            shutdown_heartbeats: 0,
+            duplicate_since_ms: None,
+        }
+    }
+
+    /// The phase.
+    pub fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    /// The broker epoch, while the broker is registered.
+    pub fn epoch(&self) -> Option<i64> {
+        self.epoch
+    }
+
+    /// The incarnation under which it registers.
+    pub fn incarnation(&self) -> Uuid {
+        self.registration.incarnation_id
+    }
+
+    /// This process's registration, once the image has it.
+    fn own<'a>(&self, image: &'a Image) -> Option<&'a BrokerImage> {
+        image.brokers.get(&self.registration.broker_id).filter(|it| Some(it.epoch) == self.epoch)
+    }
+
+    /// When the next request is due. `applied` is the last metadata offset on all shards.
+    pub fn due_ms(&self, image: &Image, applied: i64) -> i64 {
+        // Another broker's controlled shutdown ends when all have reported its offset.
+        let is_leaving = |it: &BrokerImage| it.in_controlled_shutdown && !it.fenced;
+        let is_awaited = applied > self.reported_offset && image.brokers.values().any(is_leaving);
+        let is_settled = match self.phase {
+            Phase::Starting => false,
+            // The first heartbeat moves the leaderships and the second fences the broker. In
+            // between, it redirects its clients: librdkafka can hang in a transaction if its group
+            // coordinator vanishes from the metadata without having answered NOT_COORDINATOR.
+            // Each heartbeat after the grant writes a record, which the stop has to wait for.
+            Phase::ShuttingDown => {
+                self.shutdown_heartbeats == 1 || self.last_heartbeat.should_shut_down
+            }
+            Phase::Loading => true,
+            Phase::Running => !self.last_heartbeat.is_fenced && !is_awaited,
+        };
+        self.sent_ms
+            + match (self.was_refused, is_settled) {
+                (true, _) => RETRY_MS,
+                (false, true) => self.interval_ms,
+                (false, false) => HURRIED_INTERVAL_MS,
+            }
+    }
+
+    /// Makes the request that is due. One is in flight at a time.
+    pub fn request(&mut self, now_ms: i64, image: &Image, applied: i64) -> Request {
+        // Without a response it is repeated as soon as a refused one.
+        (self.sent_ms, self.was_refused) = (now_ms, true);
+        let epoch = self.epoch.filter(|_| self.registered_at_version == image.metadata_version());
+        let Some(broker_epoch) = epoch else {
+            let cluster_id = image.cluster_id.to_string();
+            return Request::Register(BrokerRegistrationRequest {
+                cluster_id,
+                ..self.registration.clone()
+            });
+        };
+        self.reported_offset = applied;
+        self.shutdown_heartbeats += u32::from(self.phase == Phase::ShuttingDown);
+        Request::Heartbeat(BrokerHeartbeatRequest {
+            broker_id: self.registration.broker_id,
+            broker_epoch,
+            current_metadata_offset: applied,
+            want_fence: self.phase < Phase::Running,
+            want_shut_down: self.phase == Phase::ShuttingDown,
+            offline_log_dirs: Vec::new(),
+        })
+    }
+
+    /// Takes the response to a registration.
+    ///
+    /// # Errors
+    /// Why the broker cannot be a member of this cluster, for the operator.
+    pub fn registered(
+        &mut self,
+        now_ms: i64,
+        image: &Image,
+        response: &BrokerRegistrationResponse,
+    ) -> Result<(), String> {
+        let refusal = match response.error_code {
+            ErrorCode::None => {
+                self.epoch = Some(response.broker_epoch);
+                self.registered_at_version = image.metadata_version();
+                (self.was_refused, self.duplicate_since_ms, self.predecessor) = (false, None, None);
+                return Ok(());
+            }
+            ErrorCode::DuplicateBrokerRegistration => return self.duplicate(now_ms, image),
+            ErrorCode::UnsupportedVersion => &features::unsupported(image),
+            ErrorCode::InconsistentClusterId => "it belongs to another cluster",
+            ErrorCode::InvalidRegistration => "its data directory is a copy of another broker's",
+            ErrorCode::ClusterAuthorizationFailed => "User:ANONYMOUS lacks ClusterAction",
+            _ => return Ok(()),
+        };
+        Err(format!("the controller refuses this broker: {refusal}"))
+    }
+
+    /// Another incarnation has a session under this broker's id.
+    fn duplicate(&mut self, now_ms: i64, image: &Image) -> Result<(), String> {
+        let holder = image.brokers.get(&self.registration.broker_id);
+        // Only a new incarnation ends a controlled shutdown.
+        let resumable = holder.filter(|it| !it.in_controlled_shutdown).map(|it| it.incarnation);
+        if let Some(predecessor) = self.predecessor.take_if(|it| Some(*it) == resumable) {
+            (self.registration.incarnation_id, self.was_refused) = (predecessor, false);
+        }
+        match now_ms - *self.duplicate_since_ms.get_or_insert(now_ms) {
+            ..DUPLICATE_WAIT_MS => Ok(()),
+            _ => Err(self.id_in_use(holder)),
+        }
+    }
+
+    fn id_in_use(&self, holder: Option<&BrokerImage>) -> String {
+        let endpoint = holder.and_then(|it| it.endpoints.first());
+        let at = endpoint.map_or(String::new(), |it| format!(" at {}:{}", it.host, it.port));
+        format!("node id {} is in use by another broker{at}", self.registration.broker_id)
+    }
+
+    /// Takes the response to a heartbeat.
+    pub fn heartbeat_answered(&mut self, response: BrokerHeartbeatResponse) {
+        match response.error_code {
+            _ if self.epoch.is_none() => {}
+            ErrorCode::None => (self.last_heartbeat, self.was_refused) = (response, false),
+            ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered => {
+                self.register_again(self.incarnation(), None);
+            }
+            _ => {}
+        }
+    }
+
+    fn register_again(&mut self, incarnation: Uuid, previous_epoch: Option<i64>) {
+        self.registration.incarnation_id = incarnation;
+        self.registration.previous_broker_epoch = previous_epoch.unwrap_or(-1);
+        (self.epoch, self.predecessor) = (None, None);
+        self.last_heartbeat = BrokerHeartbeatResponse::default();
+    }
+
+    /// Compares the registration with the newest image.
+    ///
+    /// # Errors
+    /// Another process has taken this broker's id.
+    pub fn observe(
+        &mut self,
+        image: &Image,
+        new_uuid: impl FnOnce() -> Uuid,
+    ) -> Result<(), String> {
+        let holder = image.brokers.get(&self.registration.broker_id);
+        let is_newer = |it: &BrokerImage| self.epoch.is_some_and(|epoch| it.epoch > epoch);
+        if holder.is_some_and(|it| is_newer(it) && it.incarnation != self.incarnation()) {
+            return Err(self.id_in_use(holder));
+        }
+        let Some(own) = self.own(image) else { return Ok(()) };
+        if own.in_controlled_shutdown && self.phase != Phase::ShuttingDown {
+            // The predecessor's request to shut down has arrived late.
+            self.register_again(new_uuid(), self.epoch);
+        } else if self.phase == Phase::Starting && own.fenced && self.last_heartbeat.is_caught_up {
+            self.phase = Phase::Loading;
+        }
+        Ok(())
+    }
+
+    /// The logs are open. `is_intact` is false if any has less than it is known to have had.
+    /// Returns whether the registration was withdrawn: the request in flight is then void.
+    pub fn loaded(&mut self, is_intact: bool, new_uuid: impl FnOnce() -> Uuid) -> bool {
+        self.phase = self.phase.max(Phase::Running);
+        let withdraws = !is_intact && self.registration.previous_broker_epoch >= 0;
+        if withdraws {
+            self.register_again(new_uuid(), None);
+        }
+        withdraws
+    }
+
+    /// Begins a controlled shutdown.
+    pub fn shut_down(&mut self) {
+        self.phase = Phase::ShuttingDown;
+    }
+
+    /// Whether the controlled shutdown is over, and `image` has the new leaders.
+    pub fn may_stop(&self, image: &Image) -> bool {
+        let is_granted = self.epoch.is_none() || self.last_heartbeat.should_shut_down;
+        self.phase == Phase::ShuttingDown
+            && is_granted
+            && self.own(image).is_none_or(|it| it.fenced)
+    }
+}

@@ -1,0 +1,237 @@
+//! Follows the controllers' metadata log as an observer (`broker/KRAFT.md` C3).
+//!
+//! Invariants: only committed records reach the image, and the image never goes back.
+//!
+//! Absent on purpose: a copy of the log on disk. A broker cannot start without a controller anyway,
+//! and a start fetches only the newest snapshot and the records behind it.
+
+use std::collections::VecDeque;
+
+use ringlog_wire::api::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use ringlog_wire::api::fetch_snapshot::{
+    FetchSnapshotRequest, FetchSnapshotResponse, PartitionRequest, SnapshotId, TopicRequest,
+};
+use ringlog_wire::batch::{Batch, BatchError};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use crate::metadata::batches::BATCH_BYTES_MAX;
+use crate::metadata::names::{METADATA_TOPIC, METADATA_TOPIC_ID};
+use crate::metadata::{Delta, Fold, Image, Position, snapshot};
+
+/// How long the leader may hold a fetch that finds nothing new, as with Kafka's brokers.
+const FETCH_WAIT_MS: i32 = 500;
+
+/// The most bytes of a snapshot, or of uncommitted batches, that are held in memory. A million
+/// partitions take about a tenth of it.
+const HELD_BYTES_MAX: usize = 1 << 30;
+
+/// What a response has led to.
+#[derive(Debug, PartialEq)]
+pub enum Observed {
+    /// It came from the active controller. The delta has what it committed, if anything.
+    Leader(Option<Delta>),
+    /// It told of a newer epoch, or the snapshot is gone: ask the same controller again.
+    Again,
+    /// The leader is at this host and port.
+    Redirect(String, u16),
+    /// Try another controller: this one refused with the code.
+    Refused(ErrorCode),
+}
+
+/// The metadata log as far as this broker has fetched it.
+pub struct Observer {
+    node_id: i32,
+    directory: Uuid,
+    fold: Fold,
+    /// The newest epoch of the quorum that any controller has named.
+    epoch: i32,
+    /// The leader's high watermark, -1 before the first.
+    high_watermark: i64,
+    /// Batches above the high watermark, each with the position of its last record.
+    uncommitted: VecDeque<(Position, Vec<u8>)>,
+    download: Option<(SnapshotId, Vec<u8>)>,
+}
+
+impl Observer {
+    /// An observer that has fetched nothing yet.
+    pub fn new(cluster_id: &str, node_id: i32, directory: Uuid) -> Observer {
+        Observer {
+            node_id,
+            directory,
+            fold: Fold::new(Image::new(cluster_id)).with_deltas(),
+            epoch: 0,
+            high_watermark: -1,
+            uncommitted: VecDeque::new(),
+            download: None,
+        }
+    }
+
+    /// Whether the image has everything that the leader last reported as committed.
+    pub fn is_caught_up(&self) -> bool {
+        let image = self.fold.published();
+        image.metadata_version().is_some()
+            && (0..=image.applied.offset + 1).contains(&self.high_watermark)
+    }
+
+    fn last_fetched(&self) -> Position {
+        self.uncommitted.back().map_or(self.fold.staged().applied, |(last, _)| *last)
+    }
+
+    fn cluster_id(&self) -> String {
+        self.fold.staged().cluster_id.to_string()
+    }
+
+    /// The next Fetch request, unless [`Observer::snapshot_request`] has one.
+    pub fn fetch_request(&self, version: i16) -> FetchRequest {
+        let last = self.last_fetched();
+        let partition = FetchPartition {
+            current_leader_epoch: self.epoch,
+            fetch_offset: last.offset + 1,
+            last_fetched_epoch: last.epoch,
+            replica_directory_id: self.directory,
+            high_watermark: self.high_watermark.min(last.offset + 1),
+            ..FetchPartition::default()
+        };
+        let (topic, partitions) = (METADATA_TOPIC.into(), vec![partition]);
+        FetchRequest {
+            cluster_id: Some(self.cluster_id()),
+            max_wait_ms: FETCH_WAIT_MS,
+            max_bytes: BATCH_BYTES_MAX as i32,
+            topics: vec![FetchTopic { topic, topic_id: METADATA_TOPIC_ID, partitions }],
+            ..FetchRequest::of_replica(version, self.node_id, -1)
+        }
+    }
+
+    /// The request for the next part of the snapshot that is being downloaded, if one is.
+    pub fn snapshot_request(&self) -> Option<FetchSnapshotRequest> {
+        let (id, bytes) = self.download.as_ref()?;
+        let partitions = vec![PartitionRequest {
+            partition: 0,
+            current_leader_epoch: self.epoch,
+            snapshot_id: id.clone(),
+            position: bytes.len() as i64,
+        }];
+        Some(FetchSnapshotRequest {
+            cluster_id: Some(self.cluster_id()),
+            replica_id: self.node_id,
+            max_bytes: BATCH_BYTES_MAX as i32,
+            topics: vec![TopicRequest { name: METADATA_TOPIC.into(), partitions }],
+        })
+    }
+
+    /// Takes the response to [`Observer::fetch_request`].
+    ///
+    /// # Errors
+    /// Why the broker cannot be a member of this cluster, for the operator.
+    pub fn fetched(&mut self, response: &FetchResponse) -> Result<Observed, String> {
+        if response.error_code == ErrorCode::InconsistentClusterId {
+            return Err(format!(
+                "the controllers do not belong to cluster {}, as this broker does: check --join, \
+                 --cluster-id and --data-dir",
+                self.cluster_id()
+            ));
+        }
+        let Some(data) = response.responses.first().and_then(|it| it.partitions.first()) else {
+            return Ok(Observed::Refused(response.error_code));
+        };
+        let leader = &data.current_leader;
+        if (0..self.epoch).contains(&leader.leader_epoch) {
+            return Ok(Observed::Refused(ErrorCode::UnknownLeaderEpoch));
+        }
+        let is_news = leader.leader_epoch > self.epoch;
+        self.epoch = self.epoch.max(leader.leader_epoch);
+        if !data.error_code.is_none() {
+            let named = response.node_endpoints.iter().find(|it| it.node_id == leader.leader_id);
+            return Ok(match named.and_then(|it| Some((it, u16::try_from(it.port).ok()?))) {
+                _ if is_news => Observed::Again,
+                Some((endpoint, port)) => Observed::Redirect(endpoint.host.clone(), port),
+                None => Observed::Refused(data.error_code),
+            });
+        }
+        if data.diverging_epoch.end_offset >= 0 {
+            return self.diverged();
+        }
+        if data.snapshot_id.end_offset >= 0 {
+            let (end_offset, epoch) = (data.snapshot_id.end_offset, data.snapshot_id.epoch);
+            if end_offset <= self.fold.staged().applied.offset + 1 {
+                return self.diverged();
+            }
+            self.download = Some((SnapshotId { end_offset, epoch }, Vec::new()));
+            return Ok(Observed::Leader(None));
+        }
+        if self.append(data.records.as_deref().unwrap_or_default()).is_none() {
+            self.uncommitted.clear();
+            return Ok(Observed::Refused(ErrorCode::CorruptMessage));
+        }
+        self.high_watermark = self.high_watermark.max(data.high_watermark);
+        while self.uncommitted.front().is_some_and(|(last, _)| last.offset < data.high_watermark) {
+            let (_, batch) = self.uncommitted.pop_front().expect("just seen");
+            self.fold.apply_batches(&batch).map_err(|error| error.to_string())?;
+        }
+        Ok(Observed::Leader(self.fold.take_delta()))
+    }
+
+    /// Drops what is uncommitted: the part of it that the leader has is fetched again.
+    fn diverged(&mut self) -> Result<Observed, String> {
+        if std::mem::take(&mut self.uncommitted).is_empty() {
+            return Err(format!(
+                "the active controller lacks metadata record {}, which was committed: the \
+                 controllers have lost data",
+                self.last_fetched().offset
+            ));
+        }
+        Ok(Observed::Leader(None))
+    }
+
+    /// Keeps the whole batches in `bytes`. `None` if they are damaged or do not continue the log.
+    fn append(&mut self, mut bytes: &[u8]) -> Option<()> {
+        let held: usize = self.uncommitted.iter().map(|(_, batch)| batch.len()).sum();
+        loop {
+            let (batch, rest) = match Batch::parse(bytes) {
+                Err(BatchError::Truncated { .. }) => return (held <= HELD_BYTES_MAX).then_some(()),
+                parsed => parsed.ok()?,
+            };
+            batch.verify_crc().ok()?;
+            let header = batch.header();
+            if header.base_offset != self.last_fetched().offset + 1 {
+                return None;
+            }
+            let last =
+                Position { offset: header.last_offset(), epoch: header.partition_leader_epoch };
+            self.uncommitted.push_back((last, bytes[..header.size()].to_vec()));
+            bytes = rest;
+        }
+    }
+
+    /// Takes the response to [`Observer::snapshot_request`]. After an error the download is given
+    /// up, and the next fetch names the leader and its newest snapshot.
+    ///
+    /// # Errors
+    /// As [`Observer::fetched`].
+    pub fn snapshot_fetched(
+        &mut self,
+        response: &FetchSnapshotResponse,
+    ) -> Result<Observed, String> {
+        let part = response.topics.first().and_then(|topic| topic.partitions.first());
+        let (Some((id, mut bytes)), Some(part)) = (self.download.take(), part) else {
+            return Ok(Observed::Refused(response.error_code));
+        };
+        let continues = part.snapshot_id == id && part.position == bytes.len() as i64;
+        if !part.error_code.is_none() || !continues || part.unaligned_records.is_empty() {
+            return Ok(Observed::Again);
+        }
+        if part.size > HELD_BYTES_MAX as i64 {
+            return Err(format!("the metadata snapshot has {} bytes: over 1 GiB", part.size));
+        }
+        bytes.extend(&part.unaligned_records);
+        if (bytes.len() as i64) < part.size {
+            self.download = Some((id, bytes));
+            return Ok(Observed::Leader(None));
+        }
+        let id = snapshot::SnapshotId { end_offset: id.end_offset, epoch: id.epoch };
+        let snapshot = snapshot::decode(&self.cluster_id(), id, &bytes)
+            .map_err(|error| format!("the controller's snapshot: {error}"))?;
+        self.uncommitted.clear();
+        Ok(Observed::Leader(self.fold.skip_to(snapshot)))
+    }
+}

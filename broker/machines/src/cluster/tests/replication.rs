@@ -1,0 +1,105 @@
+//! Followers' fetch sessions, directories and throttles.
+
+use ringlog_wire::api::fetch::FetchRequest;
+use ringlog_wire::records::{ConfigRecord, PartitionRecord, TopicRecord};
+
+use super::*;
+use crate::cluster::directories::{DIRECTORY_LOST, Directories};
+use crate::cluster::follower_session::FollowerSession;
+use crate::cluster::throttle::{self, Side, Throttle};
+use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use crate::partition::{FetchPosition, TopicPartition};
+
+const FIRST: TopicPartition = TopicPartition { topic: Uuid([7; 16]), index: 0 };
+const SECOND: TopicPartition = TopicPartition { index: 1, ..FIRST };
+
+fn topic() -> MetadataRecord {
+    TopicRecord { name: "t".into(), topic_id: FIRST.topic }.into()
+}
+
+fn at(offset: i64) -> Option<FetchPosition> {
+    Some(FetchPosition { leader_epoch: 1, offset, last_epoch: 1, log_start: 0 })
+}
+
+fn named(request: &FetchRequest) -> Vec<i32> {
+    request.topics.iter().flat_map(|it| &it.partitions).map(|it| it.partition).collect()
+}
+
+#[test]
+fn a_session_names_only_changes_and_full_requests_rotate() {
+    let mut session = FollowerSession::default();
+    let mut fetch = |changes, granted_id| {
+        let request = session.request(FetchRequest::default(), changes, 1);
+        session.answered(granted_id);
+        request
+    };
+    assert_eq!(named(&fetch(vec![(FIRST, at(0)), (SECOND, at(0))], 0)), [0, 1]);
+    assert_eq!(named(&fetch(vec![], 77)), [1, 0]);
+    let request = fetch(vec![(FIRST, at(0)), (SECOND, at(5))], 77);
+    assert_eq!((request.session_id, request.session_epoch, named(&request)), (77, 1, vec![1]));
+    assert_eq!(fetch(vec![(FIRST, None)], 77).forgotten_topics_data[0].partitions, [0]);
+    assert_eq!(session.reset().collect::<Vec<_>>(), [SECOND]);
+}
+
+/// This node leads [`FIRST`], and its replica is recorded in `directory`.
+fn leading(directory: Uuid, isr: &[i32]) -> Image {
+    let partition = PartitionRecord {
+        partition_id: 0,
+        topic_id: FIRST.topic,
+        replicas: vec![NODE, 5],
+        directories: vec![directory, Uuid([5; 16])],
+        isr: isr.to_vec(),
+        leader: NODE,
+        leader_epoch: 0,
+        partition_epoch: 0,
+        ..Default::default()
+    };
+    image_of(&[topic(), partition.into()])
+}
+
+#[test]
+fn a_replaced_disk_and_a_lasting_failure_are_reported() {
+    let mut directories = Directories::new(NODE, DIRECTORY);
+    directories.watch(FIRST);
+    let mut reported = |now_ms, image: &Image, is_offline| {
+        directories.missing(now_ms, image, |_| is_offline).first().map(|it| it.id)
+    };
+    let recorded = leading(DIRECTORY, &[NODE, 5]);
+    assert_eq!(reported(0, &leading(Uuid([9; 16]), &[NODE, 5]), false), Some(DIRECTORY));
+    assert_eq!(reported(0, &recorded, true), None, "the log may be reopened");
+    assert_eq!(reported(5000, &leading(DIRECTORY, &[NODE]), true), None, "nobody could take over");
+    assert_eq!(reported(5000, &recorded, true), Some(DIRECTORY_LOST));
+    assert_eq!(reported(6000, &leading(DIRECTORY_LOST, &[5]), false), Some(DIRECTORY));
+    assert_eq!(reported(7000, &recorded, false), None);
+}
+
+#[test]
+fn a_throttle_applies_to_the_listed_replicas_and_side() {
+    let config = |resource_type, resource: &str, name: &str, value: &str| {
+        let name = format!("leader.replication.throttled.{name}");
+        ConfigRecord {
+            resource_type,
+            resource_name: resource.into(),
+            name,
+            value: Some(value.into()),
+        }
+        .into()
+    };
+    let image = image_of(&[
+        topic(),
+        config(RESOURCE_TOPIC, "t", "replicas", "1:5, 0:4"),
+        config(RESOURCE_BROKER, "4", "rate", "1000"),
+    ]);
+    assert_eq!(throttle::rate(&image, Side::Leader, NODE, "t", 0), Some(1000));
+    assert_eq!(throttle::rate(&image, Side::Leader, NODE, "t", 1), None);
+    assert_eq!(throttle::rate(&image, Side::Follower, NODE, "t", 0), None);
+}
+
+#[test]
+fn a_throttle_saves_up_one_second_and_never_blocks_for_long() {
+    let (throttle, bytes_per_second) = (Throttle::default(), 1000);
+    throttle.record(60_000, 3000, bytes_per_second);
+    assert!(throttle.is_exceeded(61_999) && !throttle.is_exceeded(62_000));
+    throttle.record(62_000, 1 << 30, 0);
+    assert!(throttle.is_exceeded(70_000) && !throttle.is_exceeded(75_000));
+}

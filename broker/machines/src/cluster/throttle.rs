@@ -1,0 +1,60 @@
+//! Replication throttles (KIP-73): a broker's byte rate for the listed replicas that are not in
+//! sync, which is how reassignments are kept from crowding out clients.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use crate::metadata::Image;
+
+/// For how long an unused rate is saved up. It has to cover the wait of one fetch.
+const BURST_MICROS: i64 = 1_000_000;
+
+/// The longest that one transfer blocks the next, so that raising a tiny rate takes effect: the
+/// span over which Kafka measures the rate.
+const DEBT_MICROS_MAX: i64 = 11_000_000;
+
+/// The end of a transfer that is throttled.
+#[derive(Clone, Copy, Debug)]
+pub enum Side {
+    /// `leader.replication.throttled.*`
+    Leader,
+    /// `follower.replication.throttled.*`
+    Follower,
+}
+
+/// The bytes per second that apply to broker `node_id`'s replica of a partition, if it is listed.
+pub fn rate(image: &Image, side: Side, node_id: i32, topic: &str, index: i32) -> Option<i64> {
+    let (replicas, rate) = match side {
+        Side::Leader => {
+            ("leader.replication.throttled.replicas", "leader.replication.throttled.rate")
+        }
+        Side::Follower => {
+            ("follower.replication.throttled.replicas", "follower.replication.throttled.rate")
+        }
+    };
+    let mut listed = image.topic_config(topic, replicas)?.split(',').map(str::trim);
+    let replica = format!("{index}:{node_id}");
+    listed.find(|it| *it == "*" || *it == replica)?;
+    let rate = image.broker_config(node_id, rate).or_else(|| image.cluster_config(rate))?;
+    rate.trim().parse().ok()
+}
+
+/// A token bucket that all shards share.
+#[derive(Debug, Default)]
+pub struct Throttle {
+    /// When the bytes transferred so far are paid for, in microseconds.
+    free_at_micros: AtomicI64,
+}
+
+impl Throttle {
+    /// Whether throttled replicas have to wait.
+    pub fn is_exceeded(&self, now_ms: i64) -> bool {
+        self.free_at_micros.load(Ordering::Relaxed) > now_ms * 1000
+    }
+
+    /// Counts a transfer against `rate`, in bytes per second.
+    pub fn record(&self, now_ms: i64, bytes: usize, rate: i64) {
+        let cost = (bytes as i64 * 1_000_000 / rate.max(1)).min(DEBT_MICROS_MAX);
+        self.free_at_micros.fetch_max(now_ms * 1000 - BURST_MICROS, Ordering::Relaxed);
+        self.free_at_micros.fetch_add(cost, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,88 @@
+//! What the shards of a broker in a cluster share with its control thread.
+
+use std::io;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use ringlog_machines::cluster::throttle::Throttle;
+use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::partition::{IsrChange, TopicPartition};
+use ringlog_shard::{Remote, ShardId};
+use ringlog_wire::api::envelope::EnvelopeRequest;
+
+use crate::api::ReplyTo;
+use crate::config::cluster::ClusterConfig;
+use crate::node::message::Message;
+use crate::node::peers::resolver::Resolver;
+use crate::offline::Offline;
+
+/// The control thread's ring and clocks.
+pub type ControlCore = ringlog_shard::Core<Control>;
+
+/// A client's request on its way to the controller.
+pub struct Forward {
+    /// The shard that has the client's connection.
+    pub shard: usize,
+    pub to: ReplyTo,
+    pub envelope: EnvelopeRequest,
+}
+
+/// A message for the control thread.
+pub enum Control {
+    /// The shards run. `is_intact` says whether the logs had all that they were known to have.
+    Serve { shards: Remote<Message>, offline: Arc<Offline>, is_intact: bool },
+    /// A shard has applied the last delta.
+    DeltaApplied,
+    /// A leader proposes a new ISR.
+    ChangeIsr(TopicPartition, IsrChange),
+    /// This shard needs producer ids, or topics that clients have asked for.
+    Ask(usize, ControlAsk),
+    /// A client's request for the controller.
+    Forward(Forward),
+    /// The helper thread has written or removed the session's file.
+    SessionSaved(io::Result<()>),
+    /// Hand the leaderships over, then stop the shards.
+    Stop,
+}
+
+/// The process's membership in a cluster.
+pub struct Cluster {
+    pub settings: ClusterConfig,
+    pub resolver: Resolver,
+    pub leader_throttle: Throttle,
+    pub follower_throttle: Throttle,
+    control: OnceLock<Remote<Control>>,
+    broker_epoch: AtomicI64,
+}
+
+impl Cluster {
+    pub fn new(settings: ClusterConfig) -> Cluster {
+        Cluster {
+            settings,
+            resolver: Resolver::default(),
+            leader_throttle: Throttle::default(),
+            follower_throttle: Throttle::default(),
+            control: OnceLock::new(),
+            broker_epoch: AtomicI64::new(-1),
+        }
+    }
+
+    /// The control thread has started.
+    pub fn attach(&self, control: Remote<Control>) {
+        self.control.get_or_init(|| control);
+    }
+
+    /// Sends the control thread a message.
+    pub fn post(&self, message: Control) {
+        self.control.get().expect("it starts before the shards").post(ShardId(0), message);
+    }
+
+    /// The epoch under which this broker fetches, while it is registered.
+    pub fn broker_epoch(&self) -> Option<i64> {
+        Some(self.broker_epoch.load(Ordering::Relaxed)).filter(|epoch| *epoch >= 0)
+    }
+
+    pub(super) fn set_broker_epoch(&self, epoch: Option<i64>) {
+        self.broker_epoch.store(epoch.unwrap_or(-1), Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,367 @@
+//! The control thread of a broker in a cluster: all that it says to the controllers.
+//!
+//! It has a ring of its own and starts before the shards, so heartbeats flow while logs are opened
+//! and while every shard is busy. It hands the metadata to the shards as deltas, as the controller
+//! of a single node does.
+
+mod forwarding;
+pub mod handle;
+mod quorum;
+mod requests;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::{Duration, Instant};
+
+use ringlog_machines::cluster::directories::Directories;
+use ringlog_machines::cluster::membership::{Membership, Phase, Request};
+use ringlog_machines::datadir::{BROKER_SESSION, BrokerSession, Step};
+use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::{Delta, DeltaQueue, Image};
+use ringlog_machines::partition::TopicPartition;
+use ringlog_shard::buf::ReadBuf;
+use ringlog_shard::fs::DataDir;
+use ringlog_shard::{CloseReason, ConnId, Remote, Service, ShardId};
+use ringlog_wire::api::broker_registration::BrokerRegistrationResponse;
+use ringlog_wire::api::{broker_heartbeat, broker_registration};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use self::forwarding::Forwarding;
+use self::quorum::Quorum;
+use self::requests::Requests;
+use crate::node::cluster::handle::{Cluster, Control, ControlCore};
+use crate::node::context::{TICK, random_uuid};
+use crate::node::disk::blocking::carry_out;
+use crate::node::message::Message;
+use crate::node::peers::link::Link;
+use crate::offline::{Cause, Offline};
+use crate::planted::Bug;
+
+/// How long a heartbeat's response may take. Two such waits and an interval fit into the
+/// controllers' default session timeout of nine seconds.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a stop waits for the controller. Without heartbeats the broker is fenced by then.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// What the control thread is started with.
+#[derive(Clone)]
+pub struct ControlStart {
+    pub cluster: Arc<Cluster>,
+    pub data: DataDir,
+    pub node_id: i32,
+    pub shards: usize,
+    /// The data directory's id.
+    pub directory: Uuid,
+    /// `None`: the controllers are asked.
+    pub cluster_id: Option<String>,
+    /// Gets the image by which the logs are to be opened, and why the broker has to stop.
+    pub reports: Sender<Result<Arc<Image>, String>>,
+}
+
+/// The running shards.
+struct Shards {
+    remote: Remote<Message>,
+    offline: Arc<Offline>,
+}
+
+impl Shards {
+    fn broadcast(&self, message: impl Fn() -> Message) {
+        (0..self.remote.shards()).for_each(|it| self.remote.post(ShardId(it as u16), message()));
+    }
+}
+
+/// See the module's head.
+pub struct ControlThread {
+    start: ControlStart,
+    quorum: Quorum,
+    membership: Membership,
+    heartbeats: Link,
+    /// The error of the last registration, so that each is logged once.
+    last_refusal: ErrorCode,
+    requests: Requests,
+    forwarding: Forwarding,
+    directories: Directories,
+    /// The newest committed metadata.
+    image: Arc<Image>,
+    /// The deltas since the image by which the logs were opened.
+    deltas: Option<DeltaQueue>,
+    /// The next delta for the shards.
+    unsent: Option<Arc<Delta>>,
+    shards: Option<Shards>,
+    /// Messages of shards that have overtaken [`Control::Serve`].
+    early: Vec<Control>,
+    /// The broker epoch in the file [`BROKER_SESSION`], if there is one.
+    saved_epoch: Option<i64>,
+    next_tick: Option<Instant>,
+    stop_at: Option<Instant>,
+    failure: Option<String>,
+}
+
+impl ControlThread {
+    pub fn new(start: ControlStart, membership: Membership) -> ControlThread {
+        let ControlStart { node_id, directory, .. } = start;
+        let controllers = start.cluster.settings.controllers.clone();
+        ControlThread {
+            quorum: Quorum::new(controllers, start.cluster_id.as_deref(), node_id, directory),
+            start,
+            membership,
+            heartbeats: Link::new("heartbeats", node_id),
+            last_refusal: ErrorCode::None,
+            requests: Requests::new(node_id),
+            forwarding: Forwarding::new(node_id),
+            directories: Directories::new(node_id, directory),
+            image: Arc::new(Image::new("")),
+            deltas: None,
+            unsent: None,
+            shards: None,
+            early: Vec::new(),
+            saved_epoch: None,
+            next_tick: None,
+            stop_at: None,
+            failure: None,
+        }
+    }
+
+    fn links(&mut self) -> [&mut Link; 3] {
+        [&mut self.heartbeats, &mut self.requests.link, &mut self.forwarding.link]
+    }
+
+    /// The last metadata offset that every shard has applied.
+    fn applied_offset(&self) -> i64 {
+        self.deltas.as_ref().map_or(self.image.applied.offset, DeltaQueue::applied_offset)
+    }
+
+    fn metadata_received(&mut self, core: &mut ControlCore, bytes: &[u8]) -> Result<(), String> {
+        let delta = self.quorum.received(core, bytes)?;
+        let active = self.quorum.active.clone();
+        self.links().into_iter().for_each(|link| link.set_address(core, active.clone()));
+        let Some(delta) = delta else { return Ok(()) };
+        self.image = Arc::clone(&delta.new);
+        if Bug::SkipNewMetadata.is_planted() && self.image.metadata_version() > Some(30) {
+            return Ok(());
+        }
+        for (topic, indexes) in delta.changed_topics() {
+            for &index in indexes {
+                self.directories.watch(TopicPartition { topic: topic.id, index });
+            }
+        }
+        if let Some(next) = self.deltas.as_mut().and_then(|deltas| deltas.publish(delta)) {
+            self.unsent = Some(next);
+        }
+        Ok(())
+    }
+
+    fn heartbeat_received(&mut self, core: &mut ControlCore, bytes: &[u8]) -> Result<(), String> {
+        let Some(response) = self.heartbeats.received(core, bytes) else { return Ok(()) };
+        if *response.api == broker_heartbeat::API {
+            if let Some(response) = self.heartbeats.decode(core, &response) {
+                self.membership.heartbeat_answered(response);
+            }
+            return Ok(());
+        }
+        let response = self.heartbeats.decode::<_, BrokerRegistrationResponse>(core, &response);
+        let Some(response) = response else { return Ok(()) };
+        self.membership.registered(core.steady_ms(), &self.image, &response)?;
+        match (std::mem::replace(&mut self.last_refusal, response.error_code), response.error_code)
+        {
+            (_, ErrorCode::None) => {
+                tracing::info!(broker_epoch = response.broker_epoch, "registered")
+            }
+            (before, code) if before == code => {}
+            (_, ErrorCode::DuplicateBrokerRegistration) => tracing::warn!(
+                node_id = self.start.node_id,
+                "the node id is in use, by this broker's last run or by another broker: retrying"
+            ),
+            (_, code) => tracing::warn!(%code, "the controller refuses the registration: retrying"),
+        }
+        Ok(())
+    }
+
+    /// Sends the registration or heartbeat that is due. Returns when the next one is.
+    fn poll_membership(&mut self, core: &mut ControlCore) -> Instant {
+        let lags = Bug::ReportOldMetadata.is_planted()
+            && self.image.brokers.get(&self.start.node_id).is_some_and(|it| !it.fenced);
+        let (now_ms, applied) = (core.steady_ms(), self.applied_offset() - i64::from(lags));
+        let wait_ms = (self.membership.due_ms(&self.image, applied) - now_ms).max(0);
+        // A registration is decided by the current metadata.
+        let is_informed = self.membership.epoch().is_some() || self.quorum.is_caught_up();
+        let (link, timeout) = (&mut self.heartbeats, HEARTBEAT_TIMEOUT);
+        if link.poll(core, &self.start.cluster.resolver, wait_ms == 0 && is_informed) {
+            match self.membership.request(now_ms, &self.image, applied) {
+                Request::Register(it) => {
+                    link.send(core, &broker_registration::API, timeout, |_| it)
+                }
+                Request::Heartbeat(it) => link.send(core, &broker_heartbeat::API, timeout, |_| it),
+            }
+        }
+        core.now() + Duration::from_millis(wait_ms as u64)
+    }
+
+    /// The part of a turn that needs the shards.
+    fn poll_serving(&mut self, core: &mut ControlCore, is_tick: bool) {
+        let (Some(shards), cluster) = (&self.shards, &self.start.cluster) else { return };
+        cluster.set_broker_epoch(self.membership.epoch());
+        if let Some(delta) = self.unsent.take() {
+            shards.broadcast(|| Message::Delta(Arc::clone(&delta)));
+        }
+        let offline = shards.offline.all();
+        if is_tick {
+            offline.keys().for_each(|of| self.directories.watch(*of));
+            let is_offline = |of| offline.contains_key(&of);
+            self.requests.directories =
+                self.directories.missing(core.steady_ms(), &self.image, is_offline);
+            self.requests.lines.report();
+        }
+        if let Some(epoch) = self.membership.epoch() {
+            self.requests.poll(core, &cluster.resolver, self.start.node_id, epoch);
+        }
+        self.forwarding.poll(core, &cluster.resolver, &shards.remote);
+        // After a failed flush the next process cannot know that nothing is lost.
+        let is_intact = !offline.values().any(|cause| *cause == Cause::FlushFailed);
+        self.save_session(core, self.membership.epoch().filter(|_| is_intact));
+    }
+
+    /// Writes what lets the next process claim `epoch`, or removes it.
+    fn save_session(&mut self, core: &mut ControlCore, epoch: Option<i64>) {
+        if std::mem::replace(&mut self.saved_epoch, epoch) == epoch {
+            return;
+        }
+        let (data, incarnation) = (self.start.data.clone(), self.membership.incarnation());
+        core.blocking(Box::new(move || {
+            let step = match epoch.zip(data.mount_identity().ok()) {
+                Some((epoch, mount)) => BrokerSession { epoch, incarnation, mount }.step(),
+                None => Step::Remove(BROKER_SESSION.into()),
+            };
+            Control::SessionSaved(carry_out(&data, &step))
+        }));
+    }
+
+    /// Whether the broker is to stop now.
+    fn is_over(&self, now: Instant) -> bool {
+        let is_late = self.stop_at.is_some_and(|at| at <= now);
+        if is_late {
+            tracing::warn!(
+                "the controller has not moved this broker's partitions: stopping anyway"
+            );
+        }
+        let is_applied = self.applied_offset() >= self.image.applied.offset;
+        is_late || (self.membership.may_stop(&self.image) && is_applied)
+    }
+}
+
+impl Service for ControlThread {
+    type Message = Control;
+
+    fn start(&mut self, _: &mut ControlCore) {}
+
+    fn accepted(&mut self, _: &mut ControlCore, _: ConnId, _: usize, _: SocketAddr) -> bool {
+        false
+    }
+
+    fn received(&mut self, core: &mut ControlCore, conn: ConnId, bytes: &[u8]) {
+        match &self.shards {
+            _ if self.failure.is_some() => {}
+            _ if self.quorum.link.owns(conn) => {
+                self.failure = self.metadata_received(core, bytes).err()
+            }
+            _ if self.heartbeats.owns(conn) => {
+                self.failure = self.heartbeat_received(core, bytes).err()
+            }
+            Some(shards) if self.requests.link.owns(conn) => {
+                self.requests.received(core, &shards.remote, bytes)
+            }
+            Some(shards) => self.forwarding.received(core, &shards.remote, bytes),
+            None => {}
+        }
+    }
+
+    fn drained(&mut self, _: &mut ControlCore, _: ConnId) {}
+
+    fn closed(&mut self, core: &mut ControlCore, conn: ConnId, why: CloseReason) {
+        // What was in flight on the other links is still queued, and is sent again.
+        let link = self.links().into_iter().find(|link| link.owns(conn));
+        match link {
+            Some(link) => drop(link.closed(core.now(), why)),
+            None => self.quorum.closed(core, why),
+        }
+    }
+
+    fn disk_done(&mut self, _: &mut ControlCore, _: u64, _: io::Result<u32>, _: Option<ReadBuf>) {}
+
+    fn message(&mut self, core: &mut ControlCore, _: ShardId, message: Control) {
+        match (message, &self.shards) {
+            (Control::Serve { shards: remote, offline, is_intact }, _) => {
+                (self.shards, self.next_tick) = (Some(Shards { remote, offline }), None);
+                if self.membership.loaded(is_intact, random_uuid) {
+                    tracing::warn!(
+                        "records are missing: this broker gives up being an eligible leader"
+                    );
+                    self.heartbeats.abort(core, None);
+                }
+                std::mem::take(&mut self.early)
+                    .into_iter()
+                    .for_each(|it| self.message(core, core.shard(), it));
+            }
+            (message, None) => self.early.push(message),
+            (Control::DeltaApplied, _) => {
+                self.unsent = self.deltas.as_mut().and_then(DeltaQueue::shard_applied);
+            }
+            (Control::ChangeIsr(of, change), _) => self.requests.isr_changes.propose(of, change),
+            (Control::Ask(shard, ControlAsk::ProducerIds), _) => {
+                self.requests.wanting_ids.push_back(shard)
+            }
+            (Control::Ask(_, ControlAsk::CreateTopics(request)), _) => {
+                self.requests.create(request.topics)
+            }
+            (Control::Ask(_, ask), _) => unreachable!("{ask:?} is forwarded, or for a single node"),
+            (Control::Forward(request), Some(shards)) => {
+                self.forwarding.push(core.now(), &shards.remote, request)
+            }
+            (Control::SessionSaved(Ok(())), _) => {}
+            (Control::SessionSaved(Err(error)), _) => {
+                tracing::warn!(%error, "{BROKER_SESSION} cannot be written")
+            }
+            (Control::Stop, _) => {
+                self.membership.shut_down();
+                self.stop_at.get_or_insert(core.now() + SHUTDOWN_TIMEOUT);
+            }
+        }
+    }
+
+    fn timer(&mut self, _: &mut ControlCore) {}
+
+    fn turn_end(&mut self, core: &mut ControlCore) {
+        let now = core.now();
+        if self.failure.is_none() {
+            self.failure = self.membership.observe(&self.image, random_uuid).err();
+        }
+        if self.failure.is_some() || self.is_over(now) {
+            // Shards that are being started have to be stopped too.
+            if self.deltas.is_some() == self.shards.is_some() {
+                self.failure
+                    .take()
+                    .into_iter()
+                    .for_each(|why| drop(self.start.reports.send(Err(why))));
+                self.shards.iter().for_each(|shards| shards.broadcast(|| Message::Stop));
+                core.stop();
+            }
+            return;
+        }
+        if self.membership.phase() == Phase::Loading && self.deltas.is_none() {
+            self.deltas = Some(DeltaQueue::new(self.start.shards, self.image.applied.offset));
+            let _ = self.start.reports.send(Ok(Arc::clone(&self.image)));
+        }
+        let is_tick = self.next_tick.is_none_or(|at| at <= now);
+        if is_tick {
+            self.next_tick = Some(now + TICK);
+        }
+        self.quorum.poll(core, &self.start.cluster.resolver);
+        self.poll_serving(core, is_tick);
+        let own = [Some(self.poll_membership(core)), self.quorum.deadline(), self.next_tick];
+        let deadlines = self.links().map(|link| link.deadline()).into_iter().chain(own);
+        core.wake_at(deadlines.flatten().filter(|at| *at > now).min());
+    }
+}

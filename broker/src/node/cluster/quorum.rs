@@ -1,0 +1,189 @@
+//! Finds the active controller and fetches the metadata log from it.
+
+use std::time::{Duration, Instant};
+
+use ringlog_machines::cluster::observer::{Observed, Observer};
+use ringlog_machines::metadata::Delta;
+use ringlog_shard::CloseReason;
+use ringlog_wire::api::describe_cluster::{
+    self, DescribeClusterRequest, DescribeClusterResponse, ENDPOINTS_CONTROLLERS,
+};
+use ringlog_wire::api::{broker_heartbeat, fetch, fetch_snapshot};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use crate::config::cluster::Address;
+use crate::node::cluster::handle::ControlCore;
+use crate::node::peers::link::{Link, Response, backoff};
+use crate::node::peers::resolver::Resolver;
+
+/// After this silence another controller is tried: Kafka's `controller.quorum.fetch.timeout.ms`.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// When the lack of an active controller is first logged, and then how often.
+const FIRST_WARNING_AFTER: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The connection on which the metadata log arrives.
+pub struct Quorum {
+    pub link: Link,
+    controllers: Vec<Address>,
+    node_id: i32,
+    directory: Uuid,
+    /// `None` until the cluster's id is known.
+    observer: Option<Observer>,
+    /// The controller that last answered as the leader.
+    pub active: Option<Address>,
+    /// Controllers that were tried since.
+    misses: usize,
+    next_try: Option<Instant>,
+    next_warning: Option<Instant>,
+}
+
+impl Quorum {
+    /// Without a `cluster_id`, the first controller that answers is asked for it.
+    pub fn new(
+        controllers: Vec<Address>,
+        cluster_id: Option<&str>,
+        node_id: i32,
+        directory: Uuid,
+    ) -> Quorum {
+        Quorum {
+            link: Link::new("metadata", node_id),
+            controllers,
+            node_id,
+            directory,
+            observer: cluster_id.map(|id| Observer::new(id, node_id, directory)),
+            active: None,
+            misses: 0,
+            next_try: None,
+            next_warning: None,
+        }
+    }
+
+    /// Whether the deltas so far have all that is known to be committed.
+    pub fn is_caught_up(&self) -> bool {
+        self.observer.as_ref().is_some_and(Observer::is_caught_up)
+    }
+
+    /// When [`Quorum::poll`] has something to do.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.next_try.or(self.link.deadline())
+    }
+
+    /// Sends the next request, if it is time for one.
+    pub fn poll(&mut self, core: &mut ControlCore, resolver: &Resolver) {
+        self.next_try.take_if(|at| *at <= core.now());
+        if self.next_try.is_some() {
+            return;
+        }
+        if self.link.address().is_none() {
+            let next = &self.controllers[self.misses % self.controllers.len()];
+            self.link.set_address(core, Some(next.clone()));
+        }
+        if !self.link.poll(core, resolver, true) {
+            if self.link.is_down() {
+                self.miss(core, "its name is not resolved, or no socket can be made", None);
+            }
+            return;
+        }
+        if self.link.version(&broker_heartbeat::API).is_none() {
+            return self.miss(
+                core,
+                "it is a broker: --join takes the controllers' listeners",
+                None,
+            );
+        }
+        let Some(observer) = &self.observer else {
+            let request = DescribeClusterRequest {
+                endpoint_type: ENDPOINTS_CONTROLLERS,
+                ..Default::default()
+            };
+            return self.link.send(core, &describe_cluster::API, TIMEOUT, |_| request);
+        };
+        match observer.snapshot_request() {
+            Some(request) => self.link.send(core, &fetch_snapshot::API, TIMEOUT, |_| request),
+            None => self.link.send(core, &fetch::API, TIMEOUT, |it| observer.fetch_request(it)),
+        }
+    }
+
+    /// Gives this controller up for `next`, or for the next one of the list.
+    fn miss(&mut self, core: &mut ControlCore, why: &str, next: Option<Address>) {
+        let (now, rounds) = (core.now(), self.misses / self.controllers.len());
+        if *self.next_warning.get_or_insert(now + FIRST_WARNING_AFTER) <= now {
+            self.next_warning = Some(now + WARNING_INTERVAL);
+            let last_tried = self.link.address().map(Address::to_string);
+            tracing::warn!(last_tried, why, "no active controller can be reached: still trying");
+        }
+        self.misses += usize::from(next.is_none());
+        self.next_try = Some(now + backoff(rounds as u32) / self.controllers.len() as u32);
+        self.link.set_address(core, next);
+    }
+
+    /// Takes bytes from a controller. Returns what they have added to the metadata.
+    ///
+    /// # Errors
+    /// Why this broker cannot be a member of the cluster.
+    pub fn received(
+        &mut self,
+        core: &mut ControlCore,
+        bytes: &[u8],
+    ) -> Result<Option<Delta>, String> {
+        let Some(response) = self.link.received(core, bytes) else { return Ok(None) };
+        match self.observe(core, &response).transpose()? {
+            Some(Observed::Leader(delta)) => {
+                let address = self.link.address();
+                if self.next_warning.take().is_some() || self.active.as_ref() != address {
+                    (self.active, self.misses) = (address.cloned(), 0);
+                    tracing::info!(
+                        address = address.map(Address::to_string),
+                        "found the active controller"
+                    );
+                }
+                return Ok(delta);
+            }
+            Some(Observed::Redirect(host, port)) => {
+                let named =
+                    Some(Address { host, port }).filter(|it| Some(it) != self.link.address());
+                self.miss(core, "it is not the leader", named);
+            }
+            Some(Observed::Refused(ErrorCode::UnknownLeaderEpoch)) => {
+                self.miss(core, "it answers in an older epoch than another controller did", None);
+            }
+            Some(Observed::Refused(code)) => self.miss(core, code.name(), None),
+            Some(Observed::Again) | None => {}
+        }
+        Ok(None)
+    }
+
+    fn observe(
+        &mut self,
+        core: &mut ControlCore,
+        response: &Response,
+    ) -> Option<Result<Observed, String>> {
+        Some(match &mut self.observer {
+            Some(it) if response.api.key == fetch::API.key => {
+                it.fetched(&self.link.decode(core, response)?)
+            }
+            Some(it) => it.snapshot_fetched(&self.link.decode(core, response)?),
+            None => {
+                let cluster: DescribeClusterResponse = self.link.decode(core, response)?;
+                if cluster.error_code.is_none() {
+                    self.observer =
+                        Some(Observer::new(&cluster.cluster_id, self.node_id, self.directory));
+                } else {
+                    let why = "it does not tell the cluster's id; below metadata.version 3.7, \
+                               give --cluster-id";
+                    self.miss(core, why, None);
+                }
+                Ok(Observed::Again)
+            }
+        })
+    }
+
+    /// The connection has ended.
+    pub fn closed(&mut self, core: &mut ControlCore, why: CloseReason) {
+        if let Some(why) = self.link.closed(core.now(), why) {
+            self.miss(core, &why, None);
+        }
+    }
+}

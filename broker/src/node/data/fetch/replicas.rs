@@ -1,0 +1,105 @@
+//! What a fetch has to do with replication: a follower's acknowledges records and may be throttled,
+//! and a consumer's may be sent on to a nearer replica.
+
+use ringlog_machines::cluster::throttle::{self, Side, Throttle};
+use ringlog_machines::metadata::Image;
+use ringlog_machines::partition::{FetchPosition, FollowerFetch, Partition, Replica};
+use ringlog_machines::slab::Key;
+use ringlog_wire::ErrorCode;
+
+use crate::api::fetch::{FetchAsk, Fetched, Requester};
+use crate::node::context::Context;
+use crate::node::memory::LogMemory;
+
+/// Checks a fetch against the replica in `slot`, and returns its answer without records.
+pub(super) fn admit(
+    cx: &mut Context<'_>,
+    slot: Key,
+    ask: &FetchAsk,
+    requester: Requester,
+) -> Result<Fetched, ErrorCode> {
+    let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
+    let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+    let mut result = Fetched {
+        high_watermark: partition.high_watermark(),
+        last_stable: partition.last_stable_offset(),
+        log_start: partition.log.log_start_offset(),
+        durable: partition.log.durable_offset(),
+        ..Fetched::error(ask, ErrorCode::None)
+    };
+    let &FetchAsk { leader_epoch, offset, last_fetched_epoch: last_epoch, log_start, .. } = ask;
+    let image = &cx.world.image;
+    match (requester, partition.check_epoch(leader_epoch)) {
+        (Requester::Follower(replica_id, broker_epoch), _) => {
+            let position = FetchPosition { leader_epoch, offset, last_epoch, log_start };
+            let broker = image.brokers.get(&replica_id);
+            let fetch = FollowerFetch { replica_id, broker_epoch, broker, position };
+            result.diverging = partition.follower_fetched(cx.core.steady_ms(), &fetch)?;
+            result.is_catching_up = offset < result.durable || !is_in_sync(partition, replica_id);
+            // All of this epoch came from here, so no follower can have more of it.
+            if result.diverging.is_some()
+                && last_epoch == partition.leader_epoch
+                && cx.lines.allow()
+            {
+                let (dir, end) = (partition.log.dir().display(), partition.log.end_offset());
+                tracing::error!(%dir, replica_id, offset, end, "a replica claims too much");
+            }
+            cx.logs.touch(slot);
+        }
+        (Requester::Consumer(_), Err(ErrorCode::NotLeaderOrFollower))
+            if is_readable(cx.world, ask) => {}
+        (_, checked) => {
+            checked?;
+            result.diverging = partition.diverging(last_epoch, offset);
+            if let Requester::Consumer(Some(neighbour)) = requester {
+                let leader = cx.shared.config.node_id;
+                result.preferred_replica =
+                    nearest(image, partition.followers(), [leader, neighbour], offset);
+            }
+        }
+    }
+    Ok(result)
+}
+
+fn is_in_sync(partition: &Partition<LogMemory>, id: i32) -> bool {
+    partition.followers().iter().any(|follower| follower.id == id && follower.is_in_sync)
+}
+
+/// Whether this follower serves consumers: one that is not in sync would keep them waiting.
+fn is_readable(world: &crate::api::World, ask: &FetchAsk) -> bool {
+    let partition = world.image.partition(ask.from.topic, ask.from.index);
+    world
+        .remote_leader(ask.from)
+        .and(partition)
+        .is_some_and(|it| it.isr.contains(&world.config.node_id))
+}
+
+/// The most advanced in-sync follower that has `offset` and is in the rack of `neighbour`, unless
+/// the leader is in that rack too.
+fn nearest(
+    image: &Image,
+    followers: &[Replica],
+    [leader, neighbour]: [i32; 2],
+    offset: i64,
+) -> Option<i32> {
+    let rack = |id| image.brokers.get(&id).and_then(|broker| broker.rack.as_deref());
+    let near = followers
+        .iter()
+        .filter(|it| rack(it.id) == rack(neighbour) && rack(leader) != rack(neighbour));
+    let able =
+        near.filter(|it| it.is_in_sync && (it.log_start..=it.durable_offset).contains(&offset));
+    able.max_by_key(|it| it.durable_offset).map(|it| it.id)
+}
+
+/// The throttle for what is sent to `requester`, with its bytes per second, if one applies.
+pub(super) fn throttle<'a>(
+    cx: &'a Context<'_>,
+    partition: &Partition<LogMemory>,
+    requester: Requester,
+) -> Option<(&'a Throttle, i64)> {
+    let Requester::Follower(id, _) = requester else { return None };
+    let cluster = cx.shared.cluster.as_ref().filter(|_| !is_in_sync(partition, id))?;
+    let (node_id, topic) = (cx.shared.config.node_id, &partition.topic.name);
+    let rate = throttle::rate(&cx.world.image, Side::Leader, node_id, topic, partition.index)?;
+    Some((&cluster.leader_throttle, rate))
+}

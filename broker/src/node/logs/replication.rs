@@ -1,0 +1,61 @@
+//! The upkeep of replicated partitions: leaders' proposals go to the controller, lagging followers
+//! are found, and high watermarks are checkpointed.
+
+use ringlog_machines::partition::{IsrChange, TopicPartition};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
+
+use crate::node::cluster::handle::Control;
+use crate::node::context::Context;
+use crate::node::message::Message;
+
+/// Kafka's `replica.high.watermark.checkpoint.interval.ms`, in seconds. After a crash, a leader
+/// with too few followers lets consumers read only up to the checkpoint.
+const CHECKPOINT_SECONDS: i64 = 5;
+
+/// Sends the proposal of the leader in `slot` on its way, if it has a new one.
+pub fn propose_isr(cx: &mut Context<'_>, slot: Key) {
+    if let (Some(cluster), Some(hosted)) = (&cx.shared.cluster, cx.logs.get_mut(slot))
+        && let Some(change) = hosted.partition.take_isr_change()
+    {
+        let in_sync =
+            hosted.partition.followers().iter().filter(|it| it.is_in_sync).map(|it| it.id);
+        let lagging: Vec<_> =
+            in_sync.filter(|id| change.followers.iter().all(|it| it.0 != *id)).collect();
+        if !lagging.is_empty() && cx.lines.allow() {
+            let partition = hosted.partition.log.dir().display();
+            tracing::warn!(%partition, ?lagging, "followers lag and leave the in-sync replicas");
+        }
+        cluster.post(Control::ChangeIsr(hosted.of, change));
+    }
+}
+
+/// The controller has refused a proposal.
+pub fn isr_change_refused(cx: &mut Context<'_>, of: TopicPartition, change: &IsrChange) {
+    cx.counters.replication.isr_refusals += 1;
+    if let Some(Place::Open(slot)) = cx.world.place(of)
+        && let Some(hosted) = cx.logs.get_mut(slot)
+    {
+        hosted.partition.isr_change_refused(change);
+        cx.logs.touch(slot);
+    }
+}
+
+/// Once a second.
+pub fn tick(cx: &mut Context<'_>) {
+    let Some(cluster) = &cx.shared.cluster else { return };
+    let (now_ms, mut ends) = (cx.core.steady_ms(), Vec::new());
+    let checkpoints = now_ms / 1000 % CHECKPOINT_SECONDS == 0;
+    for slot in cx.logs.keys().collect::<Vec<_>>() {
+        let Some(hosted) = cx.logs.get_mut(slot).filter(|it| !it.deleted) else { continue };
+        if checkpoints && hosted.reported_high_watermark != hosted.partition.high_watermark() {
+            ends.push(hosted.report_offsets());
+        }
+        if hosted.partition.check_followers(now_ms, cluster.settings.lag_ms_max) {
+            cx.logs.touch(slot);
+        }
+    }
+    if !ends.is_empty() {
+        cx.post(0, Message::RecoveryPoints(ends));
+    }
+}

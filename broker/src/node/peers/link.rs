@@ -1,0 +1,280 @@
+//! An outgoing connection to a broker or controller: it connects on demand, negotiates API
+//! versions, and has one request in flight.
+//!
+//! Invariant: a request ends either in [`Link::received`] or in [`Link::closed`]. Timeouts and
+//! malformed responses close the connection, so its owner handles every failure in one place.
+
+use std::time::{Duration, Instant};
+
+use ringlog_shard::{CloseReason, ConnId, Core};
+use ringlog_wire::api::Api;
+use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
+use ringlog_wire::message::Message;
+use ringlog_wire::{client, frame, header};
+
+use super::resolver::Resolver;
+use crate::config::cluster::Address;
+
+/// How long connecting and ApiVersions may take: enough for one lost packet to be sent again.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause after a first failure, and the longest one. It doubles in between.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// The largest response: the largest request, whose batch a leader sends whole, and a fetch's
+/// worth.
+const RESPONSE_BYTES_MAX: u32 = 2 * frame::FRAME_BYTES_MAX;
+
+/// The pause after so many failures in a row.
+pub fn backoff(failures: u32) -> Duration {
+    (BACKOFF_MIN * (1 << failures.min(16))).min(BACKOFF_MAX)
+}
+
+/// A whole response.
+pub struct Response {
+    pub api: &'static Api,
+    pub version: i16,
+    frame: Vec<u8>,
+    body_at: usize,
+}
+
+impl Response {
+    /// What follows the header.
+    pub fn body(&self) -> &[u8] {
+        &self.frame[self.body_at..]
+    }
+}
+
+enum State {
+    Down,
+    Idle,
+    /// The request fails if nothing arrives until `deadline`, which each arrival moves.
+    Waiting {
+        api: &'static Api,
+        version: i16,
+        timeout: Duration,
+        deadline: Instant,
+    },
+    /// Closed by this side, for this fault of the peer or for none.
+    Closing(Option<String>),
+}
+
+/// See the module's head.
+pub struct Link {
+    client_id: String,
+    address: Option<Address>,
+    conn: Option<ConnId>,
+    state: State,
+    versions: Vec<ApiVersion>,
+    correlation_id: i32,
+    input: Vec<u8>,
+    failures: u32,
+    paused_until: Option<Instant>,
+}
+
+impl Link {
+    /// A link without an address. The peer's logs show `purpose` and `node_id` as its client id.
+    pub fn new(purpose: &str, node_id: i32) -> Link {
+        Link {
+            client_id: format!("ringlog-{node_id}-{purpose}"),
+            address: None,
+            conn: None,
+            state: State::Down,
+            versions: Vec::new(),
+            correlation_id: 0,
+            input: Vec::new(),
+            failures: 0,
+            paused_until: None,
+        }
+    }
+
+    /// Where it leads.
+    pub fn address(&self) -> Option<&Address> {
+        self.address.as_ref()
+    }
+
+    /// Points it at another peer, or at none.
+    pub fn set_address<M: Send + 'static>(&mut self, core: &mut Core<M>, address: Option<Address>) {
+        if self.address != address {
+            (self.address, self.paused_until) = (address, None);
+            self.abort(core, None);
+        }
+    }
+
+    /// Whether `conn` is its connection.
+    pub fn owns(&self, conn: ConnId) -> bool {
+        self.conn == Some(conn)
+    }
+
+    /// Whether it has no connection and is not making one.
+    pub fn is_down(&self) -> bool {
+        self.conn.is_none()
+    }
+
+    /// How many connections have failed since the last response.
+    pub fn failures(&self) -> u32 {
+        self.failures
+    }
+
+    /// Sends nothing before `until`.
+    pub fn pause(&mut self, until: Instant) {
+        self.paused_until = Some(until);
+    }
+
+    /// When [`Link::poll`] may do something that it cannot do now. It may lie in the past.
+    pub fn deadline(&self) -> Option<Instant> {
+        match self.state {
+            State::Waiting { deadline, .. } => Some(deadline),
+            _ => self.paused_until,
+        }
+    }
+
+    /// Times the request in flight out, and connects if there is work. Returns whether there is
+    /// work and a request can be sent.
+    pub fn poll<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        resolver: &Resolver,
+        has_work: bool,
+    ) -> bool {
+        match self.state {
+            State::Waiting { api, deadline, .. } if deadline <= core.now() => {
+                self.abort(core, Some(format!("no response to {}", api.name)));
+            }
+            _ if !has_work || self.paused_until.is_some_and(|until| core.now() < until) => {}
+            State::Down => self.connect(core, resolver),
+            State::Idle => return true,
+            State::Waiting { .. } | State::Closing(_) => {}
+        }
+        false
+    }
+
+    fn connect<M: Send + 'static>(&mut self, core: &mut Core<M>, resolver: &Resolver) {
+        let Some(address) = &self.address else { return };
+        let to = resolver.resolve(address, self.failures as usize);
+        self.conn = to.and_then(|to| core.connect(to).ok());
+        if self.conn.is_none() {
+            return self.back_off(core.now());
+        }
+        // Every peer answers version 0.
+        let api_key = api_versions::API.key;
+        self.versions = vec![ApiVersion { api_key, min_version: 0, max_version: 0 }];
+        self.send(core, &api_versions::API, CONNECT_TIMEOUT, |_| ApiVersionsRequest::default());
+    }
+
+    fn back_off(&mut self, now: Instant) {
+        self.pause(now + backoff(self.failures));
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    /// The newest version of `api` that both sides speak.
+    pub fn version(&self, api: &Api) -> Option<i16> {
+        let theirs = self.versions.iter().find(|theirs| theirs.api_key == api.key)?;
+        Some(theirs.max_version.min(api.max)).filter(|it| *it >= theirs.min_version.max(api.min))
+    }
+
+    /// Sends the request that `make` builds for the negotiated version, after [`Link::poll`] has
+    /// allowed it.
+    pub fn send<M: Send + 'static, R: Message>(
+        &mut self,
+        core: &mut Core<M>,
+        api: &'static Api,
+        timeout: Duration,
+        make: impl FnOnce(i16) -> R,
+    ) {
+        let (Some(conn), Some(version)) = (self.conn, self.version(api)) else {
+            return self.abort(core, Some(format!("it does not serve {}", api.name)));
+        };
+        self.correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
+        let (client_id, body) =
+            (Some(&*self.client_id), |out: &mut _| make(version).write(version, out));
+        core.send(
+            conn,
+            &client::encode_request(api, version, self.correlation_id, client_id, body),
+        );
+        self.state = State::Waiting { api, version, timeout, deadline: core.now() + timeout };
+    }
+
+    /// Takes bytes of its connection. Returns the response once it is whole.
+    pub fn received<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        bytes: &[u8],
+    ) -> Option<Response> {
+        let response = self.assemble(core.now(), bytes).unwrap_or_else(|why| {
+            self.abort(core, Some(why));
+            None
+        })?;
+        self.state = State::Idle;
+        if response.api.key == api_versions::API.key {
+            self.versions = self.decode::<M, ApiVersionsResponse>(core, &response)?.api_keys;
+            return None;
+        }
+        self.failures = 0;
+        Some(response)
+    }
+
+    fn assemble(&mut self, now: Instant, bytes: &[u8]) -> Result<Option<Response>, String> {
+        let State::Waiting { api, version, timeout, ref mut deadline } = self.state else {
+            return Err("it sent bytes that were not asked for".into());
+        };
+        *deadline = now + timeout;
+        self.input.extend_from_slice(bytes);
+        let size = frame::frame_size(&self.input, RESPONSE_BYTES_MAX)
+            .map_err(|_| "it does not speak Kafka's protocol in plain text")?;
+        let Some(size) = size.filter(|size| *size <= self.input.len()) else { return Ok(None) };
+        let frame = std::mem::take(&mut self.input);
+        match header::parse_response(api, version, &frame[frame::SIZE_BYTES..]) {
+            Ok((id, body)) if id == self.correlation_id && size == frame.len() => {
+                let body_at = size - body.len();
+                Ok(Some(Response { api, version, frame, body_at }))
+            }
+            _ => Err(format!("it sent something else than the response to {}", api.name)),
+        }
+    }
+
+    /// The connection, and what has arrived of the response if one to `api` is awaited.
+    pub fn arriving(&mut self, api: &Api) -> Option<(ConnId, &mut Vec<u8>)> {
+        let is_awaited =
+            matches!(self.state, State::Waiting { api: sent, .. } if sent.key == api.key);
+        Some((self.conn.filter(|_| is_awaited)?, &mut self.input))
+    }
+
+    /// Decodes a response. A malformed one closes the connection.
+    pub fn decode<M: Send + 'static, R: Message>(
+        &mut self,
+        core: &mut Core<M>,
+        response: &Response,
+    ) -> Option<R> {
+        let why = |error| Some(format!("malformed {} response: {error}", response.api.name));
+        R::read(response.version, response.body())
+            .map_err(|error| self.abort(core, why(error)))
+            .ok()
+    }
+
+    /// Keeps a response's memory for the next one.
+    pub fn recycle(&mut self, response: Response) {
+        self.input = response.frame;
+        self.input.clear();
+    }
+
+    /// Closes the connection, for a `fault` of the peer or for none.
+    pub fn abort<M: Send + 'static>(&mut self, core: &mut Core<M>, fault: Option<String>) {
+        if let Some(conn) = self.conn {
+            core.abort(conn);
+            self.state = State::Closing(fault);
+        }
+    }
+
+    /// Its connection has ended. Returns what went wrong, if anything did.
+    pub fn closed(&mut self, now: Instant, why: CloseReason) -> Option<String> {
+        (self.conn, self.input) = (None, Vec::new());
+        let fault = match std::mem::replace(&mut self.state, State::Down) {
+            State::Closing(fault) => fault?,
+            _ => why.error().map_or("it closed the connection".into(), |error| error.to_string()),
+        };
+        self.back_off(now);
+        Some(fault)
+    }
+}

@@ -1,0 +1,138 @@
+//! What a shard asks of other brokers: [`fetcher`] copies their partitions, and [`transactions`]
+//! sends markers and verifications. Their requests to this broker arrive as any client's.
+//!
+//! A shard has at most three connections to each broker, however many partitions they share.
+
+mod fetcher;
+pub mod link;
+pub mod resolver;
+mod transactions;
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use ringlog_machines::partition::TopicPartition;
+use ringlog_shard::buf::Landing;
+use ringlog_shard::{CloseReason, ConnId};
+
+use self::fetcher::Fetcher;
+use self::link::Link;
+use self::transactions::Sender;
+use crate::node::context::Context;
+use crate::node::event::{RemoteMarker, Verification};
+
+/// The connections to one broker. Markers wait for replication, so verifications have their own.
+struct Peer {
+    fetcher: Fetcher,
+    markers: Sender<RemoteMarker>,
+    verifications: Sender<Verification>,
+}
+
+impl Peer {
+    fn links(&self) -> [&Link; 3] {
+        [&self.fetcher.link, &self.markers.link, &self.verifications.link]
+    }
+
+    /// A fenced broker has no address: what waits for it fails at once, and finds the new leader.
+    fn locate(&mut self, cx: &mut Context<'_>, id: i32) {
+        for link in [&mut self.fetcher.link, &mut self.markers.link, &mut self.verifications.link] {
+            link.set_address(cx.core, cx.world.address_of(id));
+        }
+    }
+}
+
+/// The other brokers, by node id.
+#[derive(Default)]
+pub struct Peers {
+    by_id: BTreeMap<i32, Peer>,
+}
+
+impl Peers {
+    fn peer(&mut self, cx: &mut Context<'_>, id: i32) -> &mut Peer {
+        self.by_id.entry(id).or_insert_with(|| {
+            let link = |purpose| Link::new(purpose, cx.shared.config.node_id);
+            let mut peer = Peer {
+                fetcher: Fetcher::new(link("fetcher"), id),
+                markers: Sender::new(link("markers")),
+                verifications: Sender::new(link("verifications")),
+            };
+            peer.locate(cx, id);
+            peer
+        })
+    }
+
+    /// Brokers have registered, moved or been fenced.
+    pub fn brokers_changed(&mut self, cx: &mut Context<'_>) {
+        self.by_id.iter_mut().for_each(|(id, peer)| peer.locate(cx, *id));
+    }
+
+    /// Begins to fetch a partition from `leader`. The fetcher of its last leader drops it by
+    /// itself.
+    pub fn follow(&mut self, cx: &mut Context<'_>, of: TopicPartition, leader: i32) {
+        self.peer(cx, leader).fetcher.add(of);
+    }
+
+    /// Has `leader` write a transaction marker.
+    pub fn write_marker(&mut self, cx: &mut Context<'_>, leader: i32, marker: RemoteMarker) {
+        self.peer(cx, leader).markers.push(marker);
+    }
+
+    /// Has the transaction coordinator on broker `id` verify or add partitions.
+    pub fn verify(&mut self, cx: &mut Context<'_>, id: i32, verification: Verification) {
+        self.peer(cx, id).verifications.push(verification);
+    }
+
+    /// Sends what can be sent, at the end of a turn.
+    pub fn poll(&mut self, cx: &mut Context<'_>) {
+        let Some(cluster) = &cx.shared.cluster else { return };
+        for peer in self.by_id.values_mut() {
+            peer.fetcher.poll(cx, cluster);
+            peer.markers.poll(cx, &cluster.resolver);
+            peer.verifications.poll(cx, &cluster.resolver);
+        }
+    }
+
+    /// When [`Peers::poll`] has something to do even if nothing arrives.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        let deadlines = self.by_id.values().flat_map(|peer| {
+            peer.links().map(Link::deadline).into_iter().chain(peer.fetcher.deadlines())
+        });
+        deadlines.flatten().filter(|at| *at > now).min()
+    }
+
+    /// Whether `conn` is a connection that this shard has made.
+    pub fn owns(&self, conn: ConnId) -> bool {
+        self.by_id.values().flat_map(Peer::links).any(|link| link.owns(conn))
+    }
+
+    /// Takes bytes of such a connection.
+    pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
+        for peer in self.by_id.values_mut() {
+            match peer.links().map(|link| link.owns(conn)) {
+                [true, _, _] => peer.fetcher.received(cx, bytes),
+                [_, true, _] => peer.markers.received(cx, bytes),
+                [_, _, true] => peer.verifications.received(cx, bytes),
+                _ => {}
+            }
+        }
+    }
+
+    /// Takes records that such a connection has received into a chunk.
+    pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: Landing) {
+        if let Some(peer) = self.by_id.values_mut().find(|peer| peer.fetcher.link.owns(conn)) {
+            peer.fetcher.landed(cx, conn, landing);
+        }
+    }
+
+    /// Such a connection has ended.
+    pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
+        for peer in self.by_id.values_mut() {
+            match peer.links().map(|link| link.owns(conn)) {
+                [true, _, _] => peer.fetcher.closed(cx, why),
+                [_, true, _] => peer.markers.closed(cx, why),
+                [_, _, true] => peer.verifications.closed(cx, why),
+                _ => {}
+            }
+        }
+    }
+}

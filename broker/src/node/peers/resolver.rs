@@ -1,0 +1,58 @@
+//! Host names to addresses, without blocking the thread that asks.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use crate::config::cluster::Address;
+
+#[derive(Default)]
+struct Entry {
+    found: Vec<SocketAddr>,
+    is_refreshing: bool,
+}
+
+type Cache = Mutex<BTreeMap<Address, Entry>>;
+
+fn lock(cache: &Cache) -> MutexGuard<'_, BTreeMap<Address, Entry>> {
+    cache.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A cache of the names of brokers and controllers, which a thread of its own fills.
+#[derive(Default)]
+pub struct Resolver {
+    cache: Arc<Cache>,
+    thread: OnceLock<Sender<Address>>,
+}
+
+impl Resolver {
+    /// The last known address of a name, if any; each failed `attempt` gets the next of several.
+    /// Every call has the name looked up again, so a peer that has moved is found at the retry.
+    pub fn resolve(&self, address: &Address, attempt: usize) -> Option<SocketAddr> {
+        if let Ok(ip) = address.host.parse() {
+            return Some(SocketAddr::new(ip, address.port));
+        }
+        let mut cache = lock(&self.cache);
+        let entry = cache.entry(address.clone()).or_default();
+        if !std::mem::replace(&mut entry.is_refreshing, true) {
+            // The thread lives as long as its sender.
+            let _ = self.thread.get_or_init(|| self.start()).send(address.clone());
+        }
+        entry.found.get(attempt % entry.found.len().max(1)).copied()
+    }
+
+    fn start(&self) -> Sender<Address> {
+        let cache = Arc::clone(&self.cache);
+        ringlog_shard::threads::background(move |address: Address| {
+            let found = (address.host.as_str(), address.port).to_socket_addrs();
+            let mut cache = lock(&cache);
+            let entry = cache.entry(address).or_default();
+            entry.is_refreshing = false;
+            if let Ok(found) = found {
+                entry.found = found.collect();
+                entry.found.sort_by_key(|it| (it.is_ipv6(), *it));
+            }
+        })
+    }
+}

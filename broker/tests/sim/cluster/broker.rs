@@ -1,0 +1,182 @@
+//! One broker of the cluster: its settings, and its process from `serve::join` to its end.
+
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use ringlog_broker::config::{self, Config, DurabilityFlag, Flags, Io};
+use ringlog_broker::serve::{self, Clocks, Server};
+use ringlog_shard::fs::DataDir;
+use ringlog_shard::sim::{self, Crash, Machine, Signal};
+
+use super::controller::{CLUSTER_ID, server};
+
+/// Relative to the root of the machine.
+pub const DATA_DIR: &str = "data";
+/// How often the main thread of a starting or stopping process looks at its progress.
+const POLL: Duration = Duration::from_millis(20);
+/// How long a stop may take under faults.
+const STOP_SPAN_MAX: Duration = Duration::from_secs(60);
+
+pub struct Broker {
+    pub id: i32,
+    pub machine: Machine,
+    pub address: SocketAddr,
+    pub is_synced: bool,
+    /// Whether it is left down when its process ends.
+    pub is_retired: Cell<bool>,
+    /// The server, and the machine's count of crashes when it started.
+    server: RefCell<Option<(Server, u64)>>,
+    /// The disk's count of errors when the process started.
+    errors_at_start: Cell<u64>,
+    ended: Signal,
+    flags: Flags,
+}
+
+impl Broker {
+    /// A broker that has not been started, with settings from the seed.
+    pub fn draw(id: i32, is_synced: bool, needs_cluster_id: bool) -> Broker {
+        let (machine, mut random) = (Machine::add(), sim::random());
+        // Clients tell brokers apart by their ports.
+        let address = SocketAddr::new(machine.ip(), 9100 + id as u16);
+        let settings = [
+            ("broker.heartbeat.interval.ms", 800),
+            ("replica.lag.time.max.ms", random.pick(&[1500, 3000])),
+            ("replica.fetch.wait.max.ms", random.pick(&[500, 1000, 1000])),
+            ("replica.socket.timeout.ms", random.pick(&[2000, 5000])),
+            ("replica.fetch.max.bytes", random.pick(&[500, 1 << 20])),
+            ("offsets.topic.num.partitions", random.pick(&[1, 1, 2])),
+            ("transaction.state.log.num.partitions", random.pick(&[1, 1, 2])),
+            ("transaction.abort.timed.out.transaction.cleanup.interval.ms", 1000),
+            ("log.flush.offset.checkpoint.interval.ms", random.pick(&[3000, 10_000, 60_000])),
+            ("log.roll.ms", random.pick(&[3000, 10_000, 3_600_000])),
+            ("log.cleaner.backoff.ms", random.pick(&[1000, 4000])),
+            ("log.cleaner.dedupe.buffer.size", 1 << 16),
+            ("log.index.interval.bytes", random.pick(&[200, 4096])),
+        ];
+        let flags = Flags {
+            node_id: Some(id),
+            join: Some(server::addresses().map(|it| it.to_string()).join(",")),
+            cluster_id: needs_cluster_id.then(|| CLUSTER_ID.into()),
+            data_dir: Some(format!("/{DATA_DIR}").into()),
+            listen: Some(address.to_string()),
+            durability: Some(if is_synced {
+                DurabilityFlag::Synced
+            } else {
+                DurabilityFlag::Written
+            }),
+            io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Direct, Io::Buffered])),
+            http_listen: Some("none".into()),
+            set: settings.iter().map(|(name, value)| format!("{name}={value}")).collect(),
+            ..Flags::default()
+        };
+        let (is_retired, server, errors_at_start, ended) = Default::default();
+        Broker {
+            id,
+            machine,
+            address,
+            is_synced,
+            is_retired,
+            server,
+            errors_at_start,
+            ended,
+            flags,
+        }
+    }
+
+    /// Whether the process has opened its logs, and has neither died nor been asked to stop.
+    pub fn is_up(&self) -> bool {
+        self.server.borrow().as_ref().is_some_and(|(_, process)| *process == self.machine.crashes())
+    }
+
+    /// Whether the disk has failed an operation of the present process.
+    pub fn had_disk_errors(&self) -> bool {
+        self.machine.disk_errors() > self.errors_at_start.get()
+    }
+
+    /// Starts the process whenever it has ended: within its session, or after it.
+    pub async fn supervise(&self) {
+        while !self.is_retired.get() {
+            let process = self.machine.crashes();
+            self.start(process).await;
+            while self.machine.crashes() == process {
+                if self.is_up() && !self.machine.is_running() {
+                    self.stop().await;
+                    assert!(self.had_disk_errors(), "liveness: broker {} ends unasked", self.id);
+                }
+                self.ended.wait(Duration::from_millis(300)).await;
+            }
+            self.server.take();
+            sim::sleep(Duration::from_millis(sim::random().pick(&[1, 100, 1300, 3000]))).await;
+        }
+    }
+
+    async fn start(&self, process: u64) {
+        let cpus = (0..sim::random().pick(&[1, 1, 2, 2, 3])).collect();
+        tracing::info!(broker = self.id, ?cpus, "start");
+        let hardware = config::Machine { cpus, cpu_quota: None, memory_bytes: 512 << 20 };
+        let config = Config::resolve(self.flags.clone(), Flags::default(), &hardware).unwrap();
+        let clocks = Clocks { wall_ms: sim::wall_ms, now: sim::now };
+        self.errors_at_start.set(self.machine.disk_errors());
+        let mut joining = match self.machine.execute(|| serve::join(config, clocks)) {
+            Some(Ok(joining)) => joining,
+            Some(Err(why)) => return self.exit(Err(why)),
+            None => return,
+        };
+        while self.machine.crashes() == process {
+            match self.machine.execute(|| joining.poll()) {
+                Some(Ok(Some(server))) => {
+                    return *self.server.borrow_mut() = Some((server, process));
+                }
+                Some(Err(why)) => return self.exit(Err(why)),
+                Some(Ok(None)) | None => sim::sleep(POLL).await,
+            }
+        }
+    }
+
+    /// Stops the broker as SIGTERM does, if it is up.
+    pub async fn stop(&self) {
+        let is_up = self.is_up();
+        let Some((server, process)) = self.server.take().filter(|_| is_up) else { return };
+        tracing::info!(broker = self.id, "stop");
+        let deadline = sim::elapsed() + STOP_SPAN_MAX;
+        self.machine.execute(|| server.stop());
+        while self.machine.crashes() == process && self.machine.is_running() {
+            assert!(sim::elapsed() < deadline, "liveness: broker {} does not stop", self.id);
+            sim::sleep(POLL).await;
+        }
+        if self.machine.crashes() == process
+            && let Some(result) = self.machine.execute(|| server.wait())
+        {
+            self.exit(result);
+        }
+    }
+
+    pub fn crash(&self, how: Crash) {
+        self.machine.crash(how);
+        self.ended.notify();
+    }
+
+    /// Kills the process and empties its data directory.
+    pub fn wipe(&self) {
+        self.crash(Crash::Kill);
+        let wipe = || {
+            let root = DataDir::create("/")?;
+            root.create_dir(DATA_DIR)?;
+            root.remove_dir_all(DATA_DIR)?;
+            root.sync_dir("")
+        };
+        self.machine.inspect(wipe).expect("no fault strikes");
+    }
+
+    /// The process returns from its `main`.
+    fn exit(&self, result: Result<(), String>) {
+        if let Err(why) = result {
+            tracing::info!(broker = self.id, why, "the broker exits with an error");
+            assert!(self.had_disk_errors(), "liveness: broker {} fails: {why}", self.id);
+        }
+        // A clean stop has flushed everything, so a power loss right after it must lose nothing.
+        let is_flushed = !self.had_disk_errors() && sim::random().percent(50);
+        self.crash(if is_flushed { Crash::PowerLoss } else { Crash::Kill });
+    }
+}

@@ -1,0 +1,158 @@
+//! A model of Apache Kafka's controllers, written from `broker/KRAFT.md` B, C and D6. It speaks the
+//! real protocol and writes real records, but shares no decision with the broker's code.
+//!
+//! Absent on purpose: consensus. The three controllers share one log, in which a decision is
+//! committed at once. What a broker can see of a real quorum is imitated in [`quorum`].
+
+mod brokers;
+mod partitions;
+mod quorum;
+pub mod server;
+mod topics;
+
+use std::collections::BTreeMap;
+
+use ringlog_shard::sim::{self, Random};
+use ringlog_wire::Uuid;
+use ringlog_wire::records::{
+    ConfigRecord, FeatureLevelRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord,
+    TopicRecord,
+};
+
+pub use brokers::SESSION_TIMEOUT;
+
+pub const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
+pub const REPLICAS: usize = 3;
+pub const MIN_ISR: usize = 2;
+
+/// The metadata version from which a shrinking ISR keeps its leader epoch.
+const VERSION_KEEPING_EPOCHS: i16 = 12;
+/// The metadata version from which controllers answer DescribeCluster.
+pub const VERSION_DESCRIBING: i16 = 15;
+/// The metadata version from which directories are recorded.
+const VERSION_OF_DIRECTORIES: i16 = 17;
+/// The metadata version from which there are eligible leader replicas (ELR).
+const VERSION_OF_ELR: i16 = 23;
+
+pub struct Topic {
+    pub name: String,
+    configs: Vec<ConfigRecord>,
+    pub partitions: Vec<PartitionRecord>,
+}
+
+impl Topic {
+    pub fn is_compacted(&self) -> bool {
+        self.configs.iter().any(|it| it.value.as_deref() == Some("compact"))
+    }
+}
+
+pub struct Controller {
+    pub metadata_version: i16,
+    /// Whether the cluster has the features of Kafka 4: ELR and version 2 of transactions.
+    pub is_modern: bool,
+    pub brokers: BTreeMap<i32, brokers::Registration>,
+    pub topics: BTreeMap<Uuid, Topic>,
+    /// The broker that may have lost data. It stands for the comparison of logs by which an
+    /// operator picks a leader when no replica is eligible, and is used for nothing else.
+    pub damaged: Option<i32>,
+    pub quorum: quorum::Quorum,
+    next_producer_id: i64,
+    /// The records of the decision that is being made.
+    pending: Vec<MetadataRecord>,
+    random: Random,
+}
+
+impl Controller {
+    /// The controllers of a new cluster, of a release that the seed picks.
+    pub fn draw() -> Controller {
+        let mut random = sim::random();
+        let is_modern = random.percent(75);
+        let metadata_version =
+            random.pick(if is_modern { &[25, 27, 30, 33] } else { &[7, 11, 14, 19] });
+        tracing::info!(metadata_version);
+        let mut controller = Controller {
+            metadata_version,
+            is_modern,
+            brokers: BTreeMap::new(),
+            topics: BTreeMap::new(),
+            damaged: None,
+            quorum: quorum::Quorum::new(),
+            next_producer_id: 0,
+            pending: Vec::new(),
+            random,
+        };
+        controller.pending = controller.all_records();
+        controller.commit();
+        controller
+    }
+
+    pub fn partitions(&self) -> impl Iterator<Item = &PartitionRecord> {
+        self.topics.values().flat_map(|topic| &topic.partitions)
+    }
+
+    fn features(&self) -> Vec<(&'static str, i16)> {
+        let mut features = vec![("metadata.version", self.metadata_version)];
+        if self.is_modern {
+            features.extend([
+                ("eligible.leader.replicas.version", 1),
+                ("group.version", 1),
+                ("transaction.version", 2),
+            ]);
+        }
+        features
+    }
+
+    /// The whole state, as a snapshot has it.
+    fn all_records(&self) -> Vec<MetadataRecord> {
+        let feature = |(name, feature_level): (&str, i16)| {
+            FeatureLevelRecord { name: name.into(), feature_level }.into()
+        };
+        let mut records: Vec<MetadataRecord> = self.features().into_iter().map(feature).collect();
+        records.extend(self.brokers.values().map(|it| it.record.clone().into()));
+        for (&topic_id, topic) in &self.topics {
+            records.push(TopicRecord { name: topic.name.clone(), topic_id }.into());
+            records.extend(topic.partitions.iter().map(|it| it.clone().into()));
+            records.extend(topic.configs.iter().map(|it| it.clone().into()));
+        }
+        let (name, value) = ("min.insync.replicas".into(), Some(MIN_ISR.to_string()));
+        records.push(
+            ConfigRecord { resource_type: 4, resource_name: String::new(), name, value }.into(),
+        );
+        if let next_producer_id @ 1.. = self.next_producer_id {
+            records.push(
+                ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into(),
+            );
+        }
+        records
+    }
+
+    /// The offset that the next record gets.
+    fn next_offset(&self) -> i64 {
+        self.quorum.end_offset() + self.pending.len() as i64
+    }
+
+    fn write(&mut self, record: impl Into<MetadataRecord>) {
+        let record = record.into();
+        tracing::trace!(offset = self.next_offset(), ?record);
+        self.pending.push(record);
+    }
+
+    /// Appends the pending records as one batch, and now and then takes a snapshot.
+    pub fn commit(&mut self) {
+        if !self.pending.is_empty() {
+            self.quorum.append(&std::mem::take(&mut self.pending), self.metadata_version);
+            if self.random.percent(5) {
+                self.quorum.take_snapshot(&self.all_records(), self.metadata_version);
+            }
+        }
+    }
+
+    /// Raises the metadata version by one, unless that begins to record directories.
+    pub fn upgrade(&mut self) {
+        if ![VERSION_OF_DIRECTORIES - 1, 33].contains(&self.metadata_version) {
+            self.metadata_version += 1;
+            let feature_level = self.metadata_version;
+            self.write(FeatureLevelRecord { name: "metadata.version".into(), feature_level });
+        }
+    }
+}

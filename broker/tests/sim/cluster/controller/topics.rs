@@ -1,0 +1,129 @@
+//! Creating, growing and deleting topics. Every partition has three replicas.
+
+use ringlog_shard::sim;
+use ringlog_wire::api::create_partitions::{
+    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
+};
+use ringlog_wire::api::create_topics::{
+    CreatableTopic, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+};
+use ringlog_wire::api::delete_topics::{
+    DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
+};
+use ringlog_wire::records::{ConfigRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use super::{Controller, MIN_ISR, REPLICAS, Topic};
+
+impl Controller {
+    /// Unlike Kafka's, this controller creates no partition whose only in-sync replica could be
+    /// the damaged one.
+    fn can_place(&self) -> bool {
+        self.brokers.len() >= REPLICAS
+            && self.brokers.values().filter(|it| it.is_active()).count() >= MIN_ISR
+    }
+
+    fn grow(&mut self, topic_id: Uuid, count: i32) {
+        for partition_id in self.topics[&topic_id].partitions.len() as i32..count {
+            let mut replicas = sim::shuffled(self.brokers.keys().copied().collect::<Vec<_>>());
+            replicas.sort_by_key(|id| !self.brokers[id].is_active());
+            replicas.truncate(REPLICAS);
+            let partition = PartitionRecord {
+                partition_id,
+                topic_id,
+                isr: replicas.iter().copied().filter(|id| self.brokers[id].is_active()).collect(),
+                directories: replicas
+                    .iter()
+                    .flat_map(|id| self.brokers[id].record.log_dirs.clone())
+                    .collect(),
+                leader: replicas[0],
+                leader_epoch: 0,
+                partition_epoch: 0,
+                replicas,
+                ..Default::default()
+            };
+            tracing::info!(%topic_id, "created {}", self.describe(&partition));
+            self.write(partition.clone());
+            self.topics.get_mut(&topic_id).expect("it exists").partitions.push(partition);
+        }
+    }
+
+    fn create(&mut self, topic: &CreatableTopic) -> Result<Uuid, ErrorCode> {
+        if self.topics.values().any(|it| it.name == topic.name) {
+            return Err(ErrorCode::TopicAlreadyExists);
+        }
+        if !self.can_place() || ![-1, REPLICAS as i16].contains(&topic.replication_factor) {
+            return Err(ErrorCode::InvalidReplicationFactor);
+        }
+        let topic_id = Uuid(std::array::from_fn(|_| self.random.bits() as u8));
+        let configs = topic.configs.iter().map(|it| ConfigRecord {
+            resource_type: 2,
+            resource_name: topic.name.clone(),
+            name: it.name.clone(),
+            value: it.value.clone(),
+        });
+        self.write(TopicRecord { name: topic.name.clone(), topic_id });
+        configs.clone().for_each(|config| self.write(config));
+        self.topics.insert(
+            topic_id,
+            Topic { name: topic.name.clone(), configs: configs.collect(), partitions: Vec::new() },
+        );
+        self.grow(topic_id, topic.num_partitions.max(1));
+        Ok(topic_id)
+    }
+
+    /// `is_active` is false on a controller that does not lead.
+    pub(super) fn create_topics(
+        &mut self,
+        request: CreateTopicsRequest,
+        is_active: bool,
+    ) -> CreateTopicsResponse {
+        let topics = request.topics.into_iter().map(|topic| {
+            let created =
+                if is_active { self.create(&topic) } else { Err(ErrorCode::NotController) };
+            CreatableTopicResult {
+                name: topic.name,
+                topic_id: created.unwrap_or_default(),
+                error_code: created.err().unwrap_or(ErrorCode::None),
+                num_partitions: topic.num_partitions.max(1),
+                ..Default::default()
+            }
+        });
+        CreateTopicsResponse { topics: topics.collect(), ..Default::default() }
+    }
+
+    pub(super) fn create_partitions(
+        &mut self,
+        request: CreatePartitionsRequest,
+    ) -> CreatePartitionsResponse {
+        let results = request.topics.into_iter().map(|asked| {
+            let error_code = match self.topics.iter().find(|(_, it)| it.name == asked.name) {
+                None => ErrorCode::UnknownTopicOrPartition,
+                Some((_, it)) if it.partitions.len() as i32 >= asked.count => {
+                    ErrorCode::InvalidPartitions
+                }
+                Some(_) if !self.can_place() => ErrorCode::InvalidReplicationFactor,
+                Some((&id, _)) => {
+                    self.grow(id, asked.count);
+                    ErrorCode::None
+                }
+            };
+            CreatePartitionsTopicResult { name: asked.name, error_code, error_message: None }
+        });
+        CreatePartitionsResponse { results: results.collect(), ..Default::default() }
+    }
+
+    pub(super) fn delete_topics(&mut self, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+        let responses = request.topics.iter().map(|it| it.topic_id).map(|topic_id| {
+            let name = self.topics.remove(&topic_id).map(|topic| topic.name);
+            let error_code = if name.is_some() {
+                self.write(RemoveTopicRecord { topic_id });
+                ErrorCode::None
+            } else {
+                ErrorCode::UnknownTopicId
+            };
+            DeletableTopicResult { name, topic_id, error_code, error_message: None }
+        });
+        DeleteTopicsResponse { responses: responses.collect(), ..Default::default() }
+    }
+}

@@ -1,0 +1,206 @@
+//! What goes wrong in a cluster, and what its operator does meanwhile. Each seed has only some
+//! kinds of faults, and they overlap freely, with one exception: `min.insync.replicas=2` promises
+//! to survive one broker that loses data (KIP-966), so the next one waits until that is repaired.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ringlog_shard::sim::{self, CLIENT_IP, Crash, DiskFault, Random};
+use ringlog_storage::Durability;
+
+use super::broker::Broker;
+use super::controller::{Controller, server};
+use super::{Cluster, FAULTY_SPAN};
+use crate::clients::pause;
+use crate::history::Loss;
+
+/// The longest that a fault lasts, in milliseconds: more than a session and the allowed lag.
+const SPAN_MS_MAX: u64 = 5000;
+/// How long a log may stay offline after disk errors, while other faults hold its broker up.
+const REOPEN_SPAN: Duration = Duration::from_secs(15);
+/// The least time that a broker is given to notice a failed flush before it is restarted.
+const NOTICE_SPAN: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    Crash(Crash),
+    /// All brokers at once.
+    Outage,
+    Wipe,
+    Restart,
+    RollingRestart,
+    Disk(DiskFault),
+    DiskStall,
+    ShardStall,
+    Pause,
+    Reset,
+    Cut,
+    SlowController,
+    FailOver,
+    MoveLeaders,
+    Reassign,
+    Upgrade,
+    UncleanElection,
+}
+
+/// Each fault, and the percentage of clusters that suffer from it.
+const FAULTS: [(Fault, u64); 25] = [
+    (Fault::Crash(Crash::Kill), 50),
+    (Fault::Crash(Crash::PowerLoss), 50),
+    (Fault::Outage, 15),
+    (Fault::Wipe, 20),
+    (Fault::Restart, 30),
+    (Fault::RollingRestart, 10),
+    (Fault::Disk(DiskFault::Read), 10),
+    (Fault::Disk(DiskFault::Write), 15),
+    (Fault::Disk(DiskFault::Flush), 15),
+    (Fault::Disk(DiskFault::Directory), 10),
+    (Fault::Disk(DiskFault::NoSpace), 10),
+    (Fault::Disk(DiskFault::NoDescriptors), 10),
+    (Fault::DiskStall, 40),
+    (Fault::ShardStall, 40),
+    (Fault::Pause, 30),
+    (Fault::Reset, 50),
+    (Fault::Cut, 70),
+    (Fault::Cut, 40),
+    (Fault::SlowController, 40),
+    (Fault::FailOver, 40),
+    (Fault::MoveLeaders, 80),
+    (Fault::MoveLeaders, 50),
+    (Fault::Reassign, 60),
+    (Fault::Upgrade, 15),
+    (Fault::UncleanElection, 10),
+];
+
+/// Injects faults for [`FAULTY_SPAN`]. When this returns, all of them are over.
+pub async fn inject(cluster: &Rc<Cluster>) {
+    let mut random = sim::random();
+    let drawn = FAULTS.iter().filter(|(_, percent)| random.percent(*percent));
+    let faults: Vec<Fault> = drawn.map(|(fault, _)| *fault).collect();
+    let (percent, running) = (random.pick(&[20, 35, 60]), Rc::new(()));
+    while sim::elapsed() < FAULTY_SPAN && !faults.is_empty() {
+        for _ in 0..2 {
+            let (cluster, running, fault) =
+                (cluster.clone(), running.clone(), random.pick(&faults));
+            if random.percent(percent) {
+                sim::spawn(async move {
+                    strike(&cluster, fault, &mut sim::random()).await;
+                    drop(running);
+                });
+            }
+        }
+        pause(&mut random, 1).await;
+    }
+    while Rc::strong_count(&running) > 1 {
+        sim::sleep(Duration::from_millis(200)).await;
+    }
+    cluster.brokers.iter().for_each(|broker| broker.machine.cancel_crash());
+}
+
+/// Has a fault strike around the next beat, and returns when it is over.
+async fn strike(cluster: &Cluster, fault: Fault, random: &mut Random) {
+    pause(random, 1).await;
+    let broker = &cluster.brokers[random.index(cluster.brokers.len())];
+    let (machine, span) = (broker.machine, Duration::from_millis(random.range(1..SPAN_MS_MAX)));
+    let loses_cache =
+        matches!(fault, Fault::Crash(Crash::PowerLoss) | Fault::Disk(DiskFault::Flush));
+    let loses_data = fault == Fault::Wipe || loses_cache && !broker.is_synced;
+    if loses_data && !cluster.allow_damage(broker) {
+        return;
+    }
+    tracing::info!(broker = broker.id, ?fault, ?span, "fault");
+    if let Fault::Disk(_) = fault {
+        // This excuses failed reads, and no loss.
+        let errors = Loss {
+            span: sim::elapsed()..sim::elapsed() + span + REOPEN_SPAN,
+            survives: Durability::Memory,
+        };
+        cluster.history.borrow_mut().losses.push(errors);
+    }
+    match fault {
+        Fault::Crash(how) if random.percent(50) => return broker.crash(how),
+        Fault::Crash(how) => return machine.crash_after(random.range(0..40), how),
+        Fault::Outage => {
+            for broker in &cluster.brokers {
+                let loses_power = broker.is_synced || cluster.allow_damage(broker);
+                broker.crash(if loses_power { Crash::PowerLoss } else { Crash::Kill });
+            }
+            return;
+        }
+        Fault::Wipe => return broker.wipe(),
+        Fault::Restart => return broker.stop().await,
+        Fault::RollingRestart => return roll(cluster).await,
+        Fault::Disk(DiskFault::Flush) => return fail_flushes(cluster, broker, span, random).await,
+        Fault::Disk(fault) => machine.fail_disk(fault, random.pick(&[3, 20, 100]), span),
+        Fault::DiskStall => machine.stall_disk(span),
+        Fault::ShardStall => machine.stall_a_shard(span),
+        Fault::Pause => machine.pause(span),
+        Fault::Reset => return machine.reset_connections(random.pick(&[30, 100])),
+        Fault::Cut => cut(cluster, broker, span, random),
+        Fault::SlowController => cluster.slow_until.set(sim::elapsed() + span),
+        Fault::FailOver => cluster.decide(|it| it.fail_over(span / random.pick(&[2, 100]))),
+        Fault::MoveLeaders => return cluster.decide(Controller::move_leaders),
+        Fault::Reassign => return cluster.decide(Controller::reassign),
+        Fault::Upgrade => return cluster.decide(Controller::upgrade),
+        Fault::UncleanElection => {
+            // The old leader may go on for a while, and all that it acknowledges is lost too.
+            let loss = Loss { span: sim::elapsed()..Duration::MAX, survives: Durability::Synced };
+            cluster.history.borrow_mut().losses.push(loss);
+            return cluster.decide(Controller::elect_uncleanly);
+        }
+    }
+    sim::sleep(span).await;
+}
+
+async fn roll(cluster: &Cluster) {
+    for broker in &cluster.brokers {
+        broker.stop().await;
+        while !cluster.serves(broker) {
+            if sim::elapsed() > FAULTY_SPAN {
+                return;
+            }
+            sim::sleep(Duration::from_millis(100)).await;
+        }
+    }
+}
+
+/// A log whose flush has failed stays offline until a restart, which follows here.
+async fn fail_flushes(cluster: &Cluster, broker: &Broker, span: Duration, random: &mut Random) {
+    let set_damaged = |process| {
+        if !broker.is_synced {
+            cluster.damaged_process.set(process);
+        }
+    };
+    set_damaged(u64::MAX);
+    broker.machine.fail_disk(DiskFault::Flush, random.pick(&[20, 100]), span);
+    let (until, is_hasty) = (sim::elapsed() + span, random.percent(50));
+    while is_hasty && sim::elapsed() < until && !broker.had_disk_errors() {
+        sim::sleep(NOTICE_SPAN).await;
+    }
+    sim::sleep(if is_hasty { NOTICE_SPAN } else { span }).await;
+    broker.machine.fail_disk(DiskFault::Flush, 0, Duration::ZERO);
+    set_damaged(broker.machine.crashes());
+    match broker.is_up() && random.percent(50) {
+        true => broker.stop().await,
+        false => broker.crash(Crash::Kill),
+    }
+}
+
+/// Cuts a broker off from some of the others, in one direction or both.
+fn cut(cluster: &Cluster, broker: &Broker, span: Duration, random: &mut Random) {
+    let peers = cluster.brokers.iter().filter(|it| it.id != broker.id && random.percent(60));
+    let mut others: Vec<_> = peers.map(|it| it.machine.ip()).collect();
+    let percent = random.pick(&[0, 50, 100]);
+    others.extend(server::addresses().iter().filter(|_| random.percent(percent)).map(|it| it.ip()));
+    others.extend(random.percent(20).then_some(CLIENT_IP));
+    let (outward, inward) = random.pick(&[(true, true), (true, false), (false, true)]);
+    tracing::info!(?others, outward, inward, "cut");
+    for other in others {
+        if outward {
+            sim::cut(broker.machine.ip(), other, span);
+        }
+        if inward {
+            sim::cut(other, broker.machine.ip(), span);
+        }
+    }
+}

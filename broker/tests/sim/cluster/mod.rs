@@ -1,0 +1,216 @@
+//! A cluster under one seed: three or four production brokers, a model of Apache Kafka's
+//! controllers, and the clients and invariants of the single node, with those of [`replicas`].
+//!
+//! No loss is excused, except after an unclean election. When the [`faults`] are over, every
+//! replica must get in sync, everything must work, and each broker must shut down quickly.
+
+mod broker;
+mod controller;
+mod faults;
+mod replicas;
+
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ringlog_shard::sim;
+use ringlog_storage::Durability;
+
+use crate::clients::{self, Client, STABLE_TOPIC, Target};
+use crate::history::History;
+use crate::invariants::{self, liveness};
+use broker::Broker;
+use controller::{Controller, REPLICAS, SESSION_TIMEOUT, VERSION_DESCRIBING};
+
+/// For how long clients work and faults begin.
+const FAULTY_SPAN: Duration = Duration::from_secs(20);
+/// How long the cluster may take to heal.
+const HEALING_SPAN_MAX: Duration = Duration::from_secs(40);
+/// How often a condition is looked at while it is waited for.
+const POLL: Duration = Duration::from_millis(100);
+
+pub struct Cluster {
+    brokers: Vec<Broker>,
+    controller: RefCell<Controller>,
+    history: RefCell<History>,
+    clients: Cell<usize>,
+    /// The last process of [`Controller::damaged`] that may lose data.
+    damaged_process: Cell<u64>,
+    /// Until when requests to the controller are delayed and overtake each other.
+    slow_until: Cell<Duration>,
+    verified: RefCell<replicas::Verified>,
+}
+
+/// The main task of one seed.
+pub async fn exercise() {
+    let cluster = Rc::new(Cluster::draw());
+    controller::server::spawn(&cluster);
+    for index in 0..cluster.brokers.len() {
+        let cluster = cluster.clone();
+        sim::spawn(async move { cluster.brokers[index].supervise().await });
+    }
+    clients::spawn_all(&cluster);
+    faults::inject(&cluster).await;
+    while cluster.clients.get() > 0 {
+        sim::sleep(POLL).await;
+    }
+    cluster.heal().await;
+    liveness::check_service(&mut Client::new(cluster.clone())).await;
+    cluster.heal().await;
+    cluster.shut_down().await;
+    let mut history = cluster.history.borrow_mut();
+    // A broker with old metadata may have applied it to an earlier topic of the same name.
+    for deletion in &mut history.record_deletions {
+        deletion.is_topic_certain &= deletion.partition.topic == STABLE_TOPIC;
+    }
+    invariants::check(&history);
+}
+
+impl Cluster {
+    fn draw() -> Cluster {
+        let (controller, mut random) = (Controller::draw(), sim::random());
+        let needs_cluster_id = controller.metadata_version < VERSION_DESCRIBING;
+        let (count, synced_percent) = (random.pick(&[3, 3, 4]), random.pick(&[0, 0, 50, 100]));
+        let broker = |id| Broker::draw(id, random.percent(synced_percent), needs_cluster_id);
+        Cluster {
+            brokers: (1..=count).map(broker).collect(),
+            controller: RefCell::new(controller),
+            history: RefCell::new(History {
+                is_replicated: true,
+                ..History::new(Durability::Written)
+            }),
+            clients: Cell::new(0),
+            damaged_process: Cell::new(0),
+            slow_until: Cell::default(),
+            verified: RefCell::default(),
+        }
+    }
+
+    fn broker(&self, id: i32) -> &Broker {
+        &self.brokers[id as usize - 1]
+    }
+
+    /// Has the active controller make and commit a decision.
+    fn decide<R>(&self, decision: impl FnOnce(&mut Controller) -> R) -> R {
+        let mut controller = self.controller.borrow_mut();
+        let (before, result) = (controller.quorum.end_offset(), decision(&mut controller));
+        controller.commit();
+        if controller.quorum.end_offset() > before {
+            drop(controller);
+            replicas::check_electable(self);
+        }
+        result
+    }
+
+    /// How long a request waits before the controller sees it, if it does.
+    fn request_delay(&self) -> Option<Duration> {
+        let left = self.slow_until.get().checked_sub(sim::elapsed())?;
+        Some(left / sim::random().pick(&[1, 3, 30, 1000]))
+    }
+
+    fn serves(&self, broker: &Broker) -> bool {
+        broker.is_up()
+            && self.controller.borrow().brokers.get(&broker.id).is_some_and(|it| it.is_active())
+    }
+
+    /// Whether the broker may have lost data and has not had to tell the controller yet.
+    fn is_damage_unreported(&self, broker: &Broker) -> bool {
+        self.controller.borrow().damaged == Some(broker.id)
+            && !(broker.machine.crashes() > self.damaged_process.get() && self.serves(broker))
+    }
+
+    /// Whether the cluster must survive it if this broker's process loses data. Takes note if so.
+    fn allow_damage(&self, broker: &Broker) -> bool {
+        let damaged = self.controller.borrow().damaged;
+        let is_repaired =
+            |id| !self.is_damage_unreported(self.broker(id)) && self.defect().is_none();
+        let is_allowed = self.controller.borrow().is_modern && damaged.is_none_or(is_repaired);
+        if is_allowed {
+            self.controller.borrow_mut().damaged = Some(broker.id);
+            self.damaged_process.set(broker.machine.crashes());
+        }
+        is_allowed
+    }
+
+    /// A broker that does not serve or a partition that is not fully replicated, if there is one.
+    fn defect(&self) -> Option<String> {
+        if let Some(broker) = self.brokers.iter().find(|it| !self.serves(it)) {
+            return Some(format!("broker {} does not serve", broker.id));
+        }
+        let controller = self.controller.borrow();
+        let mut partitions = controller.partitions();
+        let found = partitions.find(|it| [it.isr.len(), it.replicas.len()] != [REPLICAS; 2])?;
+        Some(format!("{} is not in sync", controller.describe(found)))
+    }
+
+    async fn heal(&self) {
+        let deadline = sim::elapsed() + HEALING_SPAN_MAX;
+        while let Some(defect) = self.defect() {
+            assert!(sim::elapsed() < deadline, "liveness: {defect}");
+            sim::sleep(POLL).await;
+        }
+    }
+
+    /// Compares the replicas, and stops the brokers one by one.
+    async fn shut_down(&self) {
+        replicas::check_electable(self);
+        let deadline = sim::elapsed() + HEALING_SPAN_MAX;
+        // Coordinators may still be writing.
+        while let Some(difference) = replicas::difference(self) {
+            assert!(sim::elapsed() < deadline, "replicas: {difference}");
+            sim::sleep(5 * POLL).await;
+        }
+        // The controlled shutdown of an Apache broker would wait for this.
+        let (end, began) = (self.controller.borrow().quorum.end_offset(), sim::elapsed());
+        while self.controller.borrow().offset_known_to_all() < end - 1 {
+            assert!(sim::elapsed() < began + SESSION_TIMEOUT, "liveness: heartbeats lag behind");
+            sim::sleep(POLL).await;
+        }
+        for broker in &self.brokers {
+            broker.is_retired.set(true);
+            let began = sim::elapsed();
+            broker.stop().await;
+            let fenced = self.controller.borrow().brokers[&broker.id].fenced_at;
+            assert!(
+                (began..began + SESSION_TIMEOUT).contains(&fenced),
+                "liveness: the shutdown of broker {} at {began:?} is not granted in time",
+                broker.id
+            );
+        }
+    }
+}
+
+impl Target for Cluster {
+    fn history(&self) -> &RefCell<History> {
+        &self.history
+    }
+
+    fn clients(&self) -> &Cell<usize> {
+        &self.clients
+    }
+
+    /// The bootstrap port leads to any broker.
+    fn address(&self, port: u16) -> SocketAddr {
+        let named = self.brokers.iter().find(|it| it.address.port() == port);
+        named.unwrap_or(&self.brokers[sim::random().index(self.brokers.len())]).address
+    }
+
+    fn workload(&self) -> (Duration, u64) {
+        (FAULTY_SPAN, 2)
+    }
+
+    fn has_transactions_v2(&self) -> bool {
+        self.controller.borrow().is_modern
+    }
+
+    fn may_be_deposed(&self, port: u16, since: Duration) -> bool {
+        let broker = self.brokers.iter().find(|it| it.address.port() == port);
+        let informed = broker.and_then(|it| self.controller.borrow().brokers[&it.id].informed);
+        informed.is_none_or(|at| at > since)
+    }
+
+    fn acknowledged(&self) {
+        replicas::check_electable(self);
+    }
+}

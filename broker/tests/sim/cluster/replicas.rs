@@ -1,0 +1,135 @@
+//! The invariants that clients cannot see, checked in the brokers' files:
+//! - Every replica that the controller could elect has what is committed.
+//! - In the end, all replicas of a partition have the same bytes.
+
+use std::collections::BTreeMap;
+
+use ringlog_shard::fs::DataDir;
+use ringlog_shard::sim;
+use ringlog_wire::batch::{Batch, BatchHeader};
+
+use super::Cluster;
+use super::broker::{Broker, DATA_DIR};
+use crate::history::{History, Partition};
+
+/// Enough bytes for a batch's header.
+const HEADER_BYTES: usize = 61;
+
+/// The batches in a broker's directory `name` by base offset, from `from` on.
+fn read_log(broker: &Broker, name: &str, from: i64) -> BTreeMap<i64, (BatchHeader, Vec<u8>)> {
+    broker.machine.inspect(|| {
+        let (root, dir) = (DataDir::create("/").expect("it exists"), format!("{DATA_DIR}/{name}"));
+        let mut batches = BTreeMap::new();
+        for entry in root.list(&dir).unwrap_or_default().iter().rev() {
+            let Some(base_offset) = entry.name.strip_suffix(".log") else { continue };
+            let (path, mut at, mut head) = (format!("{dir}/{}", entry.name), 0, [0; HEADER_BYTES]);
+            while root.read_at(&path, at, &mut head).is_ok_and(|read| read == HEADER_BYTES)
+                && let Ok(header) = BatchHeader::parse(&head)
+                && at + header.size() as u64 <= entry.bytes
+            {
+                if header.base_offset >= from {
+                    let mut bytes = vec![0; header.size()];
+                    root.read_at(&path, at, &mut bytes).expect("no fault strikes");
+                    if Batch::parse(&bytes).is_ok_and(|(batch, _)| batch.verify_crc().is_ok()) {
+                        batches.insert(header.base_offset, (header, bytes));
+                    }
+                }
+                at += header.size() as u64;
+            }
+            if base_offset.parse::<i64>().expect("a segment's name") <= from {
+                break;
+            }
+        }
+        batches
+    })
+}
+
+/// The offset and checksum of each partition's last batch that was acknowledged or read.
+fn last_committed(history: &History) -> BTreeMap<Partition, (i64, u32)> {
+    let acknowledged = history
+        .batches
+        .iter()
+        .filter_map(|it| Some((it.partition, (it.acknowledged.as_ref()?.0, it.header.crc))));
+    let read = history.reads.iter().filter_map(|(partition, reads)| {
+        let header = reads.iter().rev().find_map(|read| read.batches.last())?.header;
+        Some((*partition, (header.base_offset, header.crc)))
+    });
+    let mut last = BTreeMap::new();
+    for (partition, batch) in acknowledged.chain(read) {
+        last.entry(partition).and_modify(|it| *it = batch.max(*it)).or_insert(batch);
+    }
+    last
+}
+
+/// DeleteRecords may have removed what is below this offset.
+fn deleted_before(history: &History, topic: &str, index: i32) -> i64 {
+    let deletions = history.record_deletions.iter();
+    let own = deletions.filter(|it| (it.partition.topic, it.partition.index) == (topic, index));
+    own.map(|it| it.before).max().unwrap_or(0)
+}
+
+/// What was last found on each replica: the offset, the partition epoch and the broker's process.
+/// Its files are read again only when one of them has changed.
+pub type Verified = BTreeMap<(Partition, i32), (i64, i32, u64)>;
+
+pub fn check_electable(cluster: &Cluster) {
+    let (history, controller) = (cluster.history.borrow(), cluster.controller.borrow());
+    if history.may_have_lost(sim::elapsed()) {
+        return;
+    }
+    for (of, (offset, crc)) in last_committed(&history) {
+        let Some(topic) = controller.topics.get(&of.topic_id) else { continue };
+        let partition = &topic.partitions[of.index as usize];
+        for &id in partition.isr.iter().chain(partition.eligible_leader_replicas.iter().flatten()) {
+            let broker = cluster.broker(id);
+            let state = (offset, partition.partition_epoch, broker.machine.crashes());
+            if cluster.is_damage_unreported(broker)
+                || cluster.verified.borrow_mut().insert((of, id), state) == Some(state)
+            {
+                continue;
+            }
+            let log = read_log(broker, &format!("{}-{}", of.topic, of.index), offset);
+            assert!(
+                log.get(&offset).is_some_and(|(header, _)| header.crc == crc)
+                    || offset < deleted_before(&history, of.topic, of.index),
+                "replicas: broker {id} lacks the committed offset {offset} of {} at {:?}",
+                controller.describe(partition),
+                sim::elapsed()
+            );
+        }
+    }
+}
+
+/// Where two replicas of a partition differ, if any do.
+pub fn difference(cluster: &Cluster) -> Option<String> {
+    let (history, controller) = (cluster.history.borrow(), cluster.controller.borrow());
+    for partition in controller.partitions() {
+        let (topic, index) = (&controller.topics[&partition.topic_id].name, partition.partition_id);
+        let (name, from) = (format!("{topic}-{index}"), deleted_before(&history, topic, index));
+        let is_compacted = controller.topics[&partition.topic_id].is_compacted();
+        let logs: Vec<_> = partition
+            .replicas
+            .iter()
+            .map(|id| read_log(cluster.broker(*id), &name, from))
+            .collect();
+        for (log, id) in logs.iter().zip(&partition.replicas).skip(1) {
+            let mut offsets = log.keys().chain(logs[0].keys());
+            let last = offsets.clone().max();
+            let differs = |offset: &&i64| match (log.get(offset), logs[0].get(offset)) {
+                (one, other) if !is_compacted || Some(*offset) == last => one != other,
+                // Each replica is compacted at its own pace.
+                (Some((one, _)), Some((other, _))) => {
+                    one.partition_leader_epoch != other.partition_leader_epoch
+                }
+                _ => false,
+            };
+            if let Some(offset) = offsets.find(differs) {
+                let partition = controller.describe(partition);
+                return Some(format!(
+                    "broker {id} and the first of {partition} differ at {offset}"
+                ));
+            }
+        }
+    }
+    None
+}
