@@ -11,7 +11,7 @@ mod answers;
 pub mod install;
 mod kcat;
 mod kcat_group;
-mod program;
+pub mod program;
 mod report;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -158,7 +158,8 @@ fn kinds_of(arguments: &Arguments) -> Vec<Kind> {
     kinds
 }
 
-fn settings() -> Vec<&'static str> {
+/// The broker settings that the clients' scenario expects.
+pub fn settings() -> Vec<&'static str> {
     let mut settings = vec![PARTITIONS, SEGMENT];
     settings.extend(PACE);
     settings

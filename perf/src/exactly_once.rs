@@ -14,17 +14,17 @@
 //! the run.
 
 mod broker;
-mod client;
+pub mod client;
 mod connect;
 mod connectors;
-mod follower;
-mod ledger;
-mod programs;
+pub mod follower;
+pub mod ledger;
+pub mod programs;
 mod rebalance;
 mod rest;
 mod streams;
 mod transfer;
-mod words;
+pub mod words;
 
 use clap::ValueEnum;
 

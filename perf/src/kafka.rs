@@ -19,7 +19,7 @@ pub const VERSION: &str = "4.3.1";
 const SCALA_VERSION: &str = "2.13";
 const SLF4J_VERSION: &str = "1.7.36";
 /// Any valid id will do; a fixed one keeps runs alike.
-const CLUSTER_ID: &str = "cmluZ2xvZy1wZXJmLTAwMQ";
+pub const CLUSTER_ID: &str = "cmluZ2xvZy1wZXJmLTAwMQ";
 const JVM_FLAGS: [&str; 7] = [
     "-server",
     "-XX:+UseG1GC",
@@ -105,7 +105,7 @@ impl Kafka {
             process::output_of(self.tool("kafka.tools.StorageTool").args(format))?;
         }
         let mut command = match self.is_measured {
-            true => broker_words()?,
+            true => broker_words(1)?,
             false => ["java"].into_iter().chain(SHORT_RUN_FLAGS).map(String::from).collect(),
         };
         command.push("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn".into());
@@ -140,7 +140,7 @@ impl Kafka {
 
     /// How a broker is started, without what differs from one folder to another.
     pub fn command_text(&self) -> Result<String, Failure> {
-        Ok(format!("{} kafka.Kafka server.properties", broker_words()?.join(" ")))
+        Ok(format!("{} kafka.Kafka server.properties", broker_words(1)?.join(" ")))
     }
 
     /// All of Kafka's jars, as `java -cp` takes them.
@@ -149,8 +149,9 @@ impl Kafka {
     }
 }
 
-fn broker_words() -> Result<Vec<String>, Failure> {
-    let heap = heap_mib()?;
+/// `java` with the flags for one of `brokers` brokers that share this machine.
+pub fn broker_words(brokers: u64) -> Result<Vec<String>, Failure> {
+    let heap = heap_mib()? / brokers;
     let mut words = vec!["java".to_string(), format!("-Xms{heap}m"), format!("-Xmx{heap}m")];
     words.extend(JVM_FLAGS.into_iter().chain(BROKER_FLAGS).map(String::from));
     Ok(words)

@@ -12,6 +12,7 @@
 //! | `soak` | an hour at half load: memory, descriptors and latency must not drift |
 //! | `record` | a proxy that keeps clients' frames as seeds for the fuzz targets |
 //! | `clients` | foreign clients and Kafka's own file checker against each way of running Ringlog |
+//! | `cluster` | Ringlog and Apache brokers in one KRaft cluster: clients, migration, faults |
 //!
 //! Everything here is a client: no Ringlog code is linked in but the load generator and `wire`.
 
@@ -23,6 +24,7 @@
 mod bench;
 mod broker;
 mod clients;
+mod cluster;
 mod compaction;
 mod connection;
 mod crash;
@@ -86,6 +88,9 @@ enum Experiment {
     Crash(crash::Arguments),
     /// Foreign clients and Kafka's file checker against each way of running Ringlog
     Clients(clients::Arguments),
+    /// Ringlog and Apache brokers in one cluster, under Apache Kafka's controllers
+    #[command(subcommand)]
+    Cluster(cluster::Experiment),
     /// Clients that mean harm, or simply too much, with well-behaved ones beside them
     Hostile(hostile::Arguments),
     /// Transactions, Kafka Streams and Kafka Connect on a broker that is killed; rebalance times
@@ -115,6 +120,7 @@ pub fn main() -> ExitCode {
         Experiment::Compare(arguments) => bench::compare::run(&place, &arguments),
         Experiment::Crash(arguments) => crash::run(&place, &arguments),
         Experiment::Clients(arguments) => clients::run(&place, &arguments),
+        Experiment::Cluster(experiment) => cluster::run(&place, &experiment),
         Experiment::Hostile(arguments) => hostile::run(&place, &arguments),
         Experiment::ExactlyOnce(arguments) => exactly_once::run(&place, &arguments),
         Experiment::Equality(arguments) => equality::run(&place, &arguments),

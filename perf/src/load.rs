@@ -73,7 +73,7 @@ impl Loadgen {
     }
 
     /// `workload` and the arguments of all workloads, then those of this one.
-    pub fn command(&self, workload: &str, bootstrap: SocketAddr, arguments: &[&str]) -> Command {
+    pub fn command(&self, workload: &str, bootstrap: impl ToString, arguments: &[&str]) -> Command {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL"]).arg(&self.program).arg(workload);
         command.args(["--bootstrap", &bootstrap.to_string(), "--json"]);
@@ -130,6 +130,12 @@ impl Running {
     /// Ends the workload early, as Ctrl-C does; it still reports.
     pub fn interrupt(&self) -> Result<(), Failure> {
         process::run("kill", ["-INT", &self.child.id().to_string()]).map(drop)
+    }
+
+    /// Interrupts it, and reads the report as [`Running::finish`] does.
+    pub fn stop(self) -> Result<Option<Report>, Failure> {
+        self.interrupt()?;
+        self.finish()
     }
 
     /// Waits for the end and reads the report. `None`: it failed before it began, as when the

@@ -63,13 +63,20 @@ pub struct Server {
 impl Server {
     /// Starts a server and returns once it accepts connections.
     pub fn start(plan: Plan<'_>) -> Result<Self, Failure> {
+        let started = Instant::now();
+        let mut server = Self::spawn(plan)?;
+        server.await_listening(started)?;
+        Ok(server)
+    }
+
+    /// Starts a server without waiting for it.
+    pub fn spawn(plan: Plan<'_>) -> Result<Self, Failure> {
         let log = fs::OpenOptions::new().create(true).append(true).open(&plan.log)?;
         let mut wrapped = vec!["setpriv".to_string(), "--pdeathsig".into(), "KILL".into()];
         if !plan.cpus.is_empty() {
             wrapped.extend(["taskset".into(), "-c".into(), plan.cpus.into()]);
         }
         wrapped.extend(plan.command);
-        let started = Instant::now();
         let child = Command::new(&wrapped[0])
             .args(&wrapped[1..])
             .stdin(Stdio::null())
@@ -78,9 +85,7 @@ impl Server {
             .spawn()?;
         let name = plan.name.to_string();
         let start_time = Duration::ZERO;
-        let mut server = Self { name, child, address: plan.address, start_time, log: plan.log };
-        server.await_listening(started)?;
-        Ok(server)
+        Ok(Self { name, child, address: plan.address, start_time, log: plan.log })
     }
 
     fn await_listening(&mut self, started: Instant) -> Result<(), Failure> {
@@ -110,6 +115,11 @@ impl Server {
             None => Ok(()),
             Some(status) => Err(self.failure(&format!("died ({status})"))),
         }
+    }
+
+    /// How it ended; `None` while it runs.
+    pub fn exit_status(&mut self) -> Result<Option<ExitStatus>, Failure> {
+        Ok(self.child.try_wait()?)
     }
 
     /// User plus system time of the process so far, all threads, kernel workers included.

@@ -13,6 +13,7 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Scanner;
 import java.util.TreeSet;
 import java.util.function.Function;
 import java.util.regex.Matcher;
@@ -102,6 +103,10 @@ public final class KafkaCli {
             cli.exit(status);
         });
         Exit.setShutdownHookAdder((name, hook) -> { });
+        if (List.of(arguments).equals(List.of("--serve"))) {
+            cli.serve();
+            Runtime.getRuntime().halt(0);
+        }
         cli.topics();
         cli.configs();
         cli.records();
@@ -109,6 +114,19 @@ public final class KafkaCli {
         new GroupsCli(cli).play();
         // What tools have left running ends here.
         Runtime.getRuntime().halt(0);
+    }
+
+    /**
+     * With `--serve`, calls a tool for each line of input (its class and arguments, separated by
+     * tabs) and answers with a line of JSON: [exit status, output].
+     */
+    private void serve() {
+        Scanner lines = new Scanner(System.in, StandardCharsets.UTF_8);
+        while (lines.hasNextLine()) {
+            List<String> words = List.of(lines.nextLine().split("\t"));
+            int exit = invoke("", words.get(0), words.subList(1, words.size()));
+            output.printf("[%d,%s]%n", exit, quoted(said));
+        }
     }
 
     private void exit(int status) {
@@ -346,6 +364,10 @@ public final class KafkaCli {
         if (!arguments.contains("--bootstrap-server")) {
             arguments.addAll(0, List.of("--bootstrap-server", bootstrap));
         }
+        return invoke(input, command[0], arguments);
+    }
+
+    private int invoke(String input, String tool, List<String> arguments) {
         InputStream before = System.in;
         kept = new ByteArrayOutputStream();
         exited = null;
@@ -353,7 +375,7 @@ public final class KafkaCli {
         System.setIn(new ByteArrayInputStream(input.getBytes(StandardCharsets.UTF_8)));
         int exit = 0;
         try {
-            Class.forName(command[0]).getMethod("main", String[].class)
+            Class.forName(tool).getMethod("main", String[].class)
                     .invoke(null, (Object) arguments.toArray(new String[0]));
         } catch (InvocationTargetException failure) {
             if (exited == null) {

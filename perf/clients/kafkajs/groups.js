@@ -332,7 +332,14 @@ module.exports = ({ kafka, admin, producer, topicOf, make, settle, checkEqual, r
         left -= messages.length
       },
     })
-    await settle(() => left === 0, 'all is transformed').finally(() => consumer.disconnect())
+    try {
+      while (left > 0) {
+        const before = left
+        await settle(() => left < before, 'more is transformed')
+      }
+    } finally {
+      await consumer.disconnect()
+    }
     await by.disconnect()
     const indexes = Array.from({ length: 60 }, (_, index) => index)
     const wanted = indexes.map(index => `${index % 6}-${Math.floor(index / 6)}`).sort().join(' ')

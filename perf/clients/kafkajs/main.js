@@ -19,6 +19,7 @@ const groups = require('./groups.js')
 
 const { CompressionCodecs, CompressionTypes, ConfigResourceTypes, Kafka, logLevel } = kafkajs
 const PARTITIONS = 4
+const REPLICATION_FACTOR = Number(process.env.REPLICATION_FACTOR ?? 1)
 const RECORDS = 1000
 const MIB = 1024 * 1024
 const MESSAGE_BYTES_MAX = 4 * MIB
@@ -90,7 +91,7 @@ async function settle(condition, what) {
 
 async function create(topic, numPartitions, configs = {}, validateOnly = false) {
   const configEntries = Object.entries(configs).map(([name, value]) => ({ name, value }))
-  const topics = [{ topic, numPartitions, replicationFactor: 1, configEntries }]
+  const topics = [{ topic, numPartitions, replicationFactor: REPLICATION_FACTOR, configEntries }]
   return await admin.createTopics({ topics, validateOnly, waitForLeaders: false })
 }
 

@@ -7,6 +7,7 @@ longer than `DEADLINE` for anything.
 
 import argparse
 import json
+import os
 import re
 import subprocess
 import time
@@ -16,6 +17,7 @@ CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 DEADLINE = 10.0
 RECORDS = 1000
 PARTITIONS = 4
+REPLICATION_FACTOR = int(os.environ.get("REPLICATION_FACTOR", 1))
 MIB = 1024 * 1024
 # Room for the records of `sizes`, in the topic and in the clients.
 MESSAGE_BYTES_MAX = 4 * MIB

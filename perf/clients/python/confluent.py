@@ -154,7 +154,7 @@ class Confluent(common.Client):
         return future.result(timeout=DEADLINE)
 
     def create(self, topic, partitions, configs=None, validate_only=False):
-        new = NewTopic(topic, partitions, 1, config=configs or {})
+        new = NewTopic(topic, partitions, common.REPLICATION_FACTOR, config=configs or {})
         self.one(self.admin.create_topics([new], validate_only=validate_only))
 
     def producer(self, codec, acks, idempotence):
@@ -213,6 +213,9 @@ class Confluent(common.Client):
         return seen
 
     def position(self, topic, partition, where):
+        # If the broker that it asks does not know the topic yet, librdkafka waits out the timeout.
+        if error := self.consumer.list_topics(topic, timeout=DEADLINE).topics[topic].error:
+            raise KafkaException(error)
         low, high = self.consumer.get_watermark_offsets(
             TopicPartition(topic, partition), timeout=DEADLINE)
         return low if where == "beginning" else high

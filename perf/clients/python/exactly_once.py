@@ -5,7 +5,7 @@ usage: exactly_once.py create   --bootstrap HOST:PORT --topic NAME:PARTITIONS ..
        exactly_once.py follow   --bootstrap HOST:PORT --topic NAME
        exactly_once.py read     --bootstrap HOST:PORT --topic NAME
        exactly_once.py transfer --bootstrap HOST:PORT --source NAME --target NAME --group NAME
-                                --transactional-id NAME
+                                --transactional-id NAME [--session-timeout-ms MILLISECONDS]
 
 `produce` sends lines (key, tab, value) once each until the end of the file or SIGTERM, and then
 says how many. `follow` prints what is committed as it comes, `read` up to where it ends now:
@@ -17,6 +17,7 @@ import argparse
 import signal
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka import OFFSET_BEGINNING
@@ -24,6 +25,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 WAIT = 60.0
 COMMITS_MAX = 5
+# Seconds: twice the transaction timeout.
+OFFSETS_WAIT = 20.0
 
 
 def base(options):
@@ -124,7 +127,7 @@ class Transfers:
             "isolation.level": "read_committed",
             "enable.auto.commit": False,
             "auto.offset.reset": "earliest",
-            "session.timeout.ms": 6000,
+            "session.timeout.ms": options.session_timeout_ms,
             "heartbeat.interval.ms": 1000,
             "partition.assignment.strategy": "range",
         })
@@ -159,8 +162,16 @@ class Transfers:
         offsets = [TopicPartition(self.options.source, partition, offset)
                    for partition, offset in places.items()]
         group = self.consumer.consumer_group_metadata()
-        self.insist(lambda: self.producer.send_offsets_to_transaction(offsets, group))
+        self.insist(lambda: self.send_offsets(offsets, group))
         self.insist(self.producer.commit_transaction)
+
+    def send_offsets(self, offsets, group):
+        """If the group coordinator's broker has just been fenced, librdkafka may never return,
+        whatever its timeout, also among Apache brokers. The producer is then replaced."""
+        call = self.caller.submit(self.producer.send_offsets_to_transaction, offsets, group)
+        if wait([call], OFFSETS_WAIT).not_done:
+            raise KafkaException(KafkaError(KafkaError._TIMED_OUT, "librdkafka hangs"))
+        call.result()
 
     @staticmethod
     def insist(call):
@@ -183,6 +194,7 @@ class Transfers:
         self.renew()
 
     def renew(self):
+        self.caller = ThreadPoolExecutor(1)
         self.producer = Producer(base(self.options) | {
             "transactional.id": self.options.transactional_id,
             "transaction.timeout.ms": 10000,
@@ -227,6 +239,7 @@ def main():
     parser.add_argument("--topic", nargs="+")
     parser.add_argument("--file")
     parser.add_argument("--rate", type=float)
+    parser.add_argument("--session-timeout-ms", type=int, default=6000)
     for name in ("source", "target", "group", "transactional-id"):
         parser.add_argument("--" + name)
     options = parser.parse_args()

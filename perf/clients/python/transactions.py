@@ -97,7 +97,7 @@ class Transactions(Groups):
                     consumer.seek(topic, partition, offset)
             else:
                 producer.commit()
-                done += len(batch)
+                done, end = done + len(batch), time.monotonic() + DEADLINE
         consumer.close()
         producer.close()
         wanted = sorted(f"{partition}-{index}" for partition in range(6) for index in range(10))

@@ -8,7 +8,6 @@ use std::fs;
 use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Mutex;
 use std::thread;
 
 use super::program::Program;
@@ -90,13 +89,11 @@ struct Installer<'a> {
     kafka: &'a Kafka,
     /// `perf/clients`.
     sources: PathBuf,
-    /// Three clients share one Python environment: the first of them makes it.
-    python: Mutex<()>,
 }
 
 impl<'a> Installer<'a> {
     fn new(place: &'a Place, kafka: &'a Kafka) -> Self {
-        Self { place, kafka, sources: place.root().join("perf/clients"), python: Mutex::new(()) }
+        Self { place, kafka, sources: place.root().join("perf/clients") }
     }
 
     /// A folder made from these files by `make`, or found as it was made before.
@@ -113,6 +110,10 @@ impl<'a> Installer<'a> {
                 .hash(&mut hasher);
         }
         let folder = self.place.cache().join(format!("clients/{name}-{:016x}", hasher.finish()));
+        // Another thread or run may be making the same folder.
+        fs::create_dir_all(self.place.cache())?;
+        let lock = fs::File::create(self.place.cache().join(format!("{name}.lock")))?;
+        lock.lock()?;
         let mark = folder.join("complete");
         if !mark.exists() {
             println!("installing {name} ...");
@@ -129,7 +130,6 @@ impl<'a> Installer<'a> {
     fn python(&self, package: &str, script: &str) -> Made {
         let sources = self.sources.join("python");
         let requirements = sources.join("requirements.txt");
-        let _alone = self.python.lock().expect("no thread panicked");
         let folder = self.made_from("python", std::slice::from_ref(&requirements), |folder| {
             process::output_of(Command::new("python3").args(["-m", "venv"]).arg(folder))?;
             let mut pip = Command::new(folder.join("bin/pip"));

@@ -5,6 +5,8 @@
 //! ends with success when it came to its end, whatever the broker answered. A check that it does
 //! not speak of has failed. Beyond those it may play checks of [`MORE`], as far as its interface
 //! goes; Kafka's command line classes have checks of their own, `cli/TOOL/CASE`, instead.
+//! The programs that `perf cluster` runs take their topics' replication factor from the variable
+//! `REPLICATION_FACTOR` (default: 1).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -32,6 +32,11 @@ impl Follower {
         Self { client, bytes: 0, lines: 0 }
     }
 
+    /// The file of what it has read.
+    pub fn output(&self) -> &std::path::Path {
+        self.client.output()
+    }
+
     /// How many records it has read by now.
     pub fn lines(&mut self) -> Result<u64, Failure> {
         self.client.check_alive()?;

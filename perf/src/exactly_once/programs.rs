@@ -48,7 +48,7 @@ impl Programs {
         heap_mib: u32,
         temporary: &Path,
         program: &str,
-        bootstrap: SocketAddr,
+        bootstrap: impl ToString,
         arguments: &[&str],
     ) -> Vec<String> {
         let bootstrap = bootstrap.to_string();
@@ -57,7 +57,12 @@ impl Programs {
     }
 
     /// One of `exactly_once.py`.
-    pub fn python(&self, program: &str, bootstrap: SocketAddr, arguments: &[&str]) -> Vec<String> {
+    pub fn python(
+        &self,
+        program: &str,
+        bootstrap: impl ToString,
+        arguments: &[&str],
+    ) -> Vec<String> {
         let mut command = self.0.python.clone();
         command.extend([program.to_string(), "--bootstrap".into(), bootstrap.to_string()]);
         command.extend(arguments.iter().map(|text| (*text).to_string()));

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"time"
 
 	"ringlog/perf/clients/go/scenario"
@@ -53,7 +54,7 @@ func (b *broker) topic(name string, partitions int32, settings ...string) (strin
 	for i := 0; i+1 < len(settings); i += 2 {
 		configs[settings[i]] = &settings[i+1]
 	}
-	if _, err := b.admin.CreateTopic(b.context, partitions, 1, configs, name); err != nil {
+	if _, err := b.admin.CreateTopic(b.context, partitions, replicationFactor(), configs, name); err != nil {
 		return "", fmt.Errorf("create %s: %w", name, err)
 	}
 	// Every partition's leader has to answer before anything is sent: a batch may otherwise be taken
@@ -133,4 +134,12 @@ func errorName(err error) string {
 	default:
 		return err.Error()
 	}
+}
+
+// replicationFactor is that of the checks' topics.
+func replicationFactor() int16 {
+	if factor, err := strconv.Atoi(os.Getenv("REPLICATION_FACTOR")); err == nil {
+		return int16(factor)
+	}
+	return 1
 }

@@ -15,7 +15,7 @@ import java.util.Properties;
  * <pre>
  * build: mvn --batch-mode --quiet compile                      (in this folder; makes target/)
  * start: java -cp 'target/classes:target/libraries/*' ringlog.ExactlyOnce \
- *          count | transfer | read | rebalance  --bootstrap HOST:PORT [--NAME VALUE ...]
+ *          count | transfer | read | rebalance | sequences  --bootstrap HOST:PORT [--NAME VALUE ...]
  * </pre>
  *
  * It needs a JDK of 17 or later. Results go to standard output, everything else to standard error.
@@ -54,6 +54,7 @@ public final class ExactlyOnce {
                 case "transfer" -> Transfers.run(options);
                 case "read" -> Reader.run(options, out);
                 case "rebalance" -> Rebalance.run(options, out);
+                case "sequences" -> Sequences.run(options, out);
                 default -> throw new IllegalArgumentException(arguments[0]);
             }
         } catch (Exception failure) {

@@ -48,7 +48,8 @@ final class Transfers implements AutoCloseable {
         settings.put("enable.auto.commit", "false");
         settings.put("auto.offset.reset", "earliest");
         settings.put("max.poll.records", "100");
-        settings.put("session.timeout.ms", "6000");
+        settings.put("session.timeout.ms",
+                options.values().getOrDefault("session-timeout-ms", "6000"));
         settings.put("heartbeat.interval.ms", "1000");
         // The one strategy that all clients of this group know.
         settings.put("partition.assignment.strategy",

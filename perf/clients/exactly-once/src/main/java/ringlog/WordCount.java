@@ -54,7 +54,6 @@ final class WordCount {
         settings.put("application.id", options.text("application"));
         settings.put("state.dir", options.text("state"));
         settings.put("processing.guarantee", "exactly_once_v2");
-        settings.put("replication.factor", "1");
         settings.put("statestore.cache.max.bytes", "0");
         // A killed member is missed soon.
         settings.put("session.timeout.ms", "6000");

@@ -108,8 +108,9 @@ final class Admins {
         List<String> lines = new ArrayList<>();
         for (TopicPartitionInfo partition : byName.partitions()) {
             Node leader = partition.leader();
-            if (leader == null || !partition.replicas().equals(List.of(leader))
-                    || !partition.isr().equals(List.of(leader))) {
+            if (leader == null || partition.replicas().size() != Broker.REPLICATION_FACTOR
+                    || !partition.replicas().get(0).equals(leader)
+                    || !partition.isr().equals(partition.replicas())) {
                 throw new AssertionError("partition " + partition);
             }
             lines.add(partition.partition() + ": one replica, in sync, eligible "

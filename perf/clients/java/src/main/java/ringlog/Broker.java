@@ -20,6 +20,7 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.TopicPartitionReplica;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.apache.kafka.common.protocol.Errors;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
@@ -27,6 +28,8 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /** Where the broker is, an admin client to it, and what most checks do with it. */
 final class Broker implements AutoCloseable {
+    static final short REPLICATION_FACTOR =
+            Short.parseShort(System.getenv().getOrDefault("REPLICATION_FACTOR", "1"));
     private static final long WAIT_MS_MAX = 10_000;
     private static final long SHOWN_MS_MAX = 3_000;
 
@@ -65,13 +68,24 @@ final class Broker implements AutoCloseable {
         for (int i = 0; i + 1 < settings.length; i += 2) {
             configs.put(settings[i], settings[i + 1]);
         }
-        NewTopic topic = new NewTopic(full, partitions, (short) 1).configs(configs);
+        NewTopic topic = new NewTopic(full, partitions, REPLICATION_FACTOR).configs(configs);
         admin.createTopics(List.of(topic)).all().get();
+        if (REPLICATION_FACTOR > 1) {
+            eventually("true", () -> String.valueOf(isOnAllBrokers(full)), WAIT_MS_MAX);
+        }
         eventually(String.valueOf(partitions), () -> partitionsShown(full));
         Map<TopicPartition, OffsetSpec> ends = new HashMap<>();
         partitionsOf(full, partitions).forEach(place -> ends.put(place, OffsetSpec.latest()));
         admin.listOffsets(ends).all().get();
         return full;
+    }
+
+    /** Brokers learn of a topic at different times, and Admin asks any of them. */
+    private boolean isOnAllBrokers(String topic) throws Exception {
+        var replicas = admin.describeCluster().nodes().get().stream()
+                .map(node -> new TopicPartitionReplica(topic, 0, node.id())).toList();
+        return admin.describeReplicaLogDirs(replicas).all().get().values().stream()
+                .allMatch(replica -> replica.getCurrentReplicaLogDir() != null);
     }
 
     String partitionsShown(String topic) throws Exception {

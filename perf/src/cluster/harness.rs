@@ -1,0 +1,552 @@
+//! Starts, stops and queries the processes of a cluster.
+//!
+//! Node N listens on address N of the run's own /24 network, so that runs can go in parallel.
+//! Brokers have ids from 1 and controllers from 101. With `PERF_KEEP=1` their files stay.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::sandbox::{self, Sandbox};
+use super::tools::{self, Tools};
+use crate::Failure;
+use crate::kafka::{self, CLUSTER_ID, Kafka};
+use crate::load::Loadgen;
+use crate::place::Place;
+use crate::process::{self, Plan, Server, TemporaryFolder};
+
+/// The node id of the first controller.
+pub const FIRST_CONTROLLER: u8 = 101;
+const PORT: u16 = 9092;
+const HTTP_PORT: u16 = 9644;
+/// How long any awaited condition may take, on a machine that is busy with other runs.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Settings of all nodes.
+const SETTINGS: [&str; 4] = [
+    "default.replication.factor=3",
+    "min.insync.replicas=2",
+    "offsets.topic.num.partitions=3",
+    "transaction.state.log.num.partitions=3",
+];
+/// Settings of Apache nodes. Leaders move only when an experiment moves them, and metadata
+/// snapshots come early.
+const APACHE_SETTINGS: [&str; 6] = [
+    "controller.listener.names=CONTROLLER",
+    "auto.leader.rebalance.enable=false",
+    "metadata.log.max.record.bytes.between.snapshots=10000",
+    "log.cleaner.dedupe.buffer.size=4194304",
+    "controller.quorum.fetch.timeout.ms=6000",
+    "initial.broker.registration.timeout.ms=120000",
+];
+/// A JVM that takes little CPU to start and little memory.
+const SMALL_JVM: &str = "java -Xms128m -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
+    -XX:-UsePerfData -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote";
+const JVM_LOGGING: [&str; 3] =
+    ["defaultLogLevel=warn", "showDateTime=true", "dateTimeFormat=HH:mm:ss.SSS"];
+
+/// Which program a broker is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Kind {
+    Ringlog,
+    Kafka,
+}
+
+/// The nodes that a cluster starts with.
+#[derive(Clone, clap::Args)]
+pub struct Topology {
+    /// Number of Apache controllers
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
+    pub controllers: u8,
+    /// The brokers, with ids from 1; topics have three replicas
+    #[arg(long, value_delimiter = ',', default_value = "ringlog,ringlog,ringlog")]
+    pub brokers: Vec<Kind>,
+}
+
+impl Topology {
+    /// These brokers and one controller.
+    pub fn of(brokers: &[Kind]) -> Self {
+        Self { controllers: 1, brokers: brokers.to_vec() }
+    }
+}
+
+/// How the nodes are run.
+#[derive(Default)]
+pub struct Options {
+    /// Further settings of all nodes, as `key=value`.
+    pub settings: Vec<&'static str>,
+    /// Further settings of Apache nodes.
+    pub apache_settings: Vec<&'static str>,
+    /// The release to format the cluster for, as `3.3-IV3`; `None`: the newest.
+    pub release: Option<&'static str>,
+    /// Each broker has a network namespace and a file system of its own.
+    pub is_sandboxed: bool,
+    /// Brokers are set up for speed and not for a small footprint.
+    pub is_benchmark: bool,
+}
+
+/// A partition as a broker's Metadata response shows it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Partition {
+    pub topic: String,
+    pub index: u64,
+    pub leader: Option<u8>,
+    pub replicas: Vec<u8>,
+    pub isr: Vec<u8>,
+}
+
+/// A running cluster. Its fields are dropped in this order: processes, mounts, files.
+pub struct Cluster<'a> {
+    brokers: BTreeMap<u8, (Kind, Server)>,
+    controllers: Vec<Server>,
+    tools: Tools,
+    sandbox: Option<Sandbox>,
+    folder: TemporaryFolder,
+    controller_ids: Vec<u8>,
+    options: Options,
+    /// Counts the calls of tools, which take the brokers in turn to bootstrap from.
+    tool_calls: usize,
+    pub place: &'a Place,
+    pub kafka: Kafka,
+    pub loadgen: Loadgen,
+}
+
+/// Starting and stopping.
+impl<'a> Cluster<'a> {
+    /// Starts all nodes and waits until the brokers serve clients.
+    pub fn start(place: &'a Place, topology: &Topology, options: Options) -> Result<Self, Failure> {
+        if topology.brokers.len() >= FIRST_CONTROLLER.into() {
+            return Err("--brokers: too many".into());
+        }
+        let kafka = Kafka::fetch(place)?;
+        let loadgen = Loadgen::new(place.build(&["ringlog", "ringlog-loadgen"])?, None);
+        let folder = TemporaryFolder::new(&std::path::absolute(place.work())?, "cluster")?;
+        let mut cluster = Self {
+            brokers: BTreeMap::new(),
+            controllers: Vec::new(),
+            tools: Tools::start(place, &kafka, folder.path())?,
+            sandbox: options.is_sandboxed.then(Sandbox::new).transpose()?,
+            folder,
+            controller_ids: (FIRST_CONTROLLER..).take(topology.controllers.into()).collect(),
+            options,
+            tool_calls: 0,
+            place,
+            kafka,
+            loadgen,
+        };
+        for id in cluster.controller_ids.clone() {
+            if let Some(sandbox) = &cluster.sandbox {
+                sandbox.add_controller(id)?;
+            }
+            let command = cluster.apache_command(id)?;
+            cluster.controllers.push(cluster.spawn(id, command)?);
+        }
+        for (id, kind) in (1..).zip(&topology.brokers) {
+            let disk = cluster.disk(id);
+            if let Some(sandbox) = &mut cluster.sandbox {
+                sandbox.add_broker(id, &disk)?;
+            }
+            cluster.spawn_broker(id, *kind)?;
+        }
+        for id in cluster.ids() {
+            cluster.await_serving(id)?;
+        }
+        Ok(cluster)
+    }
+
+    /// Starts a broker on whatever its directory holds; returns how long it took until it served.
+    pub fn start_broker(&mut self, id: u8, kind: Kind) -> Result<Duration, Failure> {
+        self.spawn_broker(id, kind)?;
+        self.await_serving(id)
+    }
+
+    fn spawn_broker(&mut self, id: u8, kind: Kind) -> Result<(), Failure> {
+        let mut command = self.sandbox.as_ref().map_or(Vec::new(), |it| it.command_prefix(id));
+        command.extend(match kind {
+            Kind::Ringlog => self.ringlog_command(id),
+            Kind::Kafka => self.apache_command(id)?,
+        });
+        let server = self.spawn(id, command)?;
+        self.brokers.insert(id, (kind, server));
+        Ok(())
+    }
+
+    /// Starts a process with the log file of node `id`. The caller looks after it.
+    pub fn spawn(&self, id: u8, command: Vec<String>) -> Result<Server, Failure> {
+        let log = self.folder().join(format!("node-{id}.log"));
+        let name = &format!("node {id}");
+        Server::spawn(Plan { name, command, cpus: "", address: self.address(id), log })
+    }
+
+    /// The command of a Ringlog broker. Those with an even id have two shards.
+    pub fn ringlog_command(&self, id: u8) -> Vec<String> {
+        let address = self.address(id);
+        let (shards, memory) =
+            if self.options.is_benchmark { (1, "2G") } else { (2 - id % 2, "512M") };
+        let mut flags = format!(
+            "--node-id {id} --join {} --listen {address} --http-listen {}:{HTTP_PORT} \
+             --shards {shards} --memory {memory} --cpus none --spin-micros 0",
+            self.controller_addresses(),
+            address.ip()
+        );
+        if self.options.release.is_some() {
+            flags += &format!(" --cluster-id {CLUSTER_ID}");
+        }
+        let mut command = vec![self.place.binaries().join("ringlog").display().to_string()];
+        command.extend(flags.split(' ').map(String::from));
+        command.extend(["--data-dir".into(), self.data(id).display().to_string()]);
+        command.extend(self.settings(id).into_iter().flat_map(|it| ["--set".into(), it]));
+        command
+    }
+
+    fn settings(&self, id: u8) -> Vec<String> {
+        let shared = SETTINGS.iter().chain(&self.options.settings).map(ToString::to_string);
+        shared.chain([format!("broker.rack=rack-{id}")]).collect()
+    }
+
+    /// Writes an Apache node's configuration, formats its directory if it is new, and returns its
+    /// command.
+    fn apache_command(&mut self, id: u8) -> Result<Vec<String>, Failure> {
+        let is_broker = id < FIRST_CONTROLLER;
+        let (role, listener) =
+            if is_broker { ("broker", "PLAINTEXT") } else { ("controller", "CONTROLLER") };
+        let voters = self.controller_ids.iter().map(|id| format!("{id}@{}", self.address(*id)));
+        let mut settings = self.settings(id);
+        settings.extend([
+            format!("process.roles={role}"),
+            format!("node.id={id}"),
+            format!("listeners={listener}://{}", self.address(id)),
+            format!("controller.quorum.voters={}", comma_separated(voters)),
+            format!("log.dirs={}", self.data(id).display()),
+        ]);
+        settings.extend(
+            APACHE_SETTINGS.iter().chain(&self.options.apache_settings).map(ToString::to_string),
+        );
+        let name = format!("node-{id}.properties");
+        let file = self.folder().join(&name);
+        process::write_file(&file, settings.join("\n").as_bytes())?;
+        if !self.data(id).join("meta.properties").exists() {
+            let features = match self.options.release {
+                Some(release) => format!("--release-version {release}"),
+                None => "--feature share.version=0 --feature streams.version=0".into(),
+            };
+            self.tools
+                .call(tools::STORAGE, &format!("format -t {CLUSTER_ID} -c {name} {features}"))?;
+        }
+        let mut command = match is_broker && self.options.is_benchmark {
+            true => kafka::broker_words(3)?,
+            false => SMALL_JVM.split(' ').map(String::from).collect(),
+        };
+        command.extend(JVM_LOGGING.map(|it| format!("-Dorg.slf4j.simpleLogger.{it}")));
+        command.extend(["-cp".into(), self.kafka.class_path(), "kafka.Kafka".into()]);
+        command.push(file.display().to_string());
+        Ok(command)
+    }
+
+    fn await_serving(&mut self, id: u8) -> Result<Duration, Failure> {
+        self.wait_until(&format!("broker {id} serves"), |cluster| {
+            TcpStream::connect_timeout(&cluster.address(id), POLL_INTERVAL)?;
+            require(cluster.kind(id) == Kind::Kafka || cluster.is_ready(id), "/ready says no")?;
+            require(node_ids(&cluster.metadata(id)?["brokers"]).contains(&id), "it is fenced")
+        })
+    }
+
+    /// A controlled shutdown, which Ringlog must end with success; returns how long it took.
+    pub fn stop_broker(&mut self, id: u8) -> Result<Duration, Failure> {
+        self.check_alive()?;
+        let (kind, server) = self.brokers.remove(&id).expect("the broker runs");
+        let (began, log) = (Instant::now(), server.log.clone());
+        let status = server.stop()?;
+        if kind == Kind::Ringlog && !status.success() {
+            let end = process::tail(&fs::read_to_string(log)?);
+            return Err(format!("broker {id} stopped with {status}:\n{end}").into());
+        }
+        Ok(began.elapsed())
+    }
+
+    /// `kill -9`.
+    pub fn kill_broker(&mut self, id: u8) -> Result<(), Failure> {
+        self.check_alive()?;
+        self.brokers.remove(&id).expect("the broker runs").1.kill()
+    }
+
+    /// Fails when a node has ended by itself.
+    pub fn check_alive(&mut self) -> Result<(), Failure> {
+        let brokers = self.brokers.values_mut().map(|(_, server)| server);
+        brokers.chain(&mut self.controllers).try_for_each(Server::check_alive)
+    }
+
+    /// Repeats `check` until it succeeds, and returns how long that took. Fails with its last error
+    /// after [`WAIT_MAX`], or at once when a node dies.
+    pub fn wait_until(
+        &mut self,
+        what: &str,
+        mut check: impl FnMut(&mut Self) -> Result<(), Failure>,
+    ) -> Result<Duration, Failure> {
+        let began = Instant::now();
+        loop {
+            self.check_alive()?;
+            match check(self) {
+                Ok(()) => return Ok(began.elapsed()),
+                Err(why) if began.elapsed() > WAIT_MAX => {
+                    return Err(format!("waited {WAIT_MAX:?} until {what}: {why}").into());
+                }
+                Err(_) => sleep(POLL_INTERVAL.max(began.elapsed() / 20)),
+            }
+        }
+    }
+}
+
+/// Where things are.
+impl Cluster<'_> {
+    /// The ids of the running brokers.
+    pub fn ids(&self) -> Vec<u8> {
+        self.brokers.keys().copied().collect()
+    }
+
+    /// Which program a running broker is.
+    pub fn kind(&self, id: u8) -> Kind {
+        self.brokers[&id].0
+    }
+
+    /// The process of a running broker or controller.
+    pub fn server(&self, id: u8) -> &Server {
+        match id.checked_sub(FIRST_CONTROLLER) {
+            Some(index) => &self.controllers[usize::from(index)],
+            None => &self.brokers[&id].1,
+        }
+    }
+
+    /// Sends a signal, as `-STOP`, to a node.
+    pub fn signal(&self, id: u8, signal: &str) -> Result<(), Failure> {
+        process::run("kill", [signal, &self.server(id).id().to_string()]).map(drop)
+    }
+
+    /// Where a node listens.
+    pub fn address(&self, id: u8) -> SocketAddr {
+        let [.., high, low] = std::process::id().to_be_bytes();
+        let host =
+            if self.options.is_sandboxed { sandbox::host(id) } else { [127, high, low, id].into() };
+        (host, PORT).into()
+    }
+
+    /// The address of one running broker.
+    pub fn any_address(&self) -> SocketAddr {
+        self.address(self.ids()[0])
+    }
+
+    /// The addresses of all running brokers.
+    pub fn bootstrap(&self) -> String {
+        comma_separated(self.brokers.keys().map(|id| self.address(*id)))
+    }
+
+    /// The value of `--join`.
+    pub fn controller_addresses(&self) -> String {
+        comma_separated(self.controller_ids.iter().map(|id| self.address(*id)))
+    }
+
+    /// The folder of all files of this run; the tools' working directory.
+    pub fn folder(&self) -> &Path {
+        self.folder.path()
+    }
+
+    fn disk(&self, id: u8) -> PathBuf {
+        self.folder().join(format!("disk-{id}"))
+    }
+
+    /// A node's data directory.
+    pub fn data(&self, id: u8) -> PathBuf {
+        self.disk(id).join("data")
+    }
+
+    /// The network and the disks of a cluster with [`Options::is_sandboxed`].
+    pub fn sandbox(&self) -> &Sandbox {
+        self.sandbox.as_ref().expect("the cluster is sandboxed")
+    }
+}
+
+/// Queries and administration.
+impl Cluster<'_> {
+    /// Calls one of [`tools`] against the cluster.
+    pub fn tool(&mut self, class: &str, arguments: &str) -> Result<String, Failure> {
+        self.tool_calls += 1;
+        let address = self.address(self.ids()[self.tool_calls % self.brokers.len()]);
+        self.tools.call(class, &format!("--bootstrap-server {address} {arguments}"))
+    }
+
+    /// Whether a Ringlog broker answers `/ready` with 200.
+    pub fn is_ready(&self, id: u8) -> bool {
+        let mut status = [0; 12];
+        let asked =
+            TcpStream::connect((self.address(id).ip(), HTTP_PORT)).and_then(|mut socket| {
+                socket.set_read_timeout(Some(Duration::from_secs(2)))?;
+                socket.write_all(b"GET /ready HTTP/1.1\r\nHost: ringlog\r\n\r\n")?;
+                socket.read_exact(&mut status)
+            });
+        asked.is_ok() && status.ends_with(b" 200")
+    }
+
+    fn metadata(&self, id: u8) -> Result<Value, Failure> {
+        let text = process::run("kcat", ["-L", "-J", "-b", &self.address(id).to_string()])?;
+        Ok(serde_json::from_str(&text)?)
+    }
+
+    /// All partitions, those of internal topics included, as broker `id` knows them; sorted.
+    pub fn partitions_at(&self, id: u8) -> Result<Vec<Partition>, Failure> {
+        let mut all = Vec::new();
+        for topic in self.metadata(id)?["topics"].as_array().ok_or("kcat lists no topics")? {
+            for partition in topic["partitions"].as_array().into_iter().flatten() {
+                all.push(Partition {
+                    topic: topic["topic"].as_str().ok_or("a topic has no name")?.into(),
+                    index: partition["partition"].as_u64().ok_or("a partition has no index")?,
+                    leader: partition["leader"].as_u64().map(|id| id as u8),
+                    replicas: node_ids(&partition["replicas"]),
+                    isr: node_ids(&partition["isrs"]),
+                });
+            }
+        }
+        all.sort();
+        Ok(all)
+    }
+
+    /// Waits until all brokers show the same partitions, each with a leader and a full ISR, and
+    /// `condition` holds for them. Returns them.
+    pub fn await_partitions(
+        &mut self,
+        what: &str,
+        condition: impl Fn(&[Partition]) -> bool,
+    ) -> Result<Vec<Partition>, Failure> {
+        let mut all = Vec::new();
+        self.wait_until(what, |cluster| {
+            let ids = cluster.ids();
+            all = cluster.partitions_at(ids[0])?;
+            if let Some(it) =
+                all.iter().find(|it| it.leader.is_none() || it.isr.len() < it.replicas.len())
+            {
+                return Err(format!("not in sync: {it:?}").into());
+            }
+            require(condition(&all), "the metadata does not show it")?;
+            ids[1..].iter().try_for_each(|id| {
+                require(
+                    cluster.partitions_at(*id)? == all,
+                    format!("broker {id} has other metadata"),
+                )
+            })
+        })?;
+        Ok(all)
+    }
+
+    /// Waits until every replica is in sync, and returns all partitions.
+    pub fn await_full_isrs(&mut self) -> Result<Vec<Partition>, Failure> {
+        self.await_partitions("all ISRs are full", |_| true)
+    }
+
+    /// Creates a topic with these arguments of `kafka-topics`, and returns its partitions once
+    /// their leaders serve them.
+    pub fn create_topic(
+        &mut self,
+        topic: &str,
+        arguments: &str,
+    ) -> Result<Vec<Partition>, Failure> {
+        self.tool(tools::TOPICS, &format!("--create --topic {topic} {arguments}"))?;
+        let mut all =
+            self.await_partitions("a topic exists", |all| all.iter().any(|it| it.topic == topic))?;
+        self.tool(tools::OFFSETS, &format!("--topic {topic}"))?;
+        all.retain(|it| it.topic == topic);
+        Ok(all)
+    }
+
+    /// Calls `kafka-reassign-partitions` with `action` and the replicas that `targets` name.
+    pub fn reassignment(&mut self, action: &str, targets: &[Partition]) -> Result<String, Failure> {
+        let entry = |partition: &Partition| {
+            let Partition { topic, index, replicas, .. } = partition;
+            json!({"topic": topic, "partition": index, "replicas": replicas})
+        };
+        let plan =
+            json!({"version": 1, "partitions": targets.iter().map(entry).collect::<Vec<_>>()});
+        process::write_file(&self.folder().join("plan.json"), plan.to_string().as_bytes())?;
+        self.tool(tools::REASSIGN, &format!("--reassignment-json-file plan.json {action}"))
+    }
+
+    /// Reassigns the partitions whose replicas `change` changes, waits for the end, and elects the
+    /// preferred leaders.
+    pub fn reassign(&mut self, change: impl Fn(&mut Partition)) -> Result<(), Failure> {
+        let mut targets = self.await_full_isrs()?;
+        targets.retain_mut(|it| {
+            let before = it.replicas.clone();
+            change(it);
+            it.replicas != before
+        });
+        self.reassignment("--execute", &targets)?;
+        self.await_partitions("a reassignment ends", |all| {
+            targets.iter().all(|it| it.is_assigned_in(all))
+        })?;
+        self.elect_preferred()
+    }
+
+    /// Waits for full ISRs and makes each partition's first replica its leader.
+    pub fn elect_preferred(&mut self) -> Result<(), Failure> {
+        let is_preferred = |it: &Partition| it.leader == it.replicas.first().copied();
+        self.wait_until("the preferred replicas lead", |cluster| {
+            if cluster.await_full_isrs()?.iter().all(is_preferred) {
+                return Ok(());
+            }
+            Err(cluster
+                .tool(tools::ELECTION, "--election-type PREFERRED --all-topic-partitions")?
+                .into())
+        })
+        .map(drop)
+    }
+
+    /// The `earliest` or `latest` offset of each partition whose topic matches a pattern.
+    pub fn offsets(
+        &mut self,
+        topics: &str,
+        time: &str,
+    ) -> Result<BTreeMap<(String, u64), i64>, Failure> {
+        let text = self.tool(tools::OFFSETS, &format!("--topic {topics} --time {time}"))?;
+        let entry = |line: &str| match line.split(':').collect::<Vec<_>>()[..] {
+            [topic, index, offset] => {
+                Some(((topic.into(), index.parse().ok()?), offset.parse().ok()?))
+            }
+            _ => None,
+        };
+        text.lines()
+            .map(|line| entry(line).ok_or_else(|| format!("kafka-get-offsets: {line}").into()))
+            .collect()
+    }
+}
+
+impl Partition {
+    /// Whether `all` shows this partition with these replicas.
+    pub fn is_assigned_in(&self, all: &[Partition]) -> bool {
+        all.iter().any(|it| {
+            it.topic == self.topic && it.index == self.index && it.replicas == self.replicas
+        })
+    }
+}
+
+/// An error with this text unless the condition holds.
+pub fn require(condition: bool, otherwise: impl Into<Failure>) -> Result<(), Failure> {
+    if condition { Ok(()) } else { Err(otherwise.into()) }
+}
+
+/// The items with commas between them.
+pub fn comma_separated(items: impl Iterator<Item = impl ToString>) -> String {
+    items.map(|it| it.to_string()).collect::<Vec<_>>().join(",")
+}
+
+/// The arguments in a text that separates them by spaces.
+pub fn words(text: &str) -> Vec<&str> {
+    text.split(' ').collect()
+}
+
+fn node_ids(list: &Value) -> Vec<u8> {
+    list.as_array().into_iter().flatten().filter_map(|it| Some(it["id"].as_u64()? as u8)).collect()
+}

@@ -1,0 +1,133 @@
+//! A network and disks that can be made to fail.
+//!
+//! Invariant: the machine's own interfaces, packet filter and mounts are never touched. `perf`
+//! first moves into network and mount namespaces of its own, which the kernel removes however it
+//! ends. There, clients and controllers use a bridge, and each broker has a further network
+//! namespace on that bridge and an ext4 file system on a loop device.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::net::Ipv4Addr;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use crate::Failure;
+use crate::process;
+
+/// Holds the network namespace that `perf` was started in, once it has left it.
+const OUTER_NAMESPACE: &str = "PERF_OUTER_NAMESPACE";
+/// The size of a broker's disk, which is a sparse file.
+const DISK_BYTES: u64 = 16 << 30;
+/// The last byte of the clients' address.
+const CLIENTS: u8 = 254;
+
+/// The address of a node.
+pub fn host(id: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 92, 0, id)
+}
+
+fn is_entered() -> Result<bool, Failure> {
+    let current = fs::read_link("/proc/self/ns/net")?;
+    Ok(std::env::var_os(OUTER_NAMESPACE).is_some_and(|outer| outer != current))
+}
+
+/// Starts this program again in new namespaces, unless it is in them already. Nothing can be
+/// downloaded afterwards.
+pub fn enter() -> Result<(), Failure> {
+    if is_entered()? {
+        return Ok(());
+    }
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--mount"]).arg(std::env::current_exe()?);
+    command.args(std::env::args_os().skip(1));
+    command.env(OUTER_NAMESPACE, fs::read_link("/proc/self/ns/net")?);
+    Err(format!("cannot run unshare: {}", command.exec()).into())
+}
+
+fn ip(arguments: &str) -> Result<(), Failure> {
+    process::run("ip", arguments.split(' ')).map(drop)
+}
+
+/// The bridge, and the brokers' namespaces and disks.
+pub struct Sandbox {
+    /// Mount points by broker id.
+    disks: BTreeMap<u8, PathBuf>,
+}
+
+impl Sandbox {
+    /// Makes the bridge. To be called after [`enter`].
+    pub fn new() -> Result<Self, Failure> {
+        assert!(is_entered()?, "the machine's own network is not to be changed");
+        fs::create_dir_all("/run/netns")?;
+        process::run("mount", ["-t", "tmpfs", "tmpfs", "/run/netns"])?;
+        ip("link set lo up")?;
+        ip("link add switch0 address 02:00:00:00:00:01 type bridge")?;
+        ip(&format!("address add {}/24 dev switch0", host(CLIENTS)))?;
+        ip("link set switch0 up")?;
+        Ok(Self { disks: BTreeMap::new() })
+    }
+
+    /// Gives the bridge a controller's address.
+    pub fn add_controller(&self, id: u8) -> Result<(), Failure> {
+        ip(&format!("address add {}/24 dev switch0", host(id)))
+    }
+
+    /// Makes a broker's namespace, and mounts its disk at `disk`.
+    pub fn add_broker(&mut self, id: u8, disk: &Path) -> Result<(), Failure> {
+        ip(&format!("netns add broker{id}"))?;
+        ip(&format!("link add port{id} type veth peer name eth0 netns broker{id}"))?;
+        ip(&format!("link set port{id} master switch0 up"))?;
+        ip(&format!("-n broker{id} address add {}/24 dev eth0", host(id)))?;
+        ip(&format!("-n broker{id} link set eth0 up"))?;
+        ip(&format!("-n broker{id} link set lo up"))?;
+        let image = disk.with_extension("ext4");
+        File::create(&image)?.set_len(DISK_BYTES)?;
+        fs::create_dir_all(disk)?;
+        process::output_of(
+            Command::new("mkfs.ext4").args(["-q", "-E", "lazy_journal_init"]).arg(&image),
+        )?;
+        process::output_of(
+            Command::new("mount").args(["-o", "loop,noinit_itable"]).arg(&image).arg(disk),
+        )?;
+        self.disks.insert(id, disk.into());
+        Ok(())
+    }
+
+    /// What runs a command in a broker's network namespace, with the same process id.
+    pub fn command_prefix(&self, id: u8) -> Vec<String> {
+        vec!["nsenter".into(), format!("--net=/run/netns/broker{id}")]
+    }
+
+    /// For this long, the bridge drops the packets that match one of these nftables expressions.
+    pub fn drop_packets(&self, matches: &[String], duration: Duration) -> Result<(), Failure> {
+        let rules: String = matches.iter().map(|it| format!("{it} drop; ")).collect();
+        let chains = ["input", "forward", "output"].map(|hook| {
+            format!("chain {hook} {{ type filter hook {hook} priority 0; {rules} }}; ")
+        });
+        process::run("nft", [format!("table bridge faults {{ {} }}", chains.concat())])?;
+        std::thread::sleep(duration);
+        process::run("nft", ["delete table bridge faults"]).map(drop)
+    }
+
+    /// Blocks all writes to a broker's disk for this long, buffered and direct ones alike.
+    pub fn stall_disk(&self, id: u8, duration: Duration) -> Result<(), Failure> {
+        // In a process group of its own, the shell thaws the disk even if `perf` is interrupted.
+        let mut shell = Command::new("sh");
+        shell.args(["-c", r#"fsfreeze --freeze "$0" && sleep "$1" && fsfreeze --unfreeze "$0""#]);
+        shell.arg(&self.disks[&id]).arg(duration.as_secs_f64().to_string());
+        process::output_of(shell.process_group(0)).map(drop)
+    }
+}
+
+impl Drop for Sandbox {
+    fn drop(&mut self) {
+        for (id, disk) in &self.disks {
+            let _ = process::output_of(Command::new("umount").arg("--lazy").arg(disk));
+            let _ = ip(&format!("link delete port{id}"));
+            let _ = ip(&format!("netns delete broker{id}"));
+        }
+        let _ = ip("link delete switch0");
+    }
+}
