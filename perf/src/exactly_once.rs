@@ -30,6 +30,7 @@ use clap::ValueEnum;
 
 use crate::Failure;
 use crate::broker::{Brokers, Kind};
+use crate::clients::install::Python;
 use crate::kafka::Kafka;
 use crate::machine::Machine;
 use crate::place::Place;
@@ -123,7 +124,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         place,
         brokers: &brokers,
         kind,
-        programs: Programs::install(place)?,
+        programs: Programs::install(place, Python::CURRENT)?,
         pace,
         random: Random::new(arguments.seed),
         promises: Promises::default(),

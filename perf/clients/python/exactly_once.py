@@ -17,28 +17,27 @@ import argparse
 import signal
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor, wait
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka import OFFSET_BEGINNING
+from confluent_kafka import OFFSET_BEGINNING, libversion
 from confluent_kafka.admin import AdminClient, NewTopic
 
 WAIT = 60.0
 COMMITS_MAX = 5
-# Seconds: twice the transaction timeout.
-OFFSETS_WAIT = 20.0
 
 
 def base(options):
     """Settings with which a client comes back soon to a broker that was away."""
-    return {
+    settings = {
         "bootstrap.servers": options.bootstrap,
         "reconnect.backoff.ms": 50,
         "reconnect.backoff.max.ms": 500,
+    }
+    if libversion()[1] >= 0x020A0000:
         # By default librdkafka forgets all brokers when none is there, and then waits for ever, in
         # send_offsets_to_transaction, for one that it forgot: confluentinc/librdkafka issue 5511.
-        "metadata.recovery.strategy": "none",
-    }
+        settings["metadata.recovery.strategy"] = "none"
+    return settings
 
 
 def say(text):
@@ -162,16 +161,8 @@ class Transfers:
         offsets = [TopicPartition(self.options.source, partition, offset)
                    for partition, offset in places.items()]
         group = self.consumer.consumer_group_metadata()
-        self.insist(lambda: self.send_offsets(offsets, group))
+        self.insist(lambda: self.producer.send_offsets_to_transaction(offsets, group))
         self.insist(self.producer.commit_transaction)
-
-    def send_offsets(self, offsets, group):
-        """If the group coordinator's broker has just been fenced, librdkafka may never return,
-        whatever its timeout, also among Apache brokers. The producer is then replaced."""
-        call = self.caller.submit(self.producer.send_offsets_to_transaction, offsets, group)
-        if wait([call], OFFSETS_WAIT).not_done:
-            raise KafkaException(KafkaError(KafkaError._TIMED_OUT, "librdkafka hangs"))
-        call.result()
 
     @staticmethod
     def insist(call):
@@ -194,7 +185,6 @@ class Transfers:
         self.renew()
 
     def renew(self):
-        self.caller = ThreadPoolExecutor(1)
         self.producer = Producer(base(self.options) | {
             "transactional.id": self.options.transactional_id,
             "transaction.timeout.ms": 10000,

@@ -49,12 +49,23 @@ pub struct ExactlyOnce {
     pub python: Vec<String>,
 }
 
+/// A Python environment: its folder in the cache, and its requirements in `clients/python`.
+#[derive(Clone, Copy)]
+pub struct Python(&'static str, &'static str);
+
+impl Python {
+    /// Current versions of all clients.
+    pub const CURRENT: Python = Python("python", "requirements.txt");
+    /// A librdkafka whose transactions survive the loss of a group coordinator.
+    pub const CLUSTER: Python = Python("python-cluster", "requirements-cluster.txt");
+}
+
 /// Brings the programs of `exactly-once` up to date.
-pub fn exactly_once(place: &Place) -> Result<ExactlyOnce, Failure> {
+pub fn exactly_once(place: &Place, python: Python) -> Result<ExactlyOnce, Failure> {
     let kafka = Kafka::absent();
     let installer = Installer::new(place, &kafka);
     let class_path = installer.compiled("exactly-once")?;
-    let (_, python) = installer.python("confluent-kafka", "exactly_once.py")?;
+    let (_, python) = installer.python_in(python, "confluent-kafka", "exactly_once.py")?;
     Ok(ExactlyOnce { class_path, python })
 }
 
@@ -128,9 +139,13 @@ impl<'a> Installer<'a> {
     }
 
     fn python(&self, package: &str, script: &str) -> Made {
+        self.python_in(Python::CURRENT, package, script)
+    }
+
+    fn python_in(&self, Python(name, requirements): Python, package: &str, script: &str) -> Made {
         let sources = self.sources.join("python");
-        let requirements = sources.join("requirements.txt");
-        let folder = self.made_from("python", std::slice::from_ref(&requirements), |folder| {
+        let requirements = sources.join(requirements);
+        let folder = self.made_from(name, std::slice::from_ref(&requirements), |folder| {
             process::output_of(Command::new("python3").args(["-m", "venv"]).arg(folder))?;
             let mut pip = Command::new(folder.join("bin/pip"));
             pip.args(["install", "--quiet", "--disable-pip-version-check", "--only-binary=:all:"]);

@@ -86,7 +86,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     promises.part = "chaos";
     place.build(&["ringlog", "ringlog-loadgen"])?;
     Kafka::fetch(place)?;
-    install::exactly_once(place)?;
+    install::exactly_once(place, install::Python::CLUSTER)?;
     sandbox::enter()?;
 
     let (mut began, length) = (None, Duration::from_secs(60 * arguments.minutes));

@@ -7,6 +7,7 @@ use super::workload::{ClientErrors, PROTOCOLS, Workload};
 use super::{admin, replicas};
 use crate::Failure;
 use crate::clients::install;
+use crate::clients::install::Python;
 use crate::clients::program::{self, Outcome, Program, Visit};
 use crate::exactly_once::client::Client;
 use crate::exactly_once::follower::values;
@@ -106,7 +107,7 @@ fn matrix(
 /// Every broker in turn becomes the leader of each partition, and so each coordinator.
 fn coordinators(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "coordinators";
-    let programs = Programs::install(cluster.place)?;
+    let programs = Programs::install(cluster.place, Python::CURRENT)?;
     cluster.create_topic("words-in", "--partitions 3")?;
     cluster.create_topic("words-out", "--partitions 3")?;
     let (folder, address) = (&cluster.folder().join("streams"), cluster.any_address());

@@ -10,6 +10,7 @@ use std::io::{BufRead, BufReader};
 use super::harness::{Cluster, comma_separated, require, words};
 use super::history::History;
 use crate::Failure;
+use crate::clients::install::Python;
 use crate::exactly_once::client::Client;
 use crate::exactly_once::follower::{Follower, values};
 use crate::exactly_once::ledger;
@@ -70,7 +71,7 @@ impl Workload {
         cluster: &mut Cluster<'_>,
         protocols: &'static [&'static str],
     ) -> Result<Self, Failure> {
-        let programs = Programs::install(cluster.place)?;
+        let programs = Programs::install(cluster.place, Python::CLUSTER)?;
         for (topic, arguments) in TOPICS {
             cluster.create_topic(topic, arguments)?;
         }

@@ -19,8 +19,8 @@ pub struct Programs(ExactlyOnce);
 
 impl Programs {
     /// Installs them.
-    pub fn install(place: &Place) -> Result<Self, Failure> {
-        Ok(Self(install::exactly_once(place)?))
+    pub fn install(place: &Place, python: install::Python) -> Result<Self, Failure> {
+        Ok(Self(install::exactly_once(place, python)?))
     }
 
     /// A Java class with its arguments. `temporary` is where it unpacks libraries to.
