@@ -287,7 +287,7 @@ pub enum Completion {
     Cleaner(CleanerJob),
     /// An attempt to open a partition's log.
     LogOpened(TopicPartition, Box<Opened>),
-    /// An attempt to remove these files of deleted segments.
+    /// A step in removing the files of deleted segments, with those that are left.
     FilesRemoved(Vec<PathBuf>, io::Result<()>),
     /// A deleted partition's directory is on its way out.
     LogRemoved,

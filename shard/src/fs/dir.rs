@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Mutex;
 
@@ -12,6 +13,9 @@ use crate::seam::simulated;
 
 /// Added to the name of a file that is about to replace another.
 pub const REPLACEMENT_SUFFIX: &str = ".tmp";
+
+/// What [`DataDir::remove_gradually`] frees at a time: the size of a few large writes.
+const REMOVAL_STEP_BYTES: u64 = 4 << 20;
 
 /// One thing found in a directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -250,6 +254,20 @@ impl DataDir {
     /// Removes a file.
     pub fn remove(&self, path: impl AsRef<Path>) -> io::Result<()> {
         remove_file(&self.path(path))
+    }
+
+    /// Takes one step towards removing a file, and returns whether it is gone. A large file is cut
+    /// from its end, 4 MiB at a time: where the file system discards freed blocks at
+    /// once, writes wait for that. A file with another hard link, such as a backup, is never cut.
+    pub fn remove_gradually(&self, path: impl AsRef<Path>) -> io::Result<bool> {
+        simulated!(self.remove(path).map(|()| true));
+        let file = fs::symlink_metadata(self.path(&path))?;
+        // A cut within a page would zero its end, which a socket may still be sending.
+        let rest = file.len().saturating_sub(1) / REMOVAL_STEP_BYTES * REMOVAL_STEP_BYTES;
+        if rest > 0 && file.is_file() && file.nlink() == 1 && self.truncate(&path, rest).is_ok() {
+            return Ok(false);
+        }
+        self.remove(path).map(|()| true)
     }
 
     /// Removes a directory and all in it.

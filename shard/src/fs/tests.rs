@@ -33,6 +33,19 @@ fn a_directory_does_what_it_is_told() {
 }
 
 #[test]
+fn a_large_file_is_removed_in_aligned_steps_unless_it_has_another_link() {
+    let dir = scratch("gradually");
+    dir.write_at("large", 9 << 20, b"x").unwrap();
+    std::fs::hard_link(dir.path("large"), dir.path("backup")).unwrap();
+    assert!(dir.remove_gradually("large").unwrap());
+    for bytes in [(9 << 20) + 1, 8 << 20, 4 << 20] {
+        assert_eq!(dir.size("backup").unwrap(), bytes);
+        assert_eq!(dir.remove_gradually("backup").unwrap(), bytes == 4 << 20);
+    }
+    std::fs::remove_dir(dir.root()).unwrap();
+}
+
+#[test]
 fn what_cannot_be_looked_at_is_not_passed_over() {
     let dir = scratch("list");
     std::os::unix::fs::symlink("gone", dir.path("dangling")).unwrap();

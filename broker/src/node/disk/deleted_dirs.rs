@@ -30,11 +30,20 @@ pub struct DeletedDirs {
     sweeper: Sender<String>,
 }
 
+/// Removes a directory in steps between which the writes of other partitions reach the disk.
+fn remove_gradually(data: &DataDir, dir: &str) -> io::Result<()> {
+    for file in data.list(dir)?.iter().filter(|entry| entry.name.ends_with(".log")) {
+        let path = Path::new(dir).join(&file.name);
+        while let Ok(false) = data.remove_gradually(&path) {}
+    }
+    data.remove_dir_all(dir)
+}
+
 impl DeletedDirs {
     /// Starts the thread, which ends with the process at the latest.
     pub fn start(data: DataDir, space: Arc<DiskSpace>) -> DeletedDirs {
         let root = data.clone();
-        let sweeper = threads::background(move |dir: String| match root.remove_dir_all(&dir) {
+        let sweeper = threads::background(move |dir: String| match remove_gradually(&root, &dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::error!(dir, %error, "a deleted partition stays until the next start");
             }

@@ -2,7 +2,7 @@
 //! files of deleted segments when their delay is over.
 //!
 //! Invariant: no request waits for either. A check is spread over many turns, and files are removed
-//! by background jobs, one segment at a time.
+//! by background jobs, a few megabytes at a time.
 
 use std::io;
 use std::path::PathBuf;
@@ -20,13 +20,14 @@ const LOGS_PER_TURN: usize = 64;
 /// The pause after a log with expired segments, milliseconds. Rolling and renaming take a few
 /// flushes, and writes would queue behind those of thousands of logs that expire together.
 const PAUSE_MS: i64 = 5;
-/// What the disk scheduler is charged for a segment's removal, bytes: the file system's metadata.
+/// What the disk scheduler is charged for a step of a removal, bytes: the file system's metadata.
 const REMOVAL_COST_BYTES: u64 = 256 << 10;
 /// The delay before a failed removal is tried again, milliseconds.
 const RETRY_MS: i64 = 10_000;
 
-/// Removals that are this late, in milliseconds, do not keep up with the writes.
-const OVERDUE_MS: i64 = 2000;
+/// Removals do not keep up with the writes if they are late by a whole interval between checks, and
+/// at least by this many milliseconds.
+const OVERDUE_MS_MIN: i64 = 10_000;
 
 /// The retention checks of one shard. Times are steady milliseconds.
 #[derive(Debug, Default)]
@@ -78,25 +79,39 @@ impl RetentionChecks {
         if !self.is_removing
             && let Some(paths) = cx.logs.deleted_files.take_due(now_ms)
         {
-            self.is_removing = true;
-            let data = cx.shared.data.clone();
-            let remove = move || {
-                let result = paths.iter().try_for_each(|path| match data.remove(path) {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                    removed => removed,
-                });
-                Completion::FilesRemoved(paths, result)
-            };
-            // Removals get normal priority when they fall behind, or producers wait for the space.
-            let is_behind = cx
-                .logs
-                .deleted_files
-                .next_due_ms()
-                .is_some_and(|due_ms| now_ms - due_ms > OVERDUE_MS);
-            match is_behind || cx.shared.space.is_full() {
-                true => cx.spawn_unordered(remove),
-                false => cx.run_background(REMOVAL_COST_BYTES, remove),
+            self.remove(cx, paths);
+        }
+    }
+
+    /// Takes the next step in removing `paths`. When removals fall behind, or producers wait for the
+    /// space, whole files go at normal priority.
+    fn remove(&mut self, cx: &mut Context<'_>, mut paths: Vec<PathBuf>) {
+        let interval_ms = cx.shared.config.defaults.number("log.retention.check.interval.ms");
+        let late_ms =
+            cx.logs.deleted_files.next_due_ms().map(|due_ms| cx.core.steady_ms() - due_ms);
+        let is_urgent =
+            late_ms > Some(interval_ms.max(OVERDUE_MS_MIN)) || cx.shared.space.is_full();
+        let data = cx.shared.data.clone();
+        let step = move || {
+            while let Some(path) = paths.last() {
+                let is_gone = match is_urgent {
+                    true => data.remove(path).map(|()| true),
+                    false => data.remove_gradually(path),
+                };
+                match is_gone {
+                    Ok(false) => break,
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                        return Completion::FilesRemoved(paths, Err(error));
+                    }
+                    _ => paths.pop(),
+                };
             }
+            Completion::FilesRemoved(paths, Ok(()))
+        };
+        self.is_removing = true;
+        match is_urgent {
+            true => cx.spawn_unordered(step),
+            false => cx.run_background(REMOVAL_COST_BYTES, step),
         }
     }
 
@@ -110,10 +125,14 @@ impl RetentionChecks {
         cx.logs.deleted_files.schedule(paths, due_ms);
     }
 
-    /// A removal has ended.
+    /// A step of a removal has ended; `paths` are still there.
     pub fn removed(&mut self, cx: &mut Context<'_>, paths: Vec<PathBuf>, result: io::Result<()>) {
         self.is_removing = false;
-        let Err(error) = result else { return };
+        let error = match result {
+            Ok(()) if paths.is_empty() => return,
+            Ok(()) => return self.remove(cx, paths),
+            Err(error) => error,
+        };
         if cx.lines.allow() {
             tracing::warn!(?paths, %error, "deleted files cannot be removed: retrying");
         }
