@@ -25,6 +25,8 @@ use crate::updates::{Checked, TOPIC, Updates};
 const P99_RATIO_MAX: f64 = 1.2;
 /// No pair begins that would probably end later than this.
 const TIME_MAX: Duration = Duration::from_secs(170);
+/// The longest that the producer is measured alone.
+const ALONE_MAX: Duration = Duration::from_secs(10);
 /// Updates in a batch: 50 KB.
 const BATCH_UPDATES: u64 = 1000;
 /// The topic's `segment.ms`. A record with a timestamp further ahead closes the active segment.
@@ -104,7 +106,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
 }
 
 /// With `alone_first`, the producer runs alone for that long before the compaction. Otherwise it
-/// does so afterwards, for as long as the compaction took.
+/// does so afterwards, for as long as the compaction took, up to [`ALONE_MAX`].
 fn measure_pair(
     place: &Place,
     arguments: &Arguments,
@@ -178,7 +180,7 @@ impl Producer<'_> {
     fn run_alone(&self, time: Duration) -> Result<Latency, Failure> {
         self.warm_up()?;
         let started = Instant::now();
-        self.run_until(|| started.elapsed() > time)
+        self.run_until(|| started.elapsed() > time.min(ALONE_MAX))
     }
 
     fn run_until(&self, is_over: impl Fn() -> bool) -> Result<Latency, Failure> {

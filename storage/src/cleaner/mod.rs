@@ -27,6 +27,9 @@ use output::Output;
 pub use plan::{CleanError, Plan};
 pub use swap::Swap;
 
+/// What a step reads at most: about one produce request, which may have to wait for the step.
+pub const STEP_READ_BYTES_MAX: usize = 64 << 10;
+
 /// The memory that a round may use.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -34,7 +37,8 @@ pub struct Limits {
     pub map_bytes: usize,
     /// The share of the slots that may be filled (`log.cleaner.io.buffer.load.factor`).
     pub load_factor: f64,
-    /// Bytes that a step reads, but at least one batch (`log.cleaner.io.buffer.size`).
+    /// Bytes that a step writes and flushes (`log.cleaner.io.buffer.size`). It reads as many, up to
+    /// [`STEP_READ_BYTES_MAX`], but at least one batch.
     pub step_bytes: usize,
 }
 
@@ -178,7 +182,8 @@ impl Cleaner {
             self.filter.begin_segment(self.plan.aborted_in(disk, self.segment)?);
             self.next_offset = offsets.start;
         }
-        self.fill(disk, &path, self.step_bytes)?;
+        let work_max = self.step_bytes.min(STEP_READ_BYTES_MAX);
+        self.fill(disk, &path, work_max)?;
         if let Ok(first) = BatchHeader::parse(&self.buffer) {
             // The length is outside the CRC, so it must not decide alone what is allocated.
             if first.size() as u64 > INFLATED_BYTES_MAX {
@@ -188,7 +193,7 @@ impl Cleaner {
         }
         let end_offset = offsets.end.min(offsets.start.saturating_add(1 << 31));
         let (mut used, mut work) = (0, 0);
-        while self.position < size && work < self.step_bytes {
+        while self.position < size && work < work_max {
             let position = self.position;
             let corrupt = |error| CleanError::at(&path, position, error);
             let batch = match Batch::parse(&self.buffer[used..]) {

@@ -127,7 +127,7 @@ const BROKERS: &[(&str, &str)] = &[
      "Memory for the keys of a round of compaction, 24 bytes each, over all shards; bytes."),
     ("log.cleaner.enable", "Compact the topics whose cleanup.policy asks for it."),
     ("log.cleaner.io.buffer.load.factor", "How full the cleaner's map of keys may get; 0 to 1."),
-    ("log.cleaner.io.buffer.size", "What the cleaner reads in one step, 4 KiB to 4 MiB; bytes."),
+    ("log.cleaner.io.buffer.size", "What the cleaner writes at a time, 4 KiB to 4 MiB; bytes."),
     ("log.cleaner.io.max.bytes.per.second", "Limit of the cleaner's reads and writes together."),
     ("log.dir", "The older name of log.dirs."),
     ("log.dirs", "Where the data is: --data-dir."),

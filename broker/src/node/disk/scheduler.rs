@@ -198,7 +198,7 @@ impl<T> Scheduler<T> {
             Class::Flush => true,
             Class::Load | Class::Read => {
                 in_flight(Class::Load) + in_flight(Class::Read) < READING_BYTES_MAX
-                    || self.written_at.is_none_or(|at| now >= at + WRITING_SPAN)
+                    || !self.is_writing(now)
             }
             // Its thread may be short of CPU, so it takes no room that others could wait for.
             Class::Background => in_flight(class) == 0,
@@ -210,6 +210,16 @@ impl<T> Scheduler<T> {
     /// Notes that the shard writes records, directly or through the page cache.
     pub fn note_write(&mut self, now: Instant) {
         self.written_at = Some(now);
+    }
+
+    fn is_writing(&self, now: Instant) -> bool {
+        self.written_at.is_some_and(|at| now < at + WRITING_SPAN)
+    }
+
+    /// The pause after background work that `took` so long on the shard's CPU. A low priority alone
+    /// does not protect producers from a thread that is always runnable.
+    pub fn cpu_pause(&self, now: Instant, took: Duration) -> Duration {
+        if self.is_writing(now) { (took * PAUSE_FACTOR).min(PAUSE_MAX) } else { Duration::ZERO }
     }
 
     /// A request starts. It takes `units` of its class's room: a read its bytes, a write of a log

@@ -7,14 +7,14 @@
 //! Invariant: a log is not removed, reopened or closed during its round. The round is cancelled
 //! after the step in flight.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use ringlog_machines::rules::CleanerSettings;
 use ringlog_machines::slab::Key;
 use ringlog_storage::DiskError;
-use ringlog_storage::cleaner::{CleanError, Cleaner, Progress, Swap, Traffic};
+use ringlog_storage::cleaner::{CleanError, Cleaner, Progress, STEP_READ_BYTES_MAX, Swap, Traffic};
 
 use crate::node::context::{Context, random_uuid};
 use crate::node::disk::blocking::BlockingDisk;
@@ -25,6 +25,9 @@ use crate::node::message::{CleanerJob, Completion, Message};
 const MAP_MEMORY_SHARE: usize = 8;
 /// How often a swap asks whether its log has been flushed: about the time of one flush.
 const FLUSH_POLL: Duration = Duration::from_millis(10);
+/// Pauses for producers leave the cleaner this many times the rate at which compacted logs grow.
+/// With the default dirty ratio it reads three bytes for each new one, and writes one.
+const TRAFFIC_PER_NEW_BYTE: u64 = 4;
 /// The longest pause after a step, so that a tiny rate limit can be corrected at run time.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -38,6 +41,10 @@ pub struct LogCleaner {
     uncleanable: BTreeSet<Key>,
     /// Logs whose round met a disk error. They are tried again after the next backoff.
     postponed: BTreeSet<Key>,
+    /// The sizes of the compacted logs at the last tick, bytes.
+    sizes: BTreeMap<Key, u64>,
+    /// How fast they grew before it, bytes a second.
+    growth: u64,
 }
 
 struct Round {
@@ -55,12 +62,22 @@ impl LogCleaner {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.uncleanable.retain(|slot| is_compacted(cx, *slot));
         cx.counters.cleanup.uncleanable = self.uncleanable.len() as u64;
+        self.measure_growth(cx);
         let now_ms = cx.core.steady_ms();
         let idle_ms = now_ms - *self.idle_since_ms.get_or_insert(now_ms);
         if self.round.is_none() && idle_ms >= settings(cx).backoff_ms {
             self.postponed.clear();
             self.begin_round(cx);
         }
+    }
+
+    fn measure_growth(&mut self, cx: &Context<'_>) {
+        let size = |slot| Some((slot, cx.logs.get(slot)?.partition.log.size_bytes()));
+        let sizes =
+            cx.logs.keys().filter(|&slot| is_compacted(cx, slot)).filter_map(size).collect();
+        let before = std::mem::replace(&mut self.sizes, sizes);
+        let grown = |(slot, bytes): (&Key, &u64)| bytes.checked_sub(*before.get(slot)?);
+        self.growth = self.sizes.iter().filter_map(grown).sum();
     }
 
     /// When [`LogCleaner::resume`] has something to do.
@@ -116,7 +133,7 @@ impl LogCleaner {
                 cx.logs.touch(round.slot);
             }
             None => {
-                let bytes = settings(cx).limits.step_bytes as u64;
+                let bytes = settings(cx).limits.step_bytes.min(STEP_READ_BYTES_MAX) as u64;
                 cx.run_background(bytes, move || Completion::Cleaner(step(cleaner, disk)));
             }
         }
@@ -132,8 +149,15 @@ impl LogCleaner {
                     total.read += read;
                     total.written += written;
                 }
-                let seconds = (read + written) as f64 / settings(cx).bytes_per_second;
-                round.resumes_at += Duration::from_secs_f64(seconds.min(PAUSE_MAX.as_secs_f64()));
+                let time_at = |bytes_per_second: f64| {
+                    let seconds = (read + written) as f64 / bytes_per_second;
+                    Duration::from_secs_f64(seconds.min(PAUSE_MAX.as_secs_f64()))
+                };
+                let took = cx.core.now() - round.resumes_at;
+                let paced = took + cx.disk.scheduler.cpu_pause(cx.core.now(), took);
+                let keeping_up = time_at((self.growth * TRAFFIC_PER_NEW_BYTE).max(1) as f64);
+                round.resumes_at +=
+                    paced.min(keeping_up).max(time_at(settings(cx).bytes_per_second));
                 round.paused = Some((cleaner, swap));
             }
             CleanerJob::Swapped(cleaner, swap, deleted) => {
