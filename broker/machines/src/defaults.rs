@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn what_means_nothing_here_is_taken_and_told() {
-        for line in ["num.io.threads=8", "zookeeper.connect=x", "replica.lag.time.max.ms=1"] {
+        for line in ["num.io.threads=8", "zookeeper.connect=x", "num.network.threads=1"] {
             let name = line.split('=').next().unwrap_or_default();
             match parse(line) {
                 Ok(defaults) => {
@@ -260,7 +260,7 @@ mod tests {
             ("log.roll.ms=x", "Not a number of type LONG"),
             ("log.retention.ms=0", "log.retention.ms must be unlimited"),
             ("log.cleanup.policy=foo", "String must be one of: compact, delete"),
-            ("default.replication.factor=3", "Value must be no more than 1"),
+            ("default.replication.factor=0", "Value must be at least 1"),
             ("auto.create.topics.enable=maybe", "true or false"),
             ("node.id=3", "--node-id"),
             ("log.dirs=/x", "--data-dir"),

@@ -200,6 +200,9 @@ impl Bench {
                     match log.finish_read(&disk, from, upto, bytes_max, min_one, &raw) {
                         Ok(found) => return Ok(raw[found.range].to_vec()),
                         Err(ReadError::NeedMore(more)) => plan = ReadPlan::Disk(more),
+                        Err(ReadError::Continue { from }) => {
+                            return self.read(from, upto, bytes_max, min_one);
+                        }
                         Err(other) => return Err(other),
                     }
                 }

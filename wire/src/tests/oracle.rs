@@ -10,7 +10,7 @@ use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 use super::arbitrary::{self, Arbitrary, Rng};
-use super::tree::tree;
+use super::tree::{NEWER, UNSPOKEN, tree};
 use crate::api::*;
 use crate::message::Message;
 use crate::records::control;
@@ -39,8 +39,11 @@ where
         let mut rest = bytes.as_slice();
         let read = Theirs::decode(&mut rest, version).expect("the oracle reads what we write");
         assert!(rest.is_empty(), "the oracle reads all of it");
-        let (their_tree, mut our_tree) = (tree(&read), tree(&ours));
-        our_tree.leave_out_newer_than(&their_tree);
+        let (mut their_tree, mut our_tree) = (tree(&read), tree(&ours));
+        our_tree.leave_out(&NEWER, &their_tree);
+        if std::any::type_name::<Ours>().contains("FetchSnapshot") {
+            their_tree.leave_out(&UNSPOKEN, &our_tree);
+        }
         assert_eq!(their_tree, our_tree, "v{version} seed {seed}");
 
         let mut written = Vec::new();

@@ -28,7 +28,7 @@ const LEFT_OUT: [&str; 5] = [
 ];
 
 /// Fields that are bytes where they are a list of numbers.
-const BYTES: [&str; 10] = [
+const BYTES: [&str; 15] = [
     "records",
     "metadata",
     "assignment",
@@ -39,25 +39,33 @@ const BYTES: [&str; 10] = [
     "hmac",
     "salt",
     "salted_password",
+    "request_data",
+    "request_principal",
+    "client_host_address",
+    "response_data",
+    "unaligned_records",
 ];
 
 /// What ours has in versions that came after the oracle's schemas, where others have it long since:
 /// OffsetCommit v10, OffsetFetch v10, TxnOffsetCommit v6, DeleteGroups v3, WriteTxnMarkers v2.
-const NEWER: [&str; 3] = ["topic_id", "error_message", "transaction_version"];
+pub const NEWER: [&str; 3] = ["topic_id", "error_message", "transaction_version"];
+
+/// What the oracle has in a version that we do not speak: FetchSnapshot v1.
+pub const UNSPOKEN: [&str; 2] = ["replica_directory_id", "node_endpoints"];
 
 impl Tree {
-    /// Drops the fields of [`NEWER`] that the oracle's message does not have.
-    pub fn leave_out_newer_than(&mut self, oracle: &Tree) {
-        match (self, oracle) {
+    /// Drops those fields of `names` that the `other` message does not have.
+    pub fn leave_out(&mut self, names: &[&str], other: &Tree) {
+        match (self, other) {
             (Tree::List(items), Tree::List(others)) => {
-                items.iter_mut().zip(others).for_each(|(item, it)| item.leave_out_newer_than(it));
+                items.iter_mut().zip(others).for_each(|(item, it)| item.leave_out(names, it));
             }
             (Tree::Fields(fields), Tree::Fields(others)) => {
                 fields
-                    .retain(|name, _| others.contains_key(name) || !NEWER.contains(&name.as_str()));
+                    .retain(|name, _| others.contains_key(name) || !names.contains(&name.as_str()));
                 for (name, field) in fields {
                     if let Some(other) = others.get(name) {
-                        field.leave_out_newer_than(other);
+                        field.leave_out(names, other);
                     }
                 }
             }

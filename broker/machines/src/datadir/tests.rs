@@ -113,8 +113,9 @@ fn our_own_words_are_read_strictly() {
         dir.classify()
     };
     assert_eq!(with("#x\nformat.version=1\nstate=ready\n"), Ok(Kind::Ours));
-    let found = "2".to_string();
-    assert_eq!(with("format.version=2\nstate=ready\n"), Err(Refusal::Version { found }));
+    assert_eq!(with("format.version=2\nstate=ready\n"), Err(Refusal::Member));
+    let found = "3".to_string();
+    assert_eq!(with("format.version=3\nstate=ready\n"), Err(Refusal::Version { found }));
     for text in ["", "state=ready", "format.version=1", "format.version=1\nstate=odd"] {
         assert!(matches!(with(text), Err(Refusal::Damaged { .. })), "{text}");
     }

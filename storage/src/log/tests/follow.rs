@@ -88,7 +88,7 @@ fn adopted_batches_are_read_and_recovered_like_copied_ones() {
         chunk
     });
     replicate(&mut bench, 3, 1).expect("appended");
-    assert_eq!(bench.read(2, 4, usize::MAX, true), Ok(batches[2..].concat()));
+    assert_eq!(bench.read(2, 4, 1 << 20, true), Ok(batches[2..].concat()));
     bench.settle();
     bench.open(config(), CRASHED).expect("it opens");
     assert_eq!(bench.read(0, 4, 1 << 20, true), Ok(batches.concat()));

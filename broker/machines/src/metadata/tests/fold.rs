@@ -85,8 +85,8 @@ fn what_cannot_be_true_is_an_error() {
     let broker =
         BrokerRegistrationChangeRecord { broker_id: 1, broker_epoch: 5, ..Default::default() };
     check(broker.into(), FoldError::NoBroker { offset: 2, broker: 1, epoch: 5 });
-    let feature = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 31 };
-    check(feature.into(), FoldError::MetadataVersion { offset: 2, level: 31 });
+    let feature = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 34 };
+    check(feature.into(), FoldError::MetadataVersion { offset: 2, level: 34 });
     check(EndTransactionRecord {}.into(), FoldError::Transaction { offset: 2 });
     check(AbortTransactionRecord::default().into(), FoldError::Transaction { offset: 2 });
     let ids = ProducerIdsRecord { next_producer_id: -1, ..Default::default() };

@@ -168,3 +168,13 @@ fn the_latency_estimate_rises_at_once_and_falls_slowly() {
     assert_eq!(volume.latency(now + Duration::from_secs(60)), 40 * MS);
     assert_eq!(volume.latency(now + Duration::from_secs(200)), Duration::ZERO);
 }
+
+#[test]
+fn background_work_leaves_the_cpu_only_to_a_shard_that_writes() {
+    let Bench { mut queue, now, .. } = Bench::new();
+    assert_eq!(queue.cpu_pause(now, MS), Duration::ZERO);
+    queue.note_write(now);
+    assert_eq!(queue.cpu_pause(now + MS, MS), 5 * MS);
+    assert_eq!(queue.cpu_pause(now + MS, 1000 * MS), PAUSE_MAX);
+    assert_eq!(queue.cpu_pause(now + WRITING_SPAN, MS), Duration::ZERO);
+}
