@@ -61,8 +61,7 @@ impl Attempt<'_> {
                 expected: None,
                 gaps_below: i64::MAX,
                 epoch: -1,
-                #[cfg(test)]
-                skip_crc: false,
+                crc_from: i64::MIN,
             };
             let found = |header: &BatchHeader, _, marker: Option<&Marker>| {
                 if header.base_offset < upto {

@@ -1,6 +1,6 @@
 //! Opening: from what a directory holds to a log, after a clean stop or a crash.
 //!
-//! After a clean stop the last batches are checked and the rest is believed: indexes stay on disk
+//! After a clean stop the last headers are checked and the rest is believed: indexes stay on disk
 //! until they are needed. After a crash everything from the recovery point on is scanned, and what
 //! follows the last whole batch is cut. Below the recovery point indexes and the newest producer
 //! snapshot are believed, unless they do not decode.

@@ -484,8 +484,7 @@ impl<'a> Attempt<'a> {
             expected: (position == 0).then_some(base_offset),
             gaps_below,
             epoch: self.epoch_before(segment, position),
-            #[cfg(test)]
-            skip_crc: self.config.planted(crate::Planted::SkipCrcOnRecovery),
+            crc_from: self.crc_from(),
         };
         let path = self.dir.join(file_name(base_offset, "log"));
         let interval = self.config.index_interval_bytes;
@@ -516,6 +515,16 @@ impl<'a> Attempt<'a> {
             }
         };
         at(&path, scanner.scan(&path, from, found))
+    }
+
+    /// A clean stop leaves no torn write below its producer snapshot. A wrong CRC there is bit rot,
+    /// which its reader is told of; cutting the log would lose the good batches behind it.
+    fn crc_from(&self) -> i64 {
+        #[cfg(test)]
+        if self.config.planted(crate::Planted::SkipCrcOnRecovery) {
+            return i64::MAX;
+        }
+        if self.clean { self.producers_from } else { i64::MIN }
     }
 
     fn epoch_before<C: Chunk>(&self, segment: &Segment<C>, position: u64) -> i32 {

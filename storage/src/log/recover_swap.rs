@@ -70,8 +70,7 @@ fn offsets_of(
         expected: None,
         gaps_below: i64::MAX,
         epoch: -1,
-        #[cfg(test)]
-        skip_crc: false,
+        crc_from: i64::MIN,
     };
     let path = dir.join(&entry.name);
     let ended = at(&path, Scanner::new(disk).scan(&path, from, |_, _, _| {}))?;

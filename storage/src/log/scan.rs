@@ -58,8 +58,8 @@ pub(super) struct ScanFrom {
     pub gaps_below: i64,
     /// The epoch before.
     pub epoch: i32,
-    #[cfg(test)]
-    pub skip_crc: bool,
+    /// Batches that end below this offset are taken whatever their CRC.
+    pub crc_from: i64,
 }
 
 /// Where a scan ended.
@@ -156,8 +156,7 @@ impl<'a> Scanner<'a> {
         position: u64,
         header: &BatchHeader,
     ) -> Result<bool, DiskError> {
-        #[cfg(test)]
-        if from.skip_crc {
+        if header.last_offset() < from.crc_from {
             return Ok(true);
         }
         let end = position + header.size() as u64;

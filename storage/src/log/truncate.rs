@@ -137,8 +137,7 @@ impl<M: Memory> Log<M> {
             expected: None,
             gaps_below: i64::MAX,
             epoch: -1,
-            #[cfg(test)]
-            skip_crc: false,
+            crc_from: i64::MIN,
         };
         let path = self.dir.join(segment.log_name());
         let mut start = None;

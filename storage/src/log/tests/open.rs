@@ -143,6 +143,23 @@ fn a_bad_batch_ends_the_log_and_is_reported() {
 }
 
 #[test]
+fn bit_rot_after_a_clean_stop_costs_no_other_batch() {
+    for rotten in 0..3 {
+        let mut bench = Bench::new(config());
+        bench.append(3, 100);
+        let size = bench.read(0, 1, 1, true).expect("hot").len() as u64;
+        bench.close();
+        bench.disk.write_at(&path(LOG), rotten as u64 * size + 90, b"rot").expect("written");
+        reopened(&mut bench, RecoveryHint { recovery_point: 3, ..CLEAN });
+        assert_eq!((bench.log().end_offset(), bench.report.cut), (3, None));
+        for offset in 0..3 {
+            let read = bench.read(offset, 3, 1, true);
+            assert_eq!(read.is_err(), offset == rotten, "{offset}: {read:?}");
+        }
+    }
+}
+
+#[test]
 fn a_bad_batch_in_an_older_segment_removes_the_later_ones() {
     let mut bench = Bench::new(config());
     bench.append(3, 500_000);

@@ -401,7 +401,7 @@ impl World {
     fn evict(&mut self) -> u64 {
         self.trace(|| "evict".into());
         let bytes = self.random.pick(&[1, 16 << 10, u64::MAX]);
-        if bytes % 3 == 0 {
+        if bytes.is_multiple_of(3) {
             self.log().evict_indexes();
         }
         self.log().evict(bytes)
