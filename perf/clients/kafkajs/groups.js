@@ -267,7 +267,8 @@ module.exports = ({ kafka, admin, producer, topicOf, make, settle, checkEqual, r
       transactionTimeout,
       idempotent: true,
       maxInFlightRequests: 1,
-      retry: { retries: 2 },
+      // With replicas, the markers of the transaction before may take a second.
+      retry: { retries: process.env.REPLICATION_FACTOR ? 6 : 2 },
     })
     await made.connect()
     return made

@@ -145,9 +145,9 @@ async function roundTrip(topic, messages, { codec = 'none', acks = -1, by = prod
     return [partition, offset, key, value, pairs]
   })
   expected.sort((a, b) => a[0] - b[0] || a[1] - b[1])
-  // Without an acknowledgement the end may not be there yet.
+  // Without acks=all the end may not be there yet.
   let found = read(topic)
-  await settle(() => (found = read(topic)).length >= expected.length || acks !== 0, 'all is there')
+  await settle(() => (found = read(topic)).length >= expected.length || acks === -1, 'all is there')
   checkEqual('number of records', found.length, expected.length)
   found.forEach((record, index) => checkEqual('record', record, expected[index]))
 }

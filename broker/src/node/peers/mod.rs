@@ -74,12 +74,12 @@ impl Peers {
 
     /// Has `leader` write a transaction marker.
     pub fn write_marker(&mut self, cx: &mut Context<'_>, leader: i32, marker: RemoteMarker) {
-        self.peer(cx, leader).markers.push(marker);
+        self.peer(cx, leader).markers.push(cx.core.now(), marker);
     }
 
     /// Has the transaction coordinator on broker `id` verify or add partitions.
     pub fn verify(&mut self, cx: &mut Context<'_>, id: i32, verification: Verification) {
-        self.peer(cx, id).verifications.push(verification);
+        self.peer(cx, id).verifications.push(cx.core.now(), verification);
     }
 
     /// Sends what can be sent, at the end of a turn.
@@ -95,7 +95,8 @@ impl Peers {
     /// When [`Peers::poll`] has something to do even if nothing arrives.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let deadlines = self.by_id.values().flat_map(|peer| {
-            peer.links().map(Link::deadline).into_iter().chain(peer.fetcher.deadlines())
+            let links = peer.links().map(Link::deadline).into_iter();
+            links.chain(peer.fetcher.deadlines()).chain([peer.verifications.deadline(now)])
         });
         deadlines.flatten().filter(|at| *at > now).min()
     }

@@ -1,11 +1,11 @@
 //! Transactions across brokers (`broker/KRAFT.md` F3): a coordinator sends markers to the leaders
 //! of partitions, and a leader asks a coordinator whether a partition belongs to a transaction.
 //!
-//! Invariant: every call is answered once. Nothing is repeated here: the caller does that, and
+//! Invariant: every call is answered once. A failed one is repeated by its caller, which
 //! looks the broker up again first.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringlog_machines::{coordinator, txn};
 use ringlog_shard::CloseReason;
@@ -32,6 +32,11 @@ use crate::planted::Bug;
 /// for this long, so it is a third of Kafka's `request.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The pause before a call that came too early is repeated, and for how long that goes on: the
+/// defaults of Kafka's `add.partitions.to.txn.retry.backoff.ms` and `….max.ms`.
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+const RETRY_SPAN: Duration = Duration::from_millis(100);
+
 /// The most calls in one request.
 const CALLS_MAX: usize = 1000;
 
@@ -45,17 +50,28 @@ pub trait Call: Sized {
     /// How the response names this call. A request has each key once.
     fn key(&self) -> Self::Key;
 
-    fn request(calls: &[Self]) -> Self::Request;
+    fn request(calls: &[&Self]) -> Self::Request;
+
+    /// Whether the response says that the call will succeed in a moment.
+    fn is_early(&self, _response: &Self::Response) -> bool {
+        false
+    }
 
     /// Answers the caller. What the response does not mention gets a retriable error.
     fn answer(self, cx: &mut Context<'_>, response: &Self::Response);
 }
 
-/// Sends one kind of call to one broker.
+struct Queued<C> {
+    call: C,
+    due_at: Instant,
+    retries_until: Instant,
+}
+
+/// Sends one kind of call to one broker; those with one key in order.
 pub struct Sender<C> {
     pub link: Link,
-    queued: Vec<C>,
-    sent: Vec<C>,
+    queued: Vec<Queued<C>>,
+    sent: Vec<Queued<C>>,
 }
 
 impl<C: Call> Sender<C> {
@@ -63,18 +79,27 @@ impl<C: Call> Sender<C> {
         Sender { link, queued: Vec::new(), sent: Vec::new() }
     }
 
-    pub fn push(&mut self, call: C) {
-        self.queued.push(call);
+    pub fn push(&mut self, now: Instant, call: C) {
+        self.queued.push(Queued { call, due_at: now, retries_until: now + RETRY_SPAN });
+    }
+
+    /// When the next call is to be repeated.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        self.queued.iter().map(|it| it.due_at).filter(|at| *at > now).min()
     }
 
     pub fn poll(&mut self, cx: &mut Context<'_>, resolver: &Resolver) {
         if self.link.poll(cx.core, resolver, !self.queued.is_empty()) {
-            let mut keys = BTreeSet::new();
-            let distinct = self.queued.extract_if(.., |call| keys.insert(call.key()));
-            self.sent = distinct.take(CALLS_MAX).collect();
-            self.link.send(cx.core, C::API, TIMEOUT, |_| C::request(&self.sent));
+            let (mut keys, now) = (BTreeSet::new(), cx.core.now());
+            let due =
+                self.queued.extract_if(.., |it| keys.insert(it.call.key()) && it.due_at <= now);
+            self.sent = due.take(CALLS_MAX).collect();
+            let calls: Vec<_> = self.sent.iter().map(|it| &it.call).collect();
+            if !calls.is_empty() {
+                self.link.send(cx.core, C::API, TIMEOUT, |_| C::request(&calls));
+            }
         } else if self.link.is_down() {
-            self.queued.drain(..).for_each(|call| call.answer(cx, &C::Response::default()));
+            self.queued.drain(..).for_each(|it| it.call.answer(cx, &C::Response::default()));
         }
     }
 
@@ -82,7 +107,12 @@ impl<C: Call> Sender<C> {
         if let Some(response) = self.link.received(cx.core, bytes)
             && let Some(response) = self.link.decode(cx.core, &response)
         {
-            self.sent.drain(..).for_each(|call| call.answer(cx, &response));
+            let now = cx.core.now();
+            let early = self
+                .sent
+                .extract_if(.., |it| now < it.retries_until && it.call.is_early(&response));
+            self.queued.splice(..0, early.map(|it| Queued { due_at: now + RETRY_BACKOFF, ..it }));
+            self.sent.drain(..).for_each(|it| it.call.answer(cx, &response));
         }
     }
 
@@ -90,7 +120,7 @@ impl<C: Call> Sender<C> {
         if let Some(why) = self.link.closed(cx.core.now(), why) {
             tracing::debug!(api = C::API.name, why, "a connection to a broker has failed");
         }
-        self.sent.drain(..).for_each(|call| call.answer(cx, &C::Response::default()));
+        self.sent.drain(..).for_each(|it| it.call.answer(cx, &C::Response::default()));
     }
 }
 
@@ -112,7 +142,7 @@ impl Call for RemoteMarker {
         self.markers.producer_id
     }
 
-    fn request(calls: &[RemoteMarker]) -> WriteTxnMarkersRequest {
+    fn request(calls: &[&RemoteMarker]) -> WriteTxnMarkersRequest {
         let marker = |RemoteMarker { markers, .. }: &RemoteMarker| WritableTxnMarker {
             producer_id: markers.producer_id,
             producer_epoch: markers.producer_epoch,
@@ -123,7 +153,7 @@ impl Call for RemoteMarker {
             coordinator_epoch: markers.coordinator_epoch,
             transaction_version: markers.transaction_version,
         };
-        WriteTxnMarkersRequest { markers: calls.iter().map(marker).collect() }
+        WriteTxnMarkersRequest { markers: calls.iter().copied().map(marker).collect() }
     }
 
     fn answer(self, cx: &mut Context<'_>, response: &WriteTxnMarkersResponse) {
@@ -161,7 +191,7 @@ impl Call for Verification {
         self.transactional_id.clone()
     }
 
-    fn request(calls: &[Verification]) -> AddPartitionsToTxnRequest {
+    fn request(calls: &[&Verification]) -> AddPartitionsToTxnRequest {
         let transaction = |call: &Verification| AddPartitionsToTxnTransaction {
             transactional_id: call.key(),
             producer_id: call.producer.0,
@@ -172,8 +202,18 @@ impl Call for Verification {
                 partitions,
             }),
         };
-        let transactions = calls.iter().map(transaction).collect();
+        let transactions = calls.iter().copied().map(transaction).collect();
         AddPartitionsToTxnRequest { transactions, ..AddPartitionsToTxnRequest::default() }
+    }
+
+    /// Apache Kafka's coordinator leaves it to the leader to wait for the end of the transaction
+    /// before (KIP-890). Some clients would pause for seconds.
+    fn is_early(&self, response: &AddPartitionsToTxnResponse) -> bool {
+        let results = response.results_by_transaction.iter();
+        let own = results.filter(|it| self.add && it.transactional_id == self.transactional_id);
+        own.flat_map(|it| &it.topic_results)
+            .flat_map(|it| &it.results_by_partition)
+            .any(|it| it.partition_error_code == ErrorCode::ConcurrentTransactions)
     }
 
     fn answer(self, cx: &mut Context<'_>, response: &AddPartitionsToTxnResponse) {
