@@ -237,7 +237,10 @@ fn describe(client: &mut Client, names: &[String], out: &mut String) -> Result<(
         }
     }
     let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    let offline = partitions.filter(|partition| !partition.offline_replicas.is_empty()).count();
+    // An offline follower does not stop a partition.
+    let offline = partitions
+        .filter(|it| it.leader_id < 0 || it.offline_replicas.contains(&it.leader_id))
+        .count();
     if offline > 0 {
         explain_offline(client, offline, out);
     }

@@ -241,9 +241,10 @@ impl WriteRates {
         }
     }
 
-    /// Takes the volume's current latency estimate.
+    /// Takes the volume's current latency estimate. A slow disk stays so until that has fallen to
+    /// half of the limit: otherwise one that is just beyond it would be tried again and again.
     pub fn set_latency(&mut self, latency: Duration) {
-        self.is_disk_slow = latency > SLOW_WRITE;
+        self.is_disk_slow = latency > if self.is_disk_slow { SLOW_WRITE / 2 } else { SLOW_WRITE };
     }
 
     fn limits(&self) -> Limits {
@@ -362,6 +363,7 @@ mod tests {
         assert!(rates.is_fast(&mut log, base), "a write of a quick disk");
         rates.set_latency(2 * SLOW_WRITE);
         assert!(!rates.is_fast(&mut log, at(base, 60)), "as much is slow for a slow disk");
+        rates.set_latency(SLOW_WRITE);
         rates.appended(&mut log, 5_000_000, at(base, 99_999));
         assert!(!rates.is_fast(&mut log, at(base, 99_999)));
         rates.set_latency(Duration::ZERO);
