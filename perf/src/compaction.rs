@@ -24,7 +24,7 @@ use crate::updates::{Checked, TOPIC, Updates};
 /// The limit of the producer's p99 during compaction, as a multiple of its p99 alone.
 const P99_RATIO_MAX: f64 = 1.2;
 /// No pair begins that would probably end later than this.
-const TIME_MAX: Duration = Duration::from_secs(170);
+const TIME_MAX: Duration = Duration::from_secs(600);
 /// The longest that the producer is measured alone.
 const ALONE_MAX: Duration = Duration::from_secs(10);
 /// Updates in a batch: 50 KB.
@@ -43,7 +43,7 @@ pub struct Arguments {
     /// Distinct keys
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// Pairs of measurements, as far as they fit into three minutes
+    /// Pairs of measurements, as far as they fit into ten minutes
     #[arg(long, default_value_t = 10)]
     pairs: u32,
     /// The producer's messages a second, in requests of 100 × 100 bytes
