@@ -61,10 +61,10 @@ func (b *broker) topic(name string, partitions int32, settings ...string) (strin
 	// where the one before it was refused.
 	_, err := scenario.Eventually(fmt.Sprint(partitions), func() (string, error) {
 		ends, err := b.admin.ListEndOffsets(b.context, name)
-		if err == nil && ends.Error() != nil {
-			return ends.Error().Error(), nil
+		if early := errors.Join(err, ends.Error()); early != nil {
+			return early.Error(), nil
 		}
-		return fmt.Sprint(len(ends[name])), err
+		return fmt.Sprint(len(ends[name])), nil
 	})
 	return name, err
 }
