@@ -446,6 +446,10 @@ impl<M: Memory> Log<M> {
             at(&path, remove_if_there(disk, &path))?;
         }
         let end = self.end;
+        // One that a power loss brought back would vouch for other batches at its offsets.
+        if found.iter().any(|&offset| offset > end) {
+            at(&self.dir, disk.sync_dir(&self.dir))?;
+        }
         if self.checkpoints.mid_snapshots.back() != Some(&end) {
             self.checkpoints.mid_snapshots.push_back(end);
         }
