@@ -87,7 +87,7 @@ fn matrix(
     // Those that change the brokers' settings run one after the other, beside the rest.
     let (serial, rest): (Vec<_>, Vec<_>) = programs.iter().partition(|it| it.is_alone);
     let play = |programs: Vec<&Program>| -> Vec<_> {
-        programs.iter().map(|it| (it.name, play_with_one_repeat(it, visit))).collect()
+        programs.iter().map(|it| (it.name, program::run(it, visit))).collect()
     };
     let results = std::thread::scope(|scope| {
         let rest = scope.spawn(|| play(rest));
@@ -102,25 +102,6 @@ fn matrix(
         promises.exactly(&format!("checks passed by {name}"), passed, passed + failed);
     }
     Ok(())
-}
-
-/// Some checks expect one broker to know at once what another has just done, which no cluster
-/// promises. So a check that fails is printed, and repeated once on new topics.
-fn play_with_one_repeat(client: &Program, visit: &Visit<'_>) -> program::CheckResults {
-    let mut lines = program::run(client, visit);
-    let mut only = Vec::new();
-    for line in lines.values().filter(|line| line.result == Outcome::Fail) {
-        println!("  REPEATED {} {}: {}", client.name, line.check, line.detail);
-        only.push(line.check.clone());
-    }
-    if !only.is_empty() {
-        // The name is the prefix of its topics and files.
-        let name = format!("again-{}", client.name).leak();
-        let again =
-            Program { name, version: String::new(), command: client.command.clone(), ..*client };
-        lines.extend(program::run(&again, &Visit { only: &only, ..*visit }));
-    }
-    lines
 }
 
 /// Every broker in turn becomes the leader of each partition, and so each coordinator.
