@@ -308,8 +308,10 @@ fn a_file_system_that_turns_read_only_is_reported_and_still_read() {
     }
     let [idle, busy] = &mut loads;
     assert_eq!(busy.produce(&mut client), Err(ErrorCode::KafkaStorageError));
-    let (status, body) = broker.get("/health");
-    assert!(status == 503 && body.contains("busy-0"), "{body}");
+    // The HTTP server keeps an answer for a moment, here that of the readiness check.
+    let unhealthy = || Some(broker.get("/health")).filter(|(status, _)| *status == 503);
+    let (_, body) = eventually("bad health", unhealthy);
+    assert!(body.contains("busy-0"), "{body}");
     let mut describe = Command::new(env!("CARGO_BIN_EXE_ringlog"));
     describe.args(["topic", "describe", "--bootstrap-server", &broker.address.to_string()]);
     let described = String::from_utf8(describe.output().unwrap().stdout).unwrap();
