@@ -246,12 +246,16 @@ impl<'a> Runner<'a> {
         let mut served = self.obtain(broker)?;
         let cpus = broker.load_cpus.clone().unwrap_or_default();
         let target = Target { address: served.address, topic: &topic, cpus: &cpus };
+        std::thread::sleep(Duration::from_secs(workload.idle_seconds));
         if workload.partitions > 0 {
             self.fleet.create_topic(served.address, &topic, workload.partitions)?;
         }
         if !workload.prepare.is_empty() {
             self.clients.prepare(broker, &workload.prepare, &target)?;
             settle()?;
+        }
+        for _ in 0..workload.warmup_runs {
+            self.clients.run(broker, workload, &target, pace)?;
         }
         if workload.cold {
             // Ringlog's own memory is a cache, too; Kafka has none.

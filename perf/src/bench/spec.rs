@@ -189,6 +189,12 @@ pub struct Workload {
     /// Arguments of a `ringlog-loadgen produce` that fills the topic before.
     #[serde(default)]
     pub prepare: String,
+    /// Seconds that the broker is left idle before anything is sent to it.
+    #[serde(default)]
+    pub idle_seconds: u64,
+    /// Unmeasured runs of the load before each measured one, on the same topic: they fill caches.
+    #[serde(default)]
+    pub warmup_runs: u32,
     /// Partitions of the topic; 0: the load generator makes its topic itself.
     #[serde(default)]
     pub partitions: u32,

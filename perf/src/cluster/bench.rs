@@ -22,12 +22,17 @@ const SETTINGS: [&str; 3] = [
     "log.segment.delete.delay.ms=500",
     "log.initial.task.delay.ms=500",
 ];
-/// The kernel sizes the socket buffers: Kafka's defaults hold about one request.
-const APACHE_SETTINGS: [&str; 3] = [
+/// The kernel sizes the socket buffers: Kafka's defaults hold about one request. The idle metadata
+/// log is not written, since four Apache nodes would flush the shared disk twice a second.
+const APACHE_SETTINGS: [&str; 4] = [
+    "metadata.max.idle.interval.ms=0",
     "socket.send.buffer.bytes=-1",
     "socket.receive.buffer.bytes=-1",
     "replica.socket.receive.buffer.bytes=-1",
 ];
+
+/// The length of a warm-up run of the Apache brokers; it bounds the disk space that they take.
+const WARMUP_SECONDS: u32 = 20;
 
 /// How long, and how hard.
 #[derive(clap::Args)]
@@ -38,8 +43,8 @@ pub struct Arguments {
     /// Seconds of each run
     #[arg(long, default_value_t = 4)]
     seconds: u32,
-    /// Unmeasured runs of the Apache brokers, for their compilers; the Ringlogs get one
-    #[arg(long, default_value_t = 15)]
+    /// Unmeasured runs of 20 s on the Apache brokers, whose compilers get little CPU under load
+    #[arg(long, default_value_t = 10)]
     warmups: u32,
     /// Partitions of the topic
     #[arg(long, default_value_t = 6)]
@@ -67,8 +72,9 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let topology = Topology::of(&[[Kind::Ringlog; 3], [Kind::Kafka; 3]].concat());
     let mut cluster = Cluster::start(place, &topology, options)?;
     println!("warming up:");
-    for ids in (0..arguments.warmups).map(|_| APACHE_IDS).chain([RINGLOG_IDS]) {
-        measure(&mut cluster, ids, arguments)?;
+    let warmups = (0..arguments.warmups).map(|_| (APACHE_IDS, WARMUP_SECONDS));
+    for (ids, seconds) in warmups.chain([(RINGLOG_IDS, arguments.seconds)]) {
+        measure(&mut cluster, ids, &Arguments { seconds, ..*arguments })?;
         delete_topic(&mut cluster, ids)?;
     }
     println!("measuring:");
