@@ -57,13 +57,14 @@ impl Publisher {
         if !names.is_empty() {
             coordinators.topics_deleted(cx, &names);
         }
+        // First, or a smaller ISR would acknowledge writes by the old `min.insync.replicas`.
+        refresh_partitions(cx, delta);
         for (topic, indexes) in delta.changed_topics() {
             add_topic(cx, topic);
             for &index in indexes {
                 lifecycle.apply_role(cx, TopicPartition { topic: topic.id, index });
             }
         }
-        refresh_partitions(cx, delta);
         // These concern the whole process, so one shard does them.
         if cx.world.shard == 0 {
             if !names.is_empty() || delta.removes_replica_from(cx.shared.config.node_id) {
