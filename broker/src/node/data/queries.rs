@@ -161,6 +161,10 @@ impl Queries {
         asks: &[Query],
     ) {
         let question = |query: &Query| match cx.world.place(query.of) {
+            // This shard's metadata may lag: only the coordinator's says that a topic is gone.
+            None if matches!(query.question, Question::WriteMarker { .. }) => {
+                Err(ErrorCode::NotLeaderOrFollower)
+            }
             None => Err(ErrorCode::UnknownTopicOrPartition),
             Some(Place::Remote(_)) => Err(ErrorCode::NotLeaderOrFollower),
             Some(place) => Ok((query.of, place, query.question)),
