@@ -21,6 +21,8 @@ pub enum Cause {
     Io,
     /// A flush failed. It is never retried: a second one could succeed without the lost data.
     FlushFailed,
+    /// A replica's reopened log lacks records that it had written.
+    RecordsLost,
     /// The directory holds something else than this partition's log.
     BadDirectory,
 }
@@ -49,6 +51,11 @@ impl Cause {
         }
     }
 
+    /// Whether the broker can no longer claim to have all that it acknowledged (KIP-966).
+    pub fn may_be_loss(self) -> bool {
+        matches!(self, Cause::FlushFailed | Cause::RecordsLost)
+    }
+
     /// What is wrong and what to do, for the log and `/health`.
     pub fn advice(self) -> &'static str {
         match self {
@@ -61,6 +68,7 @@ impl Cause {
             }
             Cause::Io => "disk error: check the disk (dmesg), writing resumes by itself",
             Cause::FlushFailed => "a flush failed: check the disk (dmesg), then restart the broker",
+            Cause::RecordsLost => "records are gone: check the disk, then restart the broker",
             Cause::BadDirectory => "unusable directory: see the log, mend it, restart the broker",
         }
     }

@@ -2,12 +2,19 @@
 //! the cluster and its records as they were.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use ringlog_loadgen::options::Isolation;
+use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Topology, require, words};
 use super::replicas;
 use crate::Failure;
+use crate::connection::{Connection, now_ms};
 use crate::kafka::CLUSTER_ID;
 use crate::place::Place;
+use crate::process;
 use crate::promises::Promises;
 
 const OTHER_CLUSTER_ID: &str = "b3RoZXItY2x1c3Rlci0wMQ";
@@ -16,6 +23,9 @@ const NEWCOMER: u8 = 9;
 const RECORDS: u64 = 19_200;
 /// Less than the 9 s for which the controller keeps the session of a broker.
 const RESTART_SECONDS_MAX: f64 = 5.0;
+
+/// Enough for a failed log to be reopened, and for its followers to hear of its new end.
+const REOPENED_WITHIN: Duration = Duration::from_secs(6);
 
 /// A start that must fail.
 #[derive(Default)]
@@ -38,6 +48,7 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     let arguments =
         format!("--topic kept --connections 3 --idempotent --verify --messages {RECORDS}");
     cluster.loadgen.run("produce", cluster.any_address(), &words(&arguments))?;
+    damaged_leader(&mut cluster, promises)?;
     let none = Mistake::default;
     for mistake in [
         Mistake {
@@ -117,6 +128,32 @@ fn expect_refusal(
     promises.row(mistake.name, last.into(), promise, has_failed && last.contains(mistake.message));
     fs::remove_file(&server.log)?;
     Ok(fs::remove_dir_all(data)?)
+}
+
+/// A leader's write fails, and the recovery that follows finds committed records damaged. The
+/// other replicas must keep theirs. Needs root, and a file system with `chattr +i`.
+fn damaged_leader(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
+    cluster.create_topic("damaged", "--replica-assignment 1:2:3")?;
+    let arguments = format!("--topic damaged --connections 1 --acks all --messages {RECORDS}");
+    cluster.loadgen.run("produce", cluster.any_address(), &words(&arguments))?;
+    let segment = cluster.data(1).join("damaged-0/00000000000000000000.log");
+    fs::File::options().write(true).open(&segment)?.write_all_at(b"damage", 100_000)?;
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.push(now_ms(), None, Some(b"refused"), &[]);
+    let mut leader = Connection::open(cluster.address(1))?;
+    let chattr = |flag: &str| process::run("chattr", [flag.as_ref(), segment.as_os_str()]);
+    chattr("+i")?;
+    let appended = leader.append("damaged", batch.finish());
+    chattr("-i")?;
+    require(appended.is_err(), "the write did not fail")?;
+    std::thread::sleep(REOPENED_WITHIN);
+    cluster.kill_broker(1)?;
+    cluster.start_broker(1, Kind::Ringlog)?;
+    cluster.elect_preferred()?;
+    let mut leader = Connection::open(cluster.address(1))?;
+    let end = process::eventually(|| leader.end_offset("damaged", Isolation::ReadUncommitted))?;
+    promises.exactly("records after damage to the leader's", end as u64, RECORDS);
+    Ok(())
 }
 
 fn restarts(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {

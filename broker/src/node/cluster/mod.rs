@@ -219,8 +219,7 @@ impl ControlThread {
             self.requests.poll(core, &cluster.resolver, self.start.node_id, epoch);
         }
         self.forwarding.poll(core, &cluster.resolver, &shards.remote);
-        // After a failed flush the next process cannot know that nothing is lost.
-        let is_intact = !offline.values().any(|cause| *cause == Cause::FlushFailed);
+        let is_intact = !offline.values().copied().any(Cause::may_be_loss);
         self.save_session(core, self.membership.epoch().filter(|_| is_intact));
     }
 

@@ -36,6 +36,9 @@ const OPENS_MAX: usize = 4;
 /// The delay before a failed log is reopened.
 const REOPEN_AFTER_MS: i64 = 1000;
 
+/// The retry time of a log that only a restart opens again.
+const NEVER_MS: i64 = i64::MAX;
+
 /// A log that was opened before its shard started.
 pub struct OpenedLog {
     /// Whose log it is.
@@ -50,6 +53,8 @@ pub struct OpenedLog {
 #[derive(Default)]
 struct OpeningLog {
     hint: RecoveryHint,
+    /// The offset up to which other replicas may rely on this one's records.
+    promised_offset: i64,
     /// An image counts as applied only after it.
     of_image: bool,
     /// It could not be opened; the shard's clock, milliseconds, from which it is tried again.
@@ -82,7 +87,8 @@ impl Lifecycle {
     pub fn adopt(&mut self, cx: &mut Context<'_>, OpenedLog { of, hint, opened }: OpenedLog) {
         if let Err(error) = &opened {
             let failed_ms = Some(tried_again_from(error, cx.core.steady_ms()));
-            let opening = OpeningLog { hint, failed_ms, ..OpeningLog::default() };
+            let promised_offset = hint.high_watermark;
+            let opening = OpeningLog { hint, promised_offset, failed_ms, ..OpeningLog::default() };
             self.opening.insert(of, opening);
         }
         self.place_opened(cx, of, hint, opened);
@@ -216,7 +222,19 @@ impl Lifecycle {
         let failed_ms =
             opened.as_ref().err().map(|error| tried_again_from(error, cx.core.steady_ms()));
         // The replica may have been taken from this node meanwhile.
-        let Some(hint) = self.opening.get(&of).map(|opening| opening.hint) else { return };
+        let Some(opening) = self.opening.get_mut(&of) else { return };
+        let (hint, promised) = (opening.hint, opening.promised_offset);
+        // If a replica that has lost records led, the others would drop their copies of them.
+        if let Some(end) = opened.as_ref().ok().map(|(log, _)| log.end_offset())
+            && end < promised
+            && cx.shared.cluster.is_some()
+            && cx.world.topics.with_id(of.topic).is_some()
+        {
+            opening.failed_ms = Some(NEVER_MS);
+            let error = format!("the log ends at offset {end}, but had reached {promised}");
+            self.outages.went_offline(cx, of, Cause::RecordsLost, &error);
+            return cx.world.set_place(of, Place::Failed);
+        }
         self.place_opened(cx, of, hint, opened);
         let Some(mut opening) = self.opening.remove(&of) else { return };
         if std::mem::take(&mut opening.of_image) {
@@ -384,7 +402,9 @@ impl Lifecycle {
                 log_start: log.log_start_offset(),
                 high_watermark: hosted.partition.high_watermark(),
             };
-            self.opening.entry(hosted.of).or_default().leader = hosted.partition.into_leader();
+            let opening = self.opening.entry(hosted.of).or_default();
+            opening.promised_offset = log.durable_offset();
+            opening.leader = hosted.partition.into_leader();
             self.open_log(cx, hosted.of, hint, false);
         }
         self.open_failed_again(cx, before);
@@ -544,7 +564,7 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
 fn tried_again_from(error: &OpenError, now_ms: i64) -> i64 {
     match error {
         OpenError::Disk { .. } => now_ms,
-        _ => i64::MAX,
+        _ => NEVER_MS,
     }
 }
 
