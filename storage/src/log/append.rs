@@ -187,6 +187,9 @@ impl<M: Memory> Log<M> {
         leader_epoch: i32,
     ) -> Result<Option<Appended>, AppendError> {
         self.check_batch(header, leader_epoch)?;
+        if header.producer_id < -1 {
+            return Err(AppendError::Malformed);
+        }
         assert!(!header.is_control() || !header.has_producer_id(), "markers have their own way in");
         if !header.has_producer_id() {
             return Ok(None);
@@ -247,7 +250,7 @@ impl<M: Memory> Log<M> {
         if self.failure.is_some() {
             return Err(AppendError::Failed);
         }
-        if header.last_offset_delta < 0 || header.producer_id < -1 {
+        if header.last_offset_delta < 0 {
             return Err(AppendError::Malformed);
         }
         if self.end.checked_add(i64::from(header.last_offset_delta) + 1).is_none() {

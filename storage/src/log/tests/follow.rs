@@ -28,6 +28,27 @@ fn a_follower_refuses_overlaps_and_older_epochs() {
 }
 
 #[test]
+fn a_follower_takes_the_odd_producers_that_an_apache_leader_stores() {
+    for (producer_id, producer_epoch) in [(-2, 0), (7, -1)] {
+        let mut bench = Bench::new(config());
+        let options = BatchOptions {
+            producer_id,
+            producer_epoch,
+            base_sequence: 0,
+            ..BatchOptions::default()
+        };
+        let mut bytes = batch(options, 1, 10, 1000);
+        encode_offset_and_epoch(bytes.first_chunk_mut().expect("a header"), 0, 1);
+        let (batch, _) = Batch::parse(&bytes).expect("a good batch");
+        let log = bench.log.as_mut().expect("the log is open");
+        log.append_as_follower(1000, &mut bench.memory, &batch).expect("appended");
+        bench.settle();
+        bench.open(config(), CRASHED).expect("it opens");
+        assert_eq!(bench.read(0, 1, 1, true), Ok(bytes));
+    }
+}
+
+#[test]
 fn a_follower_keeps_the_gaps_of_a_compacted_log_through_a_crash() {
     let config =
         LogConfig { cleanup: crate::CleanupPolicy { delete: false, compact: true }, ..config() };
