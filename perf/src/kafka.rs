@@ -62,6 +62,10 @@ impl Kafka {
     /// Finds the jars in `perf/cache`, or has Maven bring them there.
     pub fn fetch(place: &Place) -> Result<Self, Failure> {
         let libraries = place.cache().join(format!("kafka-{VERSION}"));
+        // Another run may be fetching them.
+        fs::create_dir_all(place.cache())?;
+        let lock = fs::File::create(place.cache().join("kafka.lock"))?;
+        lock.lock()?;
         if !libraries.is_dir() {
             eprintln!("fetching Apache Kafka {VERSION} with Maven ...");
             let unfinished = place.cache().join(format!("kafka-{VERSION}.unfinished"));
