@@ -102,6 +102,8 @@ pub struct Fetched {
     pub diverging: Option<(i32, i64)>,
     /// The end of what is durable here; -1 on error.
     pub durable: i64,
+    /// The partition epoch, which rises with each change of leader or ISR; -1 on error.
+    pub partition_epoch: i32,
     /// The replica that the consumer shall read from instead (KIP-392).
     pub preferred_replica: Option<i32>,
     /// Whether the reader is a follower that lags or is not in the ISR.
@@ -124,6 +126,7 @@ impl Fetched {
             log_start: -1,
             diverging: None,
             durable: -1,
+            partition_epoch: -1,
             preferred_replica: None,
             is_catching_up: false,
             slices: Vec::new(),
@@ -131,9 +134,9 @@ impl Fetched {
         }
     }
 
-    /// The log's marks as they were: (high watermark, log start, durable end).
-    pub fn marks(&self) -> (i64, i64, i64) {
-        (self.high_watermark, self.log_start, self.durable)
+    /// What the answer depends on: (high watermark, log start, durable end, partition epoch).
+    pub fn marks(&self) -> (i64, i64, i64, i32) {
+        (self.high_watermark, self.log_start, self.durable, self.partition_epoch)
     }
 
     /// Whether the reader has to hear of it at once, even without records.

@@ -519,10 +519,10 @@ impl Fetches {
     }
 
     /// What [`Fetched::marks`] would be now.
-    fn marks(&self, cx: &Context<'_>, slot: Key) -> Option<(i64, i64, i64)> {
-        let partition = &cx.logs.get(slot)?.partition;
-        let log = &partition.log;
-        Some((partition.high_watermark(), log.log_start_offset(), log.durable_offset()))
+    fn marks(&self, cx: &Context<'_>, slot: Key) -> Option<(i64, i64, i64, i32)> {
+        let hosted = cx.logs.get(slot)?;
+        let (high_watermark, log) = (hosted.partition.high_watermark(), &hosted.partition.log);
+        Some((high_watermark, log.log_start_offset(), log.durable_offset(), hosted.partition_epoch))
     }
 
     /// Begins or ends watching the partitions of fetch `key` that are here.

@@ -533,8 +533,10 @@ fn take_out(cx: &mut Context<'_>, slot: Key, code: ErrorCode) -> Option<Hosted> 
 /// Gives an open partition its role, leader epoch and replicas from the image. A coordinator lasts
 /// for one leader epoch: another leader may have written to its log between two of them.
 fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
-    let Some(&mut Hosted { of, ref mut partition, .. }) = cx.logs.get_mut(slot) else { return };
+    let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    let (of, partition) = (hosted.of, &mut hosted.partition);
     let Some(metadata) = cx.world.image.partition(of.topic, of.index) else { return };
+    hosted.partition_epoch = metadata.partition_epoch;
     let (led, mut advanced) = (partition.is_leader(), Advanced::default());
     let in_sync_before = 1 + partition.followers().iter().filter(|it| it.is_in_sync).count();
     let has_changed = partition.apply_metadata(cx.shared.config.node_id, metadata, &mut advanced);

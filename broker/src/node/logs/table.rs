@@ -39,6 +39,8 @@ pub struct Hosted {
     pub failed_ms: Option<i64>,
     /// In which epoch it was led then.
     pub failed_epoch: i32,
+    /// The partition epoch of the metadata last applied.
+    pub partition_epoch: i32,
     /// Whether a request for a new leader epoch is in flight.
     pub awaits_epoch: bool,
     /// What went through it since it was opened.
@@ -68,6 +70,7 @@ impl Hosted {
             deleted: false,
             failed_ms: None,
             failed_epoch: 0,
+            partition_epoch: -1,
             awaits_epoch: false,
             counts: TopicCounters::default(),
             write_rate: RateWindow::default(),

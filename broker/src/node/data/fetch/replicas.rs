@@ -19,8 +19,10 @@ pub(super) fn admit(
     requester: Requester,
 ) -> Result<Fetched, ErrorCode> {
     let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
-    let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+    let hosted = hosted.ok_or(ErrorCode::NotLeaderOrFollower)?;
+    let partition = &mut hosted.partition;
     let mut result = Fetched {
+        partition_epoch: hosted.partition_epoch,
         high_watermark: partition.high_watermark(),
         last_stable: partition.last_stable_offset(),
         log_start: partition.log.log_start_offset(),
