@@ -59,6 +59,8 @@ impl Controller {
         let is_unclean =
             new.isr.is_empty() && new.eligible_leader_replicas.as_ref().is_none_or(Vec::is_empty);
         let elected = candidates.find(|id| match new.isr[..] {
+            // After an unclean election even a damaged replica can be the only one left.
+            [] if is_unclean && new.last_known_elr == Some(vec![*id]) => true,
             [] if is_unclean => has(&new.last_known_elr, id) && self.damaged != Some(*id),
             [] => has(&new.eligible_leader_replicas, id),
             _ => new.isr.contains(id),
