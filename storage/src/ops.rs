@@ -250,6 +250,10 @@ pub trait Disk {
         // Nothing to do for a disk that keeps nothing.
         Ok(())
     }
+    /// Sends a file's dirty pages to the device without flushing it: nothing becomes durable.
+    fn write_back(&mut self, _path: &Path) -> Result<(), DiskError> {
+        Ok(())
+    }
     /// Makes a file's content and size durable.
     fn sync(&mut self, path: &Path) -> Result<(), DiskError>;
     /// Sets a file's modification time, in milliseconds since 1970, on a disk that keeps one.

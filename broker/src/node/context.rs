@@ -16,6 +16,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::api::outcome::Respond;
 use crate::api::{Reply, ReplyTo, World};
+use crate::config::Io;
 use crate::metrics::{Counters, TopicCounters};
 use crate::node::cluster::handle::Control;
 use crate::node::disk::scheduler::Class;
@@ -123,6 +124,16 @@ impl Context<'_> {
     /// Runs `job` on this shard's helper thread, after those before it.
     pub fn spawn(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
         self.core.blocking(Box::new(|| Message::Completed(Box::new(job()))));
+    }
+
+    /// Runs a `job` that flushes files on this shard's helper thread, when the scheduler has moved
+    /// direct writes out of its way. Later calls of [`Context::spawn`] may overtake it.
+    pub fn spawn_flush(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
+        if self.shared.config.io != Io::Auto {
+            return self.spawn(job);
+        }
+        self.shared.volume_load.enter(Class::Flush);
+        self.disk.scheduler.push(self.core.now(), Class::Flush, Queued::FlushJob(Box::new(job)));
     }
 
     /// Runs `job` on any of the process's helper threads.

@@ -272,6 +272,8 @@ pub enum Message {
 pub enum Completion {
     /// An operation of a log; a segment that was created comes open.
     LogOp { token: u64, job: FileJob, result: Result<Option<SegmentFile>, DiskError> },
+    /// A job that was counted as a flush of the volume.
+    Flushed(Box<Completion>),
     /// A background job that has moved about `bytes`.
     Background { ticket: Ticket, bytes: u64, result: Box<Completion> },
     /// A step of a read from the disk.

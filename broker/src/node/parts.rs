@@ -147,6 +147,7 @@ impl Parts {
         match request {
             Queued::Commit(slot) => self.writer.submit(cx, slot),
             Queued::Flush(slot, op) => self.writer.start_flush(cx, slot, op),
+            Queued::FlushJob(job) => cx.spawn(|| Completion::Flushed(Box::new(job()))),
             Queued::Read(read) if self.is_wanted(&read.purpose) => self.reader.resume(cx, read),
             Queued::Read(_) => {}
             Queued::Background(bytes, job) => {
@@ -298,6 +299,10 @@ impl Parts {
         match completion {
             Completion::LogOp { token, job, result } => {
                 self.writer.blocking_done(cx, token, job, result);
+            }
+            Completion::Flushed(result) => {
+                cx.shared.volume_load.leave(Some(Class::Flush));
+                self.completed(cx, *result);
             }
             Completion::Background { ticket, bytes, result } => {
                 cx.disk.scheduler.end(cx.core.now(), &cx.shared.volume_load, ticket, bytes);

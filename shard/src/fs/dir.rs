@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Mutex;
@@ -244,6 +245,24 @@ impl DataDir {
     /// Flushes a file's bytes.
     pub fn sync_file(&self, path: impl AsRef<Path>) -> io::Result<()> {
         File::open_buffered(&self.path(path), OpenMode::Read)?.sync_data()
+    }
+
+    /// Has a file's dirty pages written, where the file system does that on demand. This makes
+    /// nothing durable, but leaves little to the next flush.
+    pub fn write_back(&self, path: impl AsRef<Path>) -> io::Result<()> {
+        let file = File::open_buffered(&self.path(path), OpenMode::Write)?;
+        simulated!(Ok(()));
+        match crate::uring::write_back(file.as_fd()) {
+            Err(error)
+                if matches!(
+                    error.raw_os_error(),
+                    Some(libc::ENOSYS | libc::EPERM | libc::EINVAL | libc::EOPNOTSUPP)
+                ) =>
+            {
+                Ok(())
+            }
+            written => written,
+        }
     }
 
     /// Flushes a directory: the names in it.

@@ -29,7 +29,7 @@ pub use receive::Received;
 pub use registered::Registered;
 pub use send::{OutPiece, SendBatch};
 pub use setup::{RingConfig, try_out, unsupported};
-pub use sys::{EventFd, run_in_background};
+pub use sys::{EventFd, run_in_background, write_back};
 
 use receive::BufferGroup;
 

@@ -37,7 +37,7 @@ pub struct Limits {
     pub map_bytes: usize,
     /// The share of the slots that may be filled (`log.cleaner.io.buffer.load.factor`).
     pub load_factor: f64,
-    /// Bytes that a step writes and flushes (`log.cleaner.io.buffer.size`). It reads as many, up to
+    /// Bytes that a step writes (`log.cleaner.io.buffer.size`). It reads as many, up to
     /// [`STEP_READ_BYTES_MAX`], but at least one batch.
     pub step_bytes: usize,
 }
@@ -113,6 +113,11 @@ impl Cleaner {
         std::mem::take(&mut self.traffic)
     }
 
+    /// Whether a cleaned segment is written to its end. The next step flushes it; no other flushes.
+    pub fn is_segment_complete(&self) -> bool {
+        self.output.as_ref().is_some_and(|output| output.group.end == self.segment)
+    }
+
     /// Does the next piece of work; blocks.
     ///
     /// # Errors
@@ -155,6 +160,9 @@ impl Cleaner {
     }
 
     fn copy(&mut self, disk: &mut dyn Disk) -> Result<Progress, CleanError> {
+        if let Some(output) = self.output.take_if(|it| it.group.end == self.segment) {
+            return output.finish(disk, &self.plan).map(Progress::Swap);
+        }
         if self.output.is_none() {
             let (first, end_offset) = (self.segment, self.filter.mapped_to);
             if self.plan.segments[first].offsets.start >= end_offset {
@@ -165,12 +173,10 @@ impl Cleaner {
         }
         self.read_batches(disk)?;
         let output = self.output.as_mut().expect("a group was begun");
-        let is_complete = self.segment == output.group.end;
-        if is_complete || output.buffer.len() >= self.step_bytes {
-            self.traffic.written += output.flush(disk)?;
+        if self.segment == output.group.end || output.buffer.len() >= self.step_bytes {
+            self.traffic.written += output.write(disk)?;
         }
-        let Some(output) = self.output.take_if(|_| is_complete) else { return Ok(Progress::More) };
-        output.finish(disk, &self.plan).map(Progress::Swap)
+        Ok(Progress::More)
     }
 
     /// Maps or copies the next batches of the current segment, and moves on at its end.

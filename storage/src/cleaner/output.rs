@@ -46,7 +46,7 @@ impl Output {
     }
 
     pub fn push(&mut self, header: &BatchHeader, body: &[u8]) {
-        // A position that is too large makes the next flush fail.
+        // A position that is too large makes the next write fail.
         if let Ok(position) = u32::try_from(self.written + self.buffer.len() as u64) {
             let (last, interval) = (header.last_offset(), self.index_interval_bytes);
             // A full index only makes lookups scan further.
@@ -58,23 +58,24 @@ impl Output {
         self.buffer.extend_from_slice(body);
     }
 
-    /// Writes and flushes the buffer. Flushing in small pieces keeps the device's queue short for
+    /// Writes the buffer. Writing back in small pieces keeps the device's queue short for
     /// producers. Returns the bytes written.
-    pub fn flush(&mut self, disk: &mut dyn Disk) -> Result<u64, CleanError> {
+    pub fn write(&mut self, disk: &mut dyn Disk) -> Result<u64, CleanError> {
         let bytes = self.buffer.len() as u64;
         if self.written + bytes > SEGMENT_BYTES_MAX {
             return Err(CleanError::at(&self.path, self.written, "the segment grows past 2 GiB"));
         }
         disk.write_at(&self.path, self.written, &self.buffer)?;
-        disk.sync(&self.path)?;
+        disk.write_back(&self.path)?;
         self.written += bytes;
         self.buffer.clear();
         Ok(bytes)
     }
 
-    /// Adds the indexes to a flushed segment, and makes all of its files durable.
+    /// Adds the indexes to a written segment, and makes all of its files durable.
     pub fn finish(mut self, disk: &mut dyn Disk, plan: &Plan) -> Result<Swap, CleanError> {
-        assert!(self.buffer.is_empty(), "the batches were flushed");
+        assert!(self.buffer.is_empty(), "the batches were written");
+        disk.sync(&self.path)?;
         self.indexes.close();
         let mut files = vec![
             ("index", self.indexes.offset.encode()),

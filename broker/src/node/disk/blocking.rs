@@ -73,6 +73,10 @@ impl Disk for BlockingDisk {
         disk_result(self.0.forget(path))
     }
 
+    fn write_back(&mut self, path: &Path) -> Result<(), DiskError> {
+        disk_result(self.0.write_back(path))
+    }
+
     fn sync(&mut self, path: &Path) -> Result<(), DiskError> {
         disk_result(self.0.sync_file(path))
     }

@@ -35,6 +35,8 @@ pub enum Queued {
     Flush(Key, DiskOp<LogWrite>),
     /// A read whose next step is a range of a segment.
     Read(ColdRead),
+    /// A job that flushes files.
+    FlushJob(Box<dyn FnOnce() -> Completion + Send>),
     /// A job that moves about so many bytes.
     Background(u64, Box<dyn FnOnce() -> Completion + Send>),
 }

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
-use ringlog_machines::datadir::{self, PartitionEnd};
+use ringlog_machines::datadir::{self, PartitionEnd, Step};
 use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_wire::ErrorCode;
@@ -93,12 +93,15 @@ impl Checkpoints {
         self.ends.retain(|of, _| cx.world.role(*of) != Role::Elsewhere);
         let ends: Vec<_> = self.ends.values().cloned().collect();
         let data = cx.shared.data.clone();
+        // Unchanged files are left alone, unless a failed attempt may have left one unflushed.
+        let is_trusted = !self.is_failing;
         // Deleting topics and records must work on a full disk.
         let frees_space = self.writes_deletions || !self.in_write.is_empty();
         let space = frees_space.then(|| Arc::clone(&cx.shared.space));
-        cx.spawn(move || {
-            let mut steps = datadir::checkpoint_steps(&ends).into_iter();
-            Completion::CheckpointsWritten(steps.try_for_each(|step| match &space {
+        cx.spawn_flush(move || {
+let is_current = |step: &Step| matches!(step, Step::Replace(path, bytes) if is_trusted && data.read_file(path).is_ok_and(|found| found == *bytes));
+let mut steps = datadir::checkpoint_steps(&ends).into_iter().filter(|it| !is_current(it));
+Completion::CheckpointsWritten(steps.try_for_each(|step| match &space {
                 Some(space) => space.with_reserve(|| carry_out(&data, &step)),
                 None => carry_out(&data, &step),
             }))

@@ -124,13 +124,16 @@ impl LogCleaner {
                 let _ = cleaner.remove_unfinished(&mut disk);
                 Completion::Cleaner(CleanerJob::Ended(Ok(None)))
             }),
-            Some(swap) if log.begin_swap(&swap) => cx.spawn(move || {
+            Some(swap) if log.begin_swap(&swap) => cx.spawn_flush(move || {
                 let deleted = swap.run(&mut disk);
                 Completion::Cleaner(CleanerJob::Swapped(cleaner, swap, deleted))
             }),
             Some(swap) => {
                 (round.paused, round.resumes_at) = (Some((cleaner, Some(swap))), now + FLUSH_POLL);
                 cx.logs.touch(round.slot);
+            }
+            None if cleaner.is_segment_complete() => {
+                cx.spawn_flush(move || Completion::Cleaner(step(cleaner, disk)))
             }
             None => {
                 let bytes = settings(cx).limits.step_bytes.min(STEP_READ_BYTES_MAX) as u64;
