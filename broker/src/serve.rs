@@ -165,6 +165,7 @@ impl Starting {
             allocates,
             connections,
             short_shards: Default::default(),
+            cleaning_shards: Default::default(),
             volume_load: Default::default(),
             offline: Default::default(),
             space,

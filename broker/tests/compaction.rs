@@ -16,7 +16,7 @@ use crate::common::{Broker, Options, now_ms, records};
 use crate::configs::set;
 use crate::deleting::{create_with, delete};
 
-const TOPIC: i8 = 2;
+pub const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 const UNCLEANABLE: &str = "ringlog_cleaner_uncleanable_partitions";
 /// Pauses the cleaner for a minute after its first read.
@@ -123,7 +123,7 @@ fn rule_67_the_latest_values_stay_in_merged_segments_across_a_restart() {
 
 #[test]
 fn a_reader_sees_every_key_while_a_small_map_cleans_in_passes() {
-    let broker = start(&["log.cleaner.dedupe.buffer.size=200"]);
+    let broker = start(&["log.cleaner.dedupe.buffer.size=100"]);
     let mut table = Table::create(&broker, "t", "compact");
     table.put_all(&["abcdefgh", "abcdefgh", "abcdefgh", "z"]);
     wait_until("the last pass", || {
@@ -150,7 +150,7 @@ fn a_change_of_policy_cancels_the_round_and_keyless_records_go_with_the_next() {
 
 #[test]
 fn records_are_deleted_during_a_round() {
-    let broker = start(&["log.cleaner.io.max.bytes.per.second=600"]);
+    let broker = start(&["log.cleaner.io.max.bytes.per.second=300"]);
     let mut table = Table::create(&broker, "t", "compact,delete");
     table.put_all(&["xy", "waba", "z"]);
     wait_for_a_round_to_begin(&broker);

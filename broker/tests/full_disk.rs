@@ -17,7 +17,7 @@ use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use crate::common::client::{Client, Topic, produce_request};
 use crate::common::process::{Launch, Process};
 use crate::common::records::{self, batch};
-use crate::common::{Dir, TIMEOUT, eventually, now_ms};
+use crate::common::{Dir, TIMEOUT, eventually, eventually_within, now_ms};
 use crate::deleting::{create_with, delete};
 use crate::disk::{
     COMMIT_VERSION, GROUP, Mount, RESUMED_WITHIN, commit_offset, commit_request, committed,
@@ -241,6 +241,26 @@ fn compaction_frees_a_full_disk() {
     }
     broker.stop("TERM");
     assert_sound(&mount.at);
+}
+
+#[test]
+fn a_cleaned_segment_that_does_not_fit_leaves_room_for_offsets() {
+    let Some((_mount, broker)) = start("cleaned", 64) else { return };
+    let mut client = broker.client();
+    let load = Load::new(&mut client, "live", &[("segment.bytes", "16777216")]);
+    commit_offset(&mut client, &load.topic);
+    let is_refused = |key: i32| {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.push(now_ms(), Some(&key.to_be_bytes()), Some(&value(0)[..100_000]), &[]);
+        !client.produce(&load.topic, 0, builder.finish()).error_code.is_none()
+    };
+    assert!((0..2000).any(is_refused), "the disk fills");
+    crate::configs::set(&mut client, crate::compaction::TOPIC, "live", &["cleanup.policy=compact"]);
+    let line = eventually_within(12 * TIMEOUT, "an abandoned round", || {
+        broker.lines_with("compaction failed").pop()
+    });
+    assert!(!line.contains("os error"), "it gives up before the disk refuses it: {line}");
+    assert_eq!(load.commit(&mut client), ErrorCode::None);
 }
 
 #[test]

@@ -244,7 +244,7 @@ pub struct CleanerSettings {
 }
 
 impl CleanerSettings {
-    /// The settings of one of so many `shards`.
+    /// The settings of one of so many `shards` that are cleaning.
     pub fn of(sources: ConfigSources<'_>, shards: usize) -> CleanerSettings {
         let number = |name: &str| {
             let default = || double(broker_config::find(name)?.default?);

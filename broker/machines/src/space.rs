@@ -9,7 +9,7 @@
 
 /// The margin and the reserve are each one part in this many of a small volume.
 const VOLUME_SHARE: u64 = 16;
-/// The largest margin, in bytes: room to compact one segment of the default size.
+/// The largest margin, in bytes: about the room to compact one segment of the default size.
 const MARGIN_BYTES_MAX: u64 = 1 << 30;
 /// The largest reserve, in bytes: recovery writes four small files for each of 4,000 partitions.
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
@@ -46,6 +46,11 @@ impl Usage {
     /// refused again at once.
     pub fn resume_bytes(&self) -> u64 {
         self.reserve_max() / 4
+    }
+
+    /// Whether a cleaned segment may grow: it leaves the end of the margin to offsets and metadata.
+    pub fn has_room_for_cleaner(&self) -> bool {
+        self.free >= self.reserve_max() / 2
     }
 
     /// The size that the reserve file should have now.

@@ -21,7 +21,7 @@ use ringlog_machines::partition::{Acks, Isolation, IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::validate::Refusal;
 use ringlog_shard::ConnId;
-use ringlog_storage::cleaner::{CleanError, Cleaner, Swap};
+use ringlog_storage::cleaner::{CleanError, Cleaner, Swap, Traffic};
 use ringlog_storage::{AbortedPlan, AbortedSearch, DiskError, Log, OpenError, RecoveryReport};
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::records::PartitionChangeRecord;
@@ -306,7 +306,7 @@ pub enum Completion {
 /// The result of a job in a round of log compaction.
 pub enum CleanerJob {
     /// A step was taken, which may have completed a segment.
-    Stepped(Box<Cleaner>, Option<Swap>),
+    Stepped(Box<Cleaner>, Traffic, Option<Swap>),
     /// A segment was put in place, leaving these `.deleted` files.
     Swapped(Box<Cleaner>, Swap, Result<Vec<PathBuf>, DiskError>),
     /// The round has cleaned the log up to this offset, was cancelled (`None`), or has failed.

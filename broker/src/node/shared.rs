@@ -35,6 +35,8 @@ pub struct Shared {
     pub connections: Connections,
     /// How many shards are short of memory.
     pub short_shards: AtomicUsize,
+    /// How many shards are in a round of compaction.
+    pub cleaning_shards: AtomicUsize,
     /// The latency of the volume, and its pending flushes.
     pub volume_load: VolumeLoad,
     /// The partitions that take no writes.

@@ -70,7 +70,8 @@ impl<M: Memory> Log<M> {
         let is_busy = |segment: &Segment<M::Chunk>| {
             segment.writer.is_some() || self.pending.iter().any(|op| op.file == segment.file)
         };
-        if dirty.is_empty() || self.segments.range(..end).any(is_busy) {
+        // Expired segments go first: rounds that follow each other would keep them for ever.
+        if dirty.is_empty() || self.may_retire() || self.segments.range(..end).any(is_busy) {
             return None;
         }
         // As in Kafka, a partly cleaned segment counts on both sides.

@@ -62,7 +62,7 @@ impl<M: Memory> Log<M> {
         self.hand_out(0, Purpose::Retire, DiskKind::Retire { paths }, out);
     }
 
-    fn may_retire(&self) -> bool {
+    pub(super) fn may_retire(&self) -> bool {
         let (Some(first), Some(second)) = (self.segments.front(), self.segments.get(1)) else {
             return false;
         };

@@ -9,15 +9,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use ringlog_machines::rules::CleanerSettings;
 use ringlog_machines::slab::Key;
-use ringlog_storage::DiskError;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Progress, STEP_READ_BYTES_MAX, Swap, Traffic};
+use ringlog_storage::{DiskError, DiskErrorKind};
 
 use crate::node::context::{Context, random_uuid};
 use crate::node::disk::blocking::BlockingDisk;
+use crate::node::disk::space::DiskSpace;
 use crate::node::message::{CleanerJob, Completion, Message};
 
 /// The offset map takes at most one part in this many of a shard's memory. More keys than fit cost
@@ -39,8 +42,8 @@ pub struct LogCleaner {
     idle_since_ms: Option<i64>,
     /// Logs with a corrupt file. They are skipped until they are opened again.
     uncleanable: BTreeSet<Key>,
-    /// Logs whose round met a disk error. They are tried again after the next backoff.
-    postponed: BTreeSet<Key>,
+    /// Logs whose round met a disk error, and when, on the steady clock. They sit out one backoff.
+    postponed: BTreeMap<Key, i64>,
     /// The sizes of the compacted logs at the last tick, bytes.
     sizes: BTreeMap<Key, u64>,
     /// How fast they grew before it, bytes a second.
@@ -65,8 +68,9 @@ impl LogCleaner {
         self.measure_growth(cx);
         let now_ms = cx.core.steady_ms();
         let idle_ms = now_ms - *self.idle_since_ms.get_or_insert(now_ms);
-        if self.round.is_none() && idle_ms >= settings(cx).backoff_ms {
-            self.postponed.clear();
+        let backoff_ms = settings(cx).backoff_ms;
+        self.postponed.retain(|_, failed_ms| now_ms - *failed_ms < backoff_ms);
+        if self.round.is_none() && idle_ms >= backoff_ms {
             self.begin_round(cx);
         }
     }
@@ -88,8 +92,9 @@ impl LogCleaner {
 
     fn begin_round(&mut self, cx: &mut Context<'_>) {
         self.idle_since_ms = Some(cx.core.steady_ms());
-        let (settings, now_ms) = (settings(cx), cx.core.wall_ms());
-        let is_skipped = |slot| self.uncleanable.contains(&slot) || self.postponed.contains(&slot);
+        let now_ms = cx.core.wall_ms();
+        let is_skipped =
+            |slot| self.uncleanable.contains(&slot) || self.postponed.contains_key(&slot);
         let candidates = cx.logs.keys().filter(|&slot| is_compacted(cx, slot) && !is_skipped(slot));
         let due = candidates.filter_map(|slot| {
             let partition = &cx.logs.get(slot)?.partition;
@@ -97,10 +102,11 @@ impl LogCleaner {
         });
         let dirtiest = due.max_by(|left, right| left.1.total_cmp(&right.1));
         cx.counters.cleanup.dirty_percent = dirtiest.map_or(0, |(_, ratio)| (ratio * 100.0) as u64);
-        let Some((slot, _)) = dirtiest.filter(|_| settings.is_enabled) else { return };
+        let Some((slot, _)) = dirtiest.filter(|_| settings(cx).is_enabled) else { return };
         let partition = &mut cx.logs.get_mut(slot).expect("it was just found").partition;
         let plan = partition.log.begin_cleaning(now_ms, partition.high_watermark());
-        let mut limits = settings.limits;
+        cx.shared.cleaning_shards.fetch_add(1, Relaxed);
+        let mut limits = settings(cx).limits;
         limits.map_bytes = limits.map_bytes.min(cx.core.pool().budget_bytes() / MAP_MEMORY_SHARE);
         let cleaner = Cleaner::new(plan.expect("a round is due"), limits, &random_uuid().0);
         let (now, paused) = (cx.core.now(), Some((Box::new(cleaner), None)));
@@ -117,6 +123,7 @@ impl LogCleaner {
         let Some((cleaner, swap)) = round.paused.take_if(|_| is_due) else { return };
         round.resumes_at = now;
         let mut disk = BlockingDisk(cx.shared.data.clone());
+        let space = Arc::clone(&cx.shared.space);
         let log = &mut cx.logs.get_mut(round.slot).expect("it stays for its round").partition.log;
         match swap {
             _ if is_cancelled => cx.spawn_unordered(move || {
@@ -133,11 +140,11 @@ impl LogCleaner {
                 cx.logs.touch(round.slot);
             }
             None if cleaner.is_segment_complete() => {
-                cx.spawn_flush(move || Completion::Cleaner(step(cleaner, disk)))
+                cx.spawn_flush(move || Completion::Cleaner(step(cleaner, disk, &space)))
             }
             None => {
                 let bytes = settings(cx).limits.step_bytes.min(STEP_READ_BYTES_MAX) as u64;
-                cx.run_background(bytes, move || Completion::Cleaner(step(cleaner, disk)));
+                cx.run_background(bytes, move || Completion::Cleaner(step(cleaner, disk, &space)));
             }
         }
     }
@@ -146,8 +153,7 @@ impl LogCleaner {
     pub fn job_done(&mut self, cx: &mut Context<'_>, job: CleanerJob) {
         let round = self.round.as_mut().expect("a job belongs to a round");
         match job {
-            CleanerJob::Stepped(mut cleaner, swap) => {
-                let Traffic { read, written } = cleaner.take_traffic();
+            CleanerJob::Stepped(cleaner, Traffic { read, written }, swap) => {
                 for total in [&mut round.traffic, &mut cx.counters.cleanup.traffic] {
                     total.read += read;
                     total.written += written;
@@ -176,6 +182,7 @@ impl LogCleaner {
 
     fn end_round(&mut self, cx: &mut Context<'_>, result: Result<Option<i64>, CleanError>) {
         let Round { slot, began, traffic, .. } = self.round.take().expect("a round ends once");
+        cx.shared.cleaning_shards.fetch_sub(1, Relaxed);
         let hosted = cx.logs.get_mut(slot).expect("it stays for its round");
         let log = &mut hosted.partition.log;
         log.end_cleaning(result.as_ref().ok().copied().flatten());
@@ -191,7 +198,7 @@ impl LogCleaner {
                 cx.post(0, Message::RecoveryPoints(vec![offsets]));
             }
             Err(CleanError::Disk(error)) => {
-                self.postponed.insert(slot);
+                self.postponed.insert(slot, cx.core.steady_ms());
                 if cx.lines.allow() {
                     tracing::warn!(%partition, %error, "compaction failed and will be retried");
                 }
@@ -207,7 +214,7 @@ impl LogCleaner {
 }
 
 fn settings(cx: &Context<'_>) -> CleanerSettings {
-    CleanerSettings::of(cx.world.config_sources(), cx.shared.config.shards)
+    CleanerSettings::of(cx.world.config_sources(), cx.shared.cleaning_shards.load(Relaxed).max(1))
 }
 
 /// Whether the log in `slot` is in service and its policy is to compact.
@@ -222,11 +229,15 @@ fn is_compacted(cx: &Context<'_>, slot: Key) -> bool {
     })
 }
 
-/// Runs on the background thread, which also frees the cleaner's memory at the end.
-fn step(mut cleaner: Box<Cleaner>, mut disk: BlockingDisk) -> CleanerJob {
-    match cleaner.step(&mut disk) {
-        Ok(Progress::More) => CleanerJob::Stepped(cleaner, None),
-        Ok(Progress::Swap(swap)) => CleanerJob::Stepped(cleaner, Some(swap)),
+/// Runs on a helper thread, which also frees the cleaner's memory at the end.
+fn step(mut cleaner: Box<Cleaner>, mut disk: BlockingDisk, space: &DiskSpace) -> CleanerJob {
+    let (mut progress, traffic) = (cleaner.step(&mut disk), cleaner.take_traffic());
+    if traffic.written > 0 && !cleaner.is_segment_complete() && !space.has_room_for_cleaner() {
+        progress = Err(DiskError::new(DiskErrorKind::NoSpace).into());
+    }
+    match progress {
+        Ok(Progress::More) => CleanerJob::Stepped(cleaner, traffic, None),
+        Ok(Progress::Swap(swap)) => CleanerJob::Stepped(cleaner, traffic, Some(swap)),
         Ok(Progress::Done(offset)) => CleanerJob::Ended(Ok(Some(offset))),
         Err(error) => {
             // The first error is the one to report.

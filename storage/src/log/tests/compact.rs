@@ -298,3 +298,18 @@ fn opening_decides_a_swap_that_kafka_left_after_any_rename() {
         assert_eq!(bench.offsets_left(), expected, "after {count} renames");
     }
 }
+
+#[test]
+fn segments_that_expire_during_a_round_go_before_the_next() {
+    let mut bench = Bench::new(compacted(EAGER));
+    for records in ["a=1", "b=1", "c=1"] {
+        bench.put_segment(records);
+    }
+    assert!(bench.cleaner(ROOMY).is_some());
+    bench.log().advance_log_start(2);
+    bench.log().end_cleaning(None);
+    assert!(bench.cleaner(ROOMY).is_none());
+    bench.settle();
+    assert_eq!(bench.log().first_segment_offset(), 2);
+    assert_eq!(bench.clean(ROOMY), Ok(Some(3)));
+}
