@@ -37,6 +37,7 @@ impl Cause {
     pub fn of_open_error(error: &OpenError) -> Cause {
         match error {
             OpenError::Disk { error, .. } => Cause::of_error(*error),
+            OpenError::RecordsLost { .. } => Cause::RecordsLost,
             OpenError::Flush { .. } => Cause::FlushFailed,
             _ => Cause::BadDirectory,
         }

@@ -53,10 +53,12 @@ pub enum Bug {
     LoadToHighWatermark,
     /// Break 10: a forwarded request lacks its client's principal.
     ForwardWithoutPrincipal,
+    /// A replica goes on serving although its reopened log lacks records.
+    ServeAfterLoss,
 }
 
 impl Bug {
-    /// Those that need a cluster: one for each of the likeliest breaks in `broker/KRAFT.md` G.
+    /// Those that need a cluster: above all the likeliest breaks in `broker/KRAFT.md` G.
     pub const OF_CLUSTERS: &[Bug] = &[
         Bug::SessionForgetsEpoch,
         Bug::SkipNewMetadata,
@@ -68,6 +70,7 @@ impl Bug {
         Bug::LoseRemoteMarker,
         Bug::LoadToHighWatermark,
         Bug::ForwardWithoutPrincipal,
+        Bug::ServeAfterLoss,
     ];
 
     /// Those that a single node shows.

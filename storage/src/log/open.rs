@@ -116,6 +116,13 @@ pub enum OpenError {
     },
     /// There is data, but no readable `partition.metadata`.
     NoTopicId,
+    /// The log was truncated or reopened, and damage has cost it durable records.
+    RecordsLost {
+        /// The offset at which the log ends now.
+        end: i64,
+        /// Where it should end.
+        expected: i64,
+    },
     /// The file that an interrupted compaction was putting in place is corrupt.
     Swap {
         /// Its name.
@@ -134,6 +141,9 @@ impl std::fmt::Display for OpenError {
             }
             OpenError::TopicId { expected, found } => {
                 write!(out, "{PARTITION_METADATA} says {found}, expected topic id {expected}")
+            }
+            OpenError::RecordsLost { end, expected } => {
+                write!(out, "the log ends at offset {end}, but had reached {expected}")
             }
             OpenError::NoTopicId => {
                 write!(out, "there are segments but no readable {PARTITION_METADATA}")
@@ -332,8 +342,6 @@ impl<M: Memory> Log<M> {
                 let path = self.dir.join(EPOCHS_NAME);
                 at(&path, disk.replace(&path, self.epochs.render().as_bytes()))?;
             }
-            self.producers.clear();
-            self.checkpoints.mid_snapshots.clear();
             while let Some(old) = self.segments.pop_back() {
                 for suffix in SEGMENT_SUFFIXES {
                     let path = self.dir.join(file_name(old.base_offset, suffix));

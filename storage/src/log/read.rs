@@ -177,7 +177,10 @@ impl<M: Memory> Log<M> {
         let from = from.max(segment.base_offset);
         if segment.tail.first_batch().is_some_and(|first| first.offset <= from) {
             let end_offset = self.segment_end(index);
-            return Ok(read_memory(segment, from, upto, end_offset, bytes_max, min_one));
+            return match read_memory(segment, from, upto, end_offset, bytes_max, min_one) {
+                Some(plan) => Ok(plan),
+                None => self.read(end_offset, upto, bytes_max, min_one),
+            };
         }
         Ok(match segment.loaded() {
             Some(indexes) => {
@@ -332,6 +335,7 @@ pub(super) fn memory_start<C: Chunk>(segment: &Segment<C>, offset: i64) -> u64 {
     known.max(entry.unwrap_or(0))
 }
 
+/// `None` if `from` lies in a gap behind the segment's last batch.
 fn read_memory<C: Chunk>(
     segment: &Segment<C>,
     from: i64,
@@ -339,11 +343,13 @@ fn read_memory<C: Chunk>(
     end_offset: i64,
     bytes_max: usize,
     min_one: bool,
-) -> ReadPlan<C::Slice> {
+) -> Option<ReadPlan<C::Slice>> {
     let mut walk = TailWalk::new(&segment.tail);
     let mut start = memory_start(segment, from);
     let first = loop {
-        assert!(start < segment.size, "appended offsets are dense");
+        if start >= segment.size {
+            return None;
+        }
         let header = walk.header(start);
         if header.last_offset() >= from {
             break header;
@@ -351,7 +357,7 @@ fn read_memory<C: Chunk>(
         start += header.size() as u64;
     };
     if first.last_offset() >= upto || (first.size() > bytes_max && !min_one) {
-        return ReadPlan::Empty;
+        return Some(ReadPlan::Empty);
     }
     let mut end = start + first.size() as u64;
     let limit = start + bytes_max as u64;
@@ -368,7 +374,7 @@ fn read_memory<C: Chunk>(
         }
     }
     let slices = segment.tail.slices(start..end);
-    ReadPlan::Memory { slices, bytes: (end - start) as usize }
+    Some(ReadPlan::Memory { slices, bytes: (end - start) as usize })
 }
 
 /// A batch start near the end of what may be answered: below `upto`, at or before `limit`.

@@ -27,7 +27,7 @@ impl<M: Memory> Log<M> {
     /// leaves a prefix of the log.
     ///
     /// # Errors
-    /// The disk's. The log is then to be opened as after a crash.
+    /// The disk's, or [`OpenError::RecordsLost`]. The log is then to be opened as after a crash.
     pub fn truncate(
         mut self,
         disk: &mut dyn Disk,
@@ -42,9 +42,16 @@ impl<M: Memory> Log<M> {
                     return Ok((self, report));
                 }
                 let (log_start, recovery_point) = (self.log_start, self.end);
+                let cleaner_offset = self.cleaning.offset;
                 self.as_closed = false;
                 flushed(&dir, self.close(disk))?;
-                RecoveryHint { clean: true, log_start, recovery_point, ..RecoveryHint::default() }
+                RecoveryHint {
+                    clean: true,
+                    log_start,
+                    recovery_point,
+                    cleaner_offset,
+                    ..RecoveryHint::default()
+                }
             }
             Truncation::To(log_start) | Truncation::RestartAt(log_start) => {
                 remove_segments(disk, &dir)?;
@@ -80,7 +87,7 @@ impl<M: Memory> Log<M> {
         let written = self.write_out(disk);
         at(&self.dir, written)?;
         let index = self.segment_for(offset);
-        let (end, position) = self.batch_start(disk, index, offset)?;
+        let (end, position) = self.cut_point(disk, index, offset)?;
         for segment in self.segments.iter().skip(index + 1).rev() {
             for suffix in SEGMENT_SUFFIXES {
                 let path = self.dir.join(file_name(segment.base_offset, suffix));
@@ -111,6 +118,10 @@ impl<M: Memory> Log<M> {
             ..RecoveryHint::default()
         };
         let (mut log, report) = Log::open(disk, &dir, self.config.clone(), hint, self.topic_id)?;
+        let expected = end.min(self.durable_offset());
+        if log.end < expected {
+            return Err(OpenError::RecordsLost { end: log.end, expected });
+        }
         // Ids go on, so that a handle or plan from before the cut never names another file.
         log.next_id = self.next_id;
         log.next_file += self.next_file;
@@ -121,15 +132,17 @@ impl<M: Memory> Log<M> {
         Ok(report)
     }
 
-    /// Where the batch that holds `offset` begins: the new end, and its position.
-    fn batch_start(
+    /// The end offset of the batches below `offset`, and the position behind them. If damage hides
+    /// them, `offset` itself and the position of the damage.
+    fn cut_point(
         &self,
         disk: &mut dyn Disk,
         index: usize,
         offset: i64,
     ) -> Result<(i64, u64), OpenError> {
         let segment = &self.segments[index];
-        let position = segment.loaded().map_or(0, |i| u64::from(i.offset.lookup(offset).position));
+        let position =
+            segment.loaded().map_or(0, |i| u64::from(i.offset.lookup(offset - 1).position));
         let from = ScanFrom {
             base_offset: segment.base_offset,
             position,
@@ -140,15 +153,16 @@ impl<M: Memory> Log<M> {
             crc_from: i64::MIN,
         };
         let path = self.dir.join(segment.log_name());
-        let mut start = None;
-        let mut scanner = Scanner::new(disk);
-        let scanned = scanner.scan(&path, from, |header, at, _| {
-            if header.last_offset() >= offset && start.is_none() {
-                start = Some((header.base_offset, at));
+        let (mut end, mut cut) = (segment.base_offset, None);
+        let scanned = Scanner::new(disk).scan(&path, from, |header, at, _| {
+            match header.last_offset() < offset {
+                true => end = header.next_offset(),
+                false => cut = cut.or(Some(at)),
             }
         });
         let ended = at(&path, scanned)?;
-        Ok(start.unwrap_or((ended.next.unwrap_or(offset), ended.position)))
+        let is_damaged = cut.is_none() && ended.cut.is_some();
+        Ok((if is_damaged { offset } else { end }, cut.unwrap_or(ended.position)))
     }
 }
 

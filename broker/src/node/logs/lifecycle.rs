@@ -219,22 +219,17 @@ impl Lifecycle {
     pub fn log_opened(&mut self, cx: &mut Context<'_>, of: TopicPartition, opened: Opened) {
         self.opens -= 1;
         self.open_next(cx);
-        let failed_ms =
-            opened.as_ref().err().map(|error| tried_again_from(error, cx.core.steady_ms()));
         // The replica may have been taken from this node meanwhile.
         let Some(opening) = self.opening.get_mut(&of) else { return };
-        let (hint, promised) = (opening.hint, opening.promised_offset);
+        let (hint, expected) = (opening.hint, opening.promised_offset);
         // If a replica that has lost records led, the others would drop their copies of them.
-        if let Some(end) = opened.as_ref().ok().map(|(log, _)| log.end_offset())
-            && end < promised
-            && cx.shared.cluster.is_some()
-            && cx.world.topics.with_id(of.topic).is_some()
-        {
-            opening.failed_ms = Some(NEVER_MS);
-            let error = format!("the log ends at offset {end}, but had reached {promised}");
-            self.outages.went_offline(cx, of, Cause::RecordsLost, &error);
-            return cx.world.set_place(of, Place::Failed);
-        }
+        let is_checked = cx.shared.cluster.is_some() && !Bug::ServeAfterLoss.is_planted();
+        let opened = opened.and_then(|(log, report)| match log.end_offset() {
+            end if is_checked && end < expected => Err(OpenError::RecordsLost { end, expected }),
+            _ => Ok((log, report)),
+        });
+        let failed_ms =
+            opened.as_ref().err().map(|error| tried_again_from(error, cx.core.steady_ms()));
         self.place_opened(cx, of, hint, opened);
         let Some(mut opening) = self.opening.remove(&of) else { return };
         if std::mem::take(&mut opening.of_image) {
@@ -309,9 +304,14 @@ impl Lifecycle {
                 tracing::info!(%partition, log_end, ?truncation, "truncating to follow the leader")
             }
         }
+        // For the reopening that follows a failed truncation.
+        let keeps_committed =
+            matches!(truncation, Truncation::To(_)) && offset >= end.high_watermark;
+        let promised_offset = if keeps_committed { end.high_watermark } else { 0 };
         let hint = end.lower_to(offset);
         let truncating = Some(Box::new((log, truncation)));
-        self.opening.insert(of, OpeningLog { hint, truncating, ..OpeningLog::default() });
+        self.opening
+            .insert(of, OpeningLog { hint, promised_offset, truncating, ..OpeningLog::default() });
         cx.post(0, Message::RecoveryPoints(vec![(of, end)]));
         cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::Truncation(of)));
     }

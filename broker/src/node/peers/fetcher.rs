@@ -365,6 +365,13 @@ impl Fetcher {
                 self.starts_in_batch.insert(of, (base, position.offset.max(base)));
                 truncate(cx, slot, Truncation::RestartAt(base));
             }
+            // An empty segment cannot index a batch behind so wide a gap. It goes with the last batch,
+            // which is fetched again.
+            Err(FollowerError::Append(AppendError::UnexpectedOffset { expected, found }))
+                if found > expected =>
+            {
+                truncate(cx, slot, Truncation::To(expected - 1))
+            }
             Err(FollowerError::Append(AppendError::NoMemory)) => self.delay(cx, of, backoff(0)),
             Err(error) => self.fail(cx, of, &error),
         }

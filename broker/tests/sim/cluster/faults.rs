@@ -10,7 +10,7 @@ use ringlog_storage::Durability;
 
 use super::broker::Broker;
 use super::controller::{Controller, server};
-use super::{Cluster, FAULTY_SPAN};
+use super::{Cluster, FAULTY_SPAN, replicas};
 use crate::clients::pause;
 use crate::history::Loss;
 
@@ -27,6 +27,8 @@ enum Fault {
     /// All brokers at once.
     Outage,
     Wipe,
+    /// Acknowledged bytes change on the disk, and then writes fail, which reopens logs.
+    BitRot,
     Restart,
     RollingRestart,
     Disk(DiskFault),
@@ -72,11 +74,18 @@ const FAULTS: [(Fault, u64); 25] = [
     (Fault::UncleanElection, 10),
 ];
 
+/// The faults of [`BIT_ROT_PERCENT`] of the clusters. None ends a process: after a kill, a broker
+/// cannot tell rot in its newest records from a torn write (`broker/CLUSTER.md`).
+const FAULTS_WITH_BIT_ROT: [Fault; 4] =
+    [Fault::BitRot, Fault::Cut, Fault::Reset, Fault::MoveLeaders];
+const BIT_ROT_PERCENT: u64 = 8;
+
 /// Injects faults for [`FAULTY_SPAN`]. When this returns, all of them are over.
 pub async fn inject(cluster: &Rc<Cluster>) {
     let mut random = sim::random();
     let drawn = FAULTS.iter().filter(|(_, percent)| random.percent(*percent));
     let faults: Vec<Fault> = drawn.map(|(fault, _)| *fault).collect();
+    let faults = if random.percent(BIT_ROT_PERCENT) { FAULTS_WITH_BIT_ROT.into() } else { faults };
     let (percent, running) = (random.pick(&[20, 35, 60]), Rc::new(()));
     while sim::elapsed() < FAULTY_SPAN && !faults.is_empty() {
         for _ in 0..2 {
@@ -104,12 +113,13 @@ async fn strike(cluster: &Cluster, fault: Fault, random: &mut Random) {
     let (machine, span) = (broker.machine, Duration::from_millis(random.range(1..SPAN_MS_MAX)));
     let loses_cache =
         matches!(fault, Fault::Crash(Crash::PowerLoss) | Fault::Disk(DiskFault::Flush));
-    let loses_data = fault == Fault::Wipe || loses_cache && !broker.is_synced;
+    let loses_data =
+        matches!(fault, Fault::Wipe | Fault::BitRot) || loses_cache && !broker.is_synced;
     if loses_data && !cluster.allow_damage(broker) {
         return;
     }
     tracing::info!(broker = broker.id, ?fault, ?span, "fault");
-    if let Fault::Disk(_) = fault {
+    if let Fault::Disk(_) | Fault::BitRot = fault {
         // This excuses failed reads, and no loss.
         let errors = Loss {
             span: sim::elapsed()..sim::elapsed() + span + REOPEN_SPAN,
@@ -128,6 +138,13 @@ async fn strike(cluster: &Cluster, fault: Fault, random: &mut Random) {
             return;
         }
         Fault::Wipe => return broker.wipe(),
+        Fault::BitRot => {
+            replicas::rot(cluster, broker);
+            machine.fail_disk(DiskFault::Write, random.pick(&[0, 100, 100]), span / 4);
+            sim::sleep(span + span / 2).await;
+            // The operator replaces the disk.
+            return broker.wipe();
+        }
         Fault::Restart => return broker.stop().await,
         Fault::RollingRestart => return roll(cluster).await,
         Fault::Disk(DiskFault::Flush) => return fail_flushes(cluster, broker, span, random).await,

@@ -61,6 +61,25 @@ fn last_committed(history: &History) -> BTreeMap<Partition, (i64, u32)> {
     last
 }
 
+/// Changes the first batch in the broker's active segment of each partition that clients use.
+pub fn rot(cluster: &Cluster, broker: &Broker) {
+    for of in last_committed(&cluster.history.borrow()).keys() {
+        broker.machine.inspect(|| {
+            let (root, dir) = (
+                DataDir::create("/").expect("it exists"),
+                format!("{DATA_DIR}/{}-{}", of.topic, of.index),
+            );
+            let files = root.list(&dir).unwrap_or_default();
+            if let Some(file) = files.iter().rfind(|it| it.name.ends_with(".log") && it.bytes > 0) {
+                let path = format!("{dir}/{}", file.name);
+                root.write_at(&path, HEADER_BYTES as u64, b"rot")
+                    .and_then(|()| root.sync_file(&path))
+                    .expect("no fault strikes");
+            }
+        });
+    }
+}
+
 /// DeleteRecords may have removed what is below this offset.
 fn deleted_before(history: &History, topic: &str, index: i32) -> i64 {
     let deletions = history.record_deletions.iter();

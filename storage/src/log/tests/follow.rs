@@ -85,9 +85,33 @@ fn gaps_in_a_log_that_is_no_longer_compacted_survive_a_crash() {
     let batches = [0, 10, far, far + 7].map(|at| replicate(&mut bench, at, 1).expect("appended"));
     bench.settle();
     assert_eq!(bench.log().durable_offset(), far + 8);
-    bench.open(config(), CRASHED).expect("it opens");
-    for (in_gap, next_batch) in [0, 1, 11, far + 1].into_iter().zip(&batches) {
-        assert_eq!(bench.read(in_gap, far + 8, 1, true).as_ref(), Ok(next_batch));
+    for source in ["memory", "disk"] {
+        for (in_gap, next_batch) in [0, 1, 11, far + 1].into_iter().zip(&batches) {
+            assert_eq!(bench.read(in_gap, far + 8, 1, true).as_ref(), Ok(next_batch), "{source}");
+        }
+        bench.open(config(), CRASHED).expect("it opens");
+    }
+}
+
+#[test]
+fn a_truncation_tells_damage_from_a_gap() {
+    for damaged in [None, Some(0), Some(299)] {
+        let mut bench = Bench::new(config());
+        let sizes =
+            (0..300).chain([400]).map(|at| replicate(&mut bench, at, 1).expect("appended").len());
+        let size = sizes.max().expect("a batch") as u64;
+        bench.settle();
+        if let Some(batch) = damaged {
+            let path = Path::new(DIR).join("00000000000000000000.log");
+            bench.disk.write_at(&path, batch * size + 70, b"rot").expect("written");
+        }
+        let truncated =
+            bench.log.take().expect("open").truncate(&mut bench.disk, crate::Truncation::To(400));
+        match (truncated.map(|(log, report)| (log.end_offset(), report.is_loss())), damaged) {
+            (Ok((300, false)), None) => {}
+            (Err(OpenError::RecordsLost { end, .. }), Some(batch)) => assert_eq!(end as u64, batch),
+            other => panic!("{other:?}"),
+        }
     }
 }
 
@@ -127,5 +151,21 @@ fn a_restarted_log_is_empty_at_its_new_start_after_a_crash() {
         bench.open(config(), CRASHED).expect("it opens");
         assert_eq!((bench.log().log_start_offset(), bench.log().end_offset()), (start, start));
         replicate(&mut bench, start, 1).expect("the old epochs are gone");
+    }
+}
+
+#[test]
+fn a_wide_gap_behind_an_empty_segment_is_crossed_after_a_truncation() {
+    let (mut bench, found) = (Bench::new(config()), 5 * i64::from(i32::MAX));
+    replicate(&mut bench, 0, 1).expect("appended");
+    bench.log().roll_now();
+    bench.settle();
+    assert_eq!(
+        replicate(&mut bench, found, 1),
+        Err(AppendError::UnexpectedOffset { expected: 1, found })
+    );
+    bench.log.as_mut().expect("open").truncate_to(&mut bench.disk, 0).expect("truncated");
+    for offset in [0, found] {
+        replicate(&mut bench, offset, 1).expect("appended");
     }
 }
