@@ -25,6 +25,7 @@ mod builder;
 mod compact;
 mod deflate;
 mod inflate;
+pub mod legacy;
 mod marker;
 mod record;
 mod stream;

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 
 use ringlog_wire::Uuid;
+use ringlog_wire::batch::legacy;
 
 use super::look_back::LookBack;
 use super::recover::{Attempt, Outcome};
@@ -123,6 +124,8 @@ pub enum OpenError {
         /// Where it should end.
         expected: i64,
     },
+    /// This segment holds messages of format 0 or 1. It is left as it is.
+    OldFormat(PathBuf),
     /// The file that an interrupted compaction was putting in place is corrupt.
     Swap {
         /// Its name.
@@ -145,6 +148,11 @@ impl std::fmt::Display for OpenError {
             OpenError::RecordsLost { end, expected } => {
                 write!(out, "the log ends at offset {end}, but had reached {expected}")
             }
+            OpenError::OldFormat(path) => write!(
+                out,
+                "{} has messages of format 0 or 1: keep this partition on Apache Kafka",
+                path.display()
+            ),
             OpenError::NoTopicId => {
                 write!(out, "there are segments but no readable {PARTITION_METADATA}")
             }
@@ -186,6 +194,17 @@ fn forget_unflushed(
         }
     }
     Ok(())
+}
+
+fn refuse_old_format(disk: &mut dyn Disk, path: PathBuf, position: u64) -> Result<(), OpenError> {
+    let mut read = |size| {
+        let mut bytes = vec![0; size];
+        at(&path, disk.read_at(&path, position, &mut bytes)).map(|_| bytes)
+    };
+    match legacy::size(&read(legacy::HEAD_BYTES)?) {
+        Some(size) if legacy::is_message(&read(size)?) => Err(OpenError::OldFormat(path)),
+        _ => Ok(()),
+    }
 }
 
 /// A segment's files as listed.
@@ -242,6 +261,12 @@ impl<M: Memory> Log<M> {
             forget_unflushed(disk, &dir, &listing, hint.recovery_point)?;
         }
         let outcome = Attempt::settle(disk, &dir, &config, (hint, look_back), &listing)?;
+        // Old messages are the first of their log, unless its format was ever set back.
+        let first = listing.segments.iter().find(|it| it.size > 0).map(|it| (it.base_offset, 0));
+        let cut = outcome.report.cut.map(|cut| (cut.base_offset, cut.position));
+        for (base_offset, position) in first.into_iter().chain(cut) {
+            refuse_old_format(disk, dir.join(file_name(base_offset, "log")), position)?;
+        }
         outcome.make_cut(disk, &dir, &listing)?;
         let (log, report) = Log::assemble(disk, dir, config, hint, topic_id, outcome)?;
         for name in &listing.strays {

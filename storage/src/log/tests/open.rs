@@ -270,3 +270,21 @@ fn a_log_that_begins_anew_at_its_start_remembers_it() {
     }
     assert_eq!(bench.append(1, 100).base_offset, 7);
 }
+
+#[test]
+fn messages_of_an_old_format_are_refused_and_not_cut() {
+    let message = b"\0\0\0\0\0\0\0\0\0\0\0\x0f\xd2\x0c\xbf\xf5\0\0\xff\xff\xff\xff\0\0\0\x01\x76";
+    for (batches_before, hint) in [(0, CLEAN), (0, CRASHED), (3, CLEAN), (3, CRASHED)] {
+        let mut bench = Bench::new(config());
+        (0..batches_before).for_each(|_| _ = bench.append(1, 10));
+        let position = bench.log().size_bytes();
+        bench.close();
+        bench.disk.write_at(&path(LOG), position, &message.repeat(5)).expect("written");
+        let files = bench.files();
+        assert_eq!(bench.open(config(), hint), Err(OpenError::OldFormat(path(LOG))));
+        assert_eq!(bench.files(), files);
+        bench.disk.write_at(&path(LOG), position + 20, b"torn").expect("written");
+        reopened(&mut bench, hint);
+        assert_eq!(bench.log().end_offset(), batches_before);
+    }
+}
