@@ -12,12 +12,13 @@ use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse, Metad
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::records::PartitionChangeRecord;
 
-use crate::common::client::{Topic, fetch_request, produce_request};
+use crate::common::client::{Client, Topic, fetch_request, produce_request};
 use crate::common::records::batch;
 use crate::common::{Broker, Options, eventually};
 use crate::groups::{commit, committed, coordinator};
 
 const OTHER: i32 = 77;
+const OFFSETS: &str = "__consumer_offsets";
 const NOT_LEADER: ErrorCode = ErrorCode::NotLeaderOrFollower;
 /// The timestamp with which ListOffsets asks for the high watermark.
 const LATEST: i64 = -1;
@@ -135,9 +136,17 @@ fn a_node_opens_only_its_own_replicas() {
     assert!(!broker.dir().path().join("t-0").exists());
 }
 
+/// Commits offset 7 on another thread, and returns when that is in the log.
+fn begin_commit(broker: &Broker, mut client: Client) -> std::thread::JoinHandle<ErrorCode> {
+    let segment = broker.dir().path().join(format!("{OFFSETS}-0/00000000000000000000.log"));
+    let before = std::fs::read(&segment).expect("a segment");
+    let waiting = std::thread::spawn(move || commit(&mut client, "g", None, 7));
+    eventually("the write", || std::fs::read(&segment).ok().filter(|now| *now != before));
+    waiting
+}
+
 #[test]
 fn a_coordinator_is_unloaded_and_loaded_with_leadership() {
-    const OFFSETS: &str = "__consumer_offsets";
     let (broker, own, _) = start();
     let mut client = coordinator(&broker, "g");
     eventually("a commit", || commit(&mut client, "g", None, 5).is_none().then_some(()));
@@ -148,11 +157,32 @@ fn a_coordinator_is_unloaded_and_loaded_with_leadership() {
     assert_eq!(committed(&mut client, "g").0, 5);
 
     // A commit that waits for the other replica ends with the epoch, even if the leader stays.
-    let segment = broker.dir().path().join(format!("{OFFSETS}-0/00000000000000000000.log"));
-    let before = std::fs::read(&segment).expect("a segment");
-    let waiting = std::thread::spawn(move || commit(&mut client, "g", None, 7));
-    eventually("the write", || std::fs::read(&segment).ok().filter(|now| *now != before));
+    let waiting = begin_commit(&broker, client);
     assign(&broker, OFFSETS, &[own, OTHER], &[own]);
     assert_eq!(waiting.join().expect("an answer"), ErrorCode::NotCoordinator);
     assert_eq!(committed(&mut broker.client(), "g").0, 7);
+}
+
+#[test]
+fn a_coordinator_with_too_few_replicas_keeps_nobody_waiting() {
+    let (broker, own, _) = start();
+    let mut client = coordinator(&broker, "g");
+    eventually("a commit", || commit(&mut client, "g", None, 5).is_none().then_some(()));
+    crate::configs::set(&mut client, crate::compaction::TOPIC, OFFSETS, &["min.insync.replicas=2"]);
+    assign(&broker, OFFSETS, &[own, OTHER], &[own]);
+    assert_eq!(committed(&mut client, "g").0, 5);
+    assert_eq!(commit(&mut client, "g", None, 6), ErrorCode::CoordinatorNotAvailable);
+    assert_eq!(committed(&mut client, "g").0, 5, "what writes nothing is still answered");
+
+    assign(&broker, OFFSETS, &[own, OTHER], &[own, OTHER]);
+    assert_eq!(committed(&mut client, "g").0, 5);
+    let waiting = begin_commit(&broker, client);
+    let topic_id = describe(&broker, OFFSETS).topic_id;
+    broker.server().change_partition(PartitionChangeRecord {
+        topic_id,
+        partition_id: 0,
+        isr: Some(vec![own]),
+        ..Default::default()
+    });
+    assert_eq!(waiting.join().expect("an answer"), ErrorCode::NotCoordinator);
 }

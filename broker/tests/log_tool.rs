@@ -34,7 +34,7 @@ fn command(words: &str, path: impl AsRef<Path>) -> Command {
 }
 
 /// The exit code and the JSON lines.
-fn tool(words: &str, path: impl AsRef<Path>) -> (i32, Vec<Value>) {
+pub fn tool(words: &str, path: impl AsRef<Path>) -> (i32, Vec<Value>) {
     let output = command(words, path).arg("--json").output().expect("it runs");
     let text = String::from_utf8(output.stdout).expect("UTF-8");
     let lines = text.lines().map(|line| serde_json::from_str(line).expect("JSON"));

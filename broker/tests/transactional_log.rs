@@ -376,7 +376,12 @@ fn one_request_ends_transactions_of_many_partitions() {
             produce(&mut client, &topic, *index, transactional(of, 0, &[b"v"])).unwrap();
         }
     }
-    let markers = vec![End::abort(A).marker(&topic, &all), End::commit(B).marker(&topic, &all)];
+    // A producer that is named twice is answered once.
+    let markers = vec![
+        End::abort(A).marker(&topic, &all[..5]),
+        End::commit(B).marker(&topic, &all),
+        End::abort(A).marker(&topic, &all[5..]),
+    ];
     let request = WriteTxnMarkersRequest { markers };
     let response: WriteTxnMarkersResponse = client.call(&write_txn_markers::API, 1, &request);
     assert_eq!(codes(&response), vec![ErrorCode::None; 24]);

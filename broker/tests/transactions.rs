@@ -33,6 +33,9 @@ use ringlog_wire::api::txn_offset_commit::{
     self, TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
 };
+use ringlog_wire::api::update_features::{
+    self, FeatureUpdateKey, UpdateFeaturesRequest, UpdateFeaturesResponse,
+};
 use ringlog_wire::batch::BatchOptions;
 use ringlog_wire::error::ErrorCode;
 
@@ -494,4 +497,26 @@ fn transactions_of_a_deleted_topic_end() {
             assert_eq!(told.error_code, ErrorCode::None);
         }
     }
+}
+
+#[test]
+fn the_coordinators_write_what_apache_kafka_can_write_again() {
+    let broker = Broker::start();
+    let topic = broker.client().create("t", 1);
+    assert_eq!(commit_offset(&broker, &init(&broker, "z"), 5, &topic, 1), ErrorCode::None);
+    let downgrade = FeatureUpdateKey {
+        feature: "transaction.version".into(),
+        max_version_level: 0,
+        upgrade_type: 2,
+        ..Default::default()
+    };
+    let request = UpdateFeaturesRequest { feature_updates: vec![downgrade], ..Default::default() };
+    let told: UpdateFeaturesResponse = broker.client().call(&update_features::API, 2, &request);
+    assert_eq!(told.error_code, ErrorCode::None);
+    init(&broker, "z");
+    let (_, lines) = crate::log_tool::tool("dump --records", broker.stop().path());
+    let offsets = lines.iter().find(|it| it["kind"] == "batch" && it["producer_id"] != -1);
+    assert_eq!(offsets.expect("the commit")["base_sequence"], 0);
+    let state = lines.iter().rfind(|it| it["key"]["transactional_id"] == "z");
+    assert_eq!(state.expect("the abort")["value"]["client_transaction_version"], 0);
 }

@@ -45,10 +45,6 @@ pub struct Compaction {
     pub lag_ms_max: i64,
     /// `delete.retention.ms`: how long a tombstone stays after the first round that saw it.
     pub delete_retention_ms: i64,
-    /// A producer without a sequence number in its epoch keeps the header of its last marker only,
-    /// not of all markers of that epoch as in Kafka. Needed where a coordinator writes for the
-    /// producers, without sequence numbers: every transaction would leave a header behind.
-    pub keeps_last_marker_only: bool,
 }
 
 impl Default for Compaction {
@@ -58,7 +54,6 @@ impl Default for Compaction {
             lag_ms_min: 0,
             lag_ms_max: i64::MAX,
             delete_retention_ms: 24 * 3600 * 1000,
-            keeps_last_marker_only: false,
         }
     }
 }

@@ -250,10 +250,19 @@ impl<M: Memory> Partition<M> {
         }
         if let State::Leader(leader) = &mut self.state {
             leader.set_replicas(metadata);
-            // Waiting fetches have to meet the new epoch and ISR.
-            self.wake_all(out);
         }
+        // Waiting fetches have to meet the new epoch and ISR, on a follower too.
+        self.wake_all(out);
         self.advance(out);
+        if self.is_under_min_isr() {
+            // Markers have no timeout, and their coordinator may have others to repeat.
+            self.all_waiters.retain(|&(_, waiter)| {
+                let is_marker = waiter.what == WaitsFor::Marker;
+                out.acknowledged
+                    .extend(is_marker.then_some((waiter, ErrorCode::NotEnoughReplicasAfterAppend)));
+                !is_marker
+            });
+        }
         has_changed
     }
 

@@ -210,7 +210,6 @@ pub fn log_config(sources: ConfigSources<'_>, defaults: &BrokerDefaults, topic: 
             lag_ms_min: values.number("min.compaction.lag.ms"),
             lag_ms_max: values.number("max.compaction.lag.ms"),
             delete_retention_ms: values.number("delete.retention.ms"),
-            keeps_last_marker_only: Kind::of_topic(topic).is_some(),
         },
         flush: FlushPolicy {
             messages: values.limit(FLUSH_MESSAGES).filter(|count| *count > 1),

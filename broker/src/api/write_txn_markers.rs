@@ -2,8 +2,9 @@
 //!
 //! Ends transactions in partitions: asked by their coordinators, and by administrators who abort
 //! what no coordinator knows of (`kafka-transactions abort`, rule 43 of `wire/PROTOCOL.md`).
-//! Answered when every marker is on all replicas, marker by marker as they were asked (Kafka puts
-//! together what names the same producer twice).
+//! Answered when every marker is on all replicas.
+
+use std::collections::BTreeMap;
 
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::write_txn_markers::{
@@ -40,26 +41,32 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     request.ask_partitions(questions, move |answers| response(&view, answers))
 }
 
+/// One result for each producer: of several, Kafka's coordinator would read only the last, and wait
+/// for the other partitions for ever.
 fn response(request: &WriteTxnMarkersRequest, answers: Answers) -> WriteTxnMarkersResponse {
-    let mut codes = answers.into_iter().map(|answer| answer.err().unwrap_or(ErrorCode::None));
-    let markers = request.markers.iter().map(|ending| WritableTxnMarkerResult {
-        producer_id: ending.producer_id,
-        topics: ending
-            .topics
-            .iter()
-            .map(|topic| WritableTxnMarkerTopicResult {
-                name: topic.name.clone(),
-                partitions: topic
-                    .partition_indexes
-                    .iter()
-                    .zip(codes.by_ref())
-                    .map(|(index, error_code)| WritableTxnMarkerPartitionResult {
-                        partition_index: *index,
-                        error_code,
-                    })
-                    .collect(),
-            })
-            .collect(),
+    let mut answers = answers.into_iter();
+    let mut producers = BTreeMap::<i64, BTreeMap<&str, BTreeMap<i32, Option<ErrorCode>>>>::new();
+    for ending in &request.markers {
+        let topics = producers.entry(ending.producer_id).or_default();
+        for topic in &ending.topics {
+            let partitions = topics.entry(&topic.name).or_default();
+            for (index, answer) in topic.partition_indexes.iter().zip(answers.by_ref()) {
+                let error = partitions.entry(*index).or_default();
+                *error = error.or(answer.err());
+            }
+        }
+    }
+    let partition = |(partition_index, error): (_, Option<_>)| WritableTxnMarkerPartitionResult {
+        partition_index,
+        error_code: error.unwrap_or(ErrorCode::None),
+    };
+    let topic = |(name, partitions): (&str, BTreeMap<_, _>)| WritableTxnMarkerTopicResult {
+        name: name.into(),
+        partitions: partitions.into_iter().map(partition).collect(),
+    };
+    let markers = producers.into_iter().map(|(producer_id, topics)| WritableTxnMarkerResult {
+        producer_id,
+        topics: topics.into_iter().map(topic).collect(),
     });
     WriteTxnMarkersResponse { markers: markers.collect() }
 }

@@ -38,8 +38,8 @@ pub(crate) struct Source {
 pub(crate) enum LastBatch {
     /// The batch with its last sequence number.
     Data { last_offset: i64 },
-    /// It has no sequence number in its current epoch, so its last marker carries the epoch.
-    Marker { epoch: i16, timestamp: i64 },
+    /// It has no sequence number in its current epoch, so its markers carry the epoch.
+    Marker { epoch: i16 },
 }
 
 /// Why a round was abandoned. The log is intact.
@@ -91,11 +91,8 @@ impl Plan {
             #[cfg(test)]
             _ if self.config.planted(crate::Planted::DropProducersLastBatch) => false,
             Some(&LastBatch::Data { last_offset }) => header.last_offset() == last_offset,
-            Some(&LastBatch::Marker { epoch, timestamp }) => {
-                header.is_control()
-                    && header.producer_epoch == epoch
-                    && (header.max_timestamp == timestamp
-                        || !self.config.compaction.keeps_last_marker_only)
+            Some(&LastBatch::Marker { epoch }) => {
+                header.is_control() && header.producer_epoch == epoch
             }
             None => false,
         };

@@ -100,7 +100,7 @@ impl<M: Memory> Log<M> {
         });
         let producers = self.producers.iter().map(|(id, entry)| match entry.last() {
             Some(batch) => (id, LastBatch::Data { last_offset: batch.last_offset }),
-            None => (id, LastBatch::Marker { epoch: entry.epoch, timestamp: entry.timestamp }),
+            None => (id, LastBatch::Marker { epoch: entry.epoch }),
         });
         Some(Plan {
             dir: self.dir.clone(),

@@ -202,6 +202,7 @@ impl Machine {
                 of_groups(groups.step(clock.now_ms, event, &topics, new_uuid), clock)
             }
             (State::Transactions(transactions), Event::Transaction(event)) => {
+                transactions.follow_features(topics.metadata.image);
                 of_transactions(transactions.step(clock.now_ms, event, next_producer_id), clock)
             }
             (_, event) => panic!("{:?} is not asked {event:?}", self.kind()),
@@ -215,6 +216,7 @@ impl Machine {
         match &mut self.state {
             State::Groups(groups) => of_groups(groups.timer(clock.now_ms, &topics), clock),
             State::Transactions(transactions) => {
+                transactions.follow_features(topics.metadata.image);
                 of_transactions(transactions.timer(clock.now_ms, next_producer_id), clock)
             }
         }

@@ -28,6 +28,10 @@ pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 /// The memory limit, in bytes, of the response for one id or for all ids of one request.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
+/// Bytes that a coordinator's open transactions may take even beyond its memory limit, so that
+/// known producers go on when idle state, or that of a failed broker, has used the limit up.
+pub const OPEN_TRANSACTIONS_BYTES: usize = 256 << 10;
+
 /// What a coordinator coordinates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {

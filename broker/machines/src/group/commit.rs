@@ -16,7 +16,7 @@ use super::event::{Output, Response};
 use super::kind::{Committer, Group};
 use super::records::{self, GroupRecord, OffsetCommitValue};
 use super::{Groups, classic};
-use crate::coordinator::{Ticket, TopicsView};
+use crate::coordinator::{OPEN_TRANSACTIONS_BYTES, Ticket, TopicsView};
 
 /// From this version topics are named by their ids.
 const COMMIT_VERSION_TOPIC_IDS: i16 = 10;
@@ -280,7 +280,9 @@ impl Groups {
             let group =
                 if *added == 0 { GROUP_BYTES + GROUP_COPIES * context.group_id.len() } else { 0 };
             let bytes = group + COMMIT_BYTES + 2 * topic.len() + metadata.len();
-            if self.bytes() + *added + bytes > self.config.memory_bytes_for_new() {
+            let is_exempt =
+                known && self.offsets.open_bytes() + *added + bytes <= OPEN_TRANSACTIONS_BYTES;
+            if !is_exempt && self.bytes() + *added + bytes > self.config.memory_bytes_for_new() {
                 return Err(ErrorCode::CoordinatorNotAvailable);
             }
             *added += bytes;

@@ -65,7 +65,10 @@ pub(crate) struct Offsets {
     committed: ByGroup<Committed>,
     pending: BTreeMap<i64, ByGroup<Committed>>,
     open: ByGroup<BTreeSet<i64>>,
+    /// Of `committed`.
     bytes: usize,
+    /// Of `pending` and `open`.
+    open_bytes: usize,
 }
 
 /// What a thing takes in memory.
@@ -187,7 +190,12 @@ impl Offsets {
 
     /// About how many bytes they take in memory.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.open_bytes
+    }
+
+    /// The part of [`Offsets::bytes`] that open transactions take.
+    pub fn open_bytes(&self) -> usize {
+        self.open_bytes
     }
 
     /// An offset is committed, at once or with its transaction.
@@ -209,9 +217,9 @@ impl Offsets {
             Some(producers) => {
                 producers.insert(producer_id);
             }
-            None => put(&mut self.open, key, BTreeSet::from([producer_id]), &mut self.bytes),
+            None => put(&mut self.open, key, BTreeSet::from([producer_id]), &mut self.open_bytes),
         }
-        put(self.pending.entry(producer_id).or_default(), key, value, &mut self.bytes);
+        put(self.pending.entry(producer_id).or_default(), key, value, &mut self.open_bytes);
     }
 
     /// Reuses the group's existing copy of a topic name, if it is cheap to find.
@@ -224,10 +232,10 @@ impl Offsets {
     pub fn forget(&mut self, group: &str, topic: &str, partition: i32) {
         let key = (group, topic, partition);
         take(&mut self.committed, key, &mut self.bytes);
-        let producers = take(&mut self.open, key, &mut self.bytes);
+        let producers = take(&mut self.open, key, &mut self.open_bytes);
         for producer_id in producers.into_iter().flatten() {
             let Some(groups) = self.pending.get_mut(&producer_id) else { continue };
-            take(groups, key, &mut self.bytes);
+            take(groups, key, &mut self.open_bytes);
             if groups.is_empty() {
                 self.pending.remove(&producer_id);
             }
@@ -245,7 +253,7 @@ impl Offsets {
         }
         for (group, topic, partition) in keys {
             let key = (&*group, &*topic, partition);
-            let Some(value) = take(&mut groups, key, &mut self.bytes) else { continue };
+            let Some(value) = take(&mut groups, key, &mut self.open_bytes) else { continue };
             self.close(key, producer_id);
             let before = self.get(&group, &topic, partition).map(|old| old.position);
             if committed && before.is_none_or(|position| position < value.position) {
@@ -260,7 +268,7 @@ impl Offsets {
         let Some(producers) = producers else { unreachable!("what is pending is open") };
         producers.remove(&producer_id);
         if producers.is_empty() {
-            take(&mut self.open, key, &mut self.bytes);
+            take(&mut self.open, key, &mut self.open_bytes);
         }
     }
 
@@ -289,6 +297,6 @@ impl Offsets {
             }
         }
         assert_eq!(open, self.open, "what is pending is open");
-        assert_eq!(bytes, self.bytes, "bytes are counted");
+        assert_eq!(bytes, self.bytes(), "bytes are counted");
     }
 }

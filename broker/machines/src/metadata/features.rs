@@ -19,12 +19,15 @@ pub const KRAFT_VERSION: &str = "kraft.version";
 /// The feature that enables eligible leader replicas (KIP-966).
 pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
+/// The feature that selects the transaction protocol (KIP-890).
+pub const TRANSACTION_VERSION: &str = "transaction.version";
+
 /// Levels of a fresh cluster, in the order Kafka writes them.
 pub const FRESH: &[(&str, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_LEVEL),
     (ELR_VERSION, 1),
     ("group.version", 1),
-    ("transaction.version", 2),
+    (TRANSACTION_VERSION, 2),
 ];
 
 /// The feature ranges that this build supports.
@@ -33,7 +36,7 @@ pub const SUPPORTED: &[(&str, i16, i16)] = &[
     (KRAFT_VERSION, 0, 1),
     (ELR_VERSION, 0, 1),
     ("group.version", 0, 1),
-    ("transaction.version", 0, 2),
+    (TRANSACTION_VERSION, 0, 2),
 ];
 
 /// The registration's form of [`SUPPORTED`].

@@ -19,7 +19,7 @@ use super::fenced_since;
 use super::machine::{Transactions, partitions_bytes};
 use super::markers::Parked;
 use super::state::{State, TopicPartitions, Transaction, by_topic};
-use crate::coordinator::Ticket;
+use crate::coordinator::{OPEN_TRANSACTIONS_BYTES, Ticket};
 
 /// The topic that a group's offsets are in.
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
@@ -192,7 +192,7 @@ impl Transactions {
             });
         }
         let grows = partitions_bytes(&after.partitions) - partitions_bytes(&before.partitions);
-        if !self.has_room(grows) {
+        if !self.has_room(grows) && self.open_bytes + grows > OPEN_TRANSACTIONS_BYTES {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         self.change(now_ms, &id, after, out);

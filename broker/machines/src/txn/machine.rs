@@ -19,6 +19,8 @@ use super::markers::Markers;
 use super::record::{ReplayError, record_of, tombstone, transaction_of};
 use super::state::{Ending, State, TopicPartitions, Transaction};
 use crate::coordinator::Ticket;
+use crate::metadata::Image;
+use crate::metadata::features::TRANSACTION_VERSION;
 
 /// The coordinator of one partition of `__transaction_state`.
 #[derive(Debug)]
@@ -29,6 +31,8 @@ pub struct Transactions {
     pub(super) entries: BTreeMap<Arc<str>, Entry>,
     deadlines: BTreeSet<(i64, Arc<str>)>,
     bytes: usize,
+    /// The part of `bytes` that the partitions of open transactions take.
+    pub(super) open_bytes: usize,
 }
 
 /// One transactional id.
@@ -50,6 +54,7 @@ impl Transactions {
             entries: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             bytes: 0,
+            open_bytes: 0,
         }
     }
 
@@ -156,7 +161,7 @@ impl Transactions {
     pub fn unload(&mut self) -> Vec<Ticket> {
         let entries = std::mem::take(&mut self.entries);
         self.deadlines.clear();
-        self.bytes = 0;
+        (self.bytes, self.open_bytes) = (0, 0);
         let waiting = |entry: Entry| entry.markers.into_iter().flat_map(Markers::into_tickets);
         entries.into_values().flat_map(waiting).collect()
     }
@@ -184,6 +189,13 @@ impl Transactions {
     /// Sets [`TxnConfig::state_bytes_max`].
     pub fn limit_bytes(&mut self, bytes_max: usize) {
         self.config.state_bytes_max = bytes_max;
+    }
+
+    /// Takes [`TxnConfig::transaction_version`] from the metadata. At level 0, Apache Kafka could
+    /// not write the state that an abort of level 2 leaves.
+    pub fn follow_features(&mut self, image: &Image) {
+        self.config.transaction_version =
+            image.features.get(TRANSACTION_VERSION).copied().unwrap_or(0);
     }
 
     /// True when the state may grow by so much.
@@ -216,12 +228,14 @@ impl Transactions {
         let entry = Entry { transaction, markers, deadline_ms: None, bytes };
         self.forget(id);
         self.bytes += bytes;
+        self.open_bytes += partitions_bytes(&entry.transaction.partitions);
         self.entries.insert(id.clone(), entry);
     }
 
     fn forget(&mut self, id: &str) {
         let Some((id, entry)) = self.entries.remove_entry(id) else { return };
         self.bytes -= entry.bytes;
+        self.open_bytes -= partitions_bytes(&entry.transaction.partitions);
         if let Some(due_ms) = entry.deadline_ms {
             self.deadlines.remove(&(due_ms, id));
         }

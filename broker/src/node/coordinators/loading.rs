@@ -165,7 +165,8 @@ impl Coordinators {
         self.decide(cx, slot, |machine, around| machine.loaded(around, epoch));
     }
 
-    /// Retries loads that failed or lacked memory.
+    /// Retries loads that failed or lacked memory. A coordinator whose log lacks replicas is loaded
+    /// again, which answers what waits and keeps sessions from expiring until they are back.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.core.steady_ms();
         let due = self.unread.extract_if(.., |(again_ms, _)| *again_ms <= now_ms);
@@ -176,7 +177,10 @@ impl Coordinators {
             }
         }
         for slot in self.by_log.keys().copied().collect::<Vec<_>>() {
-            let is_stale = |it: &Coordinator| super::clock(cx).was_set_back_since(it.loaded_at);
+            let is_stale = |it: &Coordinator| {
+                super::clock(cx).was_set_back_since(it.loaded_at)
+                    || (it.is_serving() && super::is_stalled(cx, slot))
+            };
             if self.by_log.get(&slot).is_some_and(is_stale) {
                 self.unload(cx, slot);
                 self.schedule_load(slot);

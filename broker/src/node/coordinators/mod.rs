@@ -211,7 +211,14 @@ impl Coordinators {
         };
         let asker = Asker { shard: from, caller, slot };
         let ticket = Ticket(self.askers.insert(asker).to_u64());
+        let is_under_min_isr = cx.logs.get(slot).is_some_and(|it| it.partition.is_under_min_isr());
         match ask.event(ticket) {
+            // Their records would stall the log, and with it the heartbeats of all its groups.
+            Event::Group(group::Event::Commit { .. } | group::Event::TxnCommit { .. })
+                if is_under_min_isr =>
+            {
+                self.answer_asker(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
+            }
             Event::Group(event @ group::Event::TxnCommit { .. }) => {
                 self.verify_offsets(cx, slot, ticket, event);
             }
@@ -298,10 +305,10 @@ impl Coordinators {
         transactional: Option<(i64, i16)>,
     ) -> Option<i64> {
         let now_ms = cx.core.wall_ms();
-        let mut options = BatchOptions::default();
-        if let Some((producer_id, producer_epoch)) = transactional {
-            options = BatchOptions { producer_id, producer_epoch, transactional: true, ..options };
-        }
+        // Sequence 0, as in Kafka, whose cleaner cannot rewrite a producer's batch that has none.
+        let options = transactional
+            .map(|(id, epoch)| BatchOptions::transactional(id, epoch, 0))
+            .unwrap_or_default();
         let mut builder = BatchBuilder::new(options);
         for (key, value) in records {
             builder.push(now_ms, Some(key), value.as_deref(), &[]);

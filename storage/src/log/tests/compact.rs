@@ -14,7 +14,6 @@ const EAGER: Compaction = Compaction {
     lag_ms_min: 0,
     lag_ms_max: i64::MAX,
     delete_retention_ms: 100,
-    keeps_last_marker_only: false,
 };
 
 fn compacted(compaction: Compaction) -> LogConfig {
@@ -109,24 +108,20 @@ fn a_tombstone_stays_until_its_delete_horizon_in_every_codec() {
 }
 
 #[test]
-fn headers_of_an_epochs_markers_stay_except_in_a_coordinators_log() {
-    let markers_left = |keeps_last_marker_only| {
-        let mut bench = Bench::new(compacted(Compaction { keeps_last_marker_only, ..EAGER }));
-        let commit =
-            Marker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
-        for now_ms in 1000..1003 {
-            let log = bench.log.as_mut().unwrap();
-            log.append_marker(now_ms, &mut bench.memory, &commit, 1, 0).unwrap();
-        }
-        for _ in 0..2 {
-            bench.now_ms += 1000;
-            bench.put_segment("z=1");
-            bench.clean(ROOMY).unwrap();
-        }
-        bench.consumed().batches.iter().filter(|batch| batch.is_control()).count()
-    };
-    assert_eq!(markers_left(false), 3);
-    assert_eq!(markers_left(true), 1);
+fn headers_of_an_epochs_markers_stay_while_it_has_no_batch() {
+    let mut bench = Bench::new(compacted(EAGER));
+    let commit =
+        Marker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
+    for now_ms in 1000..1003 {
+        let log = bench.log.as_mut().unwrap();
+        log.append_marker(now_ms, &mut bench.memory, &commit, 1, 0).unwrap();
+    }
+    for _ in 0..2 {
+        bench.now_ms += 1000;
+        bench.put_segment("z=1");
+        bench.clean(ROOMY).unwrap();
+    }
+    assert_eq!(bench.consumed().batches.iter().filter(|batch| batch.is_control()).count(), 3);
 }
 
 #[test]

@@ -54,7 +54,6 @@ impl World {
                 file_delete_delay_ms: 0,
             },
             compaction: Compaction {
-                keeps_last_marker_only: false,
                 dirty_ratio_min: random.pick(&[0.0, 0.0, 0.5]),
                 lag_ms_min: random.pick(&[0, 0, 100]),
                 lag_ms_max: random.pick(&[300, i64::MAX]),

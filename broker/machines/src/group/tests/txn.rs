@@ -153,3 +153,16 @@ fn what_is_deleted_takes_its_open_transactions_along() {
     bench.restart();
     assert_eq!(bench.groups.bytes(), 0);
 }
+
+#[test]
+fn a_full_coordinator_takes_some_transactions_for_offsets_that_it_has() {
+    let mut bench = Bench::with(GroupConfig::default());
+    commit(&mut bench, 3, request(0, &[(0, 1)]));
+    end(&mut bench, 0, true);
+    bench.groups.limit_bytes(0);
+    let full = ErrorCode::CoordinatorNotAvailable;
+    assert_eq!(commit(&mut bench, 3, request(0, &[(0, 2), (1, 2)])), [ErrorCode::None, full]);
+    assert!(
+        (1..1000).any(|producer| commit(&mut bench, 3, request(producer, &[(0, 3)])) == [full])
+    );
+}

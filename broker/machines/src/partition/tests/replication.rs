@@ -306,3 +306,18 @@ fn acknowledged_records_survive_random_elections_and_crashes() {
     }
     assert!(acknowledged > 300, "only {acknowledged} records were checked");
 }
+
+#[test]
+fn a_shrunken_isr_releases_markers_and_the_consumers_of_a_follower() {
+    let mut cluster = Cluster::new();
+    cluster.nodes[0].partition.rules.min_isr = 2;
+    cluster.produce(Acks::All);
+    cluster.nodes[0].partition.wait(Acks::All, 1, Waiter { what: WaitsFor::Marker, ..waiter(1) });
+    let consumer = SessionWatcher { shard: 0, session: waiter(0).request, place: 0 };
+    cluster.nodes[2].partition.watch_session(consumer);
+    cluster.set_isr(&[0, 1]);
+    assert_eq!(cluster.out.moved, [consumer]);
+    assert_eq!(cluster.answers(), []);
+    cluster.set_isr(&[0]);
+    assert_eq!(cluster.answers(), [ErrorCode::NotEnoughReplicasAfterAppend]);
+}

@@ -33,7 +33,7 @@ fn a_coordinator_that_is_full_takes_no_new_id() {
 fn the_bytes_of_the_state_are_bounded() {
     let mut fixture = Fixture::with(TxnConfig { state_bytes_max: 2000, ..TxnConfig::default() });
     fixture.know("t", at(State::Empty));
-    let long = "x".repeat(2000);
+    let long = "x".repeat(crate::coordinator::OPEN_TRANSACTIONS_BYTES);
     let told = fixture.add(3, (PID, 5), &[(&long, 0)]);
     assert!(told.ends_with("-0:COORDINATOR_NOT_AVAILABLE"), "{told}");
     assert_eq!(
@@ -49,6 +49,8 @@ fn the_bytes_of_the_state_are_bounded() {
         fixture.step(Event::InitProducerId { to: TICKET, version: 5, request });
     }
     assert_eq!(fixture.machine.len(), 5, "as many as 2000 bytes have room for");
+    fixture.machine.limit_bytes(0);
+    assert!(fixture.add(3, (PID, 5), &[("c", 0)]).ends_with("c-0:NONE"), "a known id goes on");
 }
 
 #[test]
