@@ -116,6 +116,9 @@ fn a_restart_keeps_the_isr_and_the_high_watermark() {
     let broker = broker.restart();
     assert_eq!(describe(&broker, "t").partitions[0].isr_nodes, [own, OTHER]);
     assert_eq!(broker.client().fetch(&topic, 0, 0).high_watermark, 1);
+    let search = |time| broker.client().offset_as(7, &topic, 0, time).error_code;
+    assert_eq!(search(0), ErrorCode::None, "found below a stale high watermark");
+    assert_eq!([search(i64::MAX), search(LATEST)], [ErrorCode::OffsetNotAvailable; 2]);
     assign(&broker, "t", &[own, OTHER], &[own]);
     assert_eq!(broker.client().fetch(&topic, 0, 0).high_watermark, 2);
 }

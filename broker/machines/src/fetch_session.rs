@@ -15,6 +15,7 @@ use std::sync::Arc;
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
+use crate::metadata::names::TOPIC_NAME_BYTES_MAX;
 use crate::partition::TopicName;
 use crate::slab::{Key, Slab};
 
@@ -110,12 +111,21 @@ struct Member {
     places: HashMap<i32, u32>,
 }
 
+/// Who has a session.
+#[derive(Clone, Copy, Debug)]
+pub struct Owner {
+    /// It names topics by id.
+    pub by_id: bool,
+    /// It is a follower, and may evict a consumer's session: producers wait for its fetches.
+    pub is_follower: bool,
+}
+
 /// One consumer's cached partitions and session epoch.
 #[derive(Debug)]
 pub struct FetchSession {
     id: i32,
     epoch: i32,
-    by_id: bool,
+    owner: Owner,
     created_ms: i64,
     used_ms: i64,
     topics: HashMap<Named, Member>,
@@ -135,7 +145,7 @@ impl FetchSession {
 
     /// Whether its topics are named by id.
     pub fn is_by_id(&self) -> bool {
-        self.by_id
+        self.owner.by_id
     }
 
     /// How many partitions it has.
@@ -192,6 +202,8 @@ impl FetchSession {
         let Some(place) = member.places.remove(&index) else { return };
         if member.places.is_empty() {
             self.topics.remove(named);
+        } else if member.places.len() < member.places.capacity() / 4 {
+            member.places.shrink_to_fit();
         }
         if let Some(entry) = self.entries[place as usize].take() {
             self.active.remove(&(entry.turn, place));
@@ -237,6 +249,7 @@ impl FetchSession {
 pub struct Sessions {
     table: Slab<FetchSession>,
     by_id: HashMap<i32, Key>,
+    /// Of each session the most that it ever had, because forgotten ones keep their memory.
     partitions: usize,
     sessions_max: usize,
     partitions_max: usize,
@@ -280,10 +293,13 @@ impl Sessions {
         now_ms: i64,
         draw: &mut dyn FnMut() -> u32,
         (shard, shards): (usize, usize),
-        by_id: bool,
+        owner: Owner,
         asked: Vec<Asked>,
     ) -> Option<Key> {
-        if !self.make_room(now_ms, asked.len()) || !self.free_slot(now_ms, asked.len()) {
+        if has_overlong_name(&asked)
+            || !self.make_room(now_ms, owner, asked.len())
+            || !self.free_slot(now_ms, owner, asked.len())
+        {
             return None;
         }
         let id = loop {
@@ -296,7 +312,7 @@ impl Sessions {
         let mut session = FetchSession {
             id,
             epoch: next_epoch(EPOCH_FIRST),
-            by_id,
+            owner,
             created_ms: now_ms,
             used_ms: now_ms,
             topics: HashMap::new(),
@@ -309,16 +325,16 @@ impl Sessions {
         for (named, name, index, wanted) in &asked {
             session.put(named, name, *index, *wanted);
         }
-        self.partitions += session.count();
+        self.partitions += session.entries.len();
         let key = self.table.insert(session);
         self.by_id.insert(id, key);
         Some(key)
     }
 
     /// Evicts idle sessions to make room for more partitions.
-    fn make_room(&mut self, now_ms: i64, size: usize) -> bool {
+    fn make_room(&mut self, now_ms: i64, owner: Owner, size: usize) -> bool {
         while self.partitions + size > self.partitions_max {
-            match self.stale(now_ms) {
+            match self.evictable(now_ms, owner) {
                 Some(key) if size <= self.partitions_max => self.remove(key),
                 _ => return false,
             }
@@ -326,25 +342,28 @@ impl Sessions {
         true
     }
 
-    /// The session that has not been used for longest, if that is long enough.
-    fn stale(&self, now_ms: i64) -> Option<Key> {
+    /// The least recently used of the sessions that give way to one of `owner`.
+    fn evictable(&self, now_ms: i64, owner: Owner) -> Option<Key> {
         let all = self.by_id.values().filter_map(|key| Some((*key, self.table.get(*key)?)));
-        let (key, session) = all.min_by_key(|(_, session)| session.used_ms)?;
-        (now_ms - session.used_ms > EVICT_AFTER_MS).then_some(key)
+        let yielding = all.filter(|(_, it)| {
+            now_ms - it.used_ms > EVICT_AFTER_MS || (owner.is_follower && !it.owner.is_follower)
+        });
+        yielding.min_by_key(|(_, it)| (it.used_ms, it.id)).map(|(key, _)| key)
     }
 
     /// Frees a slot by Kafka's rule: evict an idle session, or else an old one that is smaller than
     /// the new one.
-    fn free_slot(&mut self, now_ms: i64, size: usize) -> bool {
+    fn free_slot(&mut self, now_ms: i64, owner: Owner, size: usize) -> bool {
         if self.table.len() < self.sessions_max {
             return true;
         }
         let all = || self.by_id.values().filter_map(|key| Some((*key, self.table.get(*key)?)));
         let old = all().filter(|(_, session)| now_ms - session.created_ms > EVICT_AFTER_MS);
+        let old = old.filter(|(_, session)| owner.is_follower || !session.owner.is_follower);
         let small = old.min_by_key(|(_, session)| (session.count(), session.id));
         let small = small.filter(|(_, session)| session.count() < size);
         let small = small.map(|(key, _)| key);
-        let Some(key) = self.stale(now_ms).or(small) else { return false };
+        let Some(key) = self.evictable(now_ms, owner).or(small) else { return false };
         self.remove(key);
         true
     }
@@ -353,7 +372,7 @@ impl Sessions {
     pub fn remove(&mut self, key: Key) {
         if let Some(session) = self.table.remove(key) {
             self.by_id.remove(&session.id);
-            self.partitions -= session.count();
+            self.partitions -= session.entries.len();
         }
     }
 
@@ -374,7 +393,7 @@ impl Sessions {
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidFetchSessionEpoch);
         }
-        if session.by_id != by_id {
+        if session.owner.by_id != by_id {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         Ok(key)
@@ -390,7 +409,7 @@ impl Sessions {
         forgotten: &[(Named, i32)],
     ) -> bool {
         let Some(session) = self.table.get_mut(key) else { return false };
-        let before = session.count();
+        let before = session.entries.len();
         for (named, name, index, wanted) in asked {
             session.put(named, name, *index, *wanted);
         }
@@ -399,9 +418,9 @@ impl Sessions {
         }
         session.used_ms = now_ms;
         session.epoch = next_epoch(session.epoch);
-        let count = session.count();
-        self.partitions = self.partitions + count - before;
-        if count == 0 || !self.make_room(now_ms, 0) {
+        let (is_empty, owner) = (session.count() == 0, session.owner);
+        self.partitions += session.entries.len() - before;
+        if is_empty || has_overlong_name(asked) || !self.make_room(now_ms, owner, 0) {
             self.remove(key);
             return false;
         }
@@ -416,6 +435,11 @@ impl Sessions {
     }
 }
 
+/// Whether a name is longer than any topic's. The cache counts partitions, not bytes.
+fn has_overlong_name(asked: &[Asked]) -> bool {
+    asked.iter().any(|(_, topic, ..)| topic.name.len() > TOPIC_NAME_BYTES_MAX)
+}
+
 /// The epoch after this one.
 pub(crate) fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
@@ -425,6 +449,7 @@ pub(crate) fn next_epoch(epoch: i32) -> i32 {
 mod tests {
     use super::*;
 
+    const CONSUMER: Owner = Owner { by_id: true, is_follower: false };
     const NONE: [(Named, i32); 0] = [];
 
     fn asked(indexes: &[i32]) -> Vec<Asked> {
@@ -449,7 +474,7 @@ mod tests {
     }
 
     fn create(sessions: &mut Sessions, now_ms: i64, indexes: &[i32]) -> Option<Key> {
-        sessions.create(now_ms, &mut counter(), (0, 1), true, asked(indexes))
+        sessions.create(now_ms, &mut counter(), (0, 1), CONSUMER, asked(indexes))
     }
 
     fn active(sessions: &Sessions, key: Key) -> Vec<i32> {
@@ -531,7 +556,7 @@ mod tests {
         let topic = Named::Id(Uuid([1; 16]));
         let gone = [(topic.clone(), 0), (topic.clone(), 7), (Named::Name("t".into()), 1)];
         assert!(sessions.update(key, 0, &asked(&[2]), &gone));
-        assert_eq!((active(&sessions, key), sessions.partitions), (vec![1, 2], 2));
+        assert_eq!((active(&sessions, key), sessions.partitions), (vec![1, 2], 3));
         assert!(!sessions.update(key, 0, &[], &[(topic.clone(), 1), (topic, 2)]));
         assert_eq!((sessions.count(), sessions.partitions), (0, 0));
         // Beyond the bound there is no session.
@@ -570,12 +595,36 @@ mod tests {
     }
 
     #[test]
+    fn forgotten_partitions_and_long_names_hold_no_uncounted_memory() {
+        let (mut sessions, many) = (Sessions::new(9, 1500), Vec::from_iter(0..1000));
+        let (key, topic) =
+            (create(&mut sessions, 0, &many).expect("room"), Named::Id(Uuid([1; 16])));
+        let forgotten: Vec<_> = (1..1000).map(|index| (topic.clone(), index)).collect();
+        assert!(sessions.update(key, 0, &[], &forgotten));
+        assert!(sessions.get(key).unwrap().topics[&topic].places.capacity() < 32);
+        assert_eq!(create(&mut sessions, 0, &many), None);
+        let mut long = asked(&[0]);
+        long[0].1 = Arc::new(TopicName { name: "x".repeat(250).into(), id: Uuid::ZERO });
+        assert!(!sessions.update(key, 0, &long, &NONE));
+    }
+
+    #[test]
+    fn a_follower_evicts_a_consumer_but_not_the_reverse() {
+        let (mut sessions, follower) =
+            (Sessions::new(1, 9), Owner { is_follower: true, ..CONSUMER });
+        create(&mut sessions, 0, &[0, 1]).expect("room");
+        let key = sessions.create(0, &mut counter(), (0, 1), follower, asked(&[0])).expect("room");
+        assert!(sessions.update(key, 2 * EVICT_AFTER_MS, &[], &NONE));
+        assert_eq!(create(&mut sessions, 2 * EVICT_AFTER_MS, &[0, 1]), None);
+    }
+
+    #[test]
     fn ids_tell_shards_apart() {
         let mut sessions = Sessions::default();
         for draw in [0, 1, u32::MAX, i32::MAX as u32] {
             let mut draws = [draw, 77].into_iter();
             let mut draw = || draws.next().expect("two are enough");
-            let key = sessions.create(0, &mut draw, (2, 3), true, asked(&[0])).expect("room");
+            let key = sessions.create(0, &mut draw, (2, 3), CONSUMER, asked(&[0])).expect("room");
             let id = sessions.get(key).unwrap().id();
             assert!(id > 0 && id % 3 == 2, "{id}");
         }

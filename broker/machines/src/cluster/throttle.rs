@@ -8,8 +8,7 @@ use crate::metadata::Image;
 /// For how long an unused rate is saved up. It has to cover the wait of one fetch.
 const BURST_MICROS: i64 = 1_000_000;
 
-/// The longest that one transfer blocks the next, so that raising a tiny rate takes effect: the
-/// span over which Kafka measures the rate.
+/// The longest that one transfer blocks the next: the span over which Kafka measures the rate.
 const DEBT_MICROS_MAX: i64 = 11_000_000;
 
 /// The end of a transfer that is throttled.
@@ -43,16 +42,22 @@ pub fn rate(image: &Image, side: Side, node_id: i32, topic: &str, index: i32) ->
 pub struct Throttle {
     /// When the bytes transferred so far are paid for, in microseconds.
     free_at_micros: AtomicI64,
+    /// The bytes per second at which that was reckoned.
+    rate: AtomicI64,
 }
 
 impl Throttle {
-    /// Whether throttled replicas have to wait.
-    pub fn is_exceeded(&self, now_ms: i64) -> bool {
-        self.free_at_micros.load(Ordering::Relaxed) > now_ms * 1000
+    /// Whether throttled replicas have to wait. A higher `rate` than before cancels the debt.
+    pub fn is_exceeded(&self, now_ms: i64, rate: i64) -> bool {
+        rate <= self.rate.load(Ordering::Relaxed)
+            && self.free_at_micros.load(Ordering::Relaxed) > now_ms * 1000
     }
 
     /// Counts a transfer against `rate`, in bytes per second.
     pub fn record(&self, now_ms: i64, bytes: usize, rate: i64) {
+        if self.rate.swap(rate, Ordering::Relaxed) < rate {
+            self.free_at_micros.fetch_min(now_ms * 1000, Ordering::Relaxed);
+        }
         let cost = (bytes as i64 * 1_000_000 / rate.max(1)).min(DEBT_MICROS_MAX);
         self.free_at_micros.fetch_max(now_ms * 1000 - BURST_MICROS, Ordering::Relaxed);
         self.free_at_micros.fetch_add(cost, Ordering::Relaxed);

@@ -420,7 +420,8 @@ impl Fetches {
             return (result, None);
         };
         let throttle = replicas::throttle(cx, &hosted.partition, requester);
-        if throttle.is_some_and(|(throttle, _)| throttle.is_exceeded(cx.core.steady_ms())) {
+        if throttle.is_some_and(|(throttle, rate)| throttle.is_exceeded(cx.core.steady_ms(), rate))
+        {
             return (result, None);
         }
         let (bytes, cold) = match hosted.partition.read(ask.offset, isolation, bytes_max, min_one) {

@@ -87,7 +87,12 @@ impl OffsetLookups {
                 Err(code) => results[at] = OffsetFound::error(ask, code),
                 Ok(Place::Open(slot)) => match self.offset_here(cx, ask, slot) {
                     Ok(Ok(found)) => results[at] = OffsetFound::of(ask, found),
-                    Ok(Err(search)) => searches.push((at, slot, search)),
+                    Ok(Err(search)) => {
+                        if hides_committed(cx, ask, slot) {
+                            results[at].error = ErrorCode::OffsetNotAvailable;
+                        }
+                        searches.push((at, slot, search));
+                    }
                     Err(code) => results[at] = OffsetFound::error(ask, code),
                 },
                 Ok(Place::Remote(shard)) if cx.world.forwards() => {
@@ -135,9 +140,7 @@ impl OffsetLookups {
         let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let partition = &hosted.partition;
         partition.check_epoch(ask.leader_epoch)?;
-        let needs_end = ask.isolation != Isolation::Replica
-            && ![EARLIEST, EARLIEST_LOCAL].contains(&ask.timestamp);
-        if needs_end && partition.is_high_watermark_stale() {
+        if [LATEST, MAX_TIMESTAMP].contains(&ask.timestamp) && hides_committed(cx, ask, slot) {
             return Err(ErrorCode::OffsetNotAvailable);
         }
         let start = partition.log.log_start_offset();
@@ -182,6 +185,8 @@ impl OffsetLookups {
         let Some(pending) = self.pending.get_mut(request) else { return };
         let ask = &pending.asks[at];
         pending.results[at] = match found {
+            // What it means to find nothing was settled when the search began.
+            Ok(None) => OffsetFound::error(ask, pending.results[at].error),
             Ok(found) => OffsetFound::of(ask, found),
             Err(code) => OffsetFound::error(ask, code),
         };
@@ -230,4 +235,10 @@ impl OffsetLookups {
         }
         self.offset_part_done(cx, request);
     }
+}
+
+/// Whether a client may have seen more records at the previous leader than it can here (KIP-207).
+fn hides_committed(cx: &Context<'_>, ask: &OffsetAsk, slot: Key) -> bool {
+    ask.isolation != Isolation::Replica
+        && cx.logs.get(slot).is_some_and(|it| it.partition.is_high_watermark_stale())
 }

@@ -207,8 +207,8 @@ impl Fetcher {
         if self.delayed.contains(&of) {
             return None;
         }
-        let is_throttled = cluster.follower_throttle.is_exceeded(cx.core.steady_ms())
-            && throttled_rate(cx, of).is_some();
+        let is_throttled = throttled_rate(cx, of)
+            .is_some_and(|rate| cluster.follower_throttle.is_exceeded(cx.core.steady_ms(), rate));
         let Some(position) = next_fetch(partition).filter(|_| !is_throttled) else {
             self.delay(cx, of, backoff(2));
             return None;

@@ -99,7 +99,13 @@ fn a_throttle_applies_to_the_listed_replicas_and_side() {
 fn a_throttle_saves_up_one_second_and_never_blocks_for_long() {
     let (throttle, bytes_per_second) = (Throttle::default(), 1000);
     throttle.record(60_000, 3000, bytes_per_second);
-    assert!(throttle.is_exceeded(61_999) && !throttle.is_exceeded(62_000));
+    assert!(
+        throttle.is_exceeded(61_999, bytes_per_second)
+            && !throttle.is_exceeded(62_000, bytes_per_second)
+    );
     throttle.record(62_000, 1 << 30, 0);
-    assert!(throttle.is_exceeded(70_000) && !throttle.is_exceeded(75_000));
+    assert!(throttle.is_exceeded(70_000, 0) && !throttle.is_exceeded(75_000, 0));
+    assert!(!throttle.is_exceeded(63_000, bytes_per_second), "the rate was raised");
+    throttle.record(63_000, 1000, bytes_per_second);
+    assert!(!throttle.is_exceeded(64_000, bytes_per_second));
 }

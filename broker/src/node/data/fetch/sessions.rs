@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ringlog_machines::fetch_session::{Asked, Named, Seen, Wanted};
+use ringlog_machines::fetch_session::{Asked, Named, Owner, Seen, Wanted};
 use ringlog_machines::partition::{Isolation, SessionWatcher, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
@@ -236,7 +236,8 @@ impl Fetches {
             ringlog_shard::fs::random(&mut bytes).expect("the kernel's random source works");
             u32::from_le_bytes(bytes)
         };
-        let created = self.sessions.create(cx.core.steady_ms(), &mut draw, shards, by_id, asked);
+        let owner = Owner { by_id, is_follower: pending.isolation == Isolation::Replica };
+        let created = self.sessions.create(cx.core.steady_ms(), &mut draw, shards, owner, asked);
         let Some(session) = created.and_then(|key| self.sessions.get_mut(key)) else {
             return 0;
         };
