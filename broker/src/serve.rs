@@ -391,10 +391,12 @@ fn open_logs(
         let key = (live.topic.clone(), live.partition);
         !ids.contains_key(&live.dir) && root.high_watermarks.offsets.get(&key) > Some(&0)
     };
-    let mut is_intact = !placed.live.iter().any(is_lost);
+    let missing: Vec<_> = placed.live.iter().filter(|it| is_lost(it)).map(|it| &it.dir).collect();
+    let mut is_intact = missing.is_empty();
     let rewrites = root.drop_stale_checkpoints(&placed.live);
     if !rewrites.is_empty() {
         tracing::warn!(
+            ?missing,
             "checkpointed partitions have no directory and start empty: their topic was deleted \
              and created again just before the last stop, or the directory was lost"
         );

@@ -369,6 +369,9 @@ fn a_rotten_batch_is_refused_to_its_reader_and_logged_once() {
     assert_eq!(fetch(0), (ErrorCode::None, 2), "the batches before it");
     assert_eq!([fetch(2), fetch(2)], [(ErrorCode::CorruptMessage, 0); 2]);
     assert_eq!(fetch(3), (ErrorCode::None, 7), "the batches behind it");
+    eventually("the metric", || {
+        (broker.metrics().sum("ringlog_corrupt_reads_total", &[]) >= 2.0).then_some(())
+    });
     let lines = broker.lines_with("corrupt segment");
     let [line] = &lines[..] else { panic!("{lines:?}") };
     assert!(

@@ -138,6 +138,7 @@ fn each_kind_of_damage_is_named_with_its_file() {
         assert!(code == 1 && lines.iter().any(names_it), "{file}, {expected}: {lines:?}");
     };
     check(SEGMENT, "crc32c", |bytes| bytes[70] ^= 1);
+    check(SEGMENT, "leader epoch 1", |bytes| bytes[15] = 1);
     check(SEGMENT, "batch format", |bytes| bytes[16] = 7);
     check(SEGMENT, "batch length", |bytes| bytes[8] = 0x7f);
     check(SEGMENT, "or more is due", |bytes| bytes[6] = 0);
@@ -159,6 +160,9 @@ fn each_kind_of_damage_is_named_with_its_file() {
     check(PRODUCERS, "CRC", |bytes| bytes[20] ^= 1);
     check(METADATA, "footer", |bytes| bytes.truncate(first_size(bytes)));
     check(METADATA, "header", |bytes| *bytes = bytes.split_off(first_size(bytes)));
+    let dir = copy_of_kafka();
+    fs::remove_dir_all(dir.path().join("compact-0")).expect("removed");
+    assert_eq!(tool("verify", dir.path()).0, 1);
 }
 
 #[test]

@@ -183,6 +183,8 @@ pub struct Counters {
     pub slowest_disk_operation: Option<(Duration, DiskKindOf)>,
     /// Logs that failed, or could not be opened.
     pub log_failures: u64,
+    /// Reads that found a damaged segment.
+    pub corrupt_reads: u64,
     /// Leaders and followers.
     pub replication: super::replication::ReplicationFigures,
     /// What retention and compaction have done.
@@ -224,6 +226,7 @@ impl Default for Counters {
             connections_refused: [0; Refused::ALL.len()],
             slowest_disk_operation: None,
             log_failures: 0,
+            corrupt_reads: 0,
             replication: Default::default(),
             cleanup: CleanupCounters::default(),
             producers_evicted: 0,

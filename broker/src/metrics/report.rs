@@ -365,6 +365,9 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<Controller
     let failures = total(shards, |figures| figures.log_failures);
     let help = "Logs that failed, or could not be opened.";
     text.single("ringlog_log_failures_total", Kind::Counter, help, failures);
+    let corrupt = total(shards, |figures| figures.corrupt_reads);
+    let help = "Reads that found a damaged segment.";
+    text.single("ringlog_corrupt_reads_total", Kind::Counter, help, corrupt);
     let segments =
         total(shards, |figures| figures.cleanup.expired.by_size + figures.cleanup.expired.by_time);
     let help = "Segments deleted by retention.ms or retention.bytes.";

@@ -86,6 +86,8 @@ pub struct Figures {
     pub memory: Vec<MemoryUse>,
     /// Logs that failed, or could not be opened, since the start.
     pub log_failures: u64,
+    /// Reads that found a damaged segment, since the start.
+    pub corrupt_reads: u64,
     /// Leaders and followers.
     pub replication: super::replication::ReplicationFigures,
     /// What retention and compaction have done since the start.

@@ -98,6 +98,7 @@ fn figures(
         memory: Vec::new(),
         cleanup: counters.cleanup,
         log_failures: counters.log_failures,
+        corrupt_reads: counters.corrupt_reads,
         replication: counters.replication,
         producers_evicted: counters.producers_evicted,
         partitions_online: 0,

@@ -27,6 +27,7 @@ use super::segment::{Batches, Next, is_zero};
 
 /// Open transactions that are followed in one log; further ones are not missed in its indexes.
 const TRANSACTIONS_MAX: usize = 1 << 20;
+const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
 /// Half a sector, in bytes: a sector that was not written covers one such piece of a batch.
 const HOLE_BYTES: usize = 256;
 
@@ -52,6 +53,16 @@ pub fn run(out: &mut Output, path: &Path) -> io::Result<()> {
             }
             let root = Root::read(&data);
             dirs.iter().for_each(|dir| partition(out, &root, dir));
+            for ((topic, index), offset) in &root.recovery_points.offsets {
+                let dir = data.join(format!("{topic}-{index}"));
+                if *offset > 0 && !dir.exists() {
+                    root.missing(
+                        out,
+                        &dir,
+                        &format!("it is missing, but was flushed up to offset {offset}"),
+                    );
+                }
+            }
         }
     }
     Ok(())
@@ -94,26 +105,32 @@ impl Root {
         Root { stop, recovery_points: recovery_points.unwrap_or_default() }
     }
 
+    /// Reports something that is missing. After a crash, a deletion may have been under way.
+    fn missing(&self, out: &mut Output, path: &Path, what: &str) {
+        match self.stop {
+            Stop::Clean => out.damage(path, None, what),
+            Stop::Crash | Stop::Unknown => out.note(path, None, what),
+        }
+    }
+
     fn log(&self, dir: &Path) -> LogCheck {
         let known = files::partition_of(dir).and_then(|it| self.recovery_points.offsets.get(&it));
         let recovery_point = known.copied().unwrap_or(0);
-        LogCheck { stop: self.stop, recovery_point, ..LogCheck::default() }
+        let epochs = files::parse(&dir.join(LEADER_EPOCHS), EpochCache::parse).ok();
+        LogCheck { stop: self.stop, recovery_point, epochs, ..LogCheck::default() }
     }
 }
 
 fn partition(out: &mut Output, root: &Root, dir: &Path) {
     let Some(files) = out.check(dir, files::files_in(dir)) else { return };
     text_file(out, &dir.join(PARTITION_METADATA), PartitionMetadata::parse);
-    text_file(out, &dir.join("leader-epoch-checkpoint"), EpochCache::parse);
+    text_file(out, &dir.join(LEADER_EPOCHS), EpochCache::parse);
     let mut log = root.log(dir);
     for file in &files {
         if !is_index(file) {
             log.file(out, file);
         } else if !file.segment().path.exists() {
-            match root.stop {
-                Stop::Clean => out.damage(&file.path, None, "its segment is missing"),
-                _ => out.note(&file.path, None, "its segment is missing"),
-            }
+            root.missing(out, &file.path, "its segment is missing");
         }
     }
     let LogCheck { end, recovery_point, .. } = log;
@@ -137,6 +154,7 @@ fn partition(out: &mut Output, root: &Root, dir: &Path) {
 struct LogCheck {
     stop: Stop,
     recovery_point: i64,
+    epochs: Option<EpochCache>,
     /// The lowest offset that the next batch may have.
     end: i64,
     records: u64,
@@ -212,12 +230,21 @@ impl LogCheck {
     fn batch(&mut self, batch: &Batch<'_>, decoder: Decoder) -> io::Result<()> {
         batch.verify_crc().map_err(invalid)?;
         let header = batch.header();
+        // Like the base offset, the leader epoch is outside the CRC.
+        let epochs = self.epochs.as_ref().filter(|_| self.stop == Stop::Clean);
+        let epoch = epochs.and_then(|it| it.epoch_for_offset(header.base_offset));
         let (first, last, lowest) = (header.base_offset, header.last_offset(), self.end);
         // The batches behind a wrong offset are not out of order too.
         self.end = header.next_offset().max(0);
         if first < lowest || header.next_offset() <= first {
             return Err(invalid(format!(
                 "offsets {first} to {last} where {lowest} or more is due"
+            )));
+        }
+        let found = header.partition_leader_epoch;
+        if let Some(epoch) = epoch.filter(|epoch| found != -1 && found != *epoch) {
+            return Err(invalid(format!(
+                "offset {first} in leader epoch {found}, but {LEADER_EPOCHS} says {epoch}"
             )));
         }
         let mut previous = -1;
