@@ -258,7 +258,8 @@ impl CleanerSettings {
             limits: Limits {
                 map_bytes: share("log.cleaner.dedupe.buffer.size") as usize,
                 load_factor: number("log.cleaner.io.buffer.load.factor"),
-                // Smaller steps would write every block alone, and larger ones delay other disk work.
+                // Smaller steps would write every block alone, and larger ones delay other disk
+                // work.
                 step_bytes: (number("log.cleaner.io.buffer.size") as usize).clamp(4096, 4 << 20),
             },
         }

@@ -202,6 +202,9 @@ fn join_by_snapshot(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Resul
     })?;
     let kind = cluster.kind(1);
     cluster.stop_broker(1)?;
+    // This clears eligible leaders, and so changes the partition epochs with which the ISRs grow
+    // again.
+    cluster.tool(tools::CONFIGS, "--alter --topic throttled --add-config min.insync.replicas=1")?;
     fs::remove_dir_all(cluster.data(1))?;
     let time = cluster.start_broker(1, kind)?;
     cluster.elect_preferred()?;

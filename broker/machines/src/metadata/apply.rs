@@ -290,8 +290,12 @@ impl Image {
                 if partition.elr.is_empty() && partition.last_known_elr.is_empty() {
                     continue;
                 }
-                let cleared =
-                    PartitionImage { elr: vec![], last_known_elr: vec![], ..partition.clone() };
+                let cleared = PartitionImage {
+                    elr: vec![],
+                    last_known_elr: vec![],
+                    partition_epoch: partition.partition_epoch + 1,
+                    ..partition.clone()
+                };
                 self.topic_mut(id, offset)?.partitions.insert(*index, cleared);
                 changed.topics.entry(id).or_default().insert(*index);
             }

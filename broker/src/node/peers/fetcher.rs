@@ -365,8 +365,8 @@ impl Fetcher {
                 self.starts_in_batch.insert(of, (base, position.offset.max(base)));
                 truncate(cx, slot, Truncation::RestartAt(base));
             }
-            // An empty segment cannot index a batch behind so wide a gap. It goes with the last batch,
-            // which is fetched again.
+            // An empty segment cannot index a batch behind so wide a gap. It goes with the last
+            // batch, which is fetched again.
             Err(FollowerError::Append(AppendError::UnexpectedOffset { expected, found }))
                 if found > expected =>
             {

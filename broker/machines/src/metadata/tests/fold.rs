@@ -181,6 +181,9 @@ fn clearing_eligible_leaders() {
         apply(&mut fold, vec![elr.clone().into(), clear.into()]).expect("they fold");
         let partition = fold.published().partition(id(1), 0).expect("there");
         assert!(partition.elr.is_empty() && partition.last_known_elr.is_empty());
+        let before =
+            with_partition().published().partition(id(1), 0).expect("there").partition_epoch;
+        assert_eq!(partition.partition_epoch, before + 2);
     }
 }
 
