@@ -610,7 +610,7 @@ impl Server {
         let closed =
             std::mem::take(&mut *self.shared.closed.lock().expect("the shards have ended"));
         let left = self.control.map_or(Ok(()), join::ControlHandle::join);
-        finish(&self.shared, closed, (self.now_ms)()).and(left)
+        left.and(finish(&self.shared, closed, (self.now_ms)()))
     }
 }
 

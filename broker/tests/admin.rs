@@ -19,6 +19,9 @@ use ringlog_wire::api::alter_replica_log_dirs::{
     AlterReplicaLogDirsResponse,
 };
 use ringlog_wire::api::api_versions::{self, ApiVersionsRequest, ApiVersionsResponse};
+use ringlog_wire::api::consumer_group_heartbeat::{
+    self, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+};
 use ringlog_wire::api::create_partitions::{
     self, CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsResponse,
     CreatePartitionsTopic,
@@ -547,6 +550,12 @@ fn features_that_were_updated_are_told_at_once_and_after_a_restart() {
     let told = finalized(&mut Client::connect(broker.address(1)));
     assert!(told.contains(&("transaction.version".into(), 1)));
     assert!(!told.iter().any(|(name, _)| name == "group.version"), "rule 6: not at level 0");
+    let refused: ConsumerGroupHeartbeatResponse = broker.client().call(
+        &consumer_group_heartbeat::API,
+        1,
+        &ConsumerGroupHeartbeatRequest::default(),
+    );
+    assert_eq!(refused.error_code, ErrorCode::UnsupportedVersion);
     let broker = broker.restart();
     assert_eq!(finalized(&mut broker.client()), told);
 }

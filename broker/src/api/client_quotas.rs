@@ -1,7 +1,8 @@
 //! DescribeClientQuotas · key 48, AlterClientQuotas · key 49 · v0–1 (KIP-546)
 //!
 //! Quotas are not enforced, so setting one is refused and no entity ever has one. Listing and
-//! removing are answered as Kafka answers them while it has no quotas.
+//! removing are answered as Kafka answers them while it has no quotas. In a cluster, whose
+//! other brokers may have some, removing is refused too.
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_client_quotas::{
@@ -11,7 +12,7 @@ use ringlog_wire::api::describe_client_quotas::{
     ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
 };
 
-use super::{Outcome, Request};
+use super::{Outcome, Request, World};
 
 const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
@@ -33,18 +34,21 @@ pub fn describe(request: &Request<'_>) -> Outcome {
 }
 
 /// Answers an AlterClientQuotas request.
-pub fn alter(request: &Request<'_>) -> Outcome {
+pub fn alter(world: &World, request: &Request<'_>) -> Outcome {
     let count = |body: &AlterClientQuotasRequest| body.entries.len();
     request.answer_bounded(count, |body| AlterClientQuotasResponse {
         throttle_time_ms: 0,
-        entries: body.entries.into_iter().map(alter_entity).collect(),
+        entries: body.entries.into_iter().map(|entry| alter_entity(world, entry)).collect(),
     })
 }
 
-fn alter_entity(EntryData { entity, ops }: EntryData) -> EntryResult {
+fn alter_entity(world: &World, EntryData { entity, ops }: EntryData) -> EntryResult {
     let refusal = match check_entity_types(entity.iter().map(|part| part.entity_type.as_str())) {
         Err((_, text)) => Some(text),
         Ok(()) if entity.is_empty() => Some("The entity is empty."),
+        Ok(()) if world.config.cluster.is_some() => {
+            Some("Change this cluster's quotas through an Apache broker.")
+        }
         Ok(()) if ops.iter().all(|op| op.remove) => None,
         Ok(()) => Some("This broker does not enforce quotas, so none can be set."),
     };

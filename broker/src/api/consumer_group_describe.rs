@@ -4,6 +4,7 @@
 
 use ringlog_machines::coordinator::{Answer, Ask, Kind};
 use ringlog_machines::group::{Event, Response};
+use ringlog_machines::metadata::features::GROUP_VERSION;
 use ringlog_wire::api::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
 };
@@ -24,6 +25,11 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     }
     let with_operations = view.include_authorized_operations;
     let ids = each_once(view.group_ids);
+    if world.image.feature_level(GROUP_VERSION) == 0 {
+        let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
+        let refusal = ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups };
+        return Outcome::Reply(request.reply_to().answer(&refusal));
+    }
     let asks = ids.clone().into_iter().map(|id| {
         let asked = id.clone();
         let event = move |to| Event::ConsumerDescribe { to, group_id: id };

@@ -4,6 +4,8 @@
 //! `wire/PROTOCOL.md`).
 
 use ringlog_machines::group::{Event, Response};
+use ringlog_machines::metadata::features::GROUP_VERSION;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
@@ -16,6 +18,13 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
+    if world.image.feature_level(GROUP_VERSION) == 0 {
+        let refusal = ConsumerGroupHeartbeatResponse {
+            error_code: ErrorCode::UnsupportedVersion,
+            ..Default::default()
+        };
+        return Outcome::Reply(request.reply_to().answer(&refusal));
+    }
     let id = view.group_id.clone();
     let (client, version) = (request.client(), request.version);
     let event = move |to| Event::ConsumerHeartbeat { to, client, version, request: view };

@@ -132,10 +132,7 @@ fn describe(
     let leader_id = world.outside_leader(home, partition);
     let (isr_nodes, offline_replicas) = world.outside_isr(topic.id, index, partition);
     DescribeTopicPartitionsResponsePartition {
-        error_code: match leader_id {
-            -1 => ErrorCode::LeaderNotAvailable,
-            _ => ErrorCode::None,
-        },
+        error_code: ErrorCode::None,
         partition_index: index,
         leader_id,
         leader_epoch: partition.leader_epoch,

@@ -83,7 +83,7 @@ pub fn dispatch(world: &World, request: &Request<'_>) -> Outcome {
         46 => list_partition_reassignments::handle(request),
         47 => offset_delete::handle(world, request),
         48 => client_quotas::describe(request),
-        49 => client_quotas::alter(request),
+        49 => client_quotas::alter(world, request),
         50 => scram_credentials::describe(request),
         51 => scram_credentials::alter(request),
         55 => describe_quorum::handle(request),

@@ -10,6 +10,7 @@ use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Topology, require, words};
 use super::replicas;
+use super::tools;
 use crate::Failure;
 use crate::connection::{Connection, now_ms};
 use crate::kafka::CLUSTER_ID;
@@ -80,6 +81,7 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     }
     restarts(&mut cluster, promises)?;
     unreachable_controller(&mut cluster, promises)?;
+    unwritable_directory(&mut cluster, promises)?;
     cluster.elect_preferred()?;
     let read = cluster.loadgen.run(
         "consume",
@@ -153,6 +155,27 @@ fn damaged_leader(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<
     let mut leader = Connection::open(cluster.address(1))?;
     let end = process::eventually(|| leader.end_offset("damaged", Isolation::ReadUncommitted))?;
     promises.exactly("records after damage to the leader's", end as u64, RECORDS);
+    Ok(())
+}
+
+/// A broker that cannot apply a deletion has to leave, or it would serve old metadata for ever.
+fn unwritable_directory(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
+    cluster.create_topic("doomed", "--replica-assignment 1:2:3")?;
+    let mut server = cluster.spawn(NEWCOMER, cluster.ringlog_command(NEWCOMER))?;
+    cluster
+        .wait_until("the broker joins", |it| require(it.is_ready(NEWCOMER), "/ready says no"))?;
+    let data = cluster.data(NEWCOMER);
+    // A file that would not change is not written.
+    fs::remove_file(data.join("recovery-point-offset-checkpoint"))?;
+    let chattr = |flag: &str| process::run("chattr", [flag.as_ref(), data.as_os_str()]);
+    chattr("+i")?;
+    let exit = cluster.tool(tools::TOPICS, "--delete --topic doomed").and_then(|_| {
+        cluster.wait_until("the broker exits", |_| {
+            require(server.exit_status()?.is_some(), server.failure("still runs"))
+        })
+    });
+    chattr("-i")?;
+    promises.note("exit after a deletion on an unwritable disk", format!("{:.1?}", exit?));
     Ok(())
 }
 

@@ -311,8 +311,12 @@ fn check_room_for_group(id: &str, group_count: usize) -> Result<(), Refusal> {
 /// for a broker: they rely on the broker that forwards the request.
 ///
 /// # Errors
-/// INVALID_REQUEST for another broker's id, a setting that is not dynamic, or an invalid value.
+/// INVALID_REQUEST for loggers, another broker's id, a setting that is not dynamic, or an invalid
+/// value.
 pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Refusal> {
+    if resource.kind == RESOURCE_BROKER_LOGGER {
+        return Err((ErrorCode::InvalidRequest, "This broker has no loggers to configure.".into()));
+    }
     if resource.kind != RESOURCE_BROKER {
         return Ok(());
     }

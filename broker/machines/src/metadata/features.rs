@@ -22,11 +22,14 @@ pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// The feature that selects the transaction protocol (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
+/// The feature that enables the consumer group protocol (KIP-848).
+pub const GROUP_VERSION: &str = "group.version";
+
 /// Levels of a fresh cluster, in the order Kafka writes them.
 pub const FRESH: &[(&str, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_LEVEL),
     (ELR_VERSION, 1),
-    ("group.version", 1),
+    (GROUP_VERSION, 1),
     (TRANSACTION_VERSION, 2),
 ];
 
@@ -35,7 +38,7 @@ pub const SUPPORTED: &[(&str, i16, i16)] = &[
     (METADATA_VERSION, 7, METADATA_VERSION_LEVEL),
     (KRAFT_VERSION, 0, 1),
     (ELR_VERSION, 0, 1),
-    ("group.version", 0, 1),
+    (GROUP_VERSION, 0, 1),
     (TRANSACTION_VERSION, 0, 2),
 ];
 

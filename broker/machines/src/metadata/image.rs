@@ -283,6 +283,11 @@ impl Image {
         self.config(RESOURCE_TOPIC, topic, name)
     }
 
+    /// A feature's finalized level; 0 if it is off.
+    pub fn feature_level(&self, name: &str) -> i16 {
+        self.features.get(name).copied().unwrap_or(0)
+    }
+
     /// The value of a dynamic config that is set on this broker.
     pub fn broker_config(&self, node_id: i32, name: &str) -> Option<&str> {
         self.valid_broker_config(&node_id.to_string(), name)

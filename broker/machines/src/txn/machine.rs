@@ -194,8 +194,7 @@ impl Transactions {
     /// Takes [`TxnConfig::transaction_version`] from the metadata. At level 0, Apache Kafka could
     /// not write the state that an abort of level 2 leaves.
     pub fn follow_features(&mut self, image: &Image) {
-        self.config.transaction_version =
-            image.features.get(TRANSACTION_VERSION).copied().unwrap_or(0);
+        self.config.transaction_version = image.feature_level(TRANSACTION_VERSION);
     }
 
     /// True when the state may grow by so much.

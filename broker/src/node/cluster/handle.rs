@@ -41,6 +41,8 @@ pub enum Control {
     Forward(Forward),
     /// The helper thread has written or removed the session's file.
     SessionSaved(io::Result<()>),
+    /// Stop the shards at once, and exit with this reason.
+    Fail(String),
     /// Hand the leaderships over, then stop the shards.
     Stop,
 }

@@ -323,6 +323,7 @@ impl Service for ControlThread {
             (Control::SessionSaved(Err(error)), _) => {
                 tracing::warn!(%error, "{BROKER_SESSION} cannot be written")
             }
+            (Control::Fail(why), _) => _ = self.failure.get_or_insert(why),
             (Control::Stop, _) => {
                 self.membership.shut_down();
                 self.stop_at.get_or_insert(core.now() + SHUTDOWN_TIMEOUT);

@@ -26,6 +26,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// The connection on which the metadata log arrives.
 pub struct Quorum {
     pub link: Link,
+    /// Those of `--join`, and all others that have been found leading.
     controllers: Vec<Address>,
     node_id: i32,
     directory: Uuid,
@@ -134,6 +135,8 @@ impl Quorum {
                 let address = self.link.address();
                 if self.next_warning.take().is_some() || self.active.as_ref() != address {
                     (self.active, self.misses) = (address.cloned(), 0);
+                    self.controllers
+                        .extend(address.filter(|it| !self.controllers.contains(it)).cloned());
                     tracing::info!(
                         address = address.map(Address::to_string),
                         "found the active controller"

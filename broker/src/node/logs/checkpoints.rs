@@ -17,10 +17,15 @@ use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_wire::ErrorCode;
 
+use crate::node::cluster::handle::Control;
 use crate::node::context::Context;
 use crate::node::disk::blocking::carry_out;
 use crate::node::message::{AfterCheckpoint, Answered, Completion, Message};
 use crate::planted::Bug;
+
+/// How long a broker stays in its cluster while these files hold its metadata up: Kafka's
+/// `log.dir.failure.timeout.ms`.
+const BLOCKED_MS_MAX: i64 = 30_000;
 
 /// What shard 0 knows of every partition's recovery point.
 #[derive(Debug, Default)]
@@ -28,8 +33,8 @@ pub struct Checkpoints {
     ends: HashMap<TopicPartition, PartitionEnd>,
     dirty: bool,
     writing: bool,
-    /// The last attempt failed, and that was logged.
-    is_failing: bool,
+    /// Since when every attempt has failed, on the steady clock.
+    failing_since_ms: Option<i64>,
     /// Topics were deleted since the last write began.
     has_deletions: bool,
     /// The write in flight removes deleted topics.
@@ -94,7 +99,7 @@ impl Checkpoints {
         let ends: Vec<_> = self.ends.values().cloned().collect();
         let data = cx.shared.data.clone();
         // Unchanged files are left alone, unless a failed attempt may have left one unflushed.
-        let is_trusted = !self.is_failing;
+        let is_trusted = self.failing_since_ms.is_none();
         // Deleting topics and records must work on a full disk.
         let frees_space = self.writes_deletions || !self.in_write.is_empty();
         let space = frees_space.then(|| Arc::clone(&cx.shared.space));
@@ -137,9 +142,18 @@ Completion::CheckpointsWritten(steps.try_for_each(|step| match &space {
             cx.post(shard, message);
         }
         let had_deletions = std::mem::take(&mut self.writes_deletions);
-        let was_failing = std::mem::replace(&mut self.is_failing, result.is_err());
+        let (now_ms, failing_since_ms) = (cx.core.steady_ms(), self.failing_since_ms.take());
         if let Err(error) = result {
-            if !was_failing {
+            let since_ms = *self.failing_since_ms.insert(failing_since_ms.unwrap_or(now_ms));
+            if let Some(cluster) = &cx.shared.cluster
+                && had_deletions
+                && now_ms - since_ms > BLOCKED_MS_MAX
+            {
+                cluster.post(Control::Fail(format!(
+                    "the checkpoint files cannot be written, so metadata cannot be applied: {error}"
+                )));
+            }
+            if failing_since_ms.is_none() {
                 tracing::warn!(%error, "the checkpoint files cannot be written: retrying");
             }
             self.dirty = true;

@@ -10,7 +10,7 @@ use ringlog_shard::{CloseReason, ConnId, Core};
 use ringlog_wire::api::Api;
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::message::Message;
-use ringlog_wire::{client, frame, header};
+use ringlog_wire::{ErrorCode, client, frame, header};
 
 use super::resolver::Resolver;
 use crate::config::cluster::Address;
@@ -70,6 +70,8 @@ pub struct Link {
     correlation_id: i32,
     input: Vec<u8>,
     failures: u32,
+    /// Selects among the addresses of a name.
+    attempt: usize,
     paused_until: Option<Instant>,
 }
 
@@ -85,6 +87,7 @@ impl Link {
             correlation_id: 0,
             input: Vec::new(),
             failures: 0,
+            attempt: 0,
             paused_until: None,
         }
     }
@@ -152,7 +155,7 @@ impl Link {
 
     fn connect<M: Send + 'static>(&mut self, core: &mut Core<M>, resolver: &Resolver) {
         let Some(address) = &self.address else { return };
-        let to = resolver.resolve(address, self.failures as usize);
+        let to = resolver.resolve(address, self.attempt);
         self.conn = to.and_then(|to| core.connect(to).ok());
         if self.conn.is_none() {
             return self.back_off(core.now());
@@ -164,8 +167,9 @@ impl Link {
     }
 
     fn back_off(&mut self, now: Instant) {
-        self.pause(now + backoff(self.failures));
+        self.paused_until = self.paused_until.max(Some(now + backoff(self.failures)));
         self.failures = self.failures.saturating_add(1);
+        self.attempt += 1;
     }
 
     /// The newest version of `api` that both sides speak.
@@ -241,16 +245,21 @@ impl Link {
         Some((self.conn.filter(|_| is_awaited)?, &mut self.input))
     }
 
-    /// Decodes a response. A malformed one closes the connection.
+    /// Decodes a response. A malformed one closes the connection. So does NOT_CONTROLLER: one name
+    /// may lead to several controllers.
     pub fn decode<M: Send + 'static, R: Message>(
         &mut self,
         core: &mut Core<M>,
         response: &Response,
     ) -> Option<R> {
         let why = |error| Some(format!("malformed {} response: {error}", response.api.name));
-        R::read(response.version, response.body())
+        let decoded = R::read(response.version, response.body())
             .map_err(|error| self.abort(core, why(error)))
-            .ok()
+            .ok()?;
+        if decoded.errors().contains(&ErrorCode::NotController) {
+            self.abort(core, Some("it is not the active controller".into()));
+        }
+        Some(decoded)
     }
 
     /// Keeps a response's memory for the next one.
