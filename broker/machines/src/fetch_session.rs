@@ -334,21 +334,28 @@ impl Sessions {
     /// Evicts idle sessions to make room for more partitions.
     fn make_room(&mut self, now_ms: i64, owner: Owner, size: usize) -> bool {
         while self.partitions + size > self.partitions_max {
+            let freed: usize = self.yielding(now_ms, owner).map(|(_, it)| it.entries.len()).sum();
             match self.evictable(now_ms, owner) {
-                Some(key) if size <= self.partitions_max => self.remove(key),
+                Some(key) if self.partitions - freed + size <= self.partitions_max => {
+                    self.remove(key)
+                }
                 _ => return false,
             }
         }
         true
     }
 
-    /// The least recently used of the sessions that give way to one of `owner`.
-    fn evictable(&self, now_ms: i64, owner: Owner) -> Option<Key> {
+    /// The sessions that give way to one of `owner`.
+    fn yielding(&self, now_ms: i64, owner: Owner) -> impl Iterator<Item = (Key, &FetchSession)> {
         let all = self.by_id.values().filter_map(|key| Some((*key, self.table.get(*key)?)));
-        let yielding = all.filter(|(_, it)| {
+        all.filter(move |(_, it)| {
             now_ms - it.used_ms > EVICT_AFTER_MS || (owner.is_follower && !it.owner.is_follower)
-        });
-        yielding.min_by_key(|(_, it)| (it.used_ms, it.id)).map(|(key, _)| key)
+        })
+    }
+
+    /// The least recently used of those.
+    fn evictable(&self, now_ms: i64, owner: Owner) -> Option<Key> {
+        self.yielding(now_ms, owner).min_by_key(|(_, it)| (it.used_ms, it.id)).map(|(key, _)| key)
     }
 
     /// Frees a slot by Kafka's rule: evict an idle session, or else an old one that is smaller than

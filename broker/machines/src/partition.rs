@@ -254,15 +254,6 @@ impl<M: Memory> Partition<M> {
         // Waiting fetches have to meet the new epoch and ISR, on a follower too.
         self.wake_all(out);
         self.advance(out);
-        if self.is_under_min_isr() {
-            // Markers have no timeout, and their coordinator may have others to repeat.
-            self.all_waiters.retain(|&(_, waiter)| {
-                let is_marker = waiter.what == WaitsFor::Marker;
-                out.acknowledged
-                    .extend(is_marker.then_some((waiter, ErrorCode::NotEnoughReplicasAfterAppend)));
-                !is_marker
-            });
-        }
         has_changed
     }
 
@@ -573,6 +564,15 @@ impl<M: Memory> Partition<M> {
         let high_watermark = replicated.max(self.high_watermark);
         release(&mut self.leader_waiters, durable, out);
         release(&mut self.all_waiters, high_watermark, out);
+        if self.is_under_min_isr() {
+            // Markers have no timeout, and their coordinator may have others to repeat.
+            self.all_waiters.retain(|&(_, waiter)| {
+                let is_marker = waiter.what == WaitsFor::Marker;
+                out.acknowledged
+                    .extend(is_marker.then_some((waiter, ErrorCode::NotEnoughReplicasAfterAppend)));
+                !is_marker
+            });
+        }
         if high_watermark > self.high_watermark {
             self.high_watermark = high_watermark;
             self.log.replicated(high_watermark);

@@ -50,7 +50,7 @@ impl Usage {
 
     /// Whether a cleaned segment may grow: it leaves the end of the margin to offsets and metadata.
     pub fn has_room_for_cleaner(&self) -> bool {
-        self.free >= self.reserve_max() / 2
+        self.free >= self.reserve_max() / 4
     }
 
     /// The size that the reserve file should have now.

@@ -247,20 +247,14 @@ impl DataDir {
         File::open_buffered(&self.path(path), OpenMode::Read)?.sync_data()
     }
 
-    /// Has a file's dirty pages written, where the file system does that on demand. This makes
+    /// Has a file's dirty pages written, by a flush only where there is no other way. This makes
     /// nothing durable, but leaves little to the next flush.
     pub fn write_back(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let file = File::open_buffered(&self.path(path), OpenMode::Write)?;
         simulated!(Ok(()));
+        let unsupported = [libc::ENOSYS, libc::EPERM, libc::EINVAL, libc::EOPNOTSUPP].map(Some);
         match crate::uring::write_back(file.as_fd()) {
-            Err(error)
-                if matches!(
-                    error.raw_os_error(),
-                    Some(libc::ENOSYS | libc::EPERM | libc::EINVAL | libc::EOPNOTSUPP)
-                ) =>
-            {
-                Ok(())
-            }
+            Err(error) if unsupported.contains(&error.raw_os_error()) => file.sync_data(),
             written => written,
         }
     }

@@ -101,6 +101,9 @@ impl Coordinators {
         guard: Guard,
     ) -> Result<(), ErrorCode> {
         let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotCoordinator)?;
+        if hosted.partition.is_under_min_isr() {
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        }
         hosted.partition.check_offsets_verification(producer.0, producer.1, guard)
     }
 }

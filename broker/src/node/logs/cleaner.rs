@@ -7,6 +7,7 @@
 //! Invariant: a log is not removed, reopened or closed during its round. The round is cancelled
 //! after the step in flight.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,7 +43,8 @@ pub struct LogCleaner {
     idle_since_ms: Option<i64>,
     /// Logs with a corrupt file. They are skipped until they are opened again.
     uncleanable: BTreeSet<Key>,
-    /// Logs whose round met a disk error, and when, on the steady clock. They sit out one backoff.
+    /// Logs whose round met a disk error, and when, on the steady clock. They sit out one backoff,
+    /// and their next round never follows a failed one: other logs would get no turn.
     postponed: BTreeMap<Key, i64>,
     /// The sizes of the compacted logs at the last tick, bytes.
     sizes: BTreeMap<Key, u64>,
@@ -68,10 +70,10 @@ impl LogCleaner {
         self.measure_growth(cx);
         let now_ms = cx.core.steady_ms();
         let idle_ms = now_ms - *self.idle_since_ms.get_or_insert(now_ms);
-        let backoff_ms = settings(cx).backoff_ms;
-        self.postponed.retain(|_, failed_ms| now_ms - *failed_ms < backoff_ms);
-        if self.round.is_none() && idle_ms >= backoff_ms {
-            self.begin_round(cx);
+
+        self.postponed.retain(|slot, _| is_compacted(cx, *slot));
+        if self.round.is_none() && idle_ms >= settings(cx).backoff_ms {
+            self.begin_round(cx, true);
         }
     }
 
@@ -90,17 +92,25 @@ impl LogCleaner {
         Some(if is_compacted(cx, round.slot) { round.resumes_at } else { cx.core.now() })
     }
 
-    fn begin_round(&mut self, cx: &mut Context<'_>) {
+    fn begin_round(&mut self, cx: &mut Context<'_>, may_retry: bool) {
         self.idle_since_ms = Some(cx.core.steady_ms());
         let now_ms = cx.core.wall_ms();
-        let is_skipped =
-            |slot| self.uncleanable.contains(&slot) || self.postponed.contains_key(&slot);
+        let retried_ms =
+            if may_retry { cx.core.steady_ms() - settings(cx).backoff_ms } else { i64::MIN };
+        let is_skipped = |slot| {
+            self.uncleanable.contains(&slot)
+                || self.postponed.get(&slot).is_some_and(|failed_ms| *failed_ms > retried_ms)
+        };
         let candidates = cx.logs.keys().filter(|&slot| is_compacted(cx, slot) && !is_skipped(slot));
         let due = candidates.filter_map(|slot| {
             let partition = &cx.logs.get(slot)?.partition;
             Some((slot, partition.log.needs_cleaning(now_ms, partition.high_watermark())?))
         });
-        let dirtiest = due.max_by(|left, right| left.1.total_cmp(&right.1));
+        // Retries go first, the oldest of them.
+        let turn = |slot| self.postponed.get(&slot).map(Reverse);
+        let dirtiest = due.max_by(|left, right| {
+            turn(left.0).cmp(&turn(right.0)).then(left.1.total_cmp(&right.1))
+        });
         cx.counters.cleanup.dirty_percent = dirtiest.map_or(0, |(_, ratio)| (ratio * 100.0) as u64);
         let Some((slot, _)) = dirtiest.filter(|_| settings(cx).is_enabled) else { return };
         let partition = &mut cx.logs.get_mut(slot).expect("it was just found").partition;
@@ -188,6 +198,8 @@ impl LogCleaner {
         log.end_cleaning(result.as_ref().ok().copied().flatten());
         let partition = log.dir().display();
         cx.counters.cleanup.rounds_failed += u64::from(result.is_err());
+        let may_retry = result.is_ok();
+        self.postponed.remove(&slot);
         match result {
             Ok(None) => {}
             Ok(Some(offset)) => {
@@ -209,7 +221,7 @@ impl LogCleaner {
             }
         }
         cx.logs.touch(slot);
-        self.begin_round(cx);
+        self.begin_round(cx, may_retry);
     }
 }
 

@@ -195,6 +195,13 @@ impl Lifecycle {
             let (hint, of_image, truncating) =
                 (opening.hint, opening.of_image, opening.truncating.take());
             self.opens += 1;
+            // If a replica that has lost records led, the others would drop their copies of them.
+            let is_checked = cx.shared.cluster.is_some() && !Bug::ServeAfterLoss.is_planted();
+            let expected = if is_checked { opening.promised_offset } else { 0 };
+            let check = move |(log, report): (Log<LogMemory>, _)| match log.end_offset() {
+                end if end < expected => Err(OpenError::RecordsLost { end, expected }),
+                _ => Ok((log, report)),
+            };
             let name = Arc::clone(&topic.name);
             let (_, config) = cx.world.settings_of(&topic.name.name);
             let mut disk = BlockingDisk(cx.shared.data.clone());
@@ -202,7 +209,8 @@ impl Lifecycle {
             let open = move || {
                 let opened = match truncating.map(|boxed| *boxed) {
                     Some((log, truncation)) => log.truncate(&mut disk, truncation),
-                    None => open_or_replace(disk, &deleted, &name, of.index, config, hint),
+                    None => open_or_replace(disk, &deleted, &name, of.index, config, hint)
+                        .and_then(check),
                 };
                 Completion::LogOpened(of, Box::new(opened))
             };
@@ -221,13 +229,7 @@ impl Lifecycle {
         self.open_next(cx);
         // The replica may have been taken from this node meanwhile.
         let Some(opening) = self.opening.get_mut(&of) else { return };
-        let (hint, expected) = (opening.hint, opening.promised_offset);
-        // If a replica that has lost records led, the others would drop their copies of them.
-        let is_checked = cx.shared.cluster.is_some() && !Bug::ServeAfterLoss.is_planted();
-        let opened = opened.and_then(|(log, report)| match log.end_offset() {
-            end if is_checked && end < expected => Err(OpenError::RecordsLost { end, expected }),
-            _ => Ok((log, report)),
-        });
+        let hint = opening.hint;
         let failed_ms =
             opened.as_ref().err().map(|error| tried_again_from(error, cx.core.steady_ms()));
         self.place_opened(cx, of, hint, opened);
