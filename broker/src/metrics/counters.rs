@@ -181,10 +181,8 @@ pub struct Counters {
     pub connections_refused: [u64; Refused::ALL.len()],
     /// The longest disk operation since this was last taken.
     pub slowest_disk_operation: Option<(Duration, DiskKindOf)>,
-    /// Logs that failed, or could not be opened.
-    pub log_failures: u64,
-    /// Reads that found a damaged segment.
-    pub corrupt_reads: u64,
+    /// What has gone wrong with logs.
+    pub faults: LogFaults,
     /// Leaders and followers.
     pub replication: super::replication::ReplicationFigures,
     /// What retention and compaction have done.
@@ -215,6 +213,15 @@ pub struct CleanupCounters {
     pub dirty_percent: u64,
 }
 
+/// What has gone wrong with a shard's logs since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LogFaults {
+    /// Logs that failed, or could not be opened.
+    pub failures: u64,
+    /// Reads that found a damaged segment.
+    pub corrupt_reads: u64,
+}
+
 impl Default for Counters {
     fn default() -> Counters {
         Counters {
@@ -225,8 +232,7 @@ impl Default for Counters {
             connections_closed: Closed::default(),
             connections_refused: [0; Refused::ALL.len()],
             slowest_disk_operation: None,
-            log_failures: 0,
-            corrupt_reads: 0,
+            faults: LogFaults::default(),
             replication: Default::default(),
             cleanup: CleanupCounters::default(),
             producers_evicted: 0,

@@ -362,10 +362,10 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<Controller
             offline,
         );
     }
-    let failures = total(shards, |figures| figures.log_failures);
+    let failures = total(shards, |figures| figures.faults.failures);
     let help = "Logs that failed, or could not be opened.";
     text.single("ringlog_log_failures_total", Kind::Counter, help, failures);
-    let corrupt = total(shards, |figures| figures.corrupt_reads);
+    let corrupt = total(shards, |figures| figures.faults.corrupt_reads);
     let help = "Reads that found a damaged segment.";
     text.single("ringlog_corrupt_reads_total", Kind::Counter, help, corrupt);
     let segments =

@@ -84,10 +84,8 @@ pub struct Figures {
     pub messages_held: usize,
     /// The shard's memory by name.
     pub memory: Vec<MemoryUse>,
-    /// Logs that failed, or could not be opened, since the start.
-    pub log_failures: u64,
-    /// Reads that found a damaged segment, since the start.
-    pub corrupt_reads: u64,
+    /// What has gone wrong with logs.
+    pub faults: super::counters::LogFaults,
     /// Leaders and followers.
     pub replication: super::replication::ReplicationFigures,
     /// What retention and compaction have done since the start.

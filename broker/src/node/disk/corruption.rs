@@ -26,7 +26,7 @@ impl Corruptions {
             }
             _ => return,
         };
-        cx.counters.corrupt_reads += 1;
+        cx.counters.faults.corrupt_reads += 1;
         let place = (slot, base_offset, position);
         let is_news = match self.0.len() < PLACES_MAX {
             true => self.0.insert(place),

@@ -104,9 +104,15 @@ impl Checkpoints {
         let frees_space = self.writes_deletions || !self.in_write.is_empty();
         let space = frees_space.then(|| Arc::clone(&cx.shared.space));
         cx.spawn_flush(move || {
-let is_current = |step: &Step| matches!(step, Step::Replace(path, bytes) if is_trusted && data.read_file(path).is_ok_and(|found| found == *bytes));
-let mut steps = datadir::checkpoint_steps(&ends).into_iter().filter(|it| !is_current(it));
-Completion::CheckpointsWritten(steps.try_for_each(|step| match &space {
+            let is_current = |step: &Step| match step {
+                Step::Replace(path, bytes) if is_trusted => {
+                    data.read_file(path).is_ok_and(|found| found == *bytes)
+                }
+                _ => false,
+            };
+            let mut steps =
+                datadir::checkpoint_steps(&ends).into_iter().filter(|it| !is_current(it));
+            Completion::CheckpointsWritten(steps.try_for_each(|step| match &space {
                 Some(space) => space.with_reserve(|| carry_out(&data, &step)),
                 None => carry_out(&data, &step),
             }))

@@ -70,7 +70,7 @@ impl Outages {
             return;
         }
         cx.world.offline.set(of, Some(cause));
-        cx.counters.log_failures += 1;
+        cx.counters.faults.failures += 1;
         if cause.may_be_loss() && cx.shared.cluster.is_some() {
             // This blocks, but a kill before the control thread notices would hide the loss from
             // the next process. That thread repeats the removal, and reports a failure.
