@@ -17,14 +17,12 @@ use crate::table::Spread;
 
 const RINGLOG_IDS: [u8; 3] = [1, 2, 3];
 const APACHE_IDS: [u8; 3] = [4, 5, 6];
-const SETTINGS: [&str; 3] = [
-    "replica.fetch.max.bytes=4194304",
-    "log.segment.delete.delay.ms=500",
-    "log.initial.task.delay.ms=500",
-];
+const SETTINGS: [&str; 2] = ["log.segment.delete.delay.ms=500", "log.initial.task.delay.ms=500"];
 /// The kernel sizes the socket buffers: Kafka's defaults hold about one request. The idle metadata
 /// log is not written, since four Apache nodes would flush the shared disk twice a second.
-const APACHE_SETTINGS: [&str; 4] = [
+/// Only they get larger fetches: Ringlog receives those of the default size without a copy.
+const APACHE_SETTINGS: [&str; 5] = [
+    "replica.fetch.max.bytes=4194304",
     "metadata.max.idle.interval.ms=0",
     "socket.send.buffer.bytes=-1",
     "socket.receive.buffer.bytes=-1",
