@@ -60,6 +60,9 @@ impl<M: Memory> Log<M> {
         };
         let (log, report) =
             Log::open(disk, dir.to_str().expect("it came as text"), config, hint, topic_id)?;
+        if log.end < hint.recovery_point {
+            return Err(OpenError::RecordsLost { end: log.end, expected: hint.recovery_point });
+        }
         // Only the name of its segment tells where an empty log begins.
         if log.size_bytes() == 0 {
             let path = dir.join(log.active().log_name());

@@ -64,7 +64,9 @@ pub struct Membership {
     reported_offset: i64,
     sent_ms: i64,
     was_refused: bool,
-    /// Heartbeats that have asked for the shutdown.
+    /// Whether the last heartbeat asked for the shutdown.
+    asked_shutdown: bool,
+    /// Such heartbeats that were accepted.
     shutdown_heartbeats: u32,
     duplicate_since_ms: Option<i64>,
 }
@@ -87,6 +89,7 @@ impl Membership {
             reported_offset: -1,
             sent_ms: 0,
             was_refused: false,
+            asked_shutdown: false,
             shutdown_heartbeats: 0,
             duplicate_since_ms: None,
         }
@@ -150,13 +153,13 @@ impl Membership {
             });
         };
         self.reported_offset = applied;
-        self.shutdown_heartbeats += u32::from(self.phase == Phase::ShuttingDown);
+        self.asked_shutdown = self.phase == Phase::ShuttingDown;
         Request::Heartbeat(BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id,
             broker_epoch,
             current_metadata_offset: applied,
             want_fence: self.phase < Phase::Running,
-            want_shut_down: self.phase == Phase::ShuttingDown,
+            want_shut_down: self.asked_shutdown,
             offline_log_dirs: Vec::new(),
         })
     }
@@ -212,7 +215,10 @@ impl Membership {
     pub fn heartbeat_answered(&mut self, response: BrokerHeartbeatResponse) {
         match response.error_code {
             _ if self.epoch.is_none() => {}
-            ErrorCode::None => (self.last_heartbeat, self.was_refused) = (response, false),
+            ErrorCode::None => {
+                (self.last_heartbeat, self.was_refused) = (response, false);
+                self.shutdown_heartbeats += u32::from(self.asked_shutdown);
+            }
             ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered => {
                 self.register_again(self.incarnation(), None);
             }

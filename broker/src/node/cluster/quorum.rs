@@ -80,6 +80,7 @@ impl Quorum {
         if self.link.address().is_none() {
             let next = &self.controllers[self.misses % self.controllers.len()];
             self.link.set_address(core, Some(next.clone()));
+            self.link.attempt = self.misses / self.controllers.len();
         }
         if !self.link.poll(core, resolver, true) {
             if self.link.is_down() {

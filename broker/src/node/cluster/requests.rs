@@ -150,7 +150,11 @@ impl Requests {
                 }
             }
             // Directories are reported until the metadata shows them.
-            _ => {}
+            _ => {
+                drop(self.link.decode::<_, assign_replicas_to_dirs::AssignReplicasToDirsResponse>(
+                    core, response,
+                )?)
+            }
         }
         Some(())
     }

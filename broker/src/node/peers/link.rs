@@ -70,8 +70,8 @@ pub struct Link {
     correlation_id: i32,
     input: Vec<u8>,
     failures: u32,
-    /// Selects among the addresses of a name.
-    attempt: usize,
+    /// Selects among the addresses of a name. Each failed connection raises it.
+    pub attempt: usize,
     paused_until: Option<Instant>,
 }
 

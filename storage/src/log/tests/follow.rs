@@ -169,3 +169,17 @@ fn a_wide_gap_behind_an_empty_segment_is_crossed_after_a_truncation() {
         replicate(&mut bench, offset, 1).expect("appended");
     }
 }
+
+#[test]
+fn a_truncation_that_drops_no_batch_reports_damage_too() {
+    let mut bench = Bench::new(config());
+    replicate(&mut bench, 0, 1).expect("appended");
+    bench.settle();
+    bench
+        .disk
+        .write_at(&Path::new(DIR).join("00000000000000000000.log"), 14, b"rot")
+        .expect("written");
+    let truncated =
+        bench.log.take().expect("open").truncate(&mut bench.disk, crate::Truncation::To(1));
+    assert_eq!(truncated.err(), Some(OpenError::RecordsLost { end: 0, expected: 1 }));
+}
