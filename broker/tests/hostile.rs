@@ -403,9 +403,8 @@ fn unfinished_frames_are_bounded_together() {
     }
     let mut good = broker.client();
     let topic = good.create("t", 1);
-    // Before the first record, which has 16 MiB of the pool faulted in by another thread.
-    let grown = resident_bytes().saturating_sub(before);
     check_service(&mut good, &topic);
+    let grown = resident_bytes().saturating_sub(before);
     println!("{ended} connections ended, memory grew by {grown} bytes");
     assert!(grown < GROWTH_BYTES_MAX, "memory grew by {grown} bytes, {ended} were ended");
 }
