@@ -11,10 +11,12 @@ mod common;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use common::client::{Client, Topic, fetch_request, offsets_request, produce_request};
+use common::exposition::scrape;
 use common::records::{self, batch, batch_of_size, idempotent};
-use common::{Broker, Options, eventually};
+use common::{Broker, Options, TIMEOUT, eventually};
 use ringlog_broker::config::Advertise;
 use ringlog_wire::api::api_versions::ApiVersionsRequest;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
@@ -30,6 +32,8 @@ use ringlog_wire::{ErrorCode, Uuid};
 /// Memory that the process may take beyond what it had, whatever was thrown at it: the log's own
 /// cache (a quarter of 64 MiB), buffers that stay warm, and the allocator's habits.
 const GROWTH_BYTES_MAX: u64 = 40 << 20;
+/// The part of it that the pool keeps ready from the first record on.
+const PREFAULTED_BYTES: u64 = 16 << 20;
 
 /// Resident memory of this process, bytes.
 fn resident_bytes() -> u64 {
@@ -279,7 +283,7 @@ fn throw(stream: &mut TcpStream, frame: &[u8], id: i32, read: &mut Vec<u8>) -> b
 fn open(broker: &Broker) -> TcpStream {
     let stream = TcpStream::connect(broker.address(0)).expect("it listens");
     // A frame may say that it is longer than it is, or that its fetch waits: then this ends it.
-    stream.set_read_timeout(Some(std::time::Duration::from_millis(20))).expect("a timeout");
+    stream.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout");
     stream.set_nodelay(true).expect("no delay");
     stream
 }
@@ -389,6 +393,15 @@ fn rule_12_promises_of_large_frames_cost_nothing() {
 fn unfinished_frames_are_bounded_together() {
     let _alone = alone();
     let broker = Broker::start();
+    let mut good = broker.client();
+    let topic = good.create("t", 1);
+    let begun = vec![1; 4 << 20];
+    // The first record has another thread fault in that much of the pool, which is no frame's.
+    let (faulted, deadline) = (resident_bytes() + PREFAULTED_BYTES, Instant::now() + TIMEOUT);
+    check_service(&mut good, &topic);
+    while resident_bytes() < faulted && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(10));
+    }
     let before = resident_bytes();
     // 40 connections of 4 MiB each of frames that never end: an eighth of 64 MiB is allowed.
     let mut held = Vec::new();
@@ -396,17 +409,50 @@ fn unfinished_frames_are_bounded_together() {
     for _ in 0..40 {
         let mut client = broker.client();
         client.stream.write_all(&i32::to_be_bytes(90 << 20)).unwrap();
-        if client.stream.write_all(&vec![0; 4 << 20]).is_err() {
+        if client.stream.write_all(&begun).is_err() {
             ended += 1;
         }
         held.push(client);
     }
-    let mut good = broker.client();
-    let topic = good.create("t", 1);
     check_service(&mut good, &topic);
     let grown = resident_bytes().saturating_sub(before);
     println!("{ended} connections ended, memory grew by {grown} bytes");
-    assert!(grown < GROWTH_BYTES_MAX, "memory grew by {grown} bytes, {ended} were ended");
+    assert!(grown < GROWTH_BYTES_MAX - PREFAULTED_BYTES, "{grown} bytes, {ended} were ended");
+}
+
+/// Requests pile up behind a waiting fetch as they do behind a slow disk.
+#[test]
+fn clients_whose_requests_pile_up_are_slowed_down_and_not_closed() {
+    let _alone = alone();
+    let broker = Broker::start_with(Options { http: "127.0.0.1:0", ..Options::default() });
+    let (idle, topic) = (broker.client().create("idle", 1), broker.client().create("t", 1));
+    let waits = fetch::FetchRequest { max_wait_ms: 2000, ..fetch_request(&idle, &[(0, 0)]) };
+    let request = produce_request(1, &topic, 0, batch_of_size(50_000));
+    let (clients, requests) = (200, 20);
+    let frames = frame_of(&produce::API, 13, &request).repeat(requests);
+    let frames = [frame_of(&fetch::API, 12, &waits), frames].concat();
+    let mut held_max = 0.0_f64;
+    std::thread::scope(|scope| {
+        let start = |_| {
+            let (mut client, frames) = (broker.client(), &frames);
+            client.stream.set_read_timeout(Some(6 * TIMEOUT)).unwrap();
+            scope.spawn(move || {
+                client.stream.write_all(frames).expect("nobody is refused");
+                (0..=requests).for_each(|_| drop(client.frame().expect("each is answered")));
+            })
+        };
+        let threads: Vec<_> = (0..clients).map(start).collect();
+        while !threads.iter().all(|thread| thread.is_finished()) {
+            let held = scrape(&broker).sum("ringlog_memory_used_bytes", &[("use", "frames")]);
+            held_max = held_max.max(held);
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    });
+    assert_eq!(broker.client().offset_as(4, &topic, 0, -1).offset, (clients * requests) as i64);
+    // Twice the budget of 8 MiB, one turn's receive buffers, and 32 KiB for each connection.
+    let bound = (16 << 20) + (6 << 20) + clients * (32 << 10);
+    assert!(held_max > f64::from(8 << 20), "the budget was reached: {held_max}");
+    assert!(held_max <= bound as f64, "{held_max} bytes were held");
 }
 
 /// Whether the broker has closed the connection; what it has answered is not looked at.

@@ -53,6 +53,8 @@ pub(crate) struct Conn {
     pub(crate) landing: Option<Landing>,
     /// How many more receives are single-shot, because the service is likely to request a landing.
     pub(crate) heads: u8,
+    /// A listener accepted it; otherwise this shard connected.
+    pub(crate) is_accepted: bool,
     pub(crate) paused: bool,
     pub(crate) ended: bool,
     /// Bytes that arrived while paused.
@@ -75,6 +77,7 @@ impl Conn {
             misfits: 0,
             landing: None,
             heads: 0,
+            is_accepted: phase == Phase::Open,
             paused: false,
             ended: false,
             stash: Vec::new(),

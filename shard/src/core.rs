@@ -88,6 +88,8 @@ pub struct Core<M> {
     pub(crate) deferred: Deferred,
     /// Bytes that arrived for paused connections.
     pub(crate) stashed: usize,
+    /// See [`Core::throttle_receives`].
+    is_throttled: bool,
     /// Connections that wait for receive buffers, in rotation.
     pub(crate) starved: VecDeque<ConnId>,
     /// Sockets of ended connections, closed once every operation that uses them is submitted.
@@ -130,6 +132,7 @@ impl<M: Send + 'static> Core<M> {
             stopping: false,
             deferred: Deferred::default(),
             stashed: 0,
+            is_throttled: false,
             starved: VecDeque::new(),
             sockets_to_close: Vec::new(),
             pool: parts.pool,
@@ -219,10 +222,7 @@ impl<M: Send + 'static> Core<M> {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) else { return };
         found.landing = Some(landing);
         found.heads = HEADS_MAX;
-        if found.receiving == Receiving::On {
-            found.receiving = Receiving::Stopping;
-            self.ring.cancel_receive(Conns::key(conn));
-        }
+        self.stop_receive(conn);
     }
 
     /// Stops receiving. No `received` is called until [`Core::resume`]; what the kernel has
@@ -238,6 +238,19 @@ impl<M: Send + 'static> Core<M> {
     /// Bytes that are kept for paused connections, of all together.
     pub fn stashed_bytes(&self) -> usize {
         self.stashed
+    }
+
+    /// While throttled, each accepted connection receives one small buffer at a time, so a pause
+    /// takes effect at once. Otherwise the kernel may fill every receive buffer for a connection
+    /// before it can be paused. Landings are not limited. Switching it on visits every connection.
+    pub fn throttle_receives(&mut self, is_throttled: bool) {
+        if !std::mem::replace(&mut self.is_throttled, is_throttled) && is_throttled {
+            for conn in self.conns.ids() {
+                if self.conns.get(conn).is_some_and(|found| found.is_accepted && found.is_open()) {
+                    self.stop_receive(conn);
+                }
+            }
+        }
     }
 
     /// Goes on receiving.
@@ -376,6 +389,8 @@ impl<M> Core<M> {
         } else if found.heads > 0 {
             found.heads -= 1;
             self.ring.receive_once(key, fd, Group::Small, HEAD_BYTES);
+        } else if self.is_throttled && found.is_accepted {
+            self.ring.receive_once(key, fd, Group::Small, self.limits.small_buffer_bytes);
         } else {
             self.ring.receive(key, fd, found.group);
         }
@@ -386,7 +401,15 @@ impl<M> Core<M> {
         let Some(found) = self.conns.get_mut(conn) else { return };
         found.misfits = 0;
         found.group = group;
-        if found.receiving == Receiving::On {
+        self.stop_receive(conn);
+    }
+
+    /// Cancels the receive in flight; its last completion arms the next, if one is wanted. A
+    /// receive into a landing runs on, because its memory is already reserved.
+    fn stop_receive(&mut self, conn: ConnId) {
+        if let Some(found) = self.conns.get_mut(conn)
+            && found.receiving == Receiving::On
+        {
             found.receiving = Receiving::Stopping;
             self.ring.cancel_receive(Conns::key(conn));
         }
@@ -455,12 +478,8 @@ impl<M> Core<M> {
     pub(crate) fn stop_paused(&mut self) {
         let mut pausing = std::mem::take(&mut self.deferred.pausing);
         for conn in pausing.drain(..) {
-            let Some(found) = self.conns.get_mut(conn) else { continue };
-            let is_alive = found.phase != Phase::Dead;
-            // A receive into a landing is not cancelled, because its memory is already reserved.
-            if is_alive && found.paused && found.receiving == Receiving::On {
-                found.receiving = Receiving::Stopping;
-                self.ring.cancel_receive(Conns::key(conn));
+            if self.conns.get(conn).is_some_and(|it| it.paused && it.phase != Phase::Dead) {
+                self.stop_receive(conn);
             }
         }
         self.deferred.pausing = pausing;

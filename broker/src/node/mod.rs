@@ -253,6 +253,7 @@ impl Service for NodeShard {
             parts.produces.resume_backlog(cx);
             clients.resume_stalled(cx, parts);
             clients.resume_inputs(cx, parts);
+            clients.throttle_inputs(cx);
             parts.commit(cx);
             parts.peers.poll(cx);
             parts.producers.evict_producers(cx);

@@ -1,10 +1,10 @@
 //! Backpressure on the memory that a shard's connections hold for unhandled request bytes.
 //!
-//! Invariants: above the budget (an eighth of the shard's memory), a connection that holds more
-//! than [`INPUT_SMALL`] is paused. Paused connections resume in order, each until its request is
-//! complete, while their missing bytes fit into twice the budget. One always resumes, which
-//! prevents deadlock. Any other connection that would exceed twice the budget is closed, and so are
-//! slow senders while others wait.
+//! Invariants: above the budget (an eighth of the shard's memory), receives are throttled to a
+//! small buffer at a time, and a connection that holds more than [`INPUT_SMALL`] is paused. Paused
+//! connections resume in order, each until its request is complete, while their missing bytes fit
+//! into twice the budget. One always resumes, which prevents deadlock. Load alone closes nobody:
+//! only slow senders while others wait, and a second request that is larger than twice the budget.
 
 use std::collections::VecDeque;
 
@@ -62,12 +62,14 @@ impl Clients {
         }
         // A connection may exceed the budget if it is the only one that holds input.
         let (held, budget) = (self.input_held(cx), self.input_budget(cx));
-        let has_others = held > now;
-        if has_others && held > 2 * budget {
-            self.refuse(cx, conn, "the shard's memory for unfinished requests is used up");
-        } else if has_others && held > budget && session.stalled.is_none() && !session.closing {
-            self.stall(cx, conn, Stall::Input);
+        if held == now || held <= budget || session.stalled.is_some() || session.closing {
+            return;
         }
+        // Such requests are received one at a time: a queue of them would block all others.
+        if session.missing_bytes().min(self.input.reserved) > 2 * budget {
+            return self.refuse(cx, conn, "the shard's memory for unfinished requests is used up");
+        }
+        self.stall(cx, conn, Stall::Input);
     }
 
     /// A request of `conn` was handled: what was set aside for it is free again.
@@ -84,6 +86,14 @@ impl Clients {
         self.input.bytes -= session.input_bytes();
         self.input.landings -= usize::from(session.landed_records.is_some());
         self.input.reserved -= session.reserved;
+    }
+
+    /// Throttles receives from when the budget is exceeded until half of it is free again.
+    pub fn throttle_inputs(&self, cx: &mut Context<'_>) {
+        let (held, budget) = (self.input_held(cx), self.input_budget(cx));
+        if held > budget || held <= budget / 2 {
+            cx.core.throttle_receives(held > budget);
+        }
     }
 
     /// Lets connections go on that wait for room.

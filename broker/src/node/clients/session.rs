@@ -220,6 +220,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     pub fn begin(&mut self, started: Started) -> u64 {
         assert!(self.slots.len() < INFLIGHT_PER_CONNECTION_MAX, "the caller stalls before");
         self.slots.push_back(Slot::Waiting(started));
+        self.input_seen = (0, 0);
         self.first + self.slots.len() as u64 - 1
     }
 
