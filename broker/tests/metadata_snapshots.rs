@@ -79,6 +79,26 @@ fn a_damaged_snapshot_is_passed_over_while_the_log_has_its_records() {
 }
 
 #[test]
+fn a_log_with_damage_in_flushed_records_is_refused_and_not_cut() {
+    let (broker, topic) = snapshotted(KEEP_ALL);
+    let broker = Broker::start_on(broker.stop(), Options::default());
+    broker.client().create("after", 1);
+    let dir = broker.stop();
+    let path = files(&dir, "log").pop().unwrap();
+    let intact = fs::read(&path).unwrap();
+    for at in [70, intact.len() - 2] {
+        let mut damaged = intact.clone();
+        damaged[at] ^= 1;
+        fs::write(&path, &damaged).unwrap();
+        let refusal = Broker::refusal(dir.path());
+        assert!(refusal.contains("is damaged"), "{refusal}");
+        assert!(fs::read(&path).unwrap() == damaged, "the file is left as it was");
+    }
+    fs::write(&path, intact).unwrap();
+    assert!(start_with_topic(dir, &topic).dir().path().join("after-0").is_dir());
+}
+
+#[test]
 fn a_snapshot_that_is_ahead_of_the_log_replaces_it() {
     let (broker, topic) = snapshotted(KEEP_ALL);
     let dir = broker.stop();

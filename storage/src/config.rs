@@ -87,6 +87,9 @@ pub struct LogConfig {
     pub allocate_first_bytes: u64,
     /// When a batch counts as durable.
     pub durability: Durability,
+    /// Opening fails, and cuts nothing, if records are damaged that are known to have been flushed.
+    /// For a log whose prefix is worse than no log: that of the metadata.
+    pub refuses_loss: bool,
     /// Writes in flight for one segment at a time.
     pub inflight_writes_max: usize,
     /// Bytes of one write.
@@ -130,6 +133,7 @@ impl Default for LogConfig {
             allocate_bytes: 64 << 20,
             allocate_first_bytes: 64 << 10,
             durability: Durability::Written,
+            refuses_loss: false,
             inflight_writes_max: 4,
             write_bytes_max: 1 << 20,
             gather_bytes: 256 << 10,

@@ -117,7 +117,7 @@ pub enum OpenError {
     },
     /// There is data, but no readable `partition.metadata`.
     NoTopicId,
-    /// The log was truncated or reopened, and damage has cost it durable records.
+    /// Damage has cost the log durable records, or would if it were cut there.
     RecordsLost {
         /// The offset at which the log ends now.
         end: i64,
@@ -266,6 +266,14 @@ impl<M: Memory> Log<M> {
         let cut = outcome.report.cut.map(|cut| (cut.base_offset, cut.position));
         for (base_offset, position) in first.into_iter().chain(cut) {
             refuse_old_format(disk, dir.join(file_name(base_offset, "log")), position)?;
+        }
+        // A producer snapshot is written only when all before it is flushed.
+        if let Some(&expected) = listing.snapshots.last()
+            && config.refuses_loss
+            && outcome.end < expected
+            && !listing.segments.is_empty()
+        {
+            return Err(OpenError::RecordsLost { end: outcome.end, expected });
         }
         outcome.make_cut(disk, &dir, &listing)?;
         let (log, report) = Log::assemble(disk, dir, config, hint, topic_id, outcome)?;

@@ -1,7 +1,8 @@
 //! Loads the metadata at a start, blocking: the newest snapshot, then the log from its end on.
 //!
 //! Invariant: a damaged snapshot is passed over only if an older one and the log hold all that it
-//! did. Otherwise the broker does not start.
+//! did, and the log is cut only where a write may have been torn. Otherwise the broker does not
+//! start: without its newer metadata it would set topics aside and expire records by old settings.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -14,7 +15,7 @@ use ringlog_machines::metadata::snapshot_schedule::{
 };
 use ringlog_machines::metadata::{Fold, Image};
 use ringlog_shard::fs::{DataDir, Entry};
-use ringlog_storage::{Durability, Log, LogConfig, RecoveryHint};
+use ringlog_storage::{Durability, Log, LogConfig, OpenError, RecoveryHint};
 
 use crate::config::Config;
 use crate::node::disk::blocking::BlockingDisk;
@@ -105,11 +106,18 @@ pub fn open_metadata_log(
         segment_ms: config.defaults.number("metadata.log.segment.ms"),
         // Segments rarely fill, so space is taken in small pieces.
         allocate_bytes: 1 << 20,
+        refuses_loss: true,
         ..LogConfig::default()
     };
     let mut disk = BlockingDisk(data.clone());
     let (log, report) = Log::open(&mut disk, METADATA_DIR, log_config, hint, METADATA_TOPIC_ID)
-        .map_err(|error| format!("{METADATA_DIR}: {error}"))?;
+        .map_err(|error| match error {
+            OpenError::RecordsLost { .. } => format!(
+                "{METADATA_DIR} is damaged: {error}; `ringlog log verify` names the bytes; restore \
+                 it from a backup"
+            ),
+            _ => format!("{METADATA_DIR}: {error}"),
+        })?;
     if report.is_loss() {
         tracing::warn!(?report, "the metadata log was cut behind its last whole batch");
     }
