@@ -103,7 +103,8 @@ impl Drop for Frozen<'_> {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        let _ = run("umount", &[&self.at.display().to_string()]);
+        // Lazily: the kernel holds a killed broker's files until it has taken its ring down.
+        let _ = run("umount", &["--lazy", &self.at.display().to_string()]);
         let _ = std::fs::remove_dir(&self.at);
         let _ = std::fs::remove_file(&self.image);
     }

@@ -243,6 +243,29 @@ fn compaction_frees_a_full_disk() {
     assert_sound(&mount.at);
 }
 
+/// The copies of live segments take the space that their originals still hold as `.deleted` files.
+#[test]
+fn compaction_copies_more_live_records_than_the_disk_has_room_for() {
+    let Some((_mount, broker)) = start("copies", 64) else { return };
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "mixed", &[("segment.bytes", "1048576")]);
+    let mut update = |key: i32| {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.push(now_ms(), Some(&key.to_be_bytes()), Some(&value(0)[..100_000]), &[]);
+        client.produce(&topic, 0, builder.finish()).error_code.is_none().then_some(())
+    };
+    // 25 MB of live keys, then updates of one.
+    assert!((0..2000).any(|number| update(number.min(250)).is_none()), "the disk fills");
+    let policy = ["cleanup.policy=compact"];
+    crate::configs::set(&mut broker.client(), crate::compaction::TOPIC, "mixed", &policy);
+    eventually_within(12 * TIMEOUT, "the updates are dropped", || {
+        std::thread::sleep(Duration::from_millis(200));
+        let free = broker.metrics().sum("ringlog_disk_available_bytes", &[]);
+        (free > 10e6).then_some(())
+    });
+    assert_eq!(broker.lines_with("compaction failed"), [""; 0]);
+}
+
 #[test]
 fn a_cleaned_segment_that_does_not_fit_leaves_room_for_offsets() {
     let Some((_mount, broker)) = start("cleaned", 64) else { return };

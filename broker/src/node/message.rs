@@ -307,6 +307,8 @@ pub enum Completion {
 pub enum CleanerJob {
     /// A step was taken, which may have completed a segment.
     Stepped(Box<Cleaner>, Traffic, Option<Swap>),
+    /// No step was taken: the disk lacks room, and deleted files are still there.
+    NoRoom(Box<Cleaner>),
     /// A segment was put in place, leaving these `.deleted` files.
     Swapped(Box<Cleaner>, Swap, Result<Vec<PathBuf>, DiskError>),
     /// The round has cleaned the log up to this offset, was cancelled (`None`), or has failed.

@@ -29,6 +29,8 @@ use crate::node::message::{CleanerJob, Completion, Message};
 const MAP_MEMORY_SHARE: usize = 8;
 /// How often a swap asks whether its log has been flushed: about the time of one flush.
 const FLUSH_POLL: Duration = Duration::from_millis(10);
+/// How often a round without disk space looks whether deleted files have given some back.
+const SPACE_POLL: Duration = Duration::from_millis(250);
 /// Pauses for producers leave the cleaner this many times the rate at which compacted logs grow.
 /// With the default dirty ratio it reads three bytes for each new one, and writes one.
 const TRAFFIC_PER_NEW_BYTE: u64 = 4;
@@ -133,7 +135,8 @@ impl LogCleaner {
         let Some((cleaner, swap)) = round.paused.take_if(|_| is_due) else { return };
         round.resumes_at = now;
         let mut disk = BlockingDisk(cx.shared.data.clone());
-        let space = Arc::clone(&cx.shared.space);
+        let (space, may_wait) = (Arc::clone(&cx.shared.space), cx.logs.deleted_files.hold_space());
+        let step = move |cleaner, disk| Completion::Cleaner(step(cleaner, disk, &space, may_wait));
         let log = &mut cx.logs.get_mut(round.slot).expect("it stays for its round").partition.log;
         match swap {
             _ if is_cancelled => cx.spawn_unordered(move || {
@@ -149,12 +152,10 @@ impl LogCleaner {
                 (round.paused, round.resumes_at) = (Some((cleaner, Some(swap))), now + FLUSH_POLL);
                 cx.logs.touch(round.slot);
             }
-            None if cleaner.is_segment_complete() => {
-                cx.spawn_flush(move || Completion::Cleaner(step(cleaner, disk, &space)))
-            }
+            None if cleaner.is_segment_complete() => cx.spawn_flush(move || step(cleaner, disk)),
             None => {
                 let bytes = settings(cx).limits.step_bytes.min(STEP_READ_BYTES_MAX) as u64;
-                cx.run_background(bytes, move || Completion::Cleaner(step(cleaner, disk, &space)));
+                cx.run_background(bytes, move || step(cleaner, disk));
             }
         }
     }
@@ -178,6 +179,11 @@ impl LogCleaner {
                 round.resumes_at +=
                     paced.min(keeping_up).max(time_at(settings(cx).bytes_per_second));
                 round.paused = Some((cleaner, swap));
+            }
+            CleanerJob::NoRoom(cleaner) => {
+                cx.logs.deleted_files.hurry();
+                round.resumes_at = cx.core.now() + SPACE_POLL;
+                round.paused = Some((cleaner, None));
             }
             CleanerJob::Swapped(cleaner, swap, deleted) => {
                 if let Err(error) = finish_swap(cx, round.slot, &swap, deleted) {
@@ -241,10 +247,20 @@ fn is_compacted(cx: &Context<'_>, slot: Key) -> bool {
     })
 }
 
-/// Runs on a helper thread, which also frees the cleaner's memory at the end.
-fn step(mut cleaner: Box<Cleaner>, mut disk: BlockingDisk, space: &DiskSpace) -> CleanerJob {
+/// Runs on a helper thread, which also frees the cleaner's memory at the end. Without disk space
+/// the round is abandoned, unless it `may_wait` for deleted files, such as those it has replaced.
+fn step(
+    mut cleaner: Box<Cleaner>,
+    mut disk: BlockingDisk,
+    space: &DiskSpace,
+    may_wait: bool,
+) -> CleanerJob {
+    if may_wait && !space.has_room_for_cleaner() {
+        return CleanerJob::NoRoom(cleaner);
+    }
     let (mut progress, traffic) = (cleaner.step(&mut disk), cleaner.take_traffic());
-    if traffic.written > 0 && !cleaner.is_segment_complete() && !space.has_room_for_cleaner() {
+    let will_grow = traffic.written > 0 && !cleaner.is_segment_complete();
+    if will_grow && !may_wait && !space.has_room_for_cleaner() {
         progress = Err(DiskError::new(DiskErrorKind::NoSpace).into());
     }
     match progress {

@@ -10,6 +10,8 @@ pub struct DeletedFiles {
     /// Groups of files by the time at which they are due.
     queue: BTreeSet<(i64, Vec<PathBuf>)>,
     is_hurried: bool,
+    /// A background job is removing files.
+    pub is_removing: bool,
 }
 
 impl DeletedFiles {
@@ -31,6 +33,11 @@ impl DeletedFiles {
     /// Whether [`DeletedFiles::hurry`] was called since the last time.
     pub fn take_hurry(&mut self) -> bool {
         std::mem::take(&mut self.is_hurried)
+    }
+
+    /// Whether files still hold space that will become free.
+    pub fn hold_space(&self) -> bool {
+        self.is_removing || !self.queue.is_empty()
     }
 
     /// When the next files are due, on the steady clock, milliseconds.

@@ -36,8 +36,6 @@ pub struct RetentionChecks {
     /// The logs that the current check has not reached yet.
     unchecked: Vec<Key>,
     paused_until_ms: i64,
-    /// A background job is removing files.
-    is_removing: bool,
 }
 
 impl RetentionChecks {
@@ -55,7 +53,8 @@ impl RetentionChecks {
     pub fn next_due_ms(&self, cx: &Context<'_>) -> i64 {
         let check =
             if self.unchecked.is_empty() { self.next_check_ms } else { self.paused_until_ms };
-        let removal = cx.logs.deleted_files.next_due_ms().filter(|_| !self.is_removing);
+        let files = &cx.logs.deleted_files;
+        let removal = files.next_due_ms().filter(|_| !files.is_removing);
         removal.map_or(check, |removal| removal.min(check))
     }
 
@@ -76,7 +75,7 @@ impl RetentionChecks {
                 self.paused_until_ms = now_ms + PAUSE_MS;
             }
         }
-        if !self.is_removing
+        if !cx.logs.deleted_files.is_removing
             && let Some(paths) = cx.logs.deleted_files.take_due(now_ms)
         {
             self.remove(cx, paths);
@@ -108,7 +107,7 @@ impl RetentionChecks {
             }
             Completion::FilesRemoved(paths, Ok(()))
         };
-        self.is_removing = true;
+        cx.logs.deleted_files.is_removing = true;
         match is_urgent {
             true => cx.spawn_unordered(step),
             false => cx.run_background(REMOVAL_COST_BYTES, step),
@@ -127,7 +126,7 @@ impl RetentionChecks {
 
     /// A step of a removal has ended; `paths` are still there.
     pub fn removed(&mut self, cx: &mut Context<'_>, paths: Vec<PathBuf>, result: io::Result<()>) {
-        self.is_removing = false;
+        cx.logs.deleted_files.is_removing = false;
         let error = match result {
             Ok(()) if paths.is_empty() => return,
             Ok(()) => return self.remove(cx, paths),
