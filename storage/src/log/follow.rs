@@ -6,7 +6,7 @@
 
 use ringlog_wire::batch::{Batch, BatchHeader};
 
-use super::{AppendError, Appended, Log};
+use super::{AppendError, Appended, Log, Truncation};
 use crate::epochs::EpochEnd;
 use crate::ops::Memory;
 use crate::transaction::Marker;
@@ -91,6 +91,17 @@ impl<M: Memory> Log<M> {
             self.place(now_ms, header, None, |tail, offset, _| {
                 tail.adopt_next(offset, header.size())
             });
+        }
+    }
+
+    /// What to do when the leader reports `diverging`. Usually a cut at
+    /// [`Log::truncation_offset`]. If the histories part below the log start, no cut can remove the
+    /// epoch that the leader lacks, and the log begins anew.
+    pub fn truncation_for(&self, diverging: EpochEnd) -> Truncation {
+        let offset = self.truncation_offset(diverging);
+        match self.epochs.epoch_for_offset(offset - 1) > Some(diverging.epoch) {
+            true => Truncation::RestartAt(offset),
+            false => Truncation::To(offset),
         }
     }
 

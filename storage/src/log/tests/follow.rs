@@ -78,6 +78,25 @@ fn a_follower_drops_an_epoch_in_which_it_led_and_wrote_nothing() {
     replicate(&mut bench, 1, 1).expect("the new leader has more of epoch 1");
 }
 
+/// After an unclean election. A cut at the log start would be asked for again and again.
+#[test]
+fn a_follower_that_has_diverged_below_its_log_start_begins_anew() {
+    let mut bench = Bench::new(config());
+    for (offset, epoch) in [(0, 3), (1, 5), (2, 5), (3, 5)] {
+        replicate(&mut bench, offset, epoch).expect("appended");
+    }
+    bench.settle();
+    let diverging = crate::epochs::EpochEnd { epoch: 3, end_offset: 9 };
+    bench.log().advance_log_start(1);
+    assert_eq!(bench.log().truncation_for(diverging), crate::Truncation::To(1));
+    bench.log().advance_log_start(2);
+    bench.settle();
+    let truncation = bench.log().truncation_for(diverging);
+    let truncated = bench.log.take().expect("open").truncate(&mut bench.disk, truncation);
+    bench.log = Some(truncated.expect("truncated").0);
+    replicate(&mut bench, 2, 3).expect("the leader's record of the older epoch fits");
+}
+
 #[test]
 fn gaps_in_a_log_that_is_no_longer_compacted_survive_a_crash() {
     let mut bench = Bench::new(config());
