@@ -87,7 +87,7 @@ impl Lifecycle {
     pub fn adopt(&mut self, cx: &mut Context<'_>, OpenedLog { of, hint, opened }: OpenedLog) {
         if let Err(error) = &opened {
             let failed_ms = Some(tried_again_from(error, cx.core.steady_ms()));
-            let promised_offset = hint.high_watermark;
+            let promised_offset = hint.high_watermark.max(hint.recovery_point);
             let opening = OpeningLog { hint, promised_offset, failed_ms, ..OpeningLog::default() };
             self.opening.insert(of, opening);
         }
@@ -306,10 +306,11 @@ impl Lifecycle {
                 tracing::info!(%partition, log_end, ?truncation, "truncating to follow the leader")
             }
         }
-        // For the reopening that follows a failed truncation.
+        // For the reopening that follows a failed truncation. The leader has counted on all that
+        // was durable here, which is more than this replica's high watermark.
         let keeps_committed =
             matches!(truncation, Truncation::To(_)) && offset >= end.high_watermark;
-        let promised_offset = if keeps_committed { end.high_watermark } else { 0 };
+        let promised_offset = if keeps_committed { offset.min(log.durable_offset()) } else { 0 };
         let hint = end.lower_to(offset);
         let truncating = Some(Box::new((log, truncation)));
         self.opening
