@@ -164,6 +164,14 @@ impl Membership {
         })
     }
 
+    /// Before the first registration: this node's last broker epoch, unless its directory vouches
+    /// for that one. The controllers then take the broker for unclean (KIP-966).
+    pub fn unvouched_epoch(&self, image: &Image) -> Option<i64> {
+        let last = image.brokers.get(&self.registration.broker_id)?;
+        let is_earlier = self.epoch.is_none() && last.incarnation != self.incarnation();
+        (is_earlier && last.epoch != self.registration.previous_broker_epoch).then_some(last.epoch)
+    }
+
     /// Takes the response to a registration.
     ///
     /// # Errors

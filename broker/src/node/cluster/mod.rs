@@ -164,6 +164,15 @@ impl ControlThread {
         }
         let response = self.heartbeats.decode::<_, BrokerRegistrationResponse>(core, &response);
         let Some(response) = response else { return Ok(()) };
+        if let Some(last_broker_epoch) = self.membership.unvouched_epoch(&self.image)
+            && response.error_code.is_none()
+        {
+            tracing::warn!(
+                last_broker_epoch,
+                "the data directory may lack records of this node's last run (power loss, or a \
+                 restored, copied or new disk): its replicas catch up before they may lead"
+            );
+        }
         self.membership.registered(core.steady_ms(), &self.image, &response)?;
         match (std::mem::replace(&mut self.last_refusal, response.error_code), response.error_code)
         {

@@ -209,3 +209,15 @@ fn a_shutdown_pauses_for_clients_after_its_first_heartbeat_and_again_after_the_g
     broker.heartbeat(BrokerHeartbeatResponse { should_shut_down: true, ..Default::default() });
     assert_eq!(due_ms(&broker), INTERVAL_MS);
 }
+
+#[test]
+fn a_directory_of_another_generation_is_noticed() {
+    let unvouched = |last: RegisterBrokerRecord| {
+        let broker = Broker::restarted(&[last.into()]);
+        broker.membership.unvouched_epoch(&broker.image)
+    };
+    assert_eq!(unvouched(unfenced(OTHER)), Some(EPOCH));
+    let known = RegisterBrokerRecord { broker_epoch: PREVIOUS_EPOCH, ..unfenced(PREDECESSOR) };
+    assert_eq!(unvouched(known), None);
+    assert_eq!(unvouched(unfenced(OWN)), None, "only the response to this registration was lost");
+}
