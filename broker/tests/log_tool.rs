@@ -181,6 +181,12 @@ fn what_a_crash_leaves_is_no_damage_but_a_flipped_bit_in_it_is() {
     broker.stop("KILL");
     assert_sound(dir.path());
 
+    let metadata = dir.path().join("__cluster_metadata-0/00000000000000000000.log");
+    let intact = fs::read(&metadata).unwrap();
+    edit(&metadata, |bytes| bytes[100..].fill(0));
+    assert_eq!(tool("verify", &metadata).0, 1, "it looks torn, but the start had flushed it");
+    fs::write(&metadata, intact).unwrap();
+
     let segment = dir.path().join("short-0/00000000000000000000.log");
     let (_, lines) = tool("dump --records", &segment);
     assert_eq!(lines[2]["value"], json!({ "hex": "ff".repeat(600) }));

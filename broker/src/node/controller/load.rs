@@ -119,7 +119,12 @@ pub fn open_metadata_log(
             _ => format!("{METADATA_DIR}: {error}"),
         })?;
     if report.is_loss() {
-        tracing::warn!(?report, "the metadata log was cut behind its last whole batch");
+        tracing::warn!(
+            end_offset = log.end_offset(),
+            cut = ?report.cut,
+            "the metadata log was cut behind its last whole batch: a write that a crash has torn, \
+             or damage to the newest changes, whose topics are then set aside as -stray"
+        );
     }
     Ok(log)
 }

@@ -300,7 +300,8 @@ impl Lifecycle {
         let (partition, log_end) = (log.dir().display(), log.end_offset());
         match offset < end.high_watermark && log.size_bytes() > 0 {
             true => {
-                tracing::warn!(%partition, log_end, ?truncation, "dropping committed records")
+                let why = "the leader lacks them (an unclean election) or has deleted them";
+                tracing::warn!(%partition, log_end, ?truncation, why, "dropping committed records")
             }
             false => {
                 tracing::info!(%partition, log_end, ?truncation, "truncating to follow the leader")

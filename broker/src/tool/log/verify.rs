@@ -10,6 +10,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::Path;
 
+use ringlog_machines::datadir::METADATA_DIR;
 use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_storage::checkpoint::offsets::{HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
@@ -115,10 +116,18 @@ impl Root {
 
     fn log(&self, dir: &Path) -> LogCheck {
         let known = files::partition_of(dir).and_then(|it| self.recovery_points.offsets.get(&it));
-        let recovery_point = known.copied().unwrap_or(0);
+        let recovery_point = known.copied().or_else(|| metadata_flushed(dir)).unwrap_or(0);
         let epochs = files::parse(&dir.join(LEADER_EPOCHS), EpochCache::parse).ok();
         LogCheck { stop: self.stop, recovery_point, epochs, ..LogCheck::default() }
     }
+}
+
+/// No checkpoint file names the metadata log. As for a broker's start, its newest producer snapshot
+/// says how far it was flushed.
+fn metadata_flushed(dir: &Path) -> Option<i64> {
+    let files = dir.ends_with(METADATA_DIR).then(|| files::files_in(dir).ok())??;
+    let newest = |kind| files.iter().filter(|it| it.kind == kind).map(|it| it.offset).max();
+    newest(Kind::Segment).and(newest(Kind::ProducerSnapshot))
 }
 
 fn partition(out: &mut Output, root: &Root, dir: &Path) {
