@@ -253,7 +253,12 @@ impl Membership {
         let holder = image.brokers.get(&self.registration.broker_id);
         let is_newer = |it: &BrokerImage| self.epoch.is_some_and(|epoch| it.epoch > epoch);
         if holder.is_some_and(|it| is_newer(it) && it.incarnation != self.incarnation()) {
-            return Err(self.id_in_use(holder));
+            if self.phase != Phase::Starting {
+                return Err(self.id_in_use(holder));
+            }
+            // Until the first heartbeat there is no session, so a dead predecessor's registration
+            // that arrives late is accepted. A living rival makes the next attempt a duplicate.
+            self.register_again(self.incarnation(), None);
         }
         let Some(own) = self.own(image) else { return Ok(()) };
         if own.in_controlled_shutdown && self.phase != Phase::ShuttingDown {

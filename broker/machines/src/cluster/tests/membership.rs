@@ -169,6 +169,16 @@ fn a_broker_whose_id_is_taken_stops() {
 }
 
 #[test]
+fn a_starting_broker_registers_again_after_its_predecessors_late_registration() {
+    let mut broker = Broker::restarted(&[]);
+    broker.register(ErrorCode::None).unwrap();
+    let late =
+        RegisterBrokerRecord { broker_epoch: EPOCH + 1, incarnation_id: PREDECESSOR, ..fenced() };
+    assert_eq!(broker.see(late), Ok(Phase::Starting));
+    assert_eq!(broker.register(ErrorCode::None), Ok((OWN, -1)));
+}
+
+#[test]
 fn a_shutdown_that_was_not_asked_for_is_ended_by_a_new_incarnation() {
     let mut broker = Broker::running();
     broker.see(leaving(OWN)).unwrap();
