@@ -306,8 +306,13 @@ impl<M: Memory> Partition<M> {
     }
 
     /// Continues from [`Partition::into_leader`]. Call it before [`Partition::apply_metadata`].
-    pub fn resume(&mut self, before: Leader) {
+    pub fn resume(&mut self, mut before: Leader) {
         self.leader_epoch = before.epoch;
+        // Followers may have confirmed an earlier leader's records that were never written here.
+        // New records take those offsets, and have to be confirmed again.
+        for follower in &mut before.followers {
+            follower.durable_offset = follower.durable_offset.min(self.log.end_offset());
+        }
         let start_offset = before.start_offset.min(self.log.end_offset());
         // A refusal may have been missed meanwhile, so the proposal is sent again.
         self.state = State::Leader(Leader { is_sent: false, start_offset, ..before });

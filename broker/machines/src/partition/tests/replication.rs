@@ -206,6 +206,25 @@ fn a_deposed_leader_refuses_clients_and_drops_what_only_it_had() {
     assert_eq!(cluster.converge(), [0, 2]);
 }
 
+#[test]
+fn offsets_that_a_reopened_leader_has_lost_are_confirmed_again() {
+    let mut cluster = Cluster::new();
+    cluster.produce(Acks::All);
+    cluster.fetch(1);
+    cluster.fetch(2);
+    cluster.write(2);
+    cluster.elect(1, &[1, 2]);
+    let confirmation = fetch_of(2, cluster.nodes[2].partition.position());
+    assert_eq!(cluster.nodes[1].partition.follower_fetched(0, &confirmation), Ok(None));
+    // The new leader's own write of that record fails.
+    let reopened = Bench::open(SimDisk::new(1), Durability::Written, 0);
+    let failed = std::mem::replace(&mut cluster.nodes[1], reopened);
+    cluster.nodes[1].partition.resume(failed.partition.into_leader().expect("it led"));
+    cluster.set_isr(&[1, 2]);
+    cluster.produce(Acks::All);
+    assert_eq!(cluster.high_watermarks()[1], 0, "only the leader has the new record");
+}
+
 /// The case of KIP-279: neither log has any of the other's epochs.
 #[test]
 fn alternating_unclean_leaders_converge() {
