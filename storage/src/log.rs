@@ -200,9 +200,14 @@ impl<M: Memory> Log<M> {
             Durability::Written => self.written,
             Durability::Synced => self.flushed,
         };
-        let Checkpoints { recovery_point, gaps, .. } = &self.checkpoints;
-        let durable = if *recovery_point < gaps.end { durable.min(gaps.start) } else { durable };
-        self.first_awaiting_flush().map_or(durable, |offset| offset.min(durable))
+        let before_gap = self.awaits_checkpoint().then_some(self.checkpoints.gaps.start);
+        before_gap.into_iter().chain(self.first_awaiting_flush()).fold(durable, i64::min)
+    }
+
+    /// Whether [`Log::durable_offset`] stands before a gap until the recovery point has passed it.
+    /// If that checkpoint fails, the owner has to call [`Log::checkpoint`] again.
+    pub fn awaits_checkpoint(&self) -> bool {
+        self.checkpoints.recovery_point < self.checkpoints.gaps.end
     }
 
     /// Everything below it need not be scanned after an unclean stop: what belongs into

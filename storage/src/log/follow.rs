@@ -48,8 +48,8 @@ impl<M: Memory> Log<M> {
         let appended = self.append_checked(now_ms, memory, header, batch.body(), marker.as_ref());
         let appended = appended.inspect_err(|_| self.end = end)?;
         if header.base_offset > end {
-            let gaps = &mut self.checkpoints.gaps;
-            *gaps = if self.checkpoints.recovery_point < gaps.end { gaps.start } else { end }..next;
+            let first = if self.awaits_checkpoint() { self.checkpoints.gaps.start } else { end };
+            self.checkpoints.gaps = first..next;
             self.checkpoint();
         }
         Ok(appended)

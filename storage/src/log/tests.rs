@@ -142,6 +142,29 @@ impl Bench {
         assert_eq!(self.log().ops_in_flight(), 0);
     }
 
+    /// Like `settle`, but the replacement of a file with this number fails. Returns their count.
+    fn settle_failing(&mut self, failing: usize) -> usize {
+        let mut replaced = 0;
+        loop {
+            let ops = self.take();
+            let is_idle = ops.is_empty();
+            for op in ops {
+                let is_replace = matches!(op.kind, DiskKind::Replace { .. });
+                if is_replace && replaced == failing {
+                    self.failed(op.id);
+                } else {
+                    self.disk.submit(op);
+                }
+                replaced += usize::from(is_replace);
+            }
+            match self.disk.step() {
+                Some(done) => self.log().done(done),
+                None if is_idle => return replaced,
+                None => {}
+            }
+        }
+    }
+
     fn close(&mut self) {
         self.settle();
         let log = self.log.take().expect("the log is open");

@@ -45,6 +45,8 @@ pub struct DiskWriter {
     candidates: Vec<Key>,
     /// Jobs that found no descriptor or no space, by token: they are repeated at the next tick.
     retries: Vec<(u64, FileJob)>,
+    /// Followers whose checkpoint has failed, and that fetch no more until one succeeds.
+    checkpoint_retries: Vec<Key>,
 }
 
 impl DiskWriter {
@@ -323,6 +325,9 @@ impl DiskWriter {
         let log = &mut hosted.partition.log;
         let error = done.result.err();
         log.done(done);
+        if error.is_some() && log.awaits_checkpoint() {
+            self.checkpoint_retries.push(slot);
+        }
         if let (Some(error), false) = (error, log.is_failed())
             && error.kind != DiskErrorKind::NotFound
             && cx.lines.allow()
@@ -376,12 +381,18 @@ impl DiskWriter {
         self.submit_op(cx, slot, op, WritePath::Main, Some(Class::Flush), false);
     }
 
-    /// Once a tick: repeats what found no descriptor.
+    /// Once a tick: repeats what found no descriptor or no space.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
         cx.disk.handles.expire_readers(cx.core.now(), !self.retries.is_empty());
         for (token, job) in self.retries.drain(..) {
             spawn_job(cx, token, job);
+        }
+        for slot in self.checkpoint_retries.drain(..) {
+            if let Some(hosted) = cx.logs.get_mut(slot) {
+                hosted.partition.log.checkpoint();
+                cx.logs.touch(slot);
+            }
         }
     }
 }

@@ -113,6 +113,19 @@ fn gaps_in_a_log_that_is_no_longer_compacted_survive_a_crash() {
 }
 
 #[test]
+fn a_gap_awaits_another_checkpoint_when_one_fails() {
+    let mut bench = Bench::new(config());
+    for offset in [0, 10] {
+        replicate(&mut bench, offset, 1).expect("appended");
+    }
+    bench.settle_failing(0);
+    assert_eq!((bench.log().awaits_checkpoint(), bench.log().durable_offset()), (true, 1));
+    bench.log().checkpoint();
+    bench.settle();
+    assert_eq!((bench.log().awaits_checkpoint(), bench.log().durable_offset()), (false, 11));
+}
+
+#[test]
 fn a_truncation_tells_damage_from_a_gap() {
     for damaged in [None, Some(0), Some(299)] {
         let mut bench = Bench::new(config());

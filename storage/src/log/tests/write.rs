@@ -251,25 +251,7 @@ fn a_recovery_point_that_cannot_be_written_is_tried_with_the_next() {
         bench.settle();
         let before = bench.log().recovery_point();
         bench.log().checkpoint();
-        let mut replaced = 0;
-        loop {
-            let ops = bench.take();
-            let is_idle = ops.is_empty();
-            for op in ops {
-                let is_replace = matches!(op.kind, DiskKind::Replace { .. });
-                if is_replace && replaced == failing {
-                    bench.failed(op.id);
-                } else {
-                    bench.disk.submit(op);
-                }
-                replaced += usize::from(is_replace);
-            }
-            match bench.disk.step() {
-                Some(done) => bench.log().done(done),
-                None if is_idle => break,
-                None => {}
-            }
-        }
+        let replaced = bench.settle_failing(failing);
         assert!(replaced > failing, "the epochs; later two indexes and a snapshot");
         assert_eq!((bench.log().failure().copied(), bench.log().ops_in_flight()), (None, 0));
         assert_eq!(bench.log().recovery_point(), before);
