@@ -28,6 +28,9 @@ const RESTART_SECONDS_MAX: f64 = 5.0;
 /// Enough for a failed log to be reopened, and for its followers to hear of its new end.
 const REOPENED_WITHIN: Duration = Duration::from_secs(6);
 
+/// Enough for a failed write of `ringlog.broker` to be repeated.
+const SAVED_WITHIN: Duration = Duration::from_secs(3);
+
 /// A start that must fail.
 #[derive(Default)]
 struct Mistake {
@@ -80,6 +83,7 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
         expect_refusal(&mut cluster, &mistake, promises)?;
     }
     restarts(&mut cluster, promises)?;
+    unsaved_session(&mut cluster, promises)?;
     unreachable_controller(&mut cluster, promises)?;
     unwritable_directory(&mut cluster, promises)?;
     cluster.elect_preferred()?;
@@ -193,6 +197,25 @@ fn restarts(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Fa
     fs::remove_dir_all(cluster.data(3))?;
     let time = cluster.start_broker(3, Kind::Ringlog)?;
     promises.note("start on a wiped disk", format!("{time:.1?}"));
+    cluster.elect_preferred()
+}
+
+/// A broker that could not save its session when it registered does so when it can. Otherwise its
+/// successor would wait for that session to expire.
+fn unsaved_session(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
+    let obstacle = cluster.data(1).join("ringlog.broker.tmp");
+    cluster.stop_broker(1)?;
+    fs::create_dir(&obstacle)?;
+    cluster.start_broker(1, Kind::Ringlog)?;
+    cluster.wait_until("a broker warns of its session", |it| {
+        let log = fs::read_to_string(&it.server(1).log)?;
+        require(log.contains("ringlog.broker cannot be written"), "it does not")
+    })?;
+    fs::remove_dir(obstacle)?;
+    std::thread::sleep(SAVED_WITHIN);
+    cluster.kill_broker(1)?;
+    let seconds = cluster.start_broker(1, Kind::Ringlog)?.as_secs_f64();
+    promises.at_most("start after a failed save and kill -9", seconds, RESTART_SECONDS_MAX, "s");
     cluster.elect_preferred()
 }
 

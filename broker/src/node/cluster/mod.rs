@@ -73,6 +73,17 @@ impl Shards {
     }
 }
 
+/// The state of the file [`BROKER_SESSION`].
+#[derive(Default)]
+struct SessionFile {
+    /// The broker epoch that it was last to have. `None`: there is to be no file.
+    epoch: Option<i64>,
+    /// The last attempt has failed. Only the first failure in a row is logged.
+    has_failed: bool,
+    /// The next tick repeats that attempt.
+    is_due: bool,
+}
+
 /// See the module's head.
 pub struct ControlThread {
     start: ControlStart,
@@ -93,8 +104,7 @@ pub struct ControlThread {
     shards: Option<Shards>,
     /// Messages of shards that have overtaken [`Control::Serve`].
     early: Vec<Control>,
-    /// The broker epoch in the file [`BROKER_SESSION`], if there is one.
-    saved_epoch: Option<i64>,
+    session_file: SessionFile,
     next_tick: Option<Instant>,
     stop_at: Option<Instant>,
     failure: Option<String>,
@@ -118,7 +128,7 @@ impl ControlThread {
             unsent: None,
             shards: None,
             early: Vec::new(),
-            saved_epoch: None,
+            session_file: SessionFile::default(),
             next_tick: None,
             stop_at: None,
             failure: None,
@@ -229,22 +239,34 @@ impl ControlThread {
         }
         self.forwarding.poll(core, &cluster.resolver, &shards.remote);
         let is_intact = !offline.values().copied().any(Cause::may_be_loss);
-        self.save_session(core, self.membership.epoch().filter(|_| is_intact));
+        self.save_session(core, self.membership.epoch().filter(|_| is_intact), is_tick);
     }
 
     /// Writes what lets the next process claim `epoch`, or removes it.
-    fn save_session(&mut self, core: &mut ControlCore, epoch: Option<i64>) {
-        if std::mem::replace(&mut self.saved_epoch, epoch) == epoch {
+    fn save_session(&mut self, core: &mut ControlCore, epoch: Option<i64>, is_tick: bool) {
+        let file = &mut self.session_file;
+        if file.epoch == epoch && !(is_tick && file.is_due) {
             return;
         }
+        (file.epoch, file.is_due) = (epoch, false);
         let (data, incarnation) = (self.start.data.clone(), self.membership.incarnation());
         core.blocking(Box::new(move || {
-            let step = match epoch.zip(data.mount_identity().ok()) {
-                Some((epoch, mount)) => BrokerSession { epoch, incarnation, mount }.step(),
-                None => Step::Remove(BROKER_SESSION.into()),
+            let step = match epoch {
+                Some(epoch) => data
+                    .mount_identity()
+                    .map(|mount| BrokerSession { epoch, incarnation, mount }.step()),
+                None => Ok(Step::Remove(BROKER_SESSION.into())),
             };
-            Control::SessionSaved(carry_out(&data, &step))
+            Control::SessionSaved(step.and_then(|step| carry_out(&data, &step)))
         }));
+    }
+
+    fn session_saved(&mut self, result: io::Result<()>) {
+        let file = &mut self.session_file;
+        if let (Err(error), false) = (&result, file.has_failed) {
+            tracing::warn!(%error, "{BROKER_SESSION} cannot be written or removed: retrying");
+        }
+        (file.has_failed, file.is_due) = (result.is_err(), result.is_err());
     }
 
     /// Whether the broker is to stop now.
@@ -328,10 +350,7 @@ impl Service for ControlThread {
             (Control::Forward(request), Some(shards)) => {
                 self.forwarding.push(core.now(), &shards.remote, request)
             }
-            (Control::SessionSaved(Ok(())), _) => {}
-            (Control::SessionSaved(Err(error)), _) => {
-                tracing::warn!(%error, "{BROKER_SESSION} cannot be written")
-            }
+            (Control::SessionSaved(result), _) => self.session_saved(result),
             (Control::Fail(why), _) => _ = self.failure.get_or_insert(why),
             (Control::Stop, _) => {
                 self.membership.shut_down();

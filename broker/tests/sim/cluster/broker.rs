@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ringlog_broker::config::{self, Config, DurabilityFlag, Flags, Io};
 use ringlog_broker::serve::{self, Clocks, Server};
+use ringlog_machines::datadir::{BROKER_SESSION, BrokerSession};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, Machine, Signal};
 
@@ -92,6 +93,13 @@ impl Broker {
     /// Whether the disk has failed an operation of the present process.
     pub fn had_disk_errors(&self) -> bool {
         self.machine.disk_errors() > self.errors_at_start.get()
+    }
+
+    /// The broker epoch that the data directory has for the next process.
+    pub fn saved_epoch(&self) -> Option<i64> {
+        let path = format!("{DATA_DIR}/{BROKER_SESSION}");
+        let bytes = self.machine.inspect(|| DataDir::create("/")?.read_file(&path)).ok()?;
+        Some(BrokerSession::parse(&bytes)?.epoch)
     }
 
     /// Starts the process whenever it has ended: within its session, or after it.

@@ -144,9 +144,16 @@ impl Cluster {
         Some(format!("{} is not in sync", controller.describe(found)))
     }
 
+    /// A broker whose successor could not take its session over after a kill, if there is one.
+    fn unsaved_session(&self) -> Option<String> {
+        let epoch = |id| self.controller.borrow().brokers[&id].record.broker_epoch;
+        let broker = self.brokers.iter().find(|it| it.saved_epoch() != Some(epoch(it.id)))?;
+        Some(format!("broker {} has not saved its broker epoch", broker.id))
+    }
+
     async fn heal(&self) {
         let deadline = sim::elapsed() + HEALING_SPAN_MAX;
-        while let Some(defect) = self.defect() {
+        while let Some(defect) = self.defect().or_else(|| self.unsaved_session()) {
             assert!(sim::elapsed() < deadline, "liveness: {defect}");
             sim::sleep(POLL).await;
         }
