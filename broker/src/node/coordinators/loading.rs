@@ -20,6 +20,8 @@ use crate::planted::Bug;
 
 /// Bytes of a log that are read at a time.
 const LOAD_BYTES: usize = 1 << 20;
+/// For how long a read that the disk refuses is repeated, once a tick, before the load fails.
+const READ_RETRY_MS: i64 = 10_000;
 /// The delay before an unreadable log is loaded again, in case the disk has recovered.
 const RELOAD_MS: i64 = 30_000;
 
@@ -43,7 +45,7 @@ impl Coordinators {
                 machine: Machine::new(kind, &cx.shared.config.defaults, super::clock(cx)),
                 loaded_at: super::clock(cx),
                 bytes: 0,
-                reader: Some(Reader { next, reading: false }),
+                reader: Some(Reader { next, reading: false, failing_since_ms: None }),
                 held: VecDeque::new(),
                 deadline_ms: None,
             };
@@ -94,7 +96,7 @@ impl Coordinators {
     }
 
     /// A read of a coordinator's log has ended. Without slices there was no memory: the next tick
-    /// tries again.
+    /// tries again, as it does after an I/O error or without a descriptor.
     pub fn load_read_done(
         &mut self,
         cx: &mut Context<'_>,
@@ -108,12 +110,17 @@ impl Coordinators {
         let Some(coordinator) = coordinator else { return };
         let Some(reader) = &mut coordinator.reader else { return };
         (reader.next, reader.reading) = (from, false);
+        let now_ms = cx.core.steady_ms();
+        let since_ms = reader.failing_since_ms.take().unwrap_or(now_ms);
         match slices {
             Ok(slices) if slices.is_empty() => {}
             Ok(slices) => {
                 if self.replay(cx, slot, from, &slices) {
                     self.read_on(cx, slot);
                 }
+            }
+            Err(ErrorCode::KafkaStorageError) if now_ms - since_ms < READ_RETRY_MS => {
+                reader.failing_since_ms = Some(since_ms);
             }
             Err(code) => self.loading_failed(cx, slot, &format!("{code:?}")),
         }

@@ -63,6 +63,8 @@ struct Reader {
     next: i64,
     /// A read is under way.
     reading: bool,
+    /// Since when every read has failed, on the steady clock.
+    failing_since_ms: Option<i64>,
 }
 
 impl Coordinator {

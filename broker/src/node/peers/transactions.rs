@@ -29,7 +29,7 @@ use crate::node::message::{Answered, Message};
 use crate::planted::Bug;
 
 /// How long a response may take. A partition that cannot replicate holds up the calls behind it
-/// for this long, so it is a third of Kafka's `request.timeout.ms`.
+/// for this long at each attempt, so it is a third of Kafka's `request.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause before a call that came too early is repeated, and for how long that goes on: the
