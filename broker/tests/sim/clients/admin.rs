@@ -99,6 +99,11 @@ async fn delete_records(client: &mut Client, partition: Partition) -> Outcome {
         vec![DeleteRecordsPartition { partition_index: partition.index, offset: before }];
     let topics = vec![DeleteRecordsTopic { name: partition.topic.into(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS };
+    // The records may be gone long before the answer comes.
+    let deletion =
+        RecordDeletion { partition, before, is_topic_certain: false, acknowledged: None };
+    let index = client.history().record_deletions.len();
+    client.history().record_deletions.push(deletion);
     let response: Outcome<DeleteRecordsResponse> =
         client.call(port, &delete_records::API, 2, &request).await;
     let mut history = client.history();
@@ -106,11 +111,7 @@ async fn delete_records(client: &mut Client, partition: Partition) -> Outcome {
         response.is_ok() && !history.topics[&partition.topic_id].delete_requested;
     let is_done = response.as_ref().is_ok_and(|it| it.topics[0].partitions[0].error_code.is_none());
     let acknowledged = is_done.then(ringlog_shard::sim::elapsed);
-    history.record_deletions.push(RecordDeletion {
-        partition,
-        before,
-        is_topic_certain,
-        acknowledged,
-    });
+    history.record_deletions[index] =
+        RecordDeletion { partition, before, is_topic_certain, acknowledged };
     response.map(drop)
 }
