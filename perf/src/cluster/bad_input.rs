@@ -2,7 +2,7 @@
 //! the cluster and its records as they were.
 
 use std::fs;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, symlink};
 use std::time::Duration;
 
 use ringlog_loadgen::options::Isolation;
@@ -203,15 +203,14 @@ fn restarts(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Fa
 /// A broker that could not save its session when it registered does so when it can. Otherwise its
 /// successor would wait for that session to expire.
 fn unsaved_session(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
-    let obstacle = cluster.data(1).join("ringlog.broker.tmp");
     cluster.stop_broker(1)?;
-    fs::create_dir(&obstacle)?;
+    // The write that fails on this link removes it.
+    symlink("nowhere/file", cluster.data(1).join("ringlog.broker.tmp"))?;
     cluster.start_broker(1, Kind::Ringlog)?;
     cluster.wait_until("a broker warns of its session", |it| {
         let log = fs::read_to_string(&it.server(1).log)?;
         require(log.contains("ringlog.broker cannot be written"), "it does not")
     })?;
-    fs::remove_dir(obstacle)?;
     std::thread::sleep(SAVED_WITHIN);
     cluster.kill_broker(1)?;
     let seconds = cluster.start_broker(1, Kind::Ringlog)?.as_secs_f64();
