@@ -11,21 +11,23 @@ mod idle;
 mod malformed;
 mod mutate;
 mod overload;
+mod probe;
 mod slow;
 mod socket;
 
 use std::fmt;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::Failure;
 use crate::broker::{Brokers, Kind, Setup};
 use crate::kafka::Kafka;
-use crate::load::{Loadgen, Report};
+use crate::load::Loadgen;
 use crate::machine::{Machine, WithoutAutogroups};
 use crate::place::Place;
 use crate::process::{self, LOAD_CPU, SERVER_CPU, Server, TemporaryFolder};
 use crate::promises::Promises;
+use probe::Overdue;
 
 const MIB: f64 = 1024.0 * 1024.0;
 /// Percentiles below this are told apart by the scheduler only: the good client shares its core
@@ -33,6 +35,8 @@ const MIB: f64 = 1024.0 * 1024.0;
 const NOISE_US: f64 = 5_000.0;
 /// In a quick run, which finds what waits for a timeout and no more, microseconds.
 const NOISE_QUICK_US: f64 = 100_000.0;
+/// Between two requests of the good client.
+const GOOD_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Which parts, and how long.
 #[derive(clap::Args)]
@@ -64,6 +68,13 @@ struct Pace {
     overload_seconds: f64,
 }
 
+impl Pace {
+    /// The latency below which differences are not the broker's, microseconds.
+    fn noise_us(self) -> f64 {
+        if self.is_quick { NOISE_QUICK_US } else { NOISE_US }
+    }
+}
+
 /// What the parts share.
 struct Harness<'a> {
     place: &'a Place,
@@ -75,7 +86,7 @@ struct Harness<'a> {
 }
 
 /// 99th percentiles of several runs, microseconds, in order.
-pub(crate) struct P99s(Vec<f64>);
+struct P99s(Vec<f64>);
 
 impl P99s {
     /// # Errors
@@ -85,6 +96,10 @@ impl P99s {
         if runs.is_empty() { Err("no run".into()) } else { Ok(Self(runs)) }
     }
 
+    fn least(&self) -> f64 {
+        self.0[0]
+    }
+
     fn median(&self) -> f64 {
         self.0[self.0.len() / 2]
     }
@@ -92,7 +107,7 @@ impl P99s {
 
 impl fmt::Display for P99s {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (least, most) = (self.0[0], self.0[self.0.len() - 1]);
+        let (least, most) = (self.least(), self.0[self.0.len() - 1]);
         write!(out, "{:.0} µs ({least:.0} to {most:.0})", self.median())
     }
 }
@@ -173,48 +188,37 @@ impl<'a> Harness<'a> {
         })
     }
 
-    /// A well-behaved producer: one small request at a time, at a fixed rate, in several runs.
+    fn create_probe_topic(&self, setup: &Setup<'_>) -> Result<(), Failure> {
+        let arguments = ["--topic", probe::TOPIC, "--partitions", "1", "--messages", "1"];
+        self.loadgen.run("produce", setup.address(), &arguments).map(drop)
+    }
+
+    /// A well-behaved producer's latency, in several runs with a connection each.
     fn good_client(&self, setup: &Setup<'_>) -> Result<P99s, Failure> {
+        self.create_probe_topic(setup)?;
+        let span = Duration::from_secs_f64(self.pace.seconds / self.pace.good_runs as f64);
         let runs = (0..self.pace.good_runs).map(|_| {
-            let report = self.good_run(setup)?;
-            Ok(report.latency.map_or(f64::INFINITY, |it| it.p99_us))
+            let end = Instant::now() + span;
+            let is_over = |due| due >= end || Instant::now() >= end + span;
+            let samples = probe::run(setup.address(), GOOD_INTERVAL, Overdue::Send, is_over);
+            match samples.iter().all(|sample| sample.latency.is_some()) {
+                true => Ok(probe::p99_us(&samples)),
+                false => Err("a request of the good client failed".into()),
+            }
         });
         P99s::new(runs.collect::<Result<_, Failure>>()?)
     }
 
-    fn good_run(&self, setup: &Setup<'_>) -> Result<Report, Failure> {
-        let seconds = (self.pace.seconds / self.pace.good_runs as f64).to_string();
-        let arguments = [
-            "--topic",
-            "good",
-            "--partitions",
-            "1",
-            "--connections",
-            "1",
-            "--inflight",
-            "1",
-            "--message-bytes",
-            "100",
-            "--batch-messages",
-            "1",
-            "--rate",
-            "500",
-            "--duration",
-            &seconds,
-            "--warmup",
-            "0.5",
-        ];
-        self.loadgen.run("produce", setup.address(), &arguments)
-    }
-
     /// The 99th percentile of a good client's latency under attack, which may be at most twice what
-    /// it is alone. Medians of the runs: a shared disk stalls now and then.
+    /// it is alone. The median run counts. In a quick run the best one does: its machine may stand
+    /// still for a tenth of a second now and then, and a wait for a timeout shows in every run.
     fn compare_p99(&mut self, what: &str, alone: &P99s, beside: &P99s) {
-        // A quick run is for machines that do other things as well.
-        let noise = if self.pace.is_quick { NOISE_QUICK_US } else { NOISE_US };
-        let limit = (2.0 * alone.median()).max(noise);
-        let is_kept = beside.median() <= limit;
-        self.promises.row(what, beside.to_string(), format!("≤ {limit:.0} µs"), is_kept);
+        let limit = (2.0 * alone.median()).max(self.pace.noise_us());
+        let (judged, promise) = match self.pace.is_quick {
+            true => (beside.least(), format!("≤ {limit:.0} µs in the best run")),
+            false => (beside.median(), format!("≤ {limit:.0} µs")),
+        };
+        self.promises.row(what, beside.to_string(), promise, judged <= limit);
         self.promises.note(&format!("{what}, alone"), alone.to_string());
     }
 }

@@ -4,15 +4,13 @@
 //! every ten milliseconds) measures latency before, during and after the overload; what producers
 //! had acknowledged is read back and compared at the end.
 
-use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringlog_loadgen::raw;
-
-use super::{Harness, MIB, NOISE_US, settled_resident, socket};
+use super::probe::{self, Overdue, Sample, p99_us};
+use super::{Harness, MIB, settled_resident};
 use crate::Failure;
 use crate::broker::Setup;
 use crate::load::Running;
@@ -33,14 +31,6 @@ const THROUGHPUT_MIN: f64 = 0.5;
 const SMALL: [&str; 4] = ["--message-bytes", "100", "--batch-messages", "10"];
 const LARGE: [&str; 4] = ["--message-bytes", "1000", "--batch-messages", "500"];
 
-/// One question of the probe.
-#[derive(Clone, Copy)]
-struct Sample {
-    sent: Instant,
-    /// `None`: an error or no answer.
-    latency: Option<Duration>,
-}
-
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
     let setup = harness.setup(&folder, &[], &[])?;
@@ -59,11 +49,14 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
         None => start()?,
     };
     let capacity = capacity(harness, &setup)?;
-    let probe_topic = ["--topic", "probe", "--partitions", "1", "--messages", "1"];
-    harness.loadgen.run("produce", setup.address(), &probe_topic)?;
+    harness.create_probe_topic(&setup)?;
     let is_over = AtomicBool::new(false);
     let (samples, end) = thread::scope(|scope| {
-        let probe = scope.spawn(|| probe(setup.address(), &is_over));
+        let probe = scope.spawn(|| {
+            probe::run(setup.address(), PROBE_EVERY, Overdue::Skip, |_| {
+                is_over.load(Ordering::Relaxed)
+            })
+        });
         let end = storm(harness, &setup, capacity);
         thread::sleep(2 * QUIET_PERIOD);
         is_over.store(true, Ordering::Relaxed);
@@ -155,41 +148,9 @@ fn ack_log(folder: &Path, topic: &str) -> String {
     folder.join(format!("acknowledged-{topic}.txt")).display().to_string()
 }
 
-/// Asks until it is told to stop.
-fn probe(address: SocketAddr, is_over: &AtomicBool) -> Vec<Sample> {
-    let frame = raw::produce("probe", 0, 1, 100);
-    let mut stream: Option<TcpStream> = None;
-    let mut samples = Vec::new();
-    while !is_over.load(Ordering::Relaxed) {
-        let sent = Instant::now();
-        let answer = stream
-            .take()
-            .map_or_else(|| socket::connect(address), Ok)
-            .and_then(|mut it| Ok((socket::ask(&mut it, &frame)?, it)));
-        let mut latency = None;
-        if let Ok((content, kept)) = answer {
-            stream = Some(kept);
-            latency = (raw::produce_error(&content) == Some(0)).then(|| sent.elapsed());
-        }
-        samples.push(Sample { sent, latency });
-        thread::sleep(PROBE_EVERY.saturating_sub(sent.elapsed()));
-    }
-    samples
-}
-
-fn p99_us(samples: &[Sample]) -> f64 {
-    let mut latencies: Vec<f64> = samples
-        .iter()
-        .map(|sample| sample.latency.map_or(f64::INFINITY, |it| it.as_secs_f64() * 1e6))
-        .collect();
-    latencies.sort_by(f64::total_cmp);
-    let place = (latencies.len() * 99).div_ceil(100).saturating_sub(1);
-    latencies.get(place).copied().unwrap_or(f64::INFINITY)
-}
-
 fn told(harness: &mut Harness<'_>, samples: &[Sample], (began, end): Span) -> Result<(), Failure> {
     let between = |from: Instant, to: Instant| -> Vec<Sample> {
-        samples.iter().filter(|it| from <= it.sent && it.sent < to).copied().collect()
+        samples.iter().filter(|it| from <= it.due && it.due < to).copied().collect()
     };
     // The first questions are slower.
     let before = between(began - QUIET_PERIOD / 2, began);
@@ -203,8 +164,7 @@ fn told(harness: &mut Harness<'_>, samples: &[Sample], (began, end): Span) -> Re
     harness.promises.at_most("its requests refused under load", failed as f64, 0.0, "");
     let answered = (during.len() - failed) as f64 / (end - began).as_secs_f64();
     harness.promises.at_least("its answers under load", answered, 1.0, "a second");
-    let noise = if harness.pace.is_quick { 20.0 * NOISE_US } else { NOISE_US };
-    let good = (2.0 * p99_us(&before)).max(noise);
+    let good = (2.0 * p99_us(&before)).max(harness.pace.noise_us());
     let recovered = (0..40).map(|step| end + QUIET_PERIOD * step / 40).find(|&from| {
         let window = between(from, from + QUIET_PERIOD / 2);
         !window.is_empty() && p99_us(&window) <= good

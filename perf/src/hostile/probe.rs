@@ -1,0 +1,80 @@
+//! The well-behaved client: one small Produce request at a time, at a fixed rate.
+//!
+//! It sleeps between requests. The load generator polls and yields instead, which on a core shared
+//! with attackers hands them whole scheduler ticks, idle priority or not: it would measure its own
+//! wait for the CPU.
+
+use std::net::{SocketAddr, TcpStream};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ringlog_loadgen::raw;
+
+use super::socket;
+
+/// The topic that it writes to. It has to exist.
+pub const TOPIC: &str = "probe";
+
+/// One request.
+#[derive(Clone, Copy)]
+pub struct Sample {
+    /// When it was to be sent.
+    pub due: Instant,
+    /// From `due` to the answer. `None`: an error or no answer.
+    pub latency: Option<Duration>,
+}
+
+/// What becomes of the requests that fall due while an answer is awaited.
+#[derive(Clone, Copy)]
+pub enum Overdue {
+    /// They are sent afterwards, and their wait counts: no coordinated omission.
+    Send,
+    /// They are left out, so that a slow period does not reach into the next one.
+    Skip,
+}
+
+/// Sends a request at each `interval` until `is_over` says so of the time at which the next is due.
+pub fn run(
+    address: SocketAddr,
+    interval: Duration,
+    overdue: Overdue,
+    is_over: impl Fn(Instant) -> bool,
+) -> Vec<Sample> {
+    let frame = raw::produce(TOPIC, 0, 1, 100);
+    let mut stream: Option<TcpStream> = None;
+    let mut samples = Vec::new();
+    let mut due = Instant::now();
+    while !is_over(due) {
+        if let Some(pause) = due.checked_duration_since(Instant::now()) {
+            thread::sleep(pause);
+            // Oversleeping is not the broker's doing.
+            due = Instant::now();
+        }
+        let answer = stream
+            .take()
+            .map_or_else(|| socket::connect(address), Ok)
+            .and_then(|mut it| Ok((socket::ask(&mut it, &frame)?, it)));
+        let mut latency = None;
+        if let Ok((content, kept)) = answer {
+            stream = Some(kept);
+            latency = (raw::produce_error(&content) == Some(0)).then(|| due.elapsed());
+        }
+        samples.push(Sample { due, latency });
+        due = match (overdue, latency) {
+            (Overdue::Send, Some(_)) => due + interval,
+            _ => Instant::now().max(due + interval),
+        };
+    }
+    samples
+}
+
+/// The 99th percentile in microseconds. A failed request takes for ever, and so does no request.
+pub fn p99_us(samples: &[Sample]) -> f64 {
+    let mut latencies: Vec<f64> = samples
+        .iter()
+        .map(|sample| sample.latency.map_or(f64::INFINITY, |it| it.as_secs_f64() * 1e6))
+        .collect();
+    latencies.sort_by(f64::total_cmp);
+    let place = (latencies.len() * 99).div_ceil(100).saturating_sub(1);
+    latencies.get(place).copied().unwrap_or(f64::INFINITY)
+}
