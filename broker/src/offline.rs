@@ -52,7 +52,7 @@ impl Cause {
         }
     }
 
-    /// Whether the broker can no longer claim to have all that it acknowledged (KIP-966).
+    /// Whether this replica may have lost records that it had acknowledged.
     pub fn may_be_loss(self) -> bool {
         matches!(self, Cause::FlushFailed | Cause::RecordsLost)
     }

@@ -636,9 +636,6 @@ fn finish(shared: &Shared, closed: Vec<ClosedShard>, now_ms: i64) -> Result<(), 
         }
     }
     clean &= broker_epoch.is_some();
-    if shared.cluster.is_some() && !clean {
-        run_steps(&shared.data, &[Step::Remove(datadir::BROKER_SESSION.into())])?;
-    }
     let histories = Step::Replace(PRODUCER_HISTORIES.into(), history::encode(&histories));
     let plan = datadir::stop_plan(&ends, histories, broker_epoch.filter(|_| clean));
     for step in plan.before_close.iter().chain(&plan.after_close) {

@@ -33,7 +33,7 @@ use ringlog_wire::Uuid;
 use crate::metadata::bootstrap::Node;
 use crate::metadata::{format, ids};
 
-pub use member::{BROKER_SESSION, BrokerSession, member_format_steps};
+pub use member::member_format_steps;
 pub use start::{
     Found, LivePartition, OwnedFiles, Placement, Root, next_epoch, open, place, quorum_state_step,
     removed_topics,

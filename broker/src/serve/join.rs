@@ -6,17 +6,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringlog_machines::cluster::membership::Membership;
-use ringlog_machines::datadir::{self, BROKER_SESSION, BrokerSession, Identity, Root, Step};
+use ringlog_machines::datadir::{self, Identity, Root};
 use ringlog_machines::metadata::{Image, features, ids};
 use ringlog_shard::{Handle, Host, ShardConfig};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 
-use super::{Clocks, Server, Starting, in_dir, read_if_there, read_root, run_steps};
+use super::{Clocks, Server, Starting, in_dir, read_root, run_steps};
 use crate::config::Config;
 use crate::config::cluster::ClusterConfig;
 use crate::node::{Cluster, Control, ControlStart, ControlThread, random_uuid};
-use crate::planted::Bug;
 
 const ENDED: &str = "the control thread has ended";
 
@@ -78,25 +77,17 @@ pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
     let directory =
         root.as_ref().map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
 
-    let session = read_if_there(data, BROKER_SESSION).map_err(in_dir(config))?;
-    let session = session.as_deref().and_then(BrokerSession::parse);
-    let session = session.filter(|it| {
-        data.mount_identity()
-            .is_ok_and(|mount| mount == it.mount || Bug::ClaimAfterPowerLoss.is_planted())
-    });
-    let previous_epoch =
-        root.as_ref().and_then(|root| root.clean).or(session.as_ref().map(|it| it.epoch));
+    // Only the marker of a clean stop names a broker epoch.
+    let previous_epoch = root.as_ref().and_then(|root| root.clean);
     let registration = BrokerRegistrationRequest {
         previous_broker_epoch: previous_epoch.unwrap_or(-1),
         ..registration(config, &settings, directory)
     };
-    let (predecessor, interval_ms) =
-        (session.map(|it| it.incarnation), settings.heartbeat_interval_ms);
+    let interval_ms = settings.heartbeat_interval_ms;
 
     let (cluster, (report, reports)) = (Arc::new(Cluster::new(settings)), channel());
     let start = ControlStart {
         cluster: Arc::clone(&cluster),
-        data: data.clone(),
         node_id: config.node_id,
         shards: config.shards,
         directory,
@@ -104,10 +95,7 @@ pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
         reports: report,
     };
     let make = move |_| {
-        ControlThread::new(
-            start.clone(),
-            Membership::new(registration.clone(), predecessor, interval_ms),
-        )
+        ControlThread::new(start.clone(), Membership::new(registration.clone(), interval_ms))
     };
     let thread = ringlog_shard::run(thread_config(), make).map_err(|error| error.to_string())?;
     cluster.attach(thread.remote());
@@ -193,8 +181,6 @@ impl Joining {
             tracing::info!(cluster_id = &*image.cluster_id, "formatted a new data directory");
             return read_root(data, node_id);
         };
-        // Opening the logs erases the evidence of a loss, so nothing may vouch for them meanwhile.
-        run_steps(data, &[Step::Remove(BROKER_SESSION.into())])?;
         run_steps(data, &root.steps)?;
         Ok(root)
     }

@@ -26,6 +26,8 @@
 //! The tests named `cluster…` do the same with replicated brokers (`cluster`), and take their count
 //! of seeds from `RINGLOG_CLUSTER_SEEDS`.
 //!
+//! The tests in `stories` use the same cluster without randomness: each is one written scenario.
+//!
 //! The broker stays deterministic as long as it takes time, randomness, files and threads from the
 //! shard crate, and never acts in the iteration order of a `std` hash map.
 
@@ -35,6 +37,7 @@ mod faults;
 mod history;
 mod invariants;
 mod node;
+mod stories;
 
 use std::ops::Range;
 use std::pin::Pin;
@@ -117,14 +120,19 @@ fn number_from(variable: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{variable}: expected a number, found {text:?}")))
 }
 
-/// The seeds that the environment asks for, or one in `divisor` of them.
-fn chosen_seeds(scenario: &Scenario, divisor: u64) -> Range<u64> {
+/// Prints the brokers' log lines, with the simulated time, if `RINGLOG_LOG` asks for them.
+fn show_log_lines() {
     if let Ok(filter) = std::env::var("RINGLOG_LOG") {
         let time: fn(&mut Writer<'_>) -> _ = |out| write!(out, "{:.6?}", sim::elapsed());
         let lines = tracing_subscriber::fmt().with_env_filter(filter).with_timer(time);
         // Another test may have installed it already.
         let _ = lines.with_ansi(false).try_init();
     }
+}
+
+/// The seeds that the environment asks for, or one in `divisor` of them.
+fn chosen_seeds(scenario: &Scenario, divisor: u64) -> Range<u64> {
+    show_log_lines();
     let first = number_from("RINGLOG_FIRST_SEED").unwrap_or(0);
     let count = number_from(scenario.seeds.0).unwrap_or(scenario.seeds.1).div_ceil(divisor);
     number_from("RINGLOG_SEED").map_or(first..first + count, |seed| seed..seed + 1)

@@ -113,23 +113,6 @@ impl DataDir {
         Ok(Space { total: bytes(volume.f_blocks), usable: bytes(volume.f_bavail) })
     }
 
-    /// Text that stays the same for as long as every completed write is sure to be read back: it
-    /// changes with a reboot, with a remount, and when the directory is replaced by a copy.
-    ///
-    /// # Errors
-    /// The system's.
-    pub fn mount_identity(&self) -> io::Result<String> {
-        use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
-        simulated!(sim::disk::with(|disk| Ok(disk.boots.to_string())));
-        // STATX_MNT_ID_UNIQUE. Kernels before 6.8 ignore it, and give an id that may be reused.
-        let unique = StatxFlags::from_bits_retain(0x4000);
-        let wanted = unique | StatxFlags::MNT_ID | StatxFlags::INO | StatxFlags::BTIME;
-        let dir = statx(CWD, &self.0, AtFlags::empty(), wanted)?;
-        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?;
-        let (mount, inode, born) = (dir.stx_mnt_id, dir.stx_ino, dir.stx_btime);
-        Ok(format!("{}/{mount}/{inode}/{}.{}", boot.trim(), born.tv_sec, born.tv_nsec))
-    }
-
     /// The volume that holds the directory.
     ///
     /// # Errors

@@ -44,11 +44,11 @@ pub(crate) struct Disk {
     /// The first is the root.
     dirs: Vec<DirNode>,
     random: Random,
-    latency: Micros,
+    pub(super) latency: Micros,
     /// A flush has failed while this process ran: flushing the volume reports that too.
     has_lost_writes: bool,
-    /// How often the power has failed.
-    pub(crate) boots: u64,
+    /// How many flushes of a file, a directory or the volume were asked for.
+    pub(super) flushes: u64,
     pub(super) stalled_until: Micros,
     /// What fails, in how many percent of the cases, and until when.
     pub(super) fault: Option<(DiskFault, u64, Micros)>,
@@ -87,7 +87,7 @@ impl Disk {
             latency: random.pick(&[50, 1000, 10_000]),
             random,
             has_lost_writes: false,
-            boots: 0,
+            flushes: 0,
             stalled_until: 0,
             fault: None,
             capacity: None,
@@ -109,7 +109,6 @@ impl Disk {
     pub(super) fn crash(&mut self, how: Crash) {
         (self.planned_crash, self.has_lost_writes) = (None, false);
         if how == Crash::PowerLoss {
-            self.boots += 1;
             self.files.iter_mut().for_each(|file| file.lose_power(&mut self.random));
             self.dirs.iter_mut().for_each(|dir| dir.lose_power(&mut self.random));
         }
@@ -289,6 +288,7 @@ impl Disk {
 
     pub(crate) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         tracing::trace!(?path, "flush directory");
+        self.flushes += 1;
         let dir = self.find_dir(path)?;
         self.begin_change(&[DiskFault::NoDescriptors, DiskFault::Flush])?;
         self.dirs[dir].flush();
@@ -297,6 +297,7 @@ impl Disk {
 
     pub(crate) fn sync_volume(&mut self) -> io::Result<()> {
         tracing::trace!("flush the volume");
+        self.flushes += 1;
         self.count_change()?;
         if self.inject(&[DiskFault::Flush]).is_err() {
             self.files.iter_mut().for_each(|file| file.fail_flush(&mut self.random));
@@ -394,6 +395,7 @@ impl Disk {
 
     pub(crate) fn sync(&mut self, file: OpenFile) -> io::Result<()> {
         tracing::trace!(file = file.index, "flush");
+        self.flushes += 1;
         self.write_back(file).map(|()| self.files[file.index].flush())
     }
 

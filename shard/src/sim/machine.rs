@@ -57,6 +57,15 @@ impl Machine {
         })
     }
 
+    /// Replaces the speed that the seed has drawn: how long a disk operation typically takes, and
+    /// how long a shard with work typically waits for its turn.
+    pub fn set_speed(self, disk_latency: Duration, turn_latency: Duration) {
+        self.change(|state| {
+            state.disk.latency = disk_latency.as_micros() as Micros;
+            state.turn_latency = turn_latency.as_micros() as Micros;
+        });
+    }
+
     /// Its address: 10.0.0.1 for the first machine, and so on.
     pub fn ip(self) -> IpAddr {
         IpAddr::from([10, 0, 0, u8::try_from(self.0 + 1).expect("at most 255 machines")])
@@ -145,6 +154,11 @@ impl Machine {
     /// Another process takes all but `free_bytes` of the disk, until `span` has passed.
     pub fn fill_disk(self, free_bytes: u64, span: Duration) {
         self.change(|state| state.disk.fill(free_bytes, after(span)));
+    }
+
+    /// How many flushes of a file, a directory or the volume its processes have asked for.
+    pub fn flushes(self) -> u64 {
+        self.change(|state| state.disk.flushes)
     }
 
     /// How many operations have been failed on purpose.

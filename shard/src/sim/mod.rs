@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 pub use disk::DiskFault;
 pub use machine::{Crash, Machine};
 pub(crate) use net::Socket;
-pub use net::{CLIENT_IP, cut, partition};
+pub use net::{CLIENT_IP, cut, partition, set_distance, set_network};
 pub(crate) use process::{Helper, background, start_shards};
 pub use random::{Random, random, shuffled};
 pub(crate) use ring::Ring;

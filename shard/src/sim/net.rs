@@ -27,7 +27,10 @@ pub(super) struct Network {
     pub(super) listeners: BTreeMap<SocketId, Listener>,
     /// Until when nothing passes from the first address to the second.
     partitions: BTreeMap<(IpAddr, IpAddr), Micros>,
+    /// How long a packet typically travels.
     latency: Micros,
+    /// How much longer each packet travels from the first address to the second.
+    distances: BTreeMap<(IpAddr, IpAddr), Micros>,
     /// Bytes that a shard may have sent on a connection and its peer not read.
     pub(super) window_bytes: usize,
 }
@@ -77,10 +80,25 @@ impl Network {
             sockets: Vec::new(),
             listeners: BTreeMap::new(),
             partitions: BTreeMap::new(),
+            distances: BTreeMap::new(),
             latency: random.pick(&[20, 200, 2000]),
             window_bytes: random.pick(&[8 << 10, 64 << 10, 4 << 20]),
         }
     }
+}
+
+/// Replaces the network that the seed has drawn: how long a packet typically travels, and how many
+/// bytes a shard may send on a connection before its peer has read them.
+pub fn set_network(latency: Duration, window_bytes: usize) {
+    with(|world| {
+        (world.net.latency, world.net.window_bytes) = (latency.as_micros() as Micros, window_bytes)
+    });
+}
+
+/// Adds `round_trip` to the round trip between two addresses, half of it in each direction.
+pub fn set_distance(one: IpAddr, other: IpAddr, round_trip: Duration) {
+    let one_way = round_trip.as_micros() as Micros / 2;
+    with(|world| world.net.distances.extend([((one, other), one_way), ((other, one), one_way)]));
 }
 
 /// Holds back what is sent between two addresses from now on, until `span` has passed.
@@ -180,7 +198,8 @@ impl World {
         let Some(to) = net.sockets[from].peer else { return };
         let [one, other] = [from, to].map(|id| net.sockets[id].address.ip());
         let healed = net.partitions.get(&(one, other)).copied().unwrap_or(0);
-        let arrival = healed.max(NOW.get()) + self.random.latency(net.latency);
+        let distance = net.distances.get(&(one, other)).copied().unwrap_or(0);
+        let arrival = healed.max(NOW.get()) + distance + self.random.latency(net.latency);
         let arrival = arrival.max(net.sockets[from].last_arrival);
         net.sockets[from].last_arrival = arrival;
         self.at(arrival, move || with(|world| world.arrive(to, packet)));

@@ -7,8 +7,10 @@
 //! Invariants:
 //! - A broker opens its logs only once the metadata shows it fenced. So it never leads twice in one
 //!   leader epoch, and after a crash its partitions get other leaders as soon as it is restarted.
-//! - It claims its previous epoch, and thereby stays an eligible leader (KIP-966), only if it has
-//!   lost nothing. It withdraws the claim before it is unfenced if opening the logs disproves it.
+//! - A broker claims its previous epoch, and thereby stays an eligible leader (KIP-966), only after
+//!   a clean stop. After any other stop nothing in its directory can prove that the directory is
+//!   complete: an older copy of the same files looks the same. The broker also withdraws the claim
+//!   before it is unfenced if opening the logs shows that records are missing.
 
 use ringlog_wire::api::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ringlog_wire::api::broker_registration::{
@@ -53,8 +55,6 @@ pub enum Request {
 /// A broker's standing with the controllers.
 pub struct Membership {
     registration: BrokerRegistrationRequest,
-    /// The previous process's incarnation, if this one may take over its session.
-    predecessor: Option<Uuid>,
     interval_ms: i64,
     phase: Phase,
     epoch: Option<i64>,
@@ -73,14 +73,9 @@ pub struct Membership {
 
 impl Membership {
     /// A broker that is not registered yet. `interval_ms` is `broker.heartbeat.interval.ms`.
-    pub fn new(
-        registration: BrokerRegistrationRequest,
-        predecessor: Option<Uuid>,
-        interval_ms: i64,
-    ) -> Membership {
+    pub fn new(registration: BrokerRegistrationRequest, interval_ms: i64) -> Membership {
         Membership {
             registration,
-            predecessor,
             interval_ms,
             phase: Phase::Starting,
             epoch: None,
@@ -106,7 +101,7 @@ impl Membership {
     }
 
     /// The incarnation under which it registers.
-    pub fn incarnation(&self) -> Uuid {
+    fn incarnation(&self) -> Uuid {
         self.registration.incarnation_id
     }
 
@@ -186,7 +181,7 @@ impl Membership {
             ErrorCode::None => {
                 self.epoch = Some(response.broker_epoch);
                 self.registered_at_version = image.metadata_version();
-                (self.was_refused, self.duplicate_since_ms, self.predecessor) = (false, None, None);
+                (self.was_refused, self.duplicate_since_ms) = (false, None);
                 return Ok(());
             }
             ErrorCode::DuplicateBrokerRegistration => return self.duplicate(now_ms, image),
@@ -202,11 +197,6 @@ impl Membership {
     /// Another incarnation has a session under this broker's id.
     fn duplicate(&mut self, now_ms: i64, image: &Image) -> Result<(), String> {
         let holder = image.brokers.get(&self.registration.broker_id);
-        // Only a new incarnation ends a controlled shutdown.
-        let resumable = holder.filter(|it| !it.in_controlled_shutdown).map(|it| it.incarnation);
-        if let Some(predecessor) = self.predecessor.take_if(|it| Some(*it) == resumable) {
-            (self.registration.incarnation_id, self.was_refused) = (predecessor, false);
-        }
         match now_ms - *self.duplicate_since_ms.get_or_insert(now_ms) {
             ..DUPLICATE_WAIT_MS => Ok(()),
             _ => Err(self.id_in_use(holder)),
@@ -237,7 +227,7 @@ impl Membership {
     fn register_again(&mut self, incarnation: Uuid, previous_epoch: Option<i64>) {
         self.registration.incarnation_id = incarnation;
         self.registration.previous_broker_epoch = previous_epoch.unwrap_or(-1);
-        (self.epoch, self.predecessor) = (None, None);
+        self.epoch = None;
         self.last_heartbeat = BrokerHeartbeatResponse::default();
     }
 

@@ -1,6 +1,5 @@
 //! What the shards of a broker in a cluster share with its control thread.
 
-use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -39,8 +38,6 @@ pub enum Control {
     Ask(usize, ControlAsk),
     /// A client's request for the controller.
     Forward(Forward),
-    /// The helper thread has written or removed the session's file.
-    SessionSaved(io::Result<()>),
     /// Stop the shards at once, and exit with this reason.
     Fail(String),
     /// Hand the leaderships over, then stop the shards.

@@ -17,12 +17,10 @@ use std::time::{Duration, Instant};
 
 use ringlog_machines::cluster::directories::Directories;
 use ringlog_machines::cluster::membership::{Membership, Phase, Request};
-use ringlog_machines::datadir::{BROKER_SESSION, BrokerSession, Step};
 use ringlog_machines::metadata::request::ControlAsk;
 use ringlog_machines::metadata::{Delta, DeltaQueue, Image};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::ReadBuf;
-use ringlog_shard::fs::DataDir;
 use ringlog_shard::{CloseReason, ConnId, Remote, Service, ShardId};
 use ringlog_wire::api::broker_registration::BrokerRegistrationResponse;
 use ringlog_wire::api::{broker_heartbeat, broker_registration};
@@ -33,10 +31,9 @@ use self::quorum::Quorum;
 use self::requests::Requests;
 use crate::node::cluster::handle::{Cluster, Control, ControlCore};
 use crate::node::context::{TICK, random_uuid};
-use crate::node::disk::blocking::carry_out;
 use crate::node::message::Message;
 use crate::node::peers::link::Link;
-use crate::offline::{Cause, Offline};
+use crate::offline::Offline;
 use crate::planted::Bug;
 
 /// How long a heartbeat's response may take. Two such waits and an interval fit into the
@@ -50,7 +47,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone)]
 pub struct ControlStart {
     pub cluster: Arc<Cluster>,
-    pub data: DataDir,
     pub node_id: i32,
     pub shards: usize,
     /// The data directory's id.
@@ -73,17 +69,6 @@ impl Shards {
     }
 }
 
-/// The state of the file [`BROKER_SESSION`].
-#[derive(Default)]
-struct SessionFile {
-    /// The broker epoch that it was last to have. `None`: there is to be no file.
-    epoch: Option<i64>,
-    /// The last attempt has failed. Only the first failure in a row is logged.
-    has_failed: bool,
-    /// The next tick repeats that attempt.
-    is_due: bool,
-}
-
 /// See the module's head.
 pub struct ControlThread {
     start: ControlStart,
@@ -104,7 +89,6 @@ pub struct ControlThread {
     shards: Option<Shards>,
     /// Messages of shards that have overtaken [`Control::Serve`].
     early: Vec<Control>,
-    session_file: SessionFile,
     next_tick: Option<Instant>,
     stop_at: Option<Instant>,
     failure: Option<String>,
@@ -128,7 +112,6 @@ impl ControlThread {
             unsent: None,
             shards: None,
             early: Vec::new(),
-            session_file: SessionFile::default(),
             next_tick: None,
             stop_at: None,
             failure: None,
@@ -179,8 +162,8 @@ impl ControlThread {
         {
             tracing::warn!(
                 last_broker_epoch,
-                "the data directory may lack records of this node's last run (power loss, or a \
-                 restored, copied or new disk): its replicas catch up before they may lead"
+                "this broker did not stop cleanly, or its data directory was restored or \
+                 replaced: its replicas have to catch up before they may lead"
             );
         }
         self.membership.registered(core.steady_ms(), &self.image, &response)?;
@@ -192,7 +175,8 @@ impl ControlThread {
             (before, code) if before == code => {}
             (_, ErrorCode::DuplicateBrokerRegistration) => tracing::warn!(
                 node_id = self.start.node_id,
-                "the node id is in use, by this broker's last run or by another broker: retrying"
+                "the controller still has a session for this node id: retrying. After a restart \
+                 that session ends within broker.session.timeout.ms (9 s by default)"
             ),
             (_, code) => tracing::warn!(%code, "the controller refuses the registration: retrying"),
         }
@@ -210,7 +194,11 @@ impl ControlThread {
         let (link, timeout) = (&mut self.heartbeats, HEARTBEAT_TIMEOUT);
         if link.poll(core, &self.start.cluster.resolver, wait_ms == 0 && is_informed) {
             match self.membership.request(now_ms, &self.image, applied) {
-                Request::Register(it) => {
+                Request::Register(mut it) => {
+                    if Bug::ClaimAfterPowerLoss.is_planted() {
+                        let last = self.image.brokers.get(&it.broker_id);
+                        it.previous_broker_epoch = last.map_or(-1, |last| last.epoch);
+                    }
                     link.send(core, &broker_registration::API, timeout, |_| it)
                 }
                 Request::Heartbeat(it) => link.send(core, &broker_heartbeat::API, timeout, |_| it),
@@ -226,8 +214,8 @@ impl ControlThread {
         if let Some(delta) = self.unsent.take() {
             shards.broadcast(|| Message::Delta(Arc::clone(&delta)));
         }
-        let offline = shards.offline.all();
         if is_tick {
+            let offline = shards.offline.all();
             offline.keys().for_each(|of| self.directories.watch(*of));
             let is_offline = |of| offline.contains_key(&of);
             self.requests.directories =
@@ -238,35 +226,6 @@ impl ControlThread {
             self.requests.poll(core, &cluster.resolver, self.start.node_id, epoch);
         }
         self.forwarding.poll(core, &cluster.resolver, &shards.remote);
-        let is_intact = !offline.values().copied().any(Cause::may_be_loss);
-        self.save_session(core, self.membership.epoch().filter(|_| is_intact), is_tick);
-    }
-
-    /// Writes what lets the next process claim `epoch`, or removes it.
-    fn save_session(&mut self, core: &mut ControlCore, epoch: Option<i64>, is_tick: bool) {
-        let file = &mut self.session_file;
-        if file.epoch == epoch && !(is_tick && file.is_due) {
-            return;
-        }
-        (file.epoch, file.is_due) = (epoch, false);
-        let (data, incarnation) = (self.start.data.clone(), self.membership.incarnation());
-        core.blocking(Box::new(move || {
-            let step = match epoch {
-                Some(epoch) => data
-                    .mount_identity()
-                    .map(|mount| BrokerSession { epoch, incarnation, mount }.step()),
-                None => Ok(Step::Remove(BROKER_SESSION.into())),
-            };
-            Control::SessionSaved(step.and_then(|step| carry_out(&data, &step)))
-        }));
-    }
-
-    fn session_saved(&mut self, result: io::Result<()>) {
-        let file = &mut self.session_file;
-        if let (Err(error), false) = (&result, file.has_failed) {
-            tracing::warn!(%error, "{BROKER_SESSION} cannot be written or removed: retrying");
-        }
-        (file.has_failed, file.is_due) = (result.is_err(), result.is_err());
     }
 
     /// Whether the broker is to stop now.
@@ -350,7 +309,6 @@ impl Service for ControlThread {
             (Control::Forward(request), Some(shards)) => {
                 self.forwarding.push(core.now(), &shards.remote, request)
             }
-            (Control::SessionSaved(result), _) => self.session_saved(result),
             (Control::Fail(why), _) => _ = self.failure.get_or_insert(why),
             (Control::Stop, _) => {
                 self.membership.shut_down();

@@ -71,11 +71,6 @@ impl Outages {
         }
         cx.world.offline.set(of, Some(cause));
         cx.counters.faults.failures += 1;
-        if cause.may_be_loss() && cx.shared.cluster.is_some() {
-            // This blocks, but a kill before the control thread notices would hide the loss from
-            // the next process. That thread repeats the removal, and reports a failure.
-            let _ = cx.shared.data.remove(ringlog_machines::datadir::BROKER_SESSION);
-        }
         // What hits the whole volume is logged for the first partition only.
         if is_news || cause.may_be_loss() || cause == Cause::BadDirectory {
             tracing::error!(partition, %error, "{}", cause.advice());

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use ringlog_broker::config::{self, Config, DurabilityFlag, Flags, Io};
 use ringlog_broker::serve::{self, Clocks, Server};
-use ringlog_machines::datadir::{BROKER_SESSION, BrokerSession};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, Machine, Signal};
 
@@ -31,15 +30,20 @@ pub struct Broker {
     /// The disk's count of errors when the process started.
     errors_at_start: Cell<u64>,
     ended: Signal,
-    flags: Flags,
+    /// The options of the next start.
+    pub flags: RefCell<Flags>,
+    /// The number of shards of each start. `None`: the seed picks one each time.
+    pub shards: Option<usize>,
+    /// Whether a story runs this broker. The story then judges how its processes end.
+    pub is_in_story: bool,
+    /// Why the last process has exited with an error, if it has.
+    pub exit_error: RefCell<Option<String>>,
 }
 
 impl Broker {
     /// A broker that has not been started, with settings from the seed.
     pub fn draw(id: i32, is_synced: bool, needs_cluster_id: bool) -> Broker {
-        let (machine, mut random) = (Machine::add(), sim::random());
-        // Clients tell brokers apart by their ports.
-        let address = SocketAddr::new(machine.ip(), 9100 + id as u16);
+        let (broker, mut random) = (Broker::new(id), sim::random());
         let settings = [
             ("broker.heartbeat.interval.ms", 800),
             ("replica.lag.time.max.ms", random.pick(&[1500, 3000])),
@@ -55,33 +59,43 @@ impl Broker {
             ("log.cleaner.dedupe.buffer.size", 1 << 16),
             ("log.index.interval.bytes", random.pick(&[200, 4096])),
         ];
+        let durability = if is_synced { DurabilityFlag::Synced } else { DurabilityFlag::Written };
+        let flags = Flags {
+            cluster_id: needs_cluster_id.then(|| CLUSTER_ID.into()),
+            durability: Some(durability),
+            io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Direct, Io::Buffered])),
+            set: settings.iter().map(|(name, value)| format!("{name}={value}")).collect(),
+            ..broker.flags.take()
+        };
+        Broker { is_synced, flags: RefCell::new(flags), ..broker }
+    }
+
+    /// A broker that has not been started, with the default settings, on a machine of its own.
+    pub fn new(id: i32) -> Broker {
+        let machine = Machine::add();
+        // Clients tell brokers apart by their ports.
+        let address = SocketAddr::new(machine.ip(), 9100 + id as u16);
         let flags = Flags {
             node_id: Some(id),
             join: Some(server::addresses().map(|it| it.to_string()).join(",")),
-            cluster_id: needs_cluster_id.then(|| CLUSTER_ID.into()),
             data_dir: Some(format!("/{DATA_DIR}").into()),
             listen: Some(address.to_string()),
-            durability: Some(if is_synced {
-                DurabilityFlag::Synced
-            } else {
-                DurabilityFlag::Written
-            }),
-            io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Direct, Io::Buffered])),
             http_listen: Some("none".into()),
-            set: settings.iter().map(|(name, value)| format!("{name}={value}")).collect(),
             ..Flags::default()
         };
-        let (is_retired, server, errors_at_start, ended) = Default::default();
         Broker {
             id,
             machine,
             address,
-            is_synced,
-            is_retired,
-            server,
-            errors_at_start,
-            ended,
-            flags,
+            is_synced: false,
+            is_retired: Cell::default(),
+            server: RefCell::default(),
+            errors_at_start: Cell::default(),
+            ended: Signal::default(),
+            flags: RefCell::new(flags),
+            shards: None,
+            is_in_story: false,
+            exit_error: RefCell::default(),
         }
     }
 
@@ -95,35 +109,41 @@ impl Broker {
         self.machine.disk_errors() > self.errors_at_start.get()
     }
 
-    /// The broker epoch that the data directory has for the next process.
-    pub fn saved_epoch(&self) -> Option<i64> {
-        let path = format!("{DATA_DIR}/{BROKER_SESSION}");
-        let bytes = self.machine.inspect(|| DataDir::create("/")?.read_file(&path)).ok()?;
-        Some(BrokerSession::parse(&bytes)?.epoch)
-    }
-
     /// Starts the process whenever it has ended: within its session, or after it.
     pub async fn supervise(&self) {
         while !self.is_retired.get() {
-            let process = self.machine.crashes();
-            self.start(process).await;
-            while self.machine.crashes() == process {
-                if self.is_up() && !self.machine.is_running() {
-                    self.stop().await;
-                    assert!(self.had_disk_errors(), "liveness: broker {} ends unasked", self.id);
-                }
-                self.ended.wait(Duration::from_millis(300)).await;
-            }
-            self.server.take();
+            self.run().await;
             sim::sleep(Duration::from_millis(sim::random().pick(&[1, 100, 1300, 3000]))).await;
         }
     }
 
+    /// Starts one process, and returns when it has ended.
+    pub async fn run(&self) {
+        let process = self.machine.crashes();
+        self.start(process).await;
+        while self.machine.crashes() == process {
+            if self.is_up() && !self.machine.is_running() {
+                self.stop().await;
+                assert!(self.may_fail(), "liveness: broker {} ends unasked", self.id);
+            }
+            self.ended.wait(Duration::from_millis(300)).await;
+        }
+        self.server.borrow_mut().take_if(|(_, started)| *started == process);
+    }
+
+    /// Whether it is acceptable that the process ends by itself.
+    fn may_fail(&self) -> bool {
+        self.had_disk_errors() || self.is_in_story
+    }
+
     async fn start(&self, process: u64) {
-        let cpus = (0..sim::random().pick(&[1, 1, 2, 2, 3])).collect();
+        let shards = self.shards.unwrap_or_else(|| sim::random().pick(&[1, 1, 2, 2, 3]));
+        let cpus = (0..shards).collect();
+        self.exit_error.take();
         tracing::info!(broker = self.id, ?cpus, "start");
         let hardware = config::Machine { cpus, cpu_quota: None, memory_bytes: 512 << 20 };
-        let config = Config::resolve(self.flags.clone(), Flags::default(), &hardware).unwrap();
+        let config =
+            Config::resolve(self.flags.borrow().clone(), Flags::default(), &hardware).unwrap();
         let clocks = Clocks { wall_ms: sim::wall_ms, now: sim::now };
         self.errors_at_start.set(self.machine.disk_errors());
         let mut joining = match self.machine.execute(|| serve::join(config, clocks)) {
@@ -181,7 +201,8 @@ impl Broker {
     fn exit(&self, result: Result<(), String>) {
         if let Err(why) = result {
             tracing::info!(broker = self.id, why, "the broker exits with an error");
-            assert!(self.had_disk_errors(), "liveness: broker {} fails: {why}", self.id);
+            assert!(self.may_fail(), "liveness: broker {} fails: {why}", self.id);
+            self.exit_error.replace(Some(why));
         }
         // A clean stop has flushed everything, so a power loss right after it must lose nothing.
         let is_flushed = !self.had_disk_errors() && sim::random().percent(50);

@@ -74,10 +74,9 @@ const FAULTS: [(Fault, u64); 25] = [
     (Fault::UncleanElection, 10),
 ];
 
-/// The faults of [`BIT_ROT_PERCENT`] of the clusters. None ends a process: after a kill, a broker
-/// cannot tell rot in its newest records from a torn write (`broker/CLUSTER.md`).
-const FAULTS_WITH_BIT_ROT: [Fault; 4] =
-    [Fault::BitRot, Fault::Cut, Fault::Reset, Fault::MoveLeaders];
+/// The faults of [`BIT_ROT_PERCENT`] of the clusters.
+const FAULTS_WITH_BIT_ROT: [Fault; 5] =
+    [Fault::BitRot, Fault::Crash(Crash::Kill), Fault::Cut, Fault::Reset, Fault::MoveLeaders];
 const BIT_ROT_PERCENT: u64 = 8;
 
 /// Injects faults for [`FAULTY_SPAN`]. When this returns, all of them are over.

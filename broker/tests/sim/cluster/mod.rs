@@ -4,10 +4,10 @@
 //! No loss is excused, except after an unclean election. When the [`faults`] are over, every
 //! replica must get in sync, everything must work, and each broker must shut down quickly.
 
-mod broker;
-mod controller;
+pub mod broker;
+pub mod controller;
 mod faults;
-mod replicas;
+pub mod replicas;
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -31,8 +31,8 @@ const HEALING_SPAN_MAX: Duration = Duration::from_secs(40);
 const POLL: Duration = Duration::from_millis(100);
 
 pub struct Cluster {
-    brokers: Vec<Broker>,
-    controller: RefCell<Controller>,
+    pub brokers: Vec<Broker>,
+    pub controller: RefCell<Controller>,
     history: RefCell<History>,
     clients: Cell<usize>,
     /// The last process of [`Controller::damaged`] that may lose data.
@@ -73,8 +73,13 @@ impl Cluster {
         let needs_cluster_id = controller.metadata_version < VERSION_DESCRIBING;
         let (count, synced_percent) = (random.pick(&[3, 3, 4]), random.pick(&[0, 0, 50, 100]));
         let broker = |id| Broker::draw(id, random.percent(synced_percent), needs_cluster_id);
+        Cluster::new((1..=count).map(broker).collect(), controller)
+    }
+
+    /// A cluster of which nothing runs yet. The brokers have the ids 1, 2, 3 and so on.
+    pub fn new(brokers: Vec<Broker>, controller: Controller) -> Cluster {
         Cluster {
-            brokers: (1..=count).map(broker).collect(),
+            brokers,
             controller: RefCell::new(controller),
             history: RefCell::new(History {
                 is_replicated: true,
@@ -87,12 +92,12 @@ impl Cluster {
         }
     }
 
-    fn broker(&self, id: i32) -> &Broker {
+    pub fn broker(&self, id: i32) -> &Broker {
         &self.brokers[id as usize - 1]
     }
 
     /// Has the active controller make and commit a decision.
-    fn decide<R>(&self, decision: impl FnOnce(&mut Controller) -> R) -> R {
+    pub fn decide<R>(&self, decision: impl FnOnce(&mut Controller) -> R) -> R {
         let mut controller = self.controller.borrow_mut();
         let (before, result) = (controller.quorum.end_offset(), decision(&mut controller));
         controller.commit();
@@ -109,7 +114,7 @@ impl Cluster {
         Some(left / sim::random().pick(&[1, 3, 30, 1000]))
     }
 
-    fn serves(&self, broker: &Broker) -> bool {
+    pub fn serves(&self, broker: &Broker) -> bool {
         broker.is_up()
             && self.controller.borrow().brokers.get(&broker.id).is_some_and(|it| it.is_active())
     }
@@ -144,16 +149,9 @@ impl Cluster {
         Some(format!("{} is not in sync", controller.describe(found)))
     }
 
-    /// A broker whose successor could not take its session over after a kill, if there is one.
-    fn unsaved_session(&self) -> Option<String> {
-        let epoch = |id| self.controller.borrow().brokers[&id].record.broker_epoch;
-        let broker = self.brokers.iter().find(|it| it.saved_epoch() != Some(epoch(it.id)))?;
-        Some(format!("broker {} has not saved its broker epoch", broker.id))
-    }
-
     async fn heal(&self) {
         let deadline = sim::elapsed() + HEALING_SPAN_MAX;
-        while let Some(defect) = self.defect().or_else(|| self.unsaved_session()) {
+        while let Some(defect) = self.defect() {
             assert!(sim::elapsed() < deadline, "liveness: {defect}");
             sim::sleep(POLL).await;
         }

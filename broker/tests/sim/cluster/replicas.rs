@@ -16,7 +16,7 @@ use crate::history::{History, Partition};
 const HEADER_BYTES: usize = 61;
 
 /// The batches in a broker's directory `name` by base offset, from `from` on.
-fn read_log(broker: &Broker, name: &str, from: i64) -> BTreeMap<i64, (BatchHeader, Vec<u8>)> {
+pub fn read_log(broker: &Broker, name: &str, from: i64) -> BTreeMap<i64, (BatchHeader, Vec<u8>)> {
     broker.machine.inspect(|| {
         let (root, dir) = (DataDir::create("/").expect("it exists"), format!("{DATA_DIR}/{name}"));
         let mut batches = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Registration, the takeover of a session, and controlled shutdown.
+//! Registration, heartbeats and controlled shutdown.
 
 use ringlog_wire::api::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ringlog_wire::api::broker_registration::{
@@ -56,7 +56,7 @@ impl Broker {
             previous_broker_epoch: PREVIOUS_EPOCH,
             ..Default::default()
         };
-        let membership = Membership::new(registration, Some(PREDECESSOR), INTERVAL_MS);
+        let membership = Membership::new(registration, INTERVAL_MS);
         Broker { membership, image: image_of(records), now_ms: 0 }
     }
 
@@ -104,22 +104,18 @@ impl Broker {
 }
 
 #[test]
-fn a_session_is_taken_over_and_logs_are_opened_only_when_fenced() {
-    let mut broker = Broker::restarted(&[unfenced(PREDECESSOR).into()]);
-    assert_eq!(broker.register(ErrorCode::DuplicateBrokerRegistration), Ok((OWN, PREVIOUS_EPOCH)));
-    assert_eq!(broker.register(ErrorCode::None), Ok((PREDECESSOR, PREVIOUS_EPOCH)));
+fn logs_are_opened_only_when_the_metadata_shows_the_broker_fenced() {
+    let mut broker = Broker::restarted(&[]);
+    assert_eq!(broker.register(ErrorCode::None), Ok((OWN, PREVIOUS_EPOCH)));
     assert!(broker.heartbeat(caught_up()).want_fence);
-    assert_eq!(broker.see(unfenced(PREDECESSOR)), Ok(Phase::Starting));
-    assert_eq!(
-        broker.see(RegisterBrokerRecord { incarnation_id: PREDECESSOR, ..fenced() }),
-        Ok(Phase::Loading)
-    );
+    assert_eq!(broker.see(unfenced(OWN)), Ok(Phase::Starting));
+    assert_eq!(broker.see(fenced()), Ok(Phase::Loading));
     assert!(broker.heartbeat(caught_up()).want_fence);
 }
 
 #[test]
-fn a_strangers_or_a_leaving_session_is_waited_for_and_then_named() {
-    for holder in [unfenced(OTHER), leaving(PREDECESSOR)] {
+fn another_session_under_the_same_id_is_waited_for_and_then_named() {
+    for holder in [unfenced(OTHER), unfenced(PREDECESSOR), leaving(PREDECESSOR)] {
         let mut broker = Broker::restarted(&[holder.into()]);
         for _ in 0..2 {
             assert_eq!(

@@ -18,7 +18,7 @@ use ringlog_wire::records::{
 
 use super::{CLUSTER_ID, Controller, VERSION_OF_DIRECTORIES};
 
-/// `broker.session.timeout.ms`: shorter than the longest faults.
+/// `broker.session.timeout.ms` under random faults: shorter than the longest faults.
 pub const SESSION_TIMEOUT: Duration = Duration::from_millis(2500);
 
 #[derive(Default)]
@@ -126,8 +126,9 @@ impl Controller {
         );
         let leads = self.partitions().any(|it| it.leader == id);
         let known_to_all = self.offset_known_to_all();
+        let session_end = sim::elapsed() + self.session_timeout;
         let broker = self.broker(id);
-        (broker.session_end, broker.reported_offset) = (sim::elapsed() + SESSION_TIMEOUT, offset);
+        (broker.session_end, broker.reported_offset) = (session_end, offset);
         if offset >= broker.deposed_offset {
             broker.informed.get_or_insert(sim::elapsed());
         }
@@ -201,7 +202,7 @@ impl Controller {
             self.topics.keys().map(|&topic_id| RemoveTopicRecord { topic_id }.into()).collect();
         self.quorum.fail_over(&tail, self.metadata_version, span);
         for broker in self.brokers.values_mut() {
-            let session = if broker.record.fenced { Duration::ZERO } else { SESSION_TIMEOUT };
+            let session = if broker.record.fenced { Duration::ZERO } else { self.session_timeout };
             broker.session_end = sim::elapsed() + session;
             (broker.reported_offset, broker.shutdown_offset) = (-1, None);
         }

@@ -11,6 +11,7 @@ pub mod server;
 mod topics;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ringlog_shard::sim::{self, Random};
 use ringlog_wire::Uuid;
@@ -50,6 +51,8 @@ pub struct Controller {
     pub metadata_version: i16,
     /// Whether the cluster has the features of Kafka 4: ELR and version 2 of transactions.
     pub is_modern: bool,
+    /// `broker.session.timeout.ms`.
+    pub session_timeout: Duration,
     pub brokers: BTreeMap<i32, brokers::Registration>,
     pub topics: BTreeMap<Uuid, Topic>,
     /// The broker that may have lost data. It stands for the comparison of logs by which an
@@ -69,17 +72,23 @@ impl Controller {
         let is_modern = random.percent(75);
         let metadata_version =
             random.pick(if is_modern { &[25, 27, 30, 33] } else { &[7, 11, 14, 19] });
+        Controller::new(metadata_version, SESSION_TIMEOUT)
+    }
+
+    /// The controllers of a new cluster.
+    pub fn new(metadata_version: i16, session_timeout: Duration) -> Controller {
         tracing::info!(metadata_version);
         let mut controller = Controller {
             metadata_version,
-            is_modern,
+            is_modern: metadata_version >= VERSION_OF_ELR,
+            session_timeout,
             brokers: BTreeMap::new(),
             topics: BTreeMap::new(),
             damaged: None,
             quorum: quorum::Quorum::new(),
             next_producer_id: 0,
             pending: Vec::new(),
-            random,
+            random: sim::random(),
         };
         controller.pending = controller.all_records();
         controller.commit();
@@ -131,7 +140,8 @@ impl Controller {
         self.quorum.end_offset() + self.pending.len() as i64
     }
 
-    fn write(&mut self, record: impl Into<MetadataRecord>) {
+    /// Adds a record to the decision that is being made.
+    pub fn write(&mut self, record: impl Into<MetadataRecord>) {
         let record = record.into();
         tracing::trace!(offset = self.next_offset(), ?record);
         self.pending.push(record);

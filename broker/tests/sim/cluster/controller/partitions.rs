@@ -178,6 +178,13 @@ impl Controller {
         }
     }
 
+    /// Makes `leader` the leader of every partition of a topic in whose ISR it is.
+    pub fn move_leaders_to(&mut self, topic: Uuid, leader: i32) {
+        for partition in self.select(|it| it.topic_id == topic && it.isr.contains(&leader)) {
+            self.change(PartitionRecord { leader, ..partition }, None);
+        }
+    }
+
     /// Gives the clients' partitions to replicas that are not in sync, where there are any.
     pub fn elect_uncleanly(&mut self) {
         for old in self.select(|it| !self.topics[&it.topic_id].name.starts_with("__")) {

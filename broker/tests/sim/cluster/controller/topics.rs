@@ -1,4 +1,4 @@
-//! Creating, growing and deleting topics. Every partition has three replicas.
+//! Creating, growing and deleting topics. Requests get three replicas for each partition.
 
 use ringlog_shard::sim;
 use ringlog_wire::api::create_partitions::{
@@ -24,28 +24,54 @@ impl Controller {
     }
 
     fn grow(&mut self, topic_id: Uuid, count: i32) {
-        for partition_id in self.topics[&topic_id].partitions.len() as i32..count {
+        for _ in self.topics[&topic_id].partitions.len() as i32..count {
             let mut replicas = sim::shuffled(self.brokers.keys().copied().collect::<Vec<_>>());
             replicas.sort_by_key(|id| !self.brokers[id].is_active());
             replicas.truncate(REPLICAS);
-            let partition = PartitionRecord {
-                partition_id,
-                topic_id,
-                isr: replicas.iter().copied().filter(|id| self.brokers[id].is_active()).collect(),
-                directories: replicas
-                    .iter()
-                    .flat_map(|id| self.brokers[id].record.log_dirs.clone())
-                    .collect(),
-                leader: replicas[0],
-                leader_epoch: 0,
-                partition_epoch: 0,
-                replicas,
-                ..Default::default()
-            };
-            tracing::info!(%topic_id, "created {}", self.describe(&partition));
-            self.write(partition.clone());
-            self.topics.get_mut(&topic_id).expect("it exists").partitions.push(partition);
+            self.add_partition(topic_id, replicas);
         }
+    }
+
+    /// Adds a partition to a topic. The first of the `replicas` leads it.
+    pub fn add_partition(&mut self, topic_id: Uuid, replicas: Vec<i32>) {
+        let directory = |id| self.brokers[id].record.log_dirs.clone();
+        let partition = PartitionRecord {
+            partition_id: self.topics[&topic_id].partitions.len() as i32,
+            topic_id,
+            isr: replicas.iter().copied().filter(|id| self.brokers[id].is_active()).collect(),
+            directories: replicas.iter().flat_map(directory).collect(),
+            leader: replicas[0],
+            leader_epoch: 0,
+            partition_epoch: 0,
+            replicas,
+            ..Default::default()
+        };
+        tracing::info!(%topic_id, "created {}", self.describe(&partition));
+        self.write(partition.clone());
+        self.topics.get_mut(&topic_id).expect("it exists").partitions.push(partition);
+    }
+
+    /// Adds a topic without partitions or settings.
+    pub fn add_topic(&mut self, name: &str) -> Uuid {
+        let topic_id = Uuid(std::array::from_fn(|_| self.random.bits() as u8));
+        self.write(TopicRecord { name: name.into(), topic_id });
+        let topic = Topic { name: name.into(), configs: Vec::new(), partitions: Vec::new() };
+        self.topics.insert(topic_id, topic);
+        topic_id
+    }
+
+    /// Changes a setting of a topic, or removes it if `value` is `None`.
+    pub fn set_topic_config(&mut self, topic_id: Uuid, name: &str, value: Option<&str>) {
+        let topic = self.topics.get_mut(&topic_id).expect("it exists");
+        let record = ConfigRecord {
+            resource_type: 2,
+            resource_name: topic.name.clone(),
+            name: name.into(),
+            value: value.map(String::from),
+        };
+        topic.configs.retain(|it| it.name != name);
+        topic.configs.extend(value.map(|_| record.clone()));
+        self.write(record);
     }
 
     fn create(&mut self, topic: &CreatableTopic) -> Result<Uuid, ErrorCode> {
@@ -55,19 +81,10 @@ impl Controller {
         if !self.can_place() || ![-1, REPLICAS as i16].contains(&topic.replication_factor) {
             return Err(ErrorCode::InvalidReplicationFactor);
         }
-        let topic_id = Uuid(std::array::from_fn(|_| self.random.bits() as u8));
-        let configs = topic.configs.iter().map(|it| ConfigRecord {
-            resource_type: 2,
-            resource_name: topic.name.clone(),
-            name: it.name.clone(),
-            value: it.value.clone(),
-        });
-        self.write(TopicRecord { name: topic.name.clone(), topic_id });
-        configs.clone().for_each(|config| self.write(config));
-        self.topics.insert(
-            topic_id,
-            Topic { name: topic.name.clone(), configs: configs.collect(), partitions: Vec::new() },
-        );
+        let topic_id = self.add_topic(&topic.name);
+        for config in &topic.configs {
+            self.set_topic_config(topic_id, &config.name, config.value.as_deref());
+        }
         self.grow(topic_id, topic.num_partitions.max(1));
         Ok(topic_id)
     }

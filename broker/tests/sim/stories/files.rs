@@ -1,0 +1,58 @@
+//! How stories look at a broker's data directory and change it.
+
+use std::collections::BTreeMap;
+
+use ringlog_shard::fs::DataDir;
+use ringlog_wire::batch::Batch;
+
+use super::Story;
+use super::records::texts;
+use crate::cluster::broker::DATA_DIR;
+use crate::cluster::replicas::read_log;
+
+/// The contents of files, by their path inside a data directory.
+pub type Files = BTreeMap<String, Vec<u8>>;
+
+fn read_all(data: &DataDir, dir: &str, files: &mut Files) {
+    for entry in data.list(dir).expect("no fault strikes") {
+        let path = format!("{dir}{}", entry.name);
+        match entry.is_dir {
+            true => read_all(data, &format!("{path}/"), files),
+            false => drop(files.insert(path.clone(), data.read_file(&path).expect("it is there"))),
+        }
+    }
+}
+
+impl Story {
+    /// Runs `code` on a broker's data directory, from outside its process.
+    pub fn in_data_dir<R>(&self, id: i32, code: impl FnOnce(&DataDir) -> R) -> R {
+        let open = || DataDir::create(format!("/{DATA_DIR}")).expect("no fault strikes");
+        self.broker(id).machine.inspect(|| code(&open()))
+    }
+
+    /// A copy of all files in a broker's data directory.
+    pub fn copy_files(&self, id: i32) -> Files {
+        let mut files = Files::new();
+        self.in_data_dir(id, |data| read_all(data, "", &mut files));
+        files
+    }
+
+    /// Makes `files` the only files in a stopped broker's data directory.
+    pub fn restore_files(&self, id: i32, files: &Files) {
+        let present = self.copy_files(id);
+        self.in_data_dir(id, |data| {
+            present.keys().for_each(|path| data.remove(path).expect("it is there"));
+            for (path, bytes) in files {
+                data.replace(path, bytes).expect("its directory is there");
+            }
+        });
+    }
+
+    /// The records in the files of one replica, such as `orders-0`, as [`Story::consume`] has them.
+    pub fn stored(&self, id: i32, partition: &str) -> Vec<String> {
+        let log = read_log(self.broker(id), partition, 0);
+        log.values()
+            .flat_map(|(_, it)| texts(&Batch::parse(it).expect("a whole batch").0))
+            .collect()
+    }
+}

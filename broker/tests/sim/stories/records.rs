@@ -1,0 +1,119 @@
+//! How stories write and read records.
+
+use std::time::Duration;
+
+use ringlog_shard::sim;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use ringlog_wire::api::produce::{
+    self, PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
+};
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
+
+use super::{POLL, Story, WAIT_MAX};
+
+/// The `acks` of a producer that waits for all in-sync replicas.
+pub const ALL: i16 = -1;
+
+/// A batch of one record, with the present time.
+pub fn record(key: Option<&str>, value: Option<&str>) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.push(sim::wall_ms(), key.map(str::as_bytes), value.map(str::as_bytes), &[]);
+    builder.finish()
+}
+
+impl Story {
+    /// Sends one Produce request to a broker, with the same batch for each of the `partitions`.
+    /// Returns the error code of each.
+    pub async fn try_produce(
+        &self,
+        broker: i32,
+        (topic, partitions): (&str, &[i32]),
+        acks: i16,
+        batch: &[u8],
+    ) -> Vec<ErrorCode> {
+        let data = |&index| PartitionProduceData { index, records: Some(batch.to_vec()) };
+        let topic_data = vec![TopicProduceData {
+            name: topic.into(),
+            partition_data: partitions.iter().map(data).collect(),
+            ..Default::default()
+        }];
+        let request =
+            ProduceRequest { transactional_id: None, acks, timeout_ms: 60_000, topic_data };
+        match self.call::<ProduceResponse>(broker, &produce::API, 11, &request).await {
+            Ok(it) => it.responses[0].partition_responses.iter().map(|it| it.error_code).collect(),
+            Err(_) => vec![ErrorCode::NetworkException; partitions.len()],
+        }
+    }
+
+    /// Writes a batch to every partition of a topic with acks=all. Like a client, it repeats what
+    /// fails. All partitions must have the same leader. Returns how long it took.
+    pub async fn produce_batch(&self, topic: &str, batch: &[u8]) -> Duration {
+        let began = sim::elapsed();
+        let mut left: Vec<i32> = (0..self.partitions(topic).len() as i32).collect();
+        loop {
+            let mut codes = vec![ErrorCode::LeaderNotAvailable; left.len()];
+            if let leader @ 0.. = self.leader(topic) {
+                codes = self.try_produce(leader, (topic, &left), ALL, batch).await;
+            }
+            let Some(code) = codes.iter().find(|it| !it.is_none()) else {
+                return sim::elapsed() - began;
+            };
+            assert!(sim::elapsed() < began + WAIT_MAX, "{topic} takes no writes: {code}");
+            let mut codes = codes.iter();
+            left.retain(|_| codes.next().is_some_and(|it| !it.is_none()));
+            sim::sleep(5 * POLL).await;
+        }
+    }
+
+    /// [`Story::produce_batch`] with one record that has this value and no key.
+    pub async fn produce(&self, topic: &str, value: &str) -> Duration {
+        self.produce_batch(topic, &record(None, Some(value))).await
+    }
+
+    /// All that a consumer gets from the leader of a topic's first partition, from `offset` on. A
+    /// record is `value`, `key=value`, or `key=` if it is a tombstone. Markers are left out.
+    pub async fn consume(&self, topic: &str, mut offset: i64) -> Vec<String> {
+        let (began, mut found) = (sim::elapsed(), Vec::new());
+        loop {
+            let partitions = vec![FetchPartition {
+                fetch_offset: offset,
+                partition_max_bytes: 1 << 20,
+                ..Default::default()
+            }];
+            let topics = vec![FetchTopic { topic: topic.into(), partitions, ..Default::default() }];
+            let request = FetchRequest { topics, session_epoch: -1, ..Default::default() };
+            let response = self.call(self.leader(topic), &fetch::API, 12, &request).await;
+            let response: FetchResponse = response.expect("the leader answers");
+            let data = &response.responses[0].partitions[0];
+            assert!(
+                sim::elapsed() < began + WAIT_MAX,
+                "{topic} is unreadable: {}",
+                data.error_code
+            );
+            if data.error_code.is_none() && offset >= data.high_watermark {
+                return found;
+            }
+            let mut bytes = data.records.as_deref().unwrap_or_default();
+            while let Ok((batch, rest)) = Batch::parse(bytes) {
+                found.extend(texts(&batch));
+                (offset, bytes) = (batch.header().next_offset(), rest);
+            }
+            sim::sleep(POLL).await;
+        }
+    }
+}
+
+/// The records of a batch, in the notation of [`Story::consume`].
+pub fn texts(batch: &Batch<'_>) -> Vec<String> {
+    let text =
+        |bytes: Option<&[u8]>| String::from_utf8_lossy(bytes.unwrap_or_default()).to_string();
+    let records = batch.records().map(|it| it.expect("a valid record"));
+    let records = records.filter(|_| !batch.header().is_control());
+    records
+        .map(|record| match record.key {
+            Some(_) => format!("{}={}", text(record.key), text(record.value)),
+            None => text(record.value),
+        })
+        .collect()
+}

@@ -1,0 +1,73 @@
+//! What a restarted broker may claim about its data (KIP-966).
+
+use ringlog_shard::sim;
+
+use super::{Setup, seconds, tell};
+
+#[test]
+fn a_broker_whose_files_were_rolled_back_is_not_elected() {
+    tell(Setup { brokers: 2, ..Setup::default() }, async |story| {
+        story.create_topic("orders", 1, &[1, 2], &[]);
+        story.produce("orders", "before the copy").await;
+        let copy = story.copy_files(2);
+        story.produce("orders", "after the copy").await;
+        story.kill(2);
+        story.stop(1).await;
+        story.restore_files(2, &copy);
+
+        story.start(2).await;
+        sim::sleep(seconds(20)).await;
+        assert_eq!(story.leader("orders"), -1, "the partition waits for broker 1");
+
+        story.start(1).await;
+        story.wait_for_isr("orders", &[1, 2]).await;
+        assert_eq!(story.consume("orders", 0).await, ["before the copy", "after the copy"]);
+        assert_eq!(story.stored(2, "orders-0"), ["before the copy", "after the copy"]);
+    });
+}
+
+#[test]
+fn a_copy_from_an_earlier_clean_stop_does_not_count_as_clean() {
+    tell(Setup { brokers: 2, ..Setup::default() }, async |story| {
+        story.create_topic("orders", 1, &[1, 2], &[]);
+        story.produce("orders", "before the copy").await;
+        story.stop(2).await;
+        let copy = story.copy_files(2);
+        story.start(2).await;
+        story.produce("orders", "after the copy").await;
+        story.stop(2).await;
+        story.stop(1).await;
+        story.restore_files(2, &copy);
+
+        story.start(2).await;
+        sim::sleep(seconds(20)).await;
+        assert_eq!(story.leader("orders"), -1, "the partition waits for broker 1");
+    });
+}
+
+#[test]
+fn a_broker_that_stopped_cleanly_leads_again_without_the_others() {
+    tell(Setup { brokers: 2, ..Setup::default() }, async |story| {
+        story.create_topic("orders", 1, &[1, 2], &[]);
+        story.produce("orders", "kept").await;
+        story.stop(2).await;
+        story.kill(1);
+        story.start(2).await;
+        story.wait_until("broker 2 leads", || story.leader("orders") == 2).await;
+    });
+}
+
+#[test]
+fn a_killed_broker_catches_up_and_can_lead_again() {
+    tell(Setup::default(), async |story| {
+        story.create_topic("orders", 1, &[1, 2, 3], &[]);
+        story.produce("orders", "before").await;
+        story.kill(1);
+        story.produce("orders", "meanwhile").await;
+        story.start(1).await;
+        story.wait_for_isr("orders", &[1, 2, 3]).await;
+        story.elect("orders", 1);
+        story.produce("orders", "after").await;
+        assert_eq!(story.consume("orders", 0).await, ["before", "meanwhile", "after"]);
+    });
+}
