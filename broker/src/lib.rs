@@ -19,4 +19,5 @@ pub mod node;
 pub mod offline;
 pub mod planted;
 pub mod serve;
+pub mod status;
 pub mod tool;

@@ -7,6 +7,7 @@
 //! records, checkpoints, the marker last.
 
 mod join;
+mod progress;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -26,7 +27,7 @@ use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::Pool;
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::probe::{self, Level};
-use ringlog_shard::{Host, ListenOn, ListenerConfig, ShardConfig, ShardId, threads};
+use ringlog_shard::{Host, ListenOn, ListenerConfig, ShardConfig, ShardId};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{Log, LookBack, RecoveryHint};
@@ -34,16 +35,19 @@ use ringlog_wire::Uuid;
 use ringlog_wire::records::PartitionChangeRecord;
 
 pub use self::join::{Joining, join};
+use self::progress::{CountingDisk, Progress};
 use crate::api::topology;
 pub use crate::clocks::Clocks;
 use crate::config::{Advertise, Config, Executor, FetchPath, Io};
 use crate::connections::{self, Connections};
+use crate::http::health::Survey;
 use crate::http::{self, Http};
 use crate::node::{
     BlockingDisk, ClosedShard, Cluster, Control, ControllerStart, DeletedDirs, DiskSpace,
     LogMemory, Message, NodeShard, OpenedLog, PoolMemory, Shared, Startup, append_batch, carry_out,
     load_metadata, open_metadata_log, random_uuid,
 };
+use crate::status::SharedStatus;
 
 /// Memory for the metadata log's records, beside that of the shards.
 const CONTROL_POOL_BYTES: usize = 32 << 20;
@@ -72,6 +76,7 @@ pub struct Server {
     handle: ringlog_shard::Handle<Message>,
     shared: Arc<Shared>,
     http: Option<Http>,
+    status: Arc<SharedStatus>,
     now_ms: fn() -> i64,
     /// In a cluster.
     control: Option<join::ControlHandle>,
@@ -115,6 +120,7 @@ struct Starting {
     clocks: Clocks,
     begun: Instant,
     http: Option<Http>,
+    status: Arc<SharedStatus>,
     data: DataDir,
     volume: Arc<Volume>,
     space: Arc<DiskSpace>,
@@ -126,7 +132,8 @@ struct Starting {
 impl Starting {
     fn new(config: Config, clocks: Clocks) -> Result<Starting, String> {
         let begun = (clocks.now)();
-        let http = http::start(&config, clocks)?;
+        let status = Arc::<SharedStatus>::default();
+        let http = http::start(&config, clocks, &status)?;
         let data = DataDir::create(&config.data_dir)
             .map_err(|error| format!("cannot be created: {error}"))
             .map_err(in_dir(&config))?;
@@ -134,7 +141,7 @@ impl Starting {
         let (lock, is_blank) = take_directory(&data, &config)?;
         let space = Arc::new(DiskSpace::new(data.clone()));
         space.release_if_short();
-        Ok(Starting { config, clocks, begun, http, data, volume, space, lock, is_blank })
+        Ok(Starting { config, clocks, begun, http, status, data, volume, space, lock, is_blank })
     }
 
     /// Opens the logs that `image` gives this node and runs the shards, with a `controller` of
@@ -146,9 +153,12 @@ impl Starting {
         controller: Option<ControllerStart>,
         cluster: Option<Arc<Cluster>>,
     ) -> Result<Server, String> {
-        let Starting { mut config, clocks, begun, http, data, volume, space, lock, .. } = self;
+        let Starting { mut config, clocks, begun, http, status, data, volume, space, lock, .. } =
+            self;
+        let progress = Progress::new(&status, clocks);
         let deleted_dirs = Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space)));
-        let (logs, is_intact) = open_logs(&config, &data, &mut root, image, &deleted_dirs)?;
+        let (logs, is_intact) =
+            open_logs(&config, &data, &mut root, image, &deleted_dirs, &progress)?;
         let ends = write_recovery_points(&data, &root, image, &logs)?;
         let partitions: usize = logs.iter().map(Vec::len).sum();
         let allocates = probe_volume(&mut config, &data);
@@ -198,7 +208,15 @@ impl Starting {
             data_dir = config.data_dir.display().to_string(),
             "serving"
         );
-        Ok(Server { handle, shared, http, now_ms: clocks.wall_ms, control: None, _lock: lock })
+        Ok(Server {
+            handle,
+            shared,
+            http,
+            status,
+            now_ms: clocks.wall_ms,
+            control: None,
+            _lock: lock,
+        })
     }
 }
 
@@ -375,6 +393,7 @@ fn open_logs(
     root: &mut Root,
     image: &Arc<Image>,
     deleted_dirs: &DeletedDirs,
+    progress: &Progress<'_>,
 ) -> Result<(Vec<Vec<OpenedLog>>, bool), String> {
     let entries = list(data).map_err(|error| error.to_string())?;
     let mut found = datadir::Found::sort(&entries).map_err(|refusal| refusal.to_string())?;
@@ -412,8 +431,10 @@ fn open_logs(
     let one = LookBack::default();
     let look_back = LookBack { bytes_max: one.bytes_max.min(bytes_max), ..one };
     let known = (&histories, look_back);
-    let open = |live| open_log(config, data, root, image, known, &live);
-    let opened = threads::map(config.shards.max(OPENING_THREADS_MIN), placed.live, open);
+    let open =
+        |disk: &mut CountingDisk<'_>, live| open_log(config, disk, root, image, known, &live);
+    let threads = config.shards.max(OPENING_THREADS_MIN);
+    let opened = progress.open_all(data, threads, root.clean.is_some(), placed.live, open);
     let mut homes: Vec<Vec<OpenedLog>> = (0..config.shards).map(|_| Vec::new()).collect();
     for log in opened {
         is_intact &= !log.opened.as_ref().is_ok_and(|(opened, report)| {
@@ -481,13 +502,12 @@ fn topic_ids(data: &DataDir, found: &datadir::Found) -> Result<BTreeMap<String, 
 
 fn open_log(
     config: &Config,
-    data: &DataDir,
+    disk: &mut CountingDisk<'_>,
     root: &Root,
     image: &Image,
     (histories, look_back): (&Histories, LookBack<'_>),
     live: &datadir::LivePartition,
 ) -> OpenedLog {
-    let mut disk = BlockingDisk(data.clone());
     let around = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
     let key = (live.topic.clone(), live.partition);
     let hint = RecoveryHint {
@@ -504,7 +524,7 @@ fn open_log(
     OpenedLog {
         of: TopicPartition { topic: id, index: live.partition },
         hint,
-        opened: Log::open_with(&mut disk, &live.dir, log_config, hint, id, look_back),
+        opened: Log::open_with(disk, &live.dir, log_config, hint, id, look_back),
     }
 }
 
@@ -598,6 +618,12 @@ impl Server {
     /// Where /metrics, /health and /ready are.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.as_ref().map(Http::address)
+    }
+
+    /// Collects what `/health` and `/ready` are decided by, for a test that has no HTTP. Call the
+    /// result when the shards have had time to answer.
+    pub fn begin_survey(&self) -> impl FnOnce() -> Survey + use<> {
+        http::begin_survey(&self.handle.remote(), Arc::clone(&self.status))
     }
 
     /// Waits until the shards have ended (they are asked with [`Message::Stop`]), then leaves the

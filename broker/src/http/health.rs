@@ -1,33 +1,91 @@
-//! Derives liveness and readiness from the shards' snapshots.
+//! Decides what `/health` and `/ready` answer. `broker/docs/monitoring.md` explains the answers.
+//!
+//! `/health` is for people and alerts: it reports everything that makes clients fail. `/ready` is
+//! for probes that restart the broker: it must not fail for a problem elsewhere in the cluster.
+//!
+//! To add a problem, put its facts into [`Snapshot`] or [`ProcessStatus`], write a [`Check`], and
+//! list that in [`HEALTH_CHECKS`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use ringlog_machines::cluster::availability::{PartitionList, Shortage};
 use serde_json::{Value, json};
 
 use crate::metrics::Snapshot;
 use crate::offline::Cause;
+use crate::status::{ControllerOutage, ProcessStatus};
 
-/// Offline partitions that are named for each cause; the others are counted.
-const NAMED_MAX: usize = 20;
+/// Everything that is known about the broker at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// How many shards run. It is 0 while the broker starts.
+    pub shards: usize,
+    /// The snapshots of the shards that have answered.
+    pub snapshots: Vec<Snapshot>,
+    /// What the process knows outside its shards.
+    pub status: ProcessStatus,
+    /// Whether `/ready` has answered 200 before.
+    pub was_ready: bool,
+}
 
-/// A status, and a line of JSON that says why.
+impl Survey {
+    fn any_shard(&self, test: impl Fn(&Snapshot) -> bool) -> bool {
+        self.snapshots.iter().any(test)
+    }
+
+    fn sum(&self, count: impl Fn(&Snapshot) -> usize) -> usize {
+        self.snapshots.iter().map(count).sum()
+    }
+}
+
+/// Looks for one kind of problem. Each text that it returns says what is wrong and what to do.
+type Check = fn(&Survey) -> Vec<String>;
+
+/// The problems that make `/health` answer 503.
+const HEALTH_CHECKS: &[Check] = &[
+    silent_shards,
+    failed_metadata_log,
+    missing_controller,
+    fenced,
+    offline_replicas,
+    full_disk,
+    leaderless_partitions,
+    partitions_under_min_isr,
+];
+
+/// The states in which `/ready` answers 503.
+const READINESS_CHECKS: &[Check] =
+    &[starting, silent_shards, failed_metadata_log, no_usable_log, out_of_service];
+
+/// The answer of `/health` or `/ready`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Verdict {
-    /// 200, not 503.
+    /// Whether the HTTP status is 200. Otherwise it is 503.
     pub is_good: bool,
-    /// What is said of it.
+    /// The JSON body.
     pub body: Value,
 }
 
 impl Verdict {
-    fn of(word: &str, reasons: Vec<String>, rest: Value) -> Verdict {
-        let is_good = reasons.is_empty();
-        let mut body = json!({ "status": if is_good { word } else { "unavailable" } });
-        if let (Some(body), Value::Object(rest)) = (body.as_object_mut(), rest) {
-            if !is_good {
-                body.insert("reasons".into(), reasons.into());
-            }
-            body.extend(rest);
+    /// Runs the checks. `word` is the status if none of them finds anything.
+    fn of(survey: &Survey, checks: &[Check], word: &str) -> Verdict {
+        let reasons: Vec<String> = checks.iter().flat_map(|check| check(survey)).collect();
+        let (is_good, opening) = (reasons.is_empty(), survey.status.opening);
+        let mut body = match survey.shards {
+            0 => json!({
+                "logs": opening.logs,
+                "logs_opening": opening.logs - opening.logs_done,
+                "bytes_read": opening.bytes_read,
+            }),
+            shards => json!({
+                "shards": shards,
+                "logs_opening": survey.sum(|shard| shard.logs_opening),
+                "logs_failed": survey.sum(|shard| shard.logs_failed),
+            }),
+        };
+        body["status"] = if is_good { word } else { "unavailable" }.into();
+        if !is_good {
+            body["reasons"] = reasons.into();
         }
         Verdict { is_good, body }
     }
@@ -38,96 +96,150 @@ impl Verdict {
     }
 }
 
-/// The shards do not run yet: recovery may take its time, and is no reason to kill the process.
-pub fn starting_is_healthy() -> Verdict {
-    Verdict::of("starting", Vec::new(), json!({}))
+/// Whether everything works. A long start is not a problem by itself.
+pub fn health(survey: &Survey) -> Verdict {
+    Verdict::of(survey, HEALTH_CHECKS, if survey.shards == 0 { "starting" } else { "healthy" })
 }
 
-/// The shards do not run yet.
-pub fn starting_is_not_ready() -> Verdict {
-    Verdict::of(
-        "",
-        vec!["the metadata is being read or the logs are being opened".into()],
-        json!({}),
+/// Whether this process serves clients, if only with reads.
+pub fn ready(survey: &Survey) -> Verdict {
+    Verdict::of(survey, READINESS_CHECKS, "ready")
+}
+
+fn problem_if(is_present: bool, text: &str) -> Vec<String> {
+    Vec::from_iter(is_present.then(|| text.to_string()))
+}
+
+fn starting(survey: &Survey) -> Vec<String> {
+    let opening = survey.status.opening;
+    let text = match opening.logs {
+        0 => "The broker is starting: it is reading the metadata.".to_string(),
+        logs => format!("The broker is starting: {} of {logs} logs are open.", opening.logs_done),
+    };
+    problem_if(survey.shards == 0, &text)
+}
+
+fn silent_shards(survey: &Survey) -> Vec<String> {
+    let silent = (0..survey.shards).filter(|shard| !survey.any_shard(|it| it.shard == *shard));
+    let problem = |shard| {
+        format!(
+            "Shard {shard} does not answer. Check whether the machine is overloaded, and restart \
+             the broker if this lasts."
+        )
+    };
+    silent.map(problem).collect()
+}
+
+fn failed_metadata_log(survey: &Survey) -> Vec<String> {
+    problem_if(
+        survey.any_shard(|shard| shard.controller.is_some_and(|it| it.is_failed)),
+        "The metadata log failed, so topics and settings cannot change. Check the disk, then \
+         restart the broker.",
     )
 }
 
-fn silent(shards: usize, snapshots: &[Snapshot]) -> Vec<String> {
-    let answered = |shard: &usize| snapshots.iter().any(|found| found.shard == *shard);
-    let silent = (0..shards).filter(|shard| !answered(shard));
-    silent.map(|shard| format!("shard {shard} does not answer")).collect()
+fn missing_controller(survey: &Survey) -> Vec<String> {
+    let problem = |ControllerOutage { last_tried, why }: &ControllerOutage| {
+        format!(
+            "No active controller can be reached (last tried {last_tried}: {why}). Leaders, \
+             in-sync replicas, topics and settings cannot change, and no broker can start. Check \
+             that a majority of the controllers is running and that this broker can reach them."
+        )
+    };
+    survey.status.controller_outage.iter().map(problem).collect()
 }
 
-fn metadata_failure(snapshots: &[Snapshot]) -> Option<String> {
-    let failed = snapshots.iter().filter_map(|found| found.controller).any(|c| c.is_failed);
-    let why = "the metadata log failed: topics stay as they are until the broker is restarted";
-    failed.then(|| why.to_string())
+fn fenced(survey: &Survey) -> Vec<String> {
+    problem_if(
+        survey.any_shard(|shard| shard.is_fenced && !shard.is_leaving),
+        "This broker is fenced, so it leads no partitions. That is normal for a moment after a \
+         start. If it lasts, the controller does not get this broker's heartbeats: check the \
+         network and the broker's log.",
+    )
 }
 
-/// Where a flush has failed, only another process looks again.
-fn nothing_left(snapshots: &[Snapshot]) -> Option<String> {
-    let sum = |count: fn(&Snapshot) -> usize| snapshots.iter().map(count).sum::<usize>();
-    let (open, lost) = (sum(|it| it.logs_open + it.logs_opening), sum(|it| it.logs_lost));
-    let why = || format!("no partition can be used until the broker is restarted: {lost} are lost");
-    (open == 0 && lost > 0).then(why)
-}
-
-/// One reason for each cause, with the partitions that it has taken offline.
-fn offline(snapshots: &[Snapshot]) -> Vec<String> {
-    let mut by_cause = BTreeMap::<Cause, Vec<&str>>::new();
-    for (cause, partition) in snapshots.iter().flat_map(|found| &found.offline) {
+/// One problem for each cause, with the replicas that it has taken offline.
+fn offline_replicas(survey: &Survey) -> Vec<String> {
+    let mut offline: Vec<_> = survey.snapshots.iter().flat_map(|shard| &shard.offline).collect();
+    offline.sort_unstable();
+    let mut by_cause = BTreeMap::<Cause, PartitionList>::new();
+    for (cause, partition) in offline {
         by_cause.entry(*cause).or_default().push(partition);
     }
-    let reason = |(cause, mut partitions): (Cause, Vec<&str>)| {
-        partitions.sort_unstable();
-        let count = partitions.len();
-        partitions.truncate(NAMED_MAX);
-        let (named, more) = (partitions.join(", "), if count > NAMED_MAX { ", ..." } else { "" });
-        format!("{} ({count} offline: {named}{more})", cause.advice())
+    let problem = |(cause, partitions): (Cause, PartitionList)| {
+        format!("{} ({} offline: {partitions})", cause.advice(), partitions.count())
     };
-    by_cause.into_iter().map(reason).collect()
+    by_cause.into_iter().map(problem).collect()
 }
 
-fn counts(shards: usize, snapshots: &[Snapshot]) -> Value {
-    let opening: usize = snapshots.iter().map(|found| found.logs_opening).sum();
-    let failed: usize = snapshots.iter().map(|found| found.logs_failed).sum();
-    json!({ "shards": shards, "logs_opening": opening, "logs_failed": failed })
+fn full_disk(survey: &Survey) -> Vec<String> {
+    let text = format!("producers are refused: {}", Cause::DiskFull.advice());
+    problem_if(survey.any_shard(|shard| shard.space.is_full), &text)
 }
 
-/// The process does its work: every shard answers, the metadata log has not failed, and every
-/// partition takes writes.
-pub fn health(shards: usize, snapshots: &[Snapshot]) -> Verdict {
-    let mut reasons = silent(shards, snapshots);
-    reasons.extend(metadata_failure(snapshots));
-    reasons.extend(offline(snapshots));
-    if snapshots.iter().any(|found| found.space.is_full) {
-        reasons.push(format!("producers are refused: {}", Cause::DiskFull.advice()));
-    }
-    Verdict::of("healthy", reasons, counts(shards, snapshots))
+fn leaderless_partitions(survey: &Survey) -> Vec<String> {
+    let problem = |Shortage { partitions, brokers }: &Shortage| {
+        format!(
+            "Partitions of the cluster have no leader and cannot be read or written ({} in all: \
+             {partitions}). They wait for {}. Start each broker that is down, and look at the \
+             health of those that run.",
+            partitions.count(),
+            named(brokers),
+        )
+    };
+    let found = survey.snapshots.iter().map(|shard| &shard.unavailable.leaderless);
+    found.filter(|it| it.partitions.count() > 0).map(problem).collect()
 }
 
-/// Clients can be sent here: the broker is registered, not about to stop, and serves at least
-/// reads. Every log was opened, or is known not to open, before the shards ran.
-pub fn ready(shards: usize, snapshots: &[Snapshot]) -> Verdict {
-    let mut reasons = silent(shards, snapshots);
-    reasons.extend(metadata_failure(snapshots));
-    reasons.extend(nothing_left(snapshots));
-    if snapshots.iter().any(|found| found.is_fenced) {
-        reasons.push("the broker is fenced or hands its partitions over".into());
+fn partitions_under_min_isr(survey: &Survey) -> Vec<String> {
+    let problem = |Shortage { partitions, brokers }: &Shortage| {
+        format!(
+            "Partitions that this broker leads are below min.insync.replicas and refuse writes \
+             with acks=all ({} in all: {partitions}). They wait for {}. Start each broker that is \
+             down, and look at the health of those that run.",
+            partitions.count(),
+            named(brokers),
+        )
+    };
+    let found = survey.snapshots.iter().map(|shard| &shard.unavailable.under_min_isr);
+    found.filter(|it| it.partitions.count() > 0).map(problem).collect()
+}
+
+/// For example "broker 2" or "brokers 2, 3".
+fn named(brokers: &BTreeSet<i32>) -> String {
+    let ids: Vec<String> = brokers.iter().map(i32::to_string).collect();
+    format!("{} {}", if ids.len() == 1 { "broker" } else { "brokers" }, ids.join(", "))
+}
+
+/// Only a new process opens a log again whose flush has failed.
+fn no_usable_log(survey: &Survey) -> Vec<String> {
+    let usable = survey.sum(|shard| shard.logs_open + shard.logs_opening);
+    problem_if(
+        usable == 0 && survey.sum(|shard| shard.logs_lost) > 0,
+        "No partition can be used, because flushes have failed. Check the disk, then restart the \
+         broker.",
+    )
+}
+
+fn out_of_service(survey: &Survey) -> Vec<String> {
+    // Only a controller can unfence a broker, and without a controller a restart would never end.
+    let waits_for_controller = survey.was_ready && survey.status.controller_outage.is_some();
+    if survey.any_shard(|shard| shard.stopping || shard.is_leaving) {
+        vec!["The broker is stopping.".into()]
+    } else if survey.any_shard(|shard| shard.controller.is_some_and(|it| !it.is_serving)) {
+        vec!["The broker is not registered.".into()]
+    } else if waits_for_controller {
+        Vec::new()
+    } else {
+        fenced(survey)
     }
-    if snapshots.iter().any(|found| found.stopping) {
-        reasons.push("the broker is stopping".into());
-    }
-    if snapshots.iter().filter_map(|found| found.controller).any(|c| !c.is_serving) {
-        reasons.push("the broker is not registered".into());
-    }
-    Verdict::of("ready", reasons, counts(shards, snapshots))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::metrics::snapshot::ControllerFigures;
+    use crate::status::OpeningProgress;
 
     fn shard(shard: usize) -> Snapshot {
         let controller = (shard == 0).then_some(ControllerFigures {
@@ -141,15 +253,26 @@ mod tests {
             shard,
             stopping: false,
             is_fenced: false,
+            is_leaving: false,
             logs_opening: 0,
             logs_failed: 0,
             logs_lost: 0,
             logs_open: 3,
             offline: Vec::new(),
+            unavailable: Default::default(),
             space: Default::default(),
             controller,
             figures: None,
         }
+    }
+
+    fn fenced() -> Snapshot {
+        Snapshot { is_fenced: true, ..shard(1) }
+    }
+
+    fn without_controller() -> ProcessStatus {
+        let outage = ControllerOutage { last_tried: "host:9093".into(), why: "refused".into() };
+        ProcessStatus { controller_outage: Some(outage), ..ProcessStatus::default() }
     }
 
     fn with_controller(change: impl FnOnce(&mut ControllerFigures)) -> Snapshot {
@@ -175,16 +298,19 @@ mod tests {
             (vec![shard(0), shard(1)], true, true, ""),
             (vec![shard(0), offline(Cause::Io, 1)], false, true, "disk error"),
             (vec![full(0), full(1)], false, true, "by itself (2 offline: orders-0, orders-1)"),
-            (vec![dead(0), dead(1)], false, false, "no partition can be used"),
-            (vec![shard(0)], false, false, "shard 1 does not answer"),
-            (vec![], false, false, "shard 0 does not answer"),
+            (vec![dead(0), dead(1)], false, false, "No partition can be used"),
+            (vec![shard(0)], false, false, "Shard 1 does not answer"),
+            (vec![], false, false, "Shard 0 does not answer"),
             (vec![shard(0), stopping], true, false, "stopping"),
+            (vec![shard(0), fenced()], false, false, "This broker is fenced"),
+            (vec![shard(0), Snapshot { is_leaving: true, ..fenced() }], true, false, "stopping"),
             (vec![failed, shard(1)], false, false, "metadata log failed"),
             (vec![alone, shard(1)], true, false, "not registered"),
         ];
         for (snapshots, healthy, is_ready, why) in cases {
-            let (health, ready) = (health(2, &snapshots), ready(2, &snapshots));
-            assert_eq!((health.is_good, ready.is_good), (healthy, is_ready), "{snapshots:?}");
+            let survey = Survey { shards: 2, snapshots, ..Survey::default() };
+            let (health, ready) = (health(&survey), ready(&survey));
+            assert_eq!((health.is_good, ready.is_good), (healthy, is_ready), "{survey:?}");
             let text = health.line() + &ready.line();
             assert!(text.contains(why), "{text}");
             assert_eq!(ready.line().lines().count(), 1);
@@ -192,8 +318,29 @@ mod tests {
     }
 
     #[test]
-    fn recovery_is_alive_but_not_ready() {
-        assert!(starting_is_healthy().is_good);
-        assert!(!starting_is_not_ready().is_good);
+    fn a_recovery_is_healthy_but_not_ready_and_shows_its_progress() {
+        let mut survey = Survey::default();
+        survey.status.opening = OpeningProgress { logs: 9, logs_done: 2, bytes_read: 1234 };
+        let (health, ready) = (health(&survey), ready(&survey));
+        assert_eq!((health.is_good, ready.is_good), (true, false));
+        let body = json!({"status": "starting", "logs": 9, "logs_opening": 7, "bytes_read": 1234});
+        assert_eq!(health.body, body);
+        assert!(ready.line().contains("2 of 9 logs are open"), "{ready:?}");
+    }
+
+    #[test]
+    fn a_broker_that_cannot_start_without_a_controller_says_so() {
+        let health = health(&Survey { status: without_controller(), ..Survey::default() });
+        assert!(!health.is_good);
+        assert!(health.line().contains("(last tried host:9093: refused)"), "{health:?}");
+    }
+
+    #[test]
+    fn a_broker_that_has_served_stays_ready_while_no_controller_can_unfence_it() {
+        let (snapshots, status) = (vec![shard(0), fenced()], without_controller());
+        let survey = Survey { shards: 2, snapshots, status, was_ready: true };
+        assert!(ready(&survey).is_good);
+        assert!(!ready(&Survey { was_ready: false, ..survey.clone() }).is_good);
+        assert!(!ready(&Survey { status: ProcessStatus::default(), ..survey }).is_good);
     }
 }

@@ -18,6 +18,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use connection::{Connection, Next};
+use health::Survey;
 use mio::{Events, Interest, Poll, Token, Waker};
 use request::{Page, Response};
 use ringlog_shard::{Remote, net};
@@ -25,7 +26,9 @@ use shards::Shards;
 
 use crate::clocks::Clocks;
 use crate::config::Config;
+use crate::metrics::Detail;
 use crate::node::Message;
+use crate::status::SharedStatus;
 
 /// Connections at once.
 const CONNECTIONS_MAX: usize = 16;
@@ -49,10 +52,14 @@ pub struct Http {
 ///
 /// # Errors
 /// The address is not to be had, and the user had asked for it.
-pub fn start(config: &Config, clocks: Clocks) -> Result<Option<Http>, String> {
+pub fn start(
+    config: &Config,
+    clocks: Clocks,
+    status: &Arc<SharedStatus>,
+) -> Result<Option<Http>, String> {
     let Some(listen) = config.http_listen else { return Ok(None) };
     let address = listen.address;
-    match Http::start(address, config.node_id, clocks) {
+    match Http::start(address, config.node_id, clocks, Arc::clone(status)) {
         Ok(http) => {
             tracing::info!(address = %http.address, "metrics, health and readiness over HTTP");
             Ok(Some(http))
@@ -71,8 +78,26 @@ pub fn start(config: &Config, clocks: Clocks) -> Result<Option<Http>, String> {
     }
 }
 
+/// Asks the shards how they are, without HTTP and without waiting. The function that is returned
+/// makes a survey from the answers that have arrived when it is called.
+pub fn begin_survey(
+    remote: &Remote<Message>,
+    status: Arc<SharedStatus>,
+) -> impl FnOnce() -> Survey + use<> {
+    let (shards, answers) = (remote.shards(), shards::request_snapshots(remote, Detail::Health));
+    move || {
+        let (snapshots, status) = (answers.try_iter().collect(), status.lock().clone());
+        Survey { shards, snapshots, status, was_ready: false }
+    }
+}
+
 impl Http {
-    fn start(address: SocketAddr, node_id: i32, clocks: Clocks) -> io::Result<Http> {
+    fn start(
+        address: SocketAddr,
+        node_id: i32,
+        clocks: Clocks,
+        status: Arc<SharedStatus>,
+    ) -> io::Result<Http> {
         let listener = net::listen(address)?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
@@ -85,7 +110,7 @@ impl Http {
             poll,
             listener,
             connections: (0..CONNECTIONS_MAX).map(|_| None).collect(),
-            shards: Shards::new(remote.clone(), node_id, clocks),
+            shards: Shards::new(remote.clone(), status, node_id, clocks),
             clocks,
             stop: stop.clone(),
         };

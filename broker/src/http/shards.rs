@@ -1,18 +1,19 @@
 //! Collects a snapshot from each shard, with a timeout.
 
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use ringlog_shard::{Remote, ShardId, process};
 
 use super::SNAPSHOT_KEPT;
-use super::health::{self, Verdict};
+use super::health::{self, Survey, Verdict};
 use super::request::Response;
 use crate::clocks::Clocks;
 use crate::metrics::report::{self, PARTITIONS_MAX, ProcessInfo};
 use crate::metrics::{Detail, Snapshot};
 use crate::node::Message;
+use crate::status::SharedStatus;
 
 /// Longest that a shard may take to answer: it looks at its messages in every turn.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,21 +30,25 @@ struct Kept<T> {
 /// The control thread's handle for querying the shards.
 pub(super) struct Shards {
     remote: Arc<OnceLock<Remote<Message>>>,
+    status: Arc<SharedStatus>,
     clocks: Clocks,
     node_id: i32,
     started_seconds: f64,
     page: Option<Kept<Arc<str>>>,
-    health: Option<Kept<Vec<Snapshot>>>,
+    survey: Option<Kept<Survey>>,
+    was_ready: bool,
 }
 
 impl Shards {
     pub(super) fn new(
         remote: Arc<OnceLock<Remote<Message>>>,
+        status: Arc<SharedStatus>,
         node_id: i32,
         clocks: Clocks,
     ) -> Shards {
         let started_seconds = (clocks.wall_ms)() as f64 / 1e3;
-        Shards { remote, clocks, node_id, started_seconds, page: None, health: None }
+        let (page, survey) = (None, None);
+        Shards { remote, status, clocks, node_id, started_seconds, page, survey, was_ready: false }
     }
 
     fn is_fresh<T>(&self, kept: &Kept<T>) -> bool {
@@ -58,7 +63,7 @@ impl Shards {
         self.page = None;
         let partitions_max = PARTITIONS_MAX;
         let snapshots = self.ask(Detail::All { partitions_max });
-        if snapshots.len() < self.shards().unwrap_or(0) {
+        if snapshots.len() < self.shards() {
             // Sums without one of them would look like counters that began anew.
             return Response::new(
                 "503 Service Unavailable",
@@ -70,6 +75,7 @@ impl Shards {
             process: process::stats(),
             started_seconds: self.started_seconds,
             node_id: self.node_id,
+            status: self.status.lock().clone(),
         };
         let page: Arc<str> = report::page(&snapshots, &around).into();
         self.page = Some(Kept { at: (self.clocks.now)(), what: page.clone() });
@@ -77,36 +83,36 @@ impl Shards {
     }
 
     pub(super) fn health(&mut self) -> Response {
-        let Some(shards) = self.shards() else { return say(&health::starting_is_healthy()) };
-        say(&health::health(shards, self.fresh_health()))
+        say(&health::health(self.fresh_survey()))
     }
 
     pub(super) fn ready(&mut self) -> Response {
-        let Some(shards) = self.shards() else { return say(&health::starting_is_not_ready()) };
-        say(&health::ready(shards, self.fresh_health()))
+        let verdict = health::ready(self.fresh_survey());
+        self.was_ready |= verdict.is_good;
+        say(&verdict)
     }
 
-    fn shards(&self) -> Option<usize> {
-        self.remote.get().map(Remote::shards)
+    /// How many shards run.
+    fn shards(&self) -> usize {
+        self.remote.get().map_or(0, Remote::shards)
     }
 
-    fn fresh_health(&mut self) -> &[Snapshot] {
-        if !self.health.as_ref().is_some_and(|kept| self.is_fresh(kept)) {
-            let what = self.ask(Detail::Health);
-            self.health = Some(Kept { at: (self.clocks.now)(), what });
-        }
-        self.health.as_ref().map_or(&[], |kept| &kept.what)
+    fn fresh_survey(&mut self) -> &Survey {
+        let shards = self.shards();
+        let kept = self.survey.take().filter(|it| self.is_fresh(it) && it.what.shards == shards);
+        let kept = kept.unwrap_or_else(|| {
+            let snapshots = self.ask(Detail::Health);
+            let status = self.status.lock().clone();
+            let what = Survey { shards, snapshots, status, was_ready: self.was_ready };
+            Kept { at: (self.clocks.now)(), what }
+        });
+        &self.survey.insert(kept).what
     }
 
     /// The answers of those that answer, by shard.
     fn ask(&self, detail: Detail) -> Vec<Snapshot> {
         let Some(remote) = self.remote.get() else { return Vec::new() };
-        let (to, answers) = channel();
-        for shard in 0..remote.shards() {
-            let message = Message::Snapshot { detail, to: to.clone() };
-            remote.post(ShardId(shard as u16), message);
-        }
-        drop(to);
+        let answers = request_snapshots(remote, detail);
         let until = (self.clocks.now)() + SNAPSHOT_TIMEOUT;
         let mut found = Vec::new();
         while found.len() < remote.shards() {
@@ -119,6 +125,15 @@ impl Shards {
         found.sort_by_key(|snapshot: &Snapshot| snapshot.shard);
         found
     }
+}
+
+/// Asks every shard for a snapshot. The answers arrive in any order.
+pub(super) fn request_snapshots(remote: &Remote<Message>, detail: Detail) -> Receiver<Snapshot> {
+    let (to, answers) = channel();
+    for shard in 0..remote.shards() {
+        remote.post(ShardId(shard as u16), Message::Snapshot { detail, to: to.clone() });
+    }
+    answers
 }
 
 fn say(verdict: &Verdict) -> Response {

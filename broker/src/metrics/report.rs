@@ -15,6 +15,7 @@ use super::counters::{ApiCounters, DiskCounters, TopicCounters};
 use super::snapshot::{ControllerFigures, Figures, PartitionFigures, SpaceFigures};
 use super::text::{Kind, Text};
 use super::{DiskKindOf, Histogram, Refused, Snapshot};
+use crate::status::ProcessStatus;
 
 /// Topics that are told one by one; those that come later by name are added up as [`OTHER`].
 pub const TOPICS_MAX: usize = 10_000;
@@ -32,6 +33,8 @@ pub struct ProcessInfo {
     pub started_seconds: f64,
     /// The broker's id.
     pub node_id: i32,
+    /// What the process knows outside its shards.
+    pub status: ProcessStatus,
 }
 
 /// The page; `snapshots` are those of the shards that answered.
@@ -50,6 +53,7 @@ pub fn page(snapshots: &[Snapshot], around: &ProcessInfo) -> String {
     partitions(&mut text, &shards);
     let controller = snapshots.iter().find_map(|snapshot| snapshot.controller);
     replicas(&mut text, &shards, controller);
+    standing(&mut text, snapshots, &around.status);
     cleaner(&mut text, &shards);
     loops(&mut text, &shards);
     disks(&mut text, &shards);
@@ -71,6 +75,30 @@ struct Shard<'a> {
 
 fn total(shards: &[Shard<'_>], figure: impl Fn(&Figures) -> u64) -> u64 {
     shards.iter().map(|shard| figure(shard.figures)).sum()
+}
+
+/// The broker's place in its cluster, and the progress of its start.
+fn standing(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
+    let gauges = [
+        (
+            "ringlog_cluster_controller_missing",
+            "1 while this broker cannot reach an active controller.",
+            u64::from(status.controller_outage.is_some()),
+        ),
+        (
+            "ringlog_cluster_broker_fenced",
+            "1 while this broker is fenced.",
+            u64::from(snapshots.iter().any(|shard| shard.is_fenced)),
+        ),
+        (
+            "kafka_log_logmanager_remaininglogstorecover",
+            "Logs that the starting broker has not opened yet.",
+            (status.opening.logs - status.opening.logs_done) as u64,
+        ),
+    ];
+    for (name, help, value) in gauges {
+        text.single(name, Kind::Gauge, help, value);
+    }
 }
 
 fn space(text: &mut Text, space: SpaceFigures) {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ringlog_machines::cluster::availability::Unavailable;
 use ringlog_machines::partition::TopicName;
 use ringlog_shard::CoreStats;
 use ringlog_wire::error::ErrorCode;
@@ -139,8 +140,10 @@ pub struct Snapshot {
     pub shard: usize,
     /// It is about to stop.
     pub stopping: bool,
-    /// The cluster gives this broker no partitions: it is fenced or in controlled shutdown.
+    /// The controller has fenced this broker, or has not unfenced it since it started.
     pub is_fenced: bool,
+    /// The broker is in a controlled shutdown and hands its partitions over.
+    pub is_leaving: bool,
     /// Logs that are being opened.
     pub logs_opening: usize,
     /// Logs that the disk refuses.
@@ -151,6 +154,8 @@ pub struct Snapshot {
     pub logs_open: usize,
     /// Partitions that take no writes: why, and the names of their directories.
     pub offline: Vec<(crate::offline::Cause, String)>,
+    /// The partitions that lack replicas. Only shard 0 looks for them.
+    pub unavailable: Unavailable,
     /// The same for all shards.
     pub space: SpaceFigures,
     /// On shard 0.

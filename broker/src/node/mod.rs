@@ -10,6 +10,7 @@
 //! | `cluster` | in its place in a cluster: the thread that talks to the controllers |
 //! | `peers` | connections to other brokers: replica fetchers, transaction markers |
 //! | `publish` | changes of metadata, applied to this shard |
+//! | `change_log` | the log lines about changes of brokers, leaders and in-sync replicas |
 //! | `logs` | opening, checkpointing and closing logs; retention |
 //! | `disk` | their reads and writes |
 //!
@@ -18,6 +19,7 @@
 //! A produce request: `clients/frames.rs` → `Parts::request` → `data/produce.rs` (check, append) →
 //! `Parts::commit` at the end of the turn → `disk/writer.rs` → `Parts::commit` (acknowledge).
 
+mod change_log;
 mod clients;
 mod cluster;
 mod context;

@@ -472,6 +472,7 @@ impl Parts {
         self.lifecycle.outages.tick(cx);
         caches::limit_indexes(cx);
         cx.disk.read_ahead.expire(cx.core.now());
+        self.publisher.change_log.tick();
         cx.lines.report();
     }
 }

@@ -13,6 +13,7 @@ use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_wire::Uuid;
 
+use crate::node::change_log::ChangeLog;
 use crate::node::cluster::handle::Control;
 use crate::node::context::Context;
 use crate::node::coordinators::Coordinators;
@@ -25,6 +26,8 @@ use crate::node::message::Message;
 pub struct Publisher {
     /// The controller has not been told yet that it is applied.
     is_applying: bool,
+    /// Only shard 0 of a cluster's member writes to it.
+    pub change_log: ChangeLog,
 }
 
 impl Publisher {
@@ -72,6 +75,9 @@ impl Publisher {
             }
             cx.shared.connections.reconfigure(cx.world.config_sources());
             no_effect::warnings(delta).iter().for_each(|line| tracing::warn!("{line}"));
+            if cx.shared.cluster.is_some() {
+                self.change_log.write(delta, cx.world.config_sources());
+            }
         }
         self.is_applying = true;
     }

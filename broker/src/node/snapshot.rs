@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use ringlog_machines::cluster::availability::Unavailable;
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_wire::Uuid;
@@ -48,11 +49,16 @@ pub fn snapshot(
     }
     let image = &cx.world.image;
     let controller = parts.controller.as_ref().map(|controller| controller.figures(image));
+    let unavailable = match cx.world.shard {
+        0 => Unavailable::find(cx.world.config_sources()),
+        _ => Unavailable::default(),
+    };
     let figures = match detail {
         Detail::Health => None,
         Detail::All { partitions_max } => {
             let mut figures = figures(cx, clients, parts, partitions_max);
             figures.partitions_offline += logs_opening + logs_failed;
+            figures.replication.leaderless = unavailable.leaderless.partitions.count() as u64;
             Some(Box::new(figures))
         }
     };
@@ -61,12 +67,14 @@ pub fn snapshot(
     Snapshot {
         shard,
         stopping,
-        is_fenced: own.is_none_or(|broker| broker.fenced || broker.in_controlled_shutdown),
+        is_fenced: own.is_none_or(|broker| broker.fenced),
+        is_leaving: own.is_some_and(|broker| broker.in_controlled_shutdown),
         logs_opening,
         logs_failed,
         logs_lost,
         logs_open,
         offline: parts.lifecycle.outages.offline_partitions(cx),
+        unavailable,
         space: cx.shared.space.figures(),
         controller,
         figures,
@@ -106,10 +114,6 @@ fn figures(
         gone: counters.gone,
         partitions: Vec::new(),
     };
-    if cx.world.shard == 0 {
-        let partitions = cx.world.image.topics.values().flat_map(|topic| topic.partitions.values());
-        figures.replication.leaderless = partitions.filter(|it| it.leader < 0).count() as u64;
-    }
     let cached = walk_logs(cx, &parts.lifecycle.outages, &mut figures, partitions_max);
     figures.memory = memory(cx, clients, parts, cached);
     figures

@@ -92,6 +92,7 @@ pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
         shards: config.shards,
         directory,
         cluster_id,
+        status: Arc::clone(&starting.status),
         reports: report,
     };
     let make = move |_| {

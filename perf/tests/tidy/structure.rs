@@ -13,16 +13,17 @@ const FIELDS_MAX: usize = 20;
 /// The broker's top-level modules, highest first, and the modules that each may use. All may use
 /// `machines`, which is a crate of its own and cannot use them.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("serve", &["planted", "http", "node", "api", "connections", "config", "clocks"]),
+    ("serve", &["planted", "http", "node", "api", "connections", "config", "status", "clocks"]),
     ("tool", &[]),
     ("check", &["config"]),
-    ("http", &["node", "metrics", "config", "offline", "clocks"]),
-    ("node", &["api", "connections", "metrics", "config", "offline", "planted"]),
+    ("http", &["node", "metrics", "config", "offline", "status", "clocks"]),
+    ("node", &["api", "connections", "metrics", "config", "offline", "status", "planted"]),
     ("api", &["planted", "config", "offline"]),
     ("connections", &["metrics"]),
-    ("metrics", &["offline"]),
+    ("metrics", &["offline", "status"]),
     ("config", &[]),
     ("offline", &[]),
+    ("status", &[]),
     ("clocks", &[]),
     ("planted", &[]),
 ];

@@ -1,6 +1,8 @@
 //! A broker's side of a KRaft cluster (`broker/KRAFT.md` C and D). Each machine makes requests and
 //! takes responses; the node carries them. The rules of replication are in [`crate::partition`].
 
+pub mod availability;
+pub mod changes;
 pub mod directories;
 pub mod follower_session;
 pub mod isr_changes;

@@ -35,6 +35,7 @@ use crate::node::message::Message;
 use crate::node::peers::link::Link;
 use crate::offline::Offline;
 use crate::planted::Bug;
+use crate::status::SharedStatus;
 
 /// How long a heartbeat's response may take. Two such waits and an interval fit into the
 /// controllers' default session timeout of nine seconds.
@@ -53,6 +54,8 @@ pub struct ControlStart {
     pub directory: Uuid,
     /// `None`: the controllers are asked.
     pub cluster_id: Option<String>,
+    /// Is told whether a controller can be reached.
+    pub status: Arc<SharedStatus>,
     /// Gets the image by which the logs are to be opened, and why the broker has to stop.
     pub reports: Sender<Result<Arc<Image>, String>>,
 }
@@ -98,8 +101,9 @@ impl ControlThread {
     pub fn new(start: ControlStart, membership: Membership) -> ControlThread {
         let ControlStart { node_id, directory, .. } = start;
         let controllers = start.cluster.settings.controllers.clone();
+        let (cluster_id, status) = (start.cluster_id.as_deref(), Arc::clone(&start.status));
         ControlThread {
-            quorum: Quorum::new(controllers, start.cluster_id.as_deref(), node_id, directory),
+            quorum: Quorum::new(controllers, cluster_id, node_id, directory, status),
             start,
             membership,
             heartbeats: Link::new("heartbeats", node_id),

@@ -1,5 +1,6 @@
 //! Finds the active controller and fetches the metadata log from it.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_machines::cluster::observer::{Observed, Observer};
@@ -15,11 +16,12 @@ use crate::config::cluster::Address;
 use crate::node::cluster::handle::ControlCore;
 use crate::node::peers::link::{Link, Response, backoff};
 use crate::node::peers::resolver::Resolver;
+use crate::status::{ControllerOutage, SharedStatus};
 
 /// After this silence another controller is tried: Kafka's `controller.quorum.fetch.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// When the lack of an active controller is first logged, and then how often.
+/// When the lack of an active controller is first reported, and how often it is logged after that.
 const FIRST_WARNING_AFTER: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -38,6 +40,7 @@ pub struct Quorum {
     misses: usize,
     next_try: Option<Instant>,
     next_warning: Option<Instant>,
+    status: Arc<SharedStatus>,
 }
 
 impl Quorum {
@@ -47,6 +50,7 @@ impl Quorum {
         cluster_id: Option<&str>,
         node_id: i32,
         directory: Uuid,
+        status: Arc<SharedStatus>,
     ) -> Quorum {
         Quorum {
             link: Link::new("metadata", node_id),
@@ -58,6 +62,7 @@ impl Quorum {
             misses: 0,
             next_try: None,
             next_warning: None,
+            status,
         }
     }
 
@@ -113,8 +118,10 @@ impl Quorum {
         let (now, rounds) = (core.now(), self.misses / self.controllers.len());
         if *self.next_warning.get_or_insert(now + FIRST_WARNING_AFTER) <= now {
             self.next_warning = Some(now + WARNING_INTERVAL);
-            let last_tried = self.link.address().map(Address::to_string);
+            let last_tried = self.link.address().map(Address::to_string).unwrap_or_default();
             tracing::warn!(last_tried, why, "no active controller can be reached: still trying");
+            self.status.lock().controller_outage =
+                Some(ControllerOutage { last_tried, why: why.into() });
         }
         self.misses += usize::from(next.is_none());
         self.next_try = Some(now + backoff(rounds as u32) / self.controllers.len() as u32);
@@ -136,6 +143,7 @@ impl Quorum {
                 let address = self.link.address();
                 if self.next_warning.take().is_some() || self.active.as_ref() != address {
                     (self.active, self.misses) = (address.cloned(), 0);
+                    self.status.lock().controller_outage = None;
                     self.controllers
                         .extend(address.filter(|it| !self.controllers.contains(it)).cloned());
                     tracing::info!(

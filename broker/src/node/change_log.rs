@@ -1,0 +1,114 @@
+//! Writes log lines about the cluster's brokers, leaders and in-sync replicas as they change.
+//!
+//! Invariant: at most [`LINES_PER_TICK_MAX`] lines about partitions are written in a second. The
+//! changes beyond that are counted, and one more line gives the counts.
+
+use std::collections::BTreeMap;
+
+use ringlog_machines::cluster::availability::PartitionList;
+use ringlog_machines::cluster::changes::{Change, summarize};
+use ringlog_machines::metadata::topic_config::ConfigSources;
+use ringlog_machines::metadata::{Delta, Image};
+
+/// The most lines about partitions in one second. The death of one broker of ten needs about 12.
+const LINES_PER_TICK_MAX: usize = 20;
+
+/// The lines of the current second.
+#[derive(Default)]
+pub struct ChangeLog {
+    written: usize,
+    /// How many partitions had no line, by the kind of their change.
+    withheld: BTreeMap<&'static str, usize>,
+}
+
+impl ChangeLog {
+    /// Logs what `delta` changes. `sources` has the delta's new image.
+    pub fn write(&mut self, delta: &Delta, sources: ConfigSources<'_>) {
+        log_brokers(&delta.old, &delta.new, sources.node_id);
+        for (change, partitions) in summarize(delta, sources) {
+            if self.written < LINES_PER_TICK_MAX {
+                self.written += 1;
+                log_partitions(&change, &partitions);
+            } else {
+                *self.withheld.entry(kind(&change)).or_default() += partitions.count();
+            }
+        }
+    }
+
+    /// Begins the next second, and logs the counts of the changes that had no line.
+    pub fn tick(&mut self) {
+        let ChangeLog { withheld, .. } = std::mem::take(self);
+        if !withheld.is_empty() {
+            let counts = withheld.iter().map(|(kind, count)| format!("{kind}: {count}"));
+            let counts = counts.collect::<Vec<_>>().join(", ");
+            tracing::warn!(counts, "more partitions have changed in the last second");
+        }
+    }
+}
+
+fn log_brokers(old: &Image, new: &Image, node_id: i32) {
+    for (&broker, now) in &new.brokers {
+        let was_fenced = old.brokers.get(&broker).is_none_or(|before| before.fenced);
+        match (was_fenced, now.fenced, broker == node_id) {
+            (true, false, true) => {
+                tracing::info!("this broker is unfenced and may lead partitions")
+            }
+            (true, false, false) => tracing::info!(broker, "a broker has joined the cluster"),
+            (false, true, true) if now.in_controlled_shutdown => {}
+            (false, true, true) => tracing::warn!(
+                "this broker is fenced, because the controller has missed its heartbeats"
+            ),
+            (false, true, false) if now.in_controlled_shutdown => {
+                tracing::info!(broker, "a broker has shut down")
+            }
+            (false, true, false) => tracing::warn!(broker, "the controller has fenced a broker"),
+            (true, true, _) | (false, false, _) => {}
+        }
+    }
+}
+
+fn log_partitions(change: &Change, list: &PartitionList) {
+    let (count, partitions) = (list.count(), list.to_string());
+    match change {
+        Change::LeaderLost { from } => tracing::warn!(
+            last_leader = from,
+            count,
+            partitions,
+            "partitions have no leader and cannot be read or written"
+        ),
+        Change::UnderMinIsr => tracing::warn!(
+            count,
+            partitions,
+            "partitions are below min.insync.replicas and refuse writes with acks=all"
+        ),
+        Change::LeaderFound { to } => {
+            tracing::info!(leader = to, count, partitions, "partitions have a leader again")
+        }
+        Change::MinIsrReached => tracing::info!(
+            count,
+            partitions,
+            "partitions have reached min.insync.replicas again and accept writes with acks=all"
+        ),
+        Change::LeaderMoved { from, to } => {
+            tracing::info!(from, to, count, partitions, "partitions have a new leader")
+        }
+        Change::IsrShrunk { left } => {
+            tracing::info!(brokers = ?left, count, partitions, "replicas have left the ISR")
+        }
+        Change::IsrExpanded { joined } => {
+            tracing::info!(brokers = ?joined, count, partitions, "replicas have joined the ISR")
+        }
+    }
+}
+
+fn kind(change: &Change) -> &'static str {
+    match change {
+        Change::LeaderLost { .. } => "no leader",
+        Change::UnderMinIsr => "below min.insync.replicas",
+        Change::LeaderFound { .. } => "a leader again",
+        Change::MinIsrReached => "min.insync.replicas reached again",
+        Change::LeaderMoved { .. } => "new leader",
+        Change::IsrShrunk { .. } => "smaller ISR",
+        Change::IsrExpanded { .. } => "larger ISR",
+    }
+}

@@ -1,0 +1,121 @@
+//! Reports how far the start is with opening the logs, in the log and through `/health`.
+//!
+//! After a crash, one large log can take minutes. So the progress counts the bytes that are read as
+//! well as the logs that are done.
+
+use std::path::Path;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use ringlog_shard::fs::DataDir;
+use ringlog_shard::threads;
+use ringlog_storage::{DirEntry, Disk, DiskError};
+
+use crate::clocks::Clocks;
+use crate::node::BlockingDisk;
+use crate::status::{OpeningProgress, SharedStatus};
+
+/// How often a line about the progress is logged. A shorter start logs no such line.
+const LINE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The progress of all threads that open logs.
+pub(super) struct Progress<'a> {
+    status: &'a SharedStatus,
+    clocks: Clocks,
+    begun: Instant,
+    next_line: Mutex<Instant>,
+}
+
+impl Progress<'_> {
+    pub(super) fn new(status: &SharedStatus, clocks: Clocks) -> Progress<'_> {
+        let begun = (clocks.now)();
+        Progress { status, clocks, begun, next_line: Mutex::new(begun + LINE_INTERVAL) }
+    }
+
+    /// Calls `open` for each of `logs` on up to `threads` threads, and returns the results in any
+    /// order. `is_clean` says whether the last stop was clean.
+    pub(super) fn open_all<L: Send, R: Send>(
+        &self,
+        data: &DataDir,
+        threads: usize,
+        is_clean: bool,
+        logs: Vec<L>,
+        open: impl Fn(&mut CountingDisk<'_>, L) -> R + Sync,
+    ) -> Vec<R> {
+        let (count, is_recovery) = (logs.len(), !is_clean && !logs.is_empty());
+        self.status.lock().opening.logs = count;
+        if is_recovery {
+            tracing::info!(logs = count, "no clean stop is recorded: recovering the logs");
+        }
+        let opened = threads::map(threads, logs, |log| {
+            let mut disk = CountingDisk { disk: BlockingDisk(data.clone()), progress: self };
+            let opened = open(&mut disk, log);
+            self.advance(|progress| progress.logs_done += 1);
+            opened
+        });
+        if is_recovery {
+            let read_mib = self.status.lock().opening.bytes_read >> 20;
+            let elapsed_ms = ((self.clocks.now)() - self.begun).as_millis() as u64;
+            tracing::info!(logs = count, read_mib, elapsed_ms, "the recovery has ended");
+        }
+        opened
+    }
+
+    /// Records progress, and logs it if a line is due.
+    fn advance(&self, change: impl FnOnce(&mut OpeningProgress)) {
+        let OpeningProgress { logs, logs_done, bytes_read } = {
+            let mut status = self.status.lock();
+            change(&mut status.opening);
+            status.opening
+        };
+        let mut next_line = self.next_line.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = (self.clocks.now)();
+        if *next_line <= now {
+            *next_line = now + LINE_INTERVAL;
+            let (read_mib, elapsed_s) = (bytes_read >> 20, (now - self.begun).as_secs());
+            tracing::info!(logs_done, logs, read_mib, elapsed_s, "still opening the logs");
+        }
+    }
+}
+
+/// The data directory as a disk that adds what is read from it to a [`Progress`].
+pub(super) struct CountingDisk<'a> {
+    disk: BlockingDisk,
+    progress: &'a Progress<'a>,
+}
+
+/// Implements methods of [`Disk`] by calling those of the inner disk.
+macro_rules! delegate {
+    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {$(
+        fn $name(&mut self, $($argument: $type),*) -> Result<$result, DiskError> {
+            self.disk.$name($($argument),*)
+        }
+    )*};
+}
+
+// A method that is left out would do what the trait does by default, which may be nothing.
+#[deny(clippy::missing_trait_methods)]
+impl Disk for CountingDisk<'_> {
+    fn read_at(&mut self, path: &Path, at: u64, into: &mut [u8]) -> Result<usize, DiskError> {
+        let bytes = self.disk.read_at(path, at, into)?;
+        self.progress.advance(|progress| progress.bytes_read += bytes as u64);
+        Ok(bytes)
+    }
+
+    delegate! {
+        list(dir: &Path) -> Vec<DirEntry>;
+        size(path: &Path) -> u64;
+        read_file(path: &Path) -> Vec<u8>;
+        write_at(path: &Path, at: u64, bytes: &[u8]) -> ();
+        forget(path: &Path) -> ();
+        write_back(path: &Path) -> ();
+        sync(path: &Path) -> ();
+        set_modified(path: &Path, modified_ms: i64) -> ();
+        truncate(path: &Path, size: u64) -> ();
+        replace(path: &Path, bytes: &[u8]) -> ();
+        rename(from: &Path, to: &Path) -> ();
+        remove(path: &Path) -> ();
+        create_dir(dir: &Path) -> ();
+        sync_dir(dir: &Path) -> ();
+    }
+}
