@@ -22,8 +22,6 @@ use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
 use serde::Deserialize;
 
-/// The largest node id: `advertise = shard` multiplies it by 1024, and Kafka's ids are int32.
-pub const NODE_ID_MAX: i32 = ringlog_machines::metadata::placement::NODE_ID_MAX;
 /// The most shards of one process.
 pub const SHARDS_MAX: usize = 256;
 /// Coordinators have a share of a shard's memory beside it, one part in so many, but at least so
@@ -43,26 +41,6 @@ pub const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
 const LISTEN_DEFAULT: &str = "127.0.0.1:9092";
 const HTTP_LISTEN_DEFAULT: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9644);
-
-/// How clients find the shard that owns a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Advertise {
-    /// One broker, one port; requests are forwarded to the shard that owns the partition.
-    Node,
-    /// Every shard is a broker with its own id and port, which saves the forwarding.
-    Shard,
-}
-
-impl Advertise {
-    /// As the flag says it.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Advertise::Node => "node",
-            Advertise::Shard => "shard",
-        }
-    }
-}
 
 /// When a record counts as acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
@@ -139,15 +117,13 @@ pub struct Flags {
     /// Directory of the data, one per process, locked while in use [default: ./ringlog-data]
     #[arg(long, env = "RINGLOG_DATA_DIR")]
     pub data_dir: Option<PathBuf>,
-    /// Where clients connect; with --advertise shard, shard i listens on port + i [default:
-    /// 127.0.0.1:9092]
+    /// Where clients connect [default: 127.0.0.1:9092]
     #[arg(long, env = "RINGLOG_LISTEN", value_name = "HOST:PORT")]
     pub listen: Option<String>,
     /// Host name that Metadata tells clients [default: the host of --listen]
     #[arg(long, env = "RINGLOG_ADVERTISED_HOST")]
     pub advertised_host: Option<String>,
-    /// Port that Metadata tells clients; with --advertise shard, shard i's is port + i [default:
-    /// the one it listens on]
+    /// Port that Metadata tells clients [default: the one it listens on]
     #[arg(long, env = "RINGLOG_ADVERTISED_PORT")]
     pub advertised_port: Option<u16>,
     /// Kafka's node.id [default: 1]
@@ -166,9 +142,6 @@ pub struct Flags {
     /// is a shard for each]
     #[arg(long, env = "RINGLOG_CPUS")]
     pub cpus: Option<String>,
-    /// One broker (`node`) or one broker per shard (`shard`) [default: node]
-    #[arg(long, env = "RINGLOG_ADVERTISE")]
-    pub advertise: Option<Advertise>,
     /// When a record is acknowledged [default: written]
     #[arg(long, env = "RINGLOG_DURABILITY")]
     pub durability: Option<DurabilityFlag>,
@@ -227,11 +200,11 @@ pub enum Executor {
 pub struct Config {
     /// Root of the data directory.
     pub data_dir: PathBuf,
-    /// Address of shard 0.
+    /// The address on which all shards listen.
     pub listen: SocketAddr,
     /// Host that clients are told.
     pub advertised_host: String,
-    /// Port of shard 0 that clients are told, where it is another than it listens on.
+    /// Port that clients are told, where it is another than it listens on.
     pub advertised_port: Option<u16>,
     /// Kafka's node.id.
     pub node_id: i32,
@@ -241,8 +214,6 @@ pub struct Config {
     pub shards: usize,
     /// Cores to pin to; `None` = no pinning.
     pub cpus: Option<Vec<usize>>,
-    /// How clients find the owner of a partition.
-    pub advertise: Advertise,
     /// When a record is acknowledged, unless its topic says otherwise.
     pub durability: DurabilityFlag,
     /// Direct or buffered.
@@ -361,27 +332,15 @@ impl Config {
         // Where there are cores to spare, others may use them, and begin with the first ones too.
         let cpus = cpus.filter(|cpus| cpus_text.is_some() || cpus.len() == shards);
         let node_id = flags.node_id.or(file.node_id).unwrap_or(1);
-        if !(0..=NODE_ID_MAX).contains(&node_id) {
-            return Err(format!("--node-id: expected 0 to {NODE_ID_MAX}, found {node_id}"));
+        if node_id < 0 {
+            return Err(format!("--node-id: expected 0 or more, found {node_id}"));
         }
         let listen = flags.listen.or(file.listen).unwrap_or(LISTEN_DEFAULT.into());
         let (host, listen) = look_up(&listen)
             .map_err(|why| format!("--listen: expected HOST:PORT as {LISTEN_DEFAULT}, {why}"))?;
-        let advertise = flags.advertise.or(file.advertise).unwrap_or(Advertise::Node);
-        let ports = if advertise == Advertise::Shard { shards } else { 1 };
-        if usize::from(listen.port()) + ports > 65_536 {
-            return Err(format!(
-                "--listen: {} leaves no room for {shards} ports, one per shard; use a lower port \
-                 or --advertise node",
-                listen.port()
-            ));
-        }
         let advertised_host =
             advertised_host(flags.advertised_host.or(file.advertised_host), host, listen)?;
         let advertised_port = flags.advertised_port.or(file.advertised_port);
-        if advertised_port.is_some_and(|port| usize::from(port) + ports > 65_536) {
-            return Err(format!("--advertised-port: no room for {shards} ports, one per shard"));
-        }
         let memory = flags.memory.or(file.memory);
         let memory_bytes = machine.memory_for(memory.as_deref())?;
         let memory_per_shard = memory_bytes / shards as u64;
@@ -397,9 +356,6 @@ impl Config {
         let mut defaults = broker_defaults(&[file.set, flags.set].concat())?;
         let (join, cluster_id) = (flags.join.or(file.join), flags.cluster_id.or(file.cluster_id));
         let cluster = cluster::resolve(join, cluster_id, &mut defaults)?;
-        if cluster.is_some() && advertise == Advertise::Shard {
-            return Err("--advertise: a broker in a cluster is advertised as one node".into());
-        }
         let mut statics = defaults.set.clone();
         if let Some(durability) = flags.durability.or(file.durability) {
             statics.insert(DURABILITY.into(), durability.name().into());
@@ -416,7 +372,6 @@ impl Config {
             node_id,
             shards,
             cpus,
-            advertise,
             durability,
             io: flags.io.or(file.io).unwrap_or(Io::Auto),
             fetch_path: flags.fetch_path.or(file.fetch_path).unwrap_or(FetchPath::Auto),
@@ -462,24 +417,9 @@ impl Config {
         usize::try_from(share.max(COORDINATOR_MEMORY_MIN)).unwrap_or(usize::MAX)
     }
 
-    /// The address that shard `shard` listens on.
-    pub fn listen_of(&self, shard: usize) -> SocketAddr {
-        let mut address = self.listen;
-        if self.advertise == Advertise::Shard && address.port() != 0 {
-            let port = usize::from(address.port()) + shard;
-            address.set_port(u16::try_from(port).expect("resolve() left room for every shard"));
-        }
-        address
-    }
-}
-
-impl Config {
-    /// The port that clients are told for shard `shard`.
-    pub fn advertised_port_of(&self, shard: usize) -> u16 {
-        let offset = if self.advertise == Advertise::Shard { shard } else { 0 };
-        let advertised = self.advertised_port.map(|port| usize::from(port) + offset);
-        let port = advertised.map(|port| u16::try_from(port).expect("resolve() left room"));
-        port.unwrap_or_else(|| self.listen_of(shard).port())
+    /// The port that clients are told.
+    pub fn advertised_port(&self) -> u16 {
+        self.advertised_port.unwrap_or(self.listen.port())
     }
 }
 
@@ -616,13 +556,6 @@ mod tests {
     }
 
     #[test]
-    fn by_default_all_shards_share_one_port() {
-        let config = resolve(Flags { advertised_port: Some(65_535), ..Flags::default() }).unwrap();
-        assert_eq!(config.listen_of(1).port(), 9092);
-        assert_eq!(config.advertised_port_of(1), 65_535);
-    }
-
-    #[test]
     fn the_host_that_is_listened_on_is_advertised_as_it_was_written() {
         let on = |text: &str| resolve(Flags { listen: Some(text.into()), ..Flags::default() });
         let named = on("localhost:19092").unwrap();
@@ -691,19 +624,14 @@ mod tests {
             resolve(Flags {
                 advertised_host: Some(host.into()),
                 advertised_port: port,
-                advertise: Some(Advertise::Shard),
                 ..Flags::default()
             })
         };
         for host in ["broker:9092", "PLAINTEXT://broker", "[::1]:5"] {
             assert!(of(host, None).unwrap_err().contains("--advertised-port"), "{host}");
         }
-        let ports = |port| {
-            let config = of("::1", port).unwrap();
-            [0, 1].map(|shard| config.advertised_port_of(shard))
-        };
-        assert_eq!((ports(None), ports(Some(29_092))), ([9092, 9093], [29_092, 29_093]));
-        assert!(of("a", Some(65_535)).is_err());
+        let port = |port| of("::1", port).unwrap().advertised_port();
+        assert_eq!((port(None), port(Some(29_092))), (9092, 29_092));
     }
 
     #[test]

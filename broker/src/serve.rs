@@ -27,7 +27,7 @@ use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::Pool;
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::probe::{self, Level};
-use ringlog_shard::{Host, ListenOn, ListenerConfig, ShardConfig, ShardId};
+use ringlog_shard::{Host, ShardConfig, ShardId};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{Log, LookBack, RecoveryHint};
@@ -38,7 +38,7 @@ pub use self::join::{Joining, join};
 use self::progress::{CountingDisk, Progress};
 use crate::api::topology;
 pub use crate::clocks::Clocks;
-use crate::config::{Advertise, Config, Executor, FetchPath, Io};
+use crate::config::{Config, Executor, FetchPath, Io};
 use crate::connections::{self, Connections};
 use crate::http::health::Survey;
 use crate::http::{self, Http};
@@ -186,8 +186,8 @@ impl Starting {
             logs.into_iter().map(|logs| Startup { logs, ..Startup::default() }).collect();
         (startups[0].controller, startups[0].ends) = (controller, ends);
         let handle = run_shards(&shared, image, startups)?;
-        for (shard, address) in handle.local_addrs().iter().enumerate() {
-            tracing::info!(%address, shard, "listening");
+        for address in handle.local_addrs() {
+            tracing::info!(%address, "listening");
         }
         if let Some(cluster) = &shared.cluster {
             let offline = Arc::clone(&shared.offline);
@@ -201,7 +201,6 @@ impl Starting {
             version = VERSION,
             node_id,
             shards = config.shards,
-            advertise = config.advertise.name(),
             durability = config.durability.name(),
             partitions,
             elapsed_ms = ((clocks.now)() - begun).as_millis() as u64,
@@ -266,7 +265,7 @@ fn node(config: &Config, directory: Uuid) -> Node {
     let endpoint = |name: &str| Endpoint {
         name: name.into(),
         host: config.advertised_host.clone(),
-        port: config.advertised_port_of(0),
+        port: config.advertised_port(),
         security_protocol: 0,
     };
     Node {
@@ -329,7 +328,6 @@ fn start_controller(
     let settings = Settings {
         num_partitions: config.defaults.num_partitions,
         replication_factor: config.defaults.default_replication_factor,
-        advertised_brokers: topology::brokers(config).len() as i16,
         delete_topic_enable: config.defaults.delete_topic_enable,
         statics: config.statics.clone(),
     };
@@ -557,21 +555,10 @@ fn run_shards(
     startups: Vec<Startup>,
 ) -> Result<ringlog_shard::Handle<Message>, String> {
     let config = &shared.config;
-    let listeners = match config.advertise {
-        Advertise::Node => {
-            vec![ListenerConfig { addr: config.listen, on: ListenOn::EveryShard }]
-        }
-        Advertise::Shard => (0..config.shards)
-            .map(|shard| ListenerConfig {
-                addr: config.listen_of(shard),
-                on: ListenOn::Shard(ShardId(shard as u16)),
-            })
-            .collect(),
-    };
     let shard_config = ShardConfig {
         shards: config.shards,
         cpus: config.cpus.clone(),
-        listeners,
+        listeners: vec![config.listen],
         spin: config.spin,
         memory: config.pool_memory_per_shard(),
         host: match config.executor {

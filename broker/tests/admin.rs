@@ -4,7 +4,6 @@
 use crate::common::client::Topic;
 use crate::common::records::{batch, values};
 use crate::common::{Broker, Client, Options, eventually};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode::{
     InvalidPartitions, InvalidReplicaAssignment, InvalidRequest, InvalidUpdateVersion,
     LogDirNotFound, MismatchedEndpointType, NoReassignmentInProgress, PolicyViolation,
@@ -54,32 +53,28 @@ const TOPIC_OPERATIONS: i32 = 3576;
 
 #[test]
 fn the_cluster_is_told_as_in_metadata() {
-    for advertise in [Advertise::Node, Advertise::Shard] {
-        let broker = Broker::start_with(Options::two_shards(advertise));
-        let mut client = broker.client();
-        let metadata: MetadataResponse =
-            client.call(&metadata::API, 12, &MetadataRequest::default());
-        let mut expected: Vec<_> =
-            metadata.brokers.iter().map(|b| (b.node_id, b.host.clone(), b.port)).collect();
-        expected.sort();
-        for version in describe_cluster::API.versions() {
-            let request = DescribeClusterRequest {
-                include_cluster_authorized_operations: version % 2 == 1,
-                include_fenced_brokers: true,
-                ..DescribeClusterRequest::default()
-            };
-            let told: DescribeClusterResponse =
-                client.call(&describe_cluster::API, version, &request);
-            assert_eq!((told.error_code, told.error_message), (ErrorCode::None, None));
-            let brokers: Vec<_> =
-                told.brokers.iter().map(|b| (b.broker_id, b.host.clone(), b.port)).collect();
-            assert_eq!(brokers, expected);
-            assert!(told.brokers.iter().all(|broker| !broker.is_fenced));
-            assert_eq!(Some(told.cluster_id), metadata.cluster_id);
-            assert_eq!(told.controller_id, metadata.controller_id);
-            let operations = if version % 2 == 1 { CLUSTER_OPERATIONS } else { i32::MIN };
-            assert_eq!(told.cluster_authorized_operations, operations, "rule 60");
-        }
+    let broker = Broker::start_with(Options::two_shards());
+    let mut client = broker.client();
+    let metadata: MetadataResponse = client.call(&metadata::API, 12, &MetadataRequest::default());
+    let mut expected: Vec<_> =
+        metadata.brokers.iter().map(|b| (b.node_id, b.host.clone(), b.port)).collect();
+    expected.sort();
+    for version in describe_cluster::API.versions() {
+        let request = DescribeClusterRequest {
+            include_cluster_authorized_operations: version % 2 == 1,
+            include_fenced_brokers: true,
+            ..DescribeClusterRequest::default()
+        };
+        let told: DescribeClusterResponse = client.call(&describe_cluster::API, version, &request);
+        assert_eq!((told.error_code, told.error_message), (ErrorCode::None, None));
+        let brokers: Vec<_> =
+            told.brokers.iter().map(|b| (b.broker_id, b.host.clone(), b.port)).collect();
+        assert_eq!(brokers, expected);
+        assert!(told.brokers.iter().all(|broker| !broker.is_fenced));
+        assert_eq!(Some(told.cluster_id), metadata.cluster_id);
+        assert_eq!(told.controller_id, metadata.controller_id);
+        let operations = if version % 2 == 1 { CLUSTER_OPERATIONS } else { i32::MIN };
+        assert_eq!(told.cluster_authorized_operations, operations, "rule 60");
     }
 }
 
@@ -159,71 +154,59 @@ fn leaders(client: &mut Client, name: &str) -> Vec<i32> {
     told.topics[0].partitions.iter().map(|partition| partition.leader_id).collect()
 }
 
-/// A client of the broker that leads the partition.
-fn client_of(broker: &Broker, name: &str, index: i32) -> Client {
-    let leader = leaders(&mut broker.client(), name)[index as usize];
-    let shard = if leader >= 1024 { leader as usize - 1024 } else { 0 };
-    Client::connect(broker.address(shard))
-}
-
 #[test]
 fn new_partitions_are_there_for_everyone_when_the_answer_comes() {
-    for advertise in [Advertise::Node, Advertise::Shard] {
-        let broker = Broker::start_with(Options::two_shards(advertise));
-        let mut client = broker.client();
-        let topic = client.create("t", 1);
-        client_of(&broker, "t", 0).append(&topic, 0, batch(&[b"first"]));
-        let mut present = 1;
-        for version in create_partitions::API.versions() {
-            assert_eq!(
-                create_partitions(&mut client, version, vec![grow("t", present)], false),
-                [InvalidPartitions]
-            );
-            let more = vec![grow("t", present + 3)];
-            assert_eq!(
-                create_partitions(&mut client, version, more.clone(), true),
-                [ErrorCode::None]
-            );
-            for shard in 0..2 {
-                let seen = leaders(&mut Client::connect(broker.address(shard)), "t");
-                assert_eq!(seen.len() as i32, present, "only checked");
-            }
-            assert_eq!(create_partitions(&mut client, version, more, false), [ErrorCode::None]);
-            for shard in 0..2 {
-                let seen = leaders(&mut Client::connect(broker.address(shard)), "t");
-                assert_eq!(seen.len() as i32, present + 3, "on every shard");
-                assert!(seen.iter().all(|leader| *leader > 0));
-            }
-            for index in present..present + 3 {
-                let mut client = client_of(&broker, "t", index);
-                assert_eq!(client.append(&topic, index, batch(&[b"v"])), 0);
-                let read = client.fetch(&topic, index, 0).records.expect("rule 44");
-                assert_eq!(values(&read), [b"v"]);
-            }
-            present += 3;
+    let broker = Broker::start_with(Options::two_shards());
+    let mut client = broker.client();
+    let topic = client.create("t", 1);
+    broker.client().append(&topic, 0, batch(&[b"first"]));
+    let mut present = 1;
+    for version in create_partitions::API.versions() {
+        assert_eq!(
+            create_partitions(&mut client, version, vec![grow("t", present)], false),
+            [InvalidPartitions]
+        );
+        let more = vec![grow("t", present + 3)];
+        assert_eq!(create_partitions(&mut client, version, more.clone(), true), [ErrorCode::None]);
+        for _ in 0..4 {
+            let seen = leaders(&mut broker.client(), "t");
+            assert_eq!(seen.len() as i32, present, "only checked");
         }
-        // What was there keeps its place and its records, also over a restart.
-        let before = leaders(&mut client, "t");
-        drop(client);
-        let broker = broker.restart();
-        assert_eq!(leaders(&mut broker.client(), "t"), before);
-        for index in 0..present {
-            let read = client_of(&broker, "t", index).fetch(&topic, index, 0);
-            assert_eq!(read.high_watermark, 1, "partition {index}");
+        assert_eq!(create_partitions(&mut client, version, more, false), [ErrorCode::None]);
+        for _ in 0..4 {
+            let seen = leaders(&mut broker.client(), "t");
+            assert_eq!(seen.len() as i32, present + 3, "on every shard");
+            assert!(seen.iter().all(|leader| *leader > 0));
         }
-        let dirs = (0..present).map(|index| broker.dir().path().join(format!("t-{index}")));
-        let dirs: Vec<_> = dirs.collect();
-        assert!(dirs.iter().all(|dir| dir.is_dir()));
-        broker.client().delete("t");
-        assert!(!dirs.iter().any(|dir| dir.exists()), "deleted with all that was added");
+        for index in present..present + 3 {
+            let mut client = broker.client();
+            assert_eq!(client.append(&topic, index, batch(&[b"v"])), 0);
+            let read = client.fetch(&topic, index, 0).records.expect("rule 44");
+            assert_eq!(values(&read), [b"v"]);
+        }
+        present += 3;
     }
+    // What was there keeps its place and its records, also over a restart.
+    let before = leaders(&mut client, "t");
+    drop(client);
+    let broker = broker.restart();
+    assert_eq!(leaders(&mut broker.client(), "t"), before);
+    for index in 0..present {
+        let read = broker.client().fetch(&topic, index, 0);
+        assert_eq!(read.high_watermark, 1, "partition {index}");
+    }
+    let dirs = (0..present).map(|index| broker.dir().path().join(format!("t-{index}")));
+    let dirs: Vec<_> = dirs.collect();
+    assert!(dirs.iter().all(|dir| dir.is_dir()));
+    broker.client().delete("t");
+    assert!(!dirs.iter().any(|dir| dir.exists()), "deleted with all that was added");
 }
 
 #[test]
 fn growing_and_deleting_at_once_leaves_nothing_behind() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Node));
+    let broker = Broker::start_with(Options::two_shards());
     let mut grower = broker.client();
-    let mut deleter = Client::connect(broker.address(1));
+    let mut deleter = broker.client();
     for round in 0..20 {
         let topic = grower.create("t", 2);
         let request = CreatePartitionsRequest {
@@ -252,7 +235,7 @@ fn growing_and_deleting_at_once_leaves_nothing_behind() {
 
 #[test]
 fn more_partitions_are_refused_with_kafkas_codes() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Shard));
+    let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     client.create("t", 2);
     let assigned = |count: i32, ids: &[&[i32]]| {
@@ -269,12 +252,10 @@ fn more_partitions_are_refused_with_kafkas_codes() {
         (vec![grow("t", 3), grow("t", 4)], vec![InvalidRequest]),
         (vec![assigned(3, &[])], vec![InvalidReplicaAssignment]),
         (vec![assigned(3, &[&[]])], vec![InvalidReplicaAssignment]),
-        // Ids are the outside's: a node's own id, and a shard that there is not, are nobody's.
-        (vec![assigned(3, &[&[1]])], vec![InvalidReplicaAssignment]),
-        (vec![assigned(3, &[&[1026]])], vec![InvalidReplicaAssignment]),
-        (vec![assigned(3, &[&[1024, 1025]])], vec![InvalidReplicaAssignment]),
+        (vec![assigned(3, &[&[2]])], vec![InvalidReplicaAssignment]),
+        (vec![assigned(3, &[&[1, 1]])], vec![InvalidReplicaAssignment]),
         (
-            vec![assigned(3, &[&[1025]]), grow("nope", 1)],
+            vec![assigned(3, &[&[1]]), grow("nope", 1)],
             vec![ErrorCode::None, UnknownTopicOrPartition],
         ),
         (vec![], vec![]),
@@ -315,7 +296,7 @@ fn page(
 
 #[test]
 fn rule_66_topics_come_page_by_page() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Shard));
+    let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     for (name, partitions) in [("pb", 3), ("pa", 3), ("pc", 1)] {
         client.create(name, partitions);
@@ -371,7 +352,7 @@ fn rule_66_topics_come_page_by_page() {
 
 #[test]
 fn rule_66_a_page_agrees_with_metadata_and_lists_authorized_operations() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Shard));
+    let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     client.create("pb", 3);
     let request = DescribeTopicPartitionsRequest {
@@ -399,7 +380,7 @@ fn rule_66_a_page_agrees_with_metadata_and_lists_authorized_operations() {
 fn coordinators_are_found_in_every_version() {
     let broker = Broker::start();
     let mut client = broker.client();
-    let here = (1, i32::from(broker.address(0).port()));
+    let here = (1, i32::from(broker.address().port()));
     for version in find_coordinator::API.versions() {
         for (key_type, code, place) in
             [(0, ErrorCode::None, here), (1, ErrorCode::None, here), (7, InvalidRequest, (-1, -1))]
@@ -440,9 +421,8 @@ fn quorum(client: &mut Client, version: i16) -> DescribeQuorumResponse {
 
 #[test]
 fn the_quorum_of_one_moves_with_its_log() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Shard));
-    // Asked on a shard that is not the controller's.
-    let mut client = Client::connect(broker.address(1));
+    let broker = Broker::start_with(Options::two_shards());
+    let mut client = broker.client();
     let mut last = 0;
     for version in describe_quorum::API.versions() {
         client.create(&format!("t-{version}"), 1);
@@ -529,7 +509,7 @@ fn finalized(client: &mut Client) -> Vec<(String, i16)> {
 
 #[test]
 fn features_that_were_updated_are_told_at_once_and_after_a_restart() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Node));
+    let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     let mut update = |feature: &str, level: i16, upgrade_type: i8| {
         let update = FeatureUpdateKey {
@@ -547,7 +527,7 @@ fn features_that_were_updated_are_told_at_once_and_after_a_restart() {
     assert_eq!(update("metadata.version", 29, 3), InvalidUpdateVersion);
     assert_eq!(update("kraft.version", 0, 3), InvalidUpdateVersion);
     assert_eq!(update("group.version", 0, 3), ErrorCode::None);
-    let told = finalized(&mut Client::connect(broker.address(1)));
+    let told = finalized(&mut broker.client());
     assert!(told.contains(&("transaction.version".into(), 1)));
     assert!(!told.iter().any(|(name, _)| name == "group.version"), "rule 6: not at level 0");
     let refused: ConsumerGroupHeartbeatResponse = broker.client().call(
@@ -639,49 +619,38 @@ fn reassign(
 
 #[test]
 fn rule_65_partitions_stay_where_they_are() {
-    for advertise in [Advertise::Node, Advertise::Shard] {
-        let broker = Broker::start_with(Options::two_shards(advertise));
-        let mut client = broker.client();
-        client.create("t", 2);
-        let leader_ids = leaders(&mut client, "t");
-        for version in alter_partition_reassignments::API.versions() {
-            let cases: &[(&str, i32, Option<&[i32]>, ErrorCode)] = &[
-                ("unchanged", 0, Some(&[leader_ids[0]]), ErrorCode::None),
-                ("unchanged, second partition", 1, Some(&[leader_ids[1]]), ErrorCode::None),
-                ("nothing to cancel", 0, None, NoReassignmentInProgress),
-                ("no replicas", 0, Some(&[]), InvalidReplicaAssignment),
-                ("unknown broker", 0, Some(&[99]), InvalidReplicaAssignment),
-                ("negative broker", 0, Some(&[-1]), InvalidReplicaAssignment),
-                ("duplicate", 0, Some(&[leader_ids[0], leader_ids[0]]), InvalidReplicaAssignment),
-                ("one unknown broker", 0, Some(&[leader_ids[0], 99]), InvalidReplicaAssignment),
-                ("unknown partition", 2, Some(&[leader_ids[0]]), UnknownTopicOrPartition),
-                ("negative partition", -1, None, UnknownTopicOrPartition),
-            ];
-            let asked: Vec<_> = cases.iter().map(|&(_, index, ids, _)| (index, ids)).collect();
-            let codes = reassign(&mut client, version, "t", &asked);
-            assert_eq!(codes.len(), cases.len());
-            for (code, (case, .., expected)) in codes.iter().zip(cases) {
-                assert_eq!(code, expected, "v{version}: {case}");
-            }
-            assert_eq!(
-                reassign(&mut client, version, "no", &[(0, None)]),
-                [UnknownTopicOrPartition]
-            );
+    let broker = Broker::start_with(Options::two_shards());
+    let mut client = broker.client();
+    client.create("t", 2);
+    let leader_ids = leaders(&mut client, "t");
+    for version in alter_partition_reassignments::API.versions() {
+        let cases: &[(&str, i32, Option<&[i32]>, ErrorCode)] = &[
+            ("unchanged", 0, Some(&[leader_ids[0]]), ErrorCode::None),
+            ("unchanged, second partition", 1, Some(&[leader_ids[1]]), ErrorCode::None),
+            ("nothing to cancel", 0, None, NoReassignmentInProgress),
+            ("no replicas", 0, Some(&[]), InvalidReplicaAssignment),
+            ("unknown broker", 0, Some(&[99]), InvalidReplicaAssignment),
+            ("negative broker", 0, Some(&[-1]), InvalidReplicaAssignment),
+            ("duplicate", 0, Some(&[leader_ids[0], leader_ids[0]]), InvalidReplicaAssignment),
+            ("one unknown broker", 0, Some(&[leader_ids[0], 99]), InvalidReplicaAssignment),
+            ("unknown partition", 2, Some(&[leader_ids[0]]), UnknownTopicOrPartition),
+            ("negative partition", -1, None, UnknownTopicOrPartition),
+        ];
+        let asked: Vec<_> = cases.iter().map(|&(_, index, ids, _)| (index, ids)).collect();
+        let codes = reassign(&mut client, version, "t", &asked);
+        assert_eq!(codes.len(), cases.len());
+        for (code, (case, .., expected)) in codes.iter().zip(cases) {
+            assert_eq!(code, expected, "v{version}: {case}");
         }
-        if advertise == Advertise::Shard {
-            assert_eq!(
-                reassign(&mut client, 1, "t", &[(0, Some(&[leader_ids[1]]))]),
-                [InvalidReplicaAssignment]
-            );
-        }
-        let topic =
-            ListPartitionReassignmentsTopics { name: "t".into(), partition_indexes: vec![0, 7] };
-        for topics in [None, Some(vec![]), Some(vec![topic])] {
-            let request = ListPartitionReassignmentsRequest { timeout_ms: 5000, topics };
-            let told: ListPartitionReassignmentsResponse =
-                client.call(&list_partition_reassignments::API, 0, &request);
-            assert_eq!((told.error_code, told.topics.len()), (ErrorCode::None, 0));
-        }
+        assert_eq!(reassign(&mut client, version, "no", &[(0, None)]), [UnknownTopicOrPartition]);
+    }
+    let topic =
+        ListPartitionReassignmentsTopics { name: "t".into(), partition_indexes: vec![0, 7] };
+    for topics in [None, Some(vec![]), Some(vec![topic])] {
+        let request = ListPartitionReassignmentsRequest { timeout_ms: 5000, topics };
+        let told: ListPartitionReassignmentsResponse =
+            client.call(&list_partition_reassignments::API, 0, &request);
+        assert_eq!((told.error_code, told.topics.len()), (ErrorCode::None, 0));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ringlog_broker::config::{Advertise, Io};
+use ringlog_broker::config::Io;
 use ringlog_wire::api::produce::{self, ProduceResponse};
 
 use crate::common::client::{Client, Topic, produce_request};
@@ -37,7 +37,7 @@ fn bytes_read(broker: &Broker) -> f64 {
 
 #[test]
 fn half_of_the_memory_is_consumed_without_the_disk_also_from_closed_segments() {
-    for options in [Options::default(), Options::two_shards(Advertise::Node)] {
+    for options in [Options::default(), Options::two_shards()] {
         let set = vec!["log.segment.bytes=4194304"];
         let (broker, mut client) = start(Options { memory: "64M", set, ..options });
         let topic = client.create("t", 2);

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
@@ -25,7 +24,7 @@ const STALLED: &str = "log.cleaner.io.max.bytes.per.second=1";
 fn start(settings: &[&'static str]) -> Broker {
     let eager = ["log.cleaner.backoff.ms=0", "log.cleaner.min.cleanable.ratio=0"];
     let set = [&eager, settings].concat();
-    Broker::start_with(Options { set, http: "127.0.0.1:0", ..Options::two_shards(Advertise::Node) })
+    Broker::start_with(Options { set, http: "127.0.0.1:0", ..Options::two_shards() })
 }
 
 /// Waits longer than other tests do: the cleaner gets little CPU while they run.

@@ -6,7 +6,6 @@
 use crate::common::client::Topic;
 use crate::common::records::{batch, batch_of_size, read};
 use crate::common::{Broker, Client, Options, eventually};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_configs as replaced;
 use ringlog_wire::api::create_topics::{
@@ -244,7 +243,7 @@ fn rule_63_settings_are_replaced_in_every_version() {
 
 #[test]
 fn what_has_settings_is_listed() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Shard));
+    let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     client.create("a", 1);
     let mut list = |version, types: &[i8]| {
@@ -256,7 +255,7 @@ fn what_has_settings_is_listed() {
             resources.map(|found| format!("{}:{}", found.resource_type, found.resource_name));
         (response.error_code, named.collect::<Vec<_>>().join(" "))
     };
-    let all = "8:1024 8:1025 4:1024 4:1025 2:a";
+    let all = "8:1 4:1 2:a";
     assert_eq!(list(1, &[]), (ErrorCode::None, all.into()));
     assert_eq!(list(1, &[2, 2, 32]), (ErrorCode::None, "2:a".into()));
     assert_eq!(list(1, &[2, 99]), (ErrorCode::UnsupportedVersion, String::new()));
@@ -264,22 +263,19 @@ fn what_has_settings_is_listed() {
 }
 
 #[test]
-fn every_shard_is_this_broker() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Shard));
+fn a_broker_is_named_by_its_node_id() {
+    let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     client.create("t", 2);
-    set(&mut client, BROKER, "1025", &["log.roll.ms=7000"]);
-    for id in ["1024", "1025"] {
-        assert_eq!(value(&mut client, BROKER, id, "log.roll.ms"), ("7000".into(), 2));
-        assert_eq!(value(&mut client, BROKER, id, "node.id"), (id.into(), 4));
-        let listeners = value(&mut client, BROKER, id, "listeners").0;
-        let shard = usize::from(id == "1025");
-        assert!(listeners.ends_with(&broker.address(shard).to_string()), "{listeners}");
-    }
+    set(&mut client, BROKER, "1", &["log.roll.ms=7000"]);
+    assert_eq!(value(&mut client, BROKER, "1", "log.roll.ms"), ("7000".into(), 2));
+    assert_eq!(value(&mut client, BROKER, "1", "node.id"), ("1".into(), 4));
+    let listeners = value(&mut client, BROKER, "1", "listeners").0;
+    assert_eq!(listeners, format!("PLAINTEXT://{}", broker.address()));
     assert_eq!(value(&mut client, TOPIC, "t", "segment.ms"), ("7000".into(), 2));
-    let (code, message) = alter(&mut client, BROKER, "1", &["log.roll.ms=1"]);
+    let (code, message) = alter(&mut client, BROKER, "2", &["log.roll.ms=1"]);
     assert_eq!(code, ErrorCode::InvalidRequest);
-    assert_eq!(message.as_deref(), Some("Unexpected broker id, expected 1024, but received 1"));
+    assert_eq!(message.as_deref(), Some("Unexpected broker id, expected 1, but received 2"));
 }
 
 /// Largest batch, from the strongest place on: topic, broker, cluster, `--set`, default.
@@ -287,7 +283,7 @@ fn every_shard_is_this_broker() {
 fn the_strongest_place_wins_at_once() {
     let broker = Broker::start_with(Options {
         set: vec!["message.max.bytes=5000"],
-        ..Options::two_shards(Advertise::Node)
+        ..Options::two_shards()
     });
     let mut client = broker.client();
     let topic = client.create("t", 4);

@@ -4,7 +4,6 @@
 
 use crate::common::{Broker, Client, Options, eventually};
 use crate::configs::{GROUP, set};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::api::consumer_group_describe::{
     self, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
 };
@@ -28,11 +27,8 @@ use ringlog_wire::api::offset_fetch::{
 use ringlog_wire::consumer_protocol::ConsumerProtocolSubscription;
 use ringlog_wire::error::ErrorCode;
 
-const MODES: [(usize, Advertise); 3] =
-    [(1, Advertise::Node), (2, Advertise::Node), (2, Advertise::Shard)];
-
-fn broker(shards: usize, advertise: Advertise) -> Broker {
-    Broker::start_with(Options { shards, advertise, ..Options::default() })
+fn broker(shards: usize) -> Broker {
+    Broker::start_with(Options { shards, ..Options::default() })
 }
 
 /// A client of the group's coordinator.
@@ -174,8 +170,8 @@ fn settle(one: &mut Member, two: &mut Member, counts: (usize, usize)) {
 
 #[test]
 fn rule_75_two_members_share_a_topic_in_every_mode() {
-    for (shards, advertise) in MODES {
-        let broker = broker(shards, advertise);
+    for shards in [1, 2] {
+        let broker = broker(shards);
         broker.client().create("t", 4);
         for group in ["a", "b", "c"] {
             let mut one = Member::new(&broker, group, "one", &["t"], None);
@@ -213,8 +209,8 @@ fn rule_75_two_members_share_a_topic_in_every_mode() {
 
 #[test]
 fn rule_76_members_go_on_over_a_restart() {
-    for (shards, advertise) in MODES {
-        let broker = broker(shards, advertise);
+    for shards in [1, 2] {
+        let broker = broker(shards);
         broker.client().create("t", 4);
         let mut one = Member::new(&broker, "g", "one", &["t"], None);
         let mut two = Member::new(&broker, "g", "two", &["t"], None);
@@ -235,7 +231,7 @@ fn rule_76_members_go_on_over_a_restart() {
 
 #[test]
 fn an_expression_follows_the_topics() {
-    let broker = broker(2, Advertise::Node);
+    let broker = broker(2);
     broker.client().create("orders-1", 2);
     broker.client().create("other", 2);
     let mut one = Member::new(&broker, "g", "one", &[], Some("orders-.*"));
@@ -254,7 +250,7 @@ fn an_expression_follows_the_topics() {
 
 #[test]
 fn rule_74_groups_are_told_apart() {
-    let broker = broker(2, Advertise::Node);
+    let broker = broker(2);
     broker.client().create("t", 1);
     let mut one = Member::new(&broker, "g", "one", &["t"], None);
     one.send_heartbeat();
@@ -275,7 +271,7 @@ fn rule_74_groups_are_told_apart() {
 
 #[test]
 fn a_classic_group_is_upgraded_while_a_member_waits() {
-    let broker = broker(1, Advertise::Node);
+    let broker = broker(1);
     broker.client().create("t", 2);
     let mut one = Member::new(&broker, "g", "one", &["t"], None);
     let mut client = coordinator(&broker, "g");
@@ -320,7 +316,7 @@ fn a_classic_group_is_upgraded_while_a_member_waits() {
 
 #[test]
 fn members_learn_their_groups_heartbeat_interval_at_the_next_heartbeat() {
-    let broker = broker(2, Advertise::Node);
+    let broker = broker(2);
     let mut member = Member::new(&broker, "g", "a", &["t"], None);
     let mut other = Member::new(&broker, "other", "a", &["t"], None);
     let interval = |member: &mut Member| member.send(Default::default()).heartbeat_interval_ms;

@@ -5,10 +5,9 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::common::client::{Client, Topic, fetch_request, offsets_request};
+use crate::common::client::{Client, Topic, fetch_request};
 use crate::common::records::{self, batch, batch_of_size, idempotent};
 use crate::common::{Broker, Dir, Options, eventually, now_ms};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::api::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
@@ -36,8 +35,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 /// One shard, and two in both ways of telling clients of them; the topic's partitions are on all.
 fn brokers() -> Vec<Broker> {
-    let two = |advertise| Broker::start_with(Options::two_shards(advertise));
-    vec![Broker::start(), two(Advertise::Node)]
+    vec![Broker::start(), Broker::start_with(Options::two_shards())]
 }
 
 fn delete_as(
@@ -450,30 +448,6 @@ fn log_dirs_say_what_is_where() {
             }
         }
     }
-}
-
-/// With a port for each shard, each tells of its own.
-#[test]
-fn with_a_port_for_each_shard_partitions_of_another_are_not_led_here() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Shard));
-    let topic = broker.client().create("t", 8);
-    let mut owners = vec![Vec::new(); 8];
-    for shard in 0..2 {
-        let mut client = Client::connect(broker.address(shard));
-        let asks: Vec<_> = (0..8).map(|index| (index, 0)).collect();
-        for (index, _, code) in delete_as(&mut client, 2, "t", &asks) {
-            match code {
-                ErrorCode::None => owners[index as usize].push(shard),
-                code => assert_eq!(code, ErrorCode::NotLeaderOrFollower),
-            }
-        }
-        let response = log_dirs(&mut client, 5, None);
-        let own = &response.results[0].topics[0].partitions;
-        assert!(own.iter().all(|p| owners[p.partition_index as usize].last() == Some(&shard)));
-    }
-    assert!(owners.iter().all(|of| of.len() == 1), "{owners:?}");
-    let request = offsets_request(&topic, &[(0, EARLIEST)]);
-    assert_eq!(request.topics.len(), 1);
 }
 
 /// What a later topic of the name would begin with must be off the disk first.

@@ -9,7 +9,6 @@ use std::process::Command;
 use crate::common::client::fetch_request;
 use crate::common::records::{self, batch, idempotent};
 use crate::common::{Broker, Dir, Options};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode::{InvalidProducerEpoch, OutOfOrderSequenceNumber};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use ringlog_wire::batch::{Batch, Compression};
@@ -28,7 +27,7 @@ fn a_second_broker_is_refused() {
     // A process of its own: Kafka's kind of lock is held by a process.
     let second = Command::new(env!("CARGO_BIN_EXE_ringlog"))
         .args(["--data-dir", &path, "--listen", "127.0.0.1:0", "--shards", "1"])
-        .args(["--memory", "64M", "--advertise", "node"])
+        .args(["--memory", "64M"])
         .output()
         .expect("it runs, and ends by itself");
     assert!(!second.status.success());
@@ -101,7 +100,7 @@ fn shape(response: &MetadataResponse) -> Vec<(Option<&str>, Uuid, usize)> {
 #[test]
 fn a_restart_finds_everything() {
     for shards in [1, 2] {
-        let options = Options { shards, advertise: Advertise::Node, ..Options::default() };
+        let options = Options { shards, ..Options::default() };
         let broker = Broker::start_with(options);
         let mut client = broker.client();
         let topic = client.create("kept", 4);
@@ -150,8 +149,7 @@ fn a_restart_finds_everything() {
 fn shards_may_come_and_go_between_starts() {
     let mut dir = Dir::fresh();
     for (written, shards) in (0..).zip([1, 2, 3, 1]) {
-        let options =
-            Options { shards, advertise: Advertise::Node, memory: "96M", ..Options::default() };
+        let options = Options { shards, memory: "96M", ..Options::default() };
         let broker = Broker::start_on(dir, options);
         let mut client = broker.client();
         let topic = match written {

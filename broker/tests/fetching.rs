@@ -8,12 +8,10 @@ use crate::common::client::{Client, Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_fresh;
 use crate::common::records::{self, batch, batch_of_size};
 use crate::common::{Broker, Options, eventually};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::ErrorCode::{FencedLeaderEpoch, OffsetOutOfRange, UnknownLeaderEpoch};
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
 use ringlog_wire::api::list_offsets::ListOffsetsResponse;
-use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 
 /// A wait that no test sits through.
@@ -36,7 +34,7 @@ fn sizes(response: &FetchResponse) -> Vec<usize> {
 
 /// One shard, two with the bus, and both executors' timers are the same to a waiting client.
 fn brokers() -> Vec<Broker> {
-    vec![Broker::start(), Broker::start_with(Options::two_shards(Advertise::Node))]
+    vec![Broker::start(), Broker::start_with(Options::two_shards())]
 }
 
 #[test]
@@ -553,8 +551,8 @@ fn eviction_under_small_memory_loses_nothing() {
 // --- Two shards ------------------------------------------------------------------------------
 
 #[test]
-fn advertise_node_answers_for_every_partition() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Node));
+fn any_shard_answers_for_every_partition() {
+    let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     let topic = client.create("t", 4);
     for index in 0..4 {
@@ -594,61 +592,8 @@ fn advertise_node_answers_for_every_partition() {
 }
 
 #[test]
-fn rule_22_who_leads_instead_is_told() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Shard));
-    let mut clients = [0, 1].map(|shard| Client::connect(broker.address(shard)));
-    let topic = clients[0].create("t", 2);
-    let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
-    let told: MetadataResponse = clients[1].call(&metadata::API, 12, &request);
-    let ids = [1024, 1025];
-    let brokers: Vec<_> = told.brokers.iter().map(|b| (b.node_id, b.port)).collect();
-    let ports = [0, 1].map(|shard| i32::from(broker.address(shard).port()));
-    assert_eq!(brokers, [(ids[0], ports[0]), (ids[1], ports[1])]);
-    for partition in &told.topics[0].partitions {
-        let index = partition.partition_index;
-        let owner = ids.iter().position(|id| *id == partition.leader_id).expect("a shard");
-        let other = 1 - owner;
-        assert_eq!(clients[owner].append(&topic, index, batch(&[b"v"])), 0);
-        assert_eq!(clients[owner].fetch(&topic, index, 0).high_watermark, 1);
-        let endpoint = (ids[owner], ports[owner]);
-        refused_by(&mut clients[other], &topic, index, endpoint);
-    }
-}
-
-/// A shard that does not own the partition says so, and from v10 and v16 on who does (rule 22 of
-/// `wire/PROTOCOL.md`).
-fn refused_by(client: &mut Client, topic: &Topic, index: i32, owner: (i32, i32)) {
-    for version in produce::API.versions() {
-        let request = produce_request(-1, topic, index, batch(&[b"v"]));
-        let response: ProduceResponse = client.call(&produce::API, version, &request);
-        let data = &response.responses[0].partition_responses[0];
-        assert_eq!(data.error_code, ErrorCode::NotLeaderOrFollower);
-        let (leader, epoch) = (data.current_leader.leader_id, data.current_leader.leader_epoch);
-        let endpoints: Vec<_> =
-            response.node_endpoints.iter().map(|node| (node.node_id, node.port)).collect();
-        match version {
-            10.. => assert_eq!((leader, epoch, endpoints), (owner.0, 0, vec![owner])),
-            _ => assert_eq!((leader, epoch, endpoints), (-1, -1, vec![])),
-        }
-    }
-    for version in fetch::API.versions() {
-        let request = waiting(topic, &[(index, 0)], 1, LONG_MS);
-        let response: FetchResponse = client.call(&fetch::API, version, &request);
-        let data = &response.responses[0].partitions[0];
-        assert_eq!(data.error_code, ErrorCode::NotLeaderOrFollower);
-        let leader = data.current_leader.leader_id;
-        assert_eq!(leader, if version >= 12 { owner.0 } else { -1 });
-        let endpoints: Vec<_> =
-            response.node_endpoints.iter().map(|node| (node.node_id, node.port)).collect();
-        assert_eq!(endpoints, if version >= 16 { vec![owner] } else { vec![] });
-    }
-    let code = client.offset_as(7, topic, index, -1).error_code;
-    assert_eq!(code, ErrorCode::NotLeaderOrFollower);
-}
-
-#[test]
 fn many_readers_and_writers_over_the_bus() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Node));
+    let broker = Broker::start_with(Options::two_shards());
     let topic = broker.client().create("t", 4);
     std::thread::scope(|scope| {
         for index in 0..4 {

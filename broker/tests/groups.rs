@@ -2,7 +2,6 @@
 
 use crate::common::client::{Topic, produce_request};
 use crate::common::{Broker, Client, Options, TIMEOUT, eventually, eventually_within};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::delete_groups::{self, DeleteGroupsRequest, DeleteGroupsResponse};
 use ringlog_wire::api::describe_groups::{self, DescribeGroupsRequest, DescribeGroupsResponse};
@@ -33,8 +32,8 @@ use ringlog_wire::error::ErrorCode;
 /// Members need not wait for each other.
 const AT_ONCE: &str = "group.initial.rebalance.delay.ms=0";
 
-fn options(shards: usize, advertise: Advertise) -> Options {
-    Options { shards, advertise, set: vec![AT_ONCE], ..Options::default() }
+fn options(shards: usize) -> Options {
+    Options { shards, set: vec![AT_ONCE], ..Options::default() }
 }
 
 /// A client of the group's coordinator, which may be created by this.
@@ -162,9 +161,9 @@ pub fn committed(client: &mut Client, group: &str) -> (i64, Option<String>, Erro
 }
 
 #[test]
-fn a_group_lives_in_every_mode() {
-    for (shards, advertise) in [(1, Advertise::Node), (2, Advertise::Node), (2, Advertise::Shard)] {
-        let broker = Broker::start_with(options(shards, advertise));
+fn a_group_lives_on_one_shard_and_on_two() {
+    for shards in [1, 2] {
+        let broker = Broker::start_with(options(shards));
         broker.client().create("t", 1);
         // Both shards get some.
         for group in ["a", "b", "c", "d"] {
@@ -186,7 +185,7 @@ fn a_group_lives_in_every_mode() {
 
 #[test]
 fn rule_70_a_second_member_has_the_first_join_again() {
-    let broker = Broker::start_with(options(1, Advertise::Node));
+    let broker = Broker::start_with(options(1));
     let mut one = coordinator(&broker, "g");
     let first = join_new(&mut one, "g");
     sync(&mut one, "g", &first);
@@ -212,32 +211,30 @@ fn rule_70_a_second_member_has_the_first_join_again() {
 
 #[test]
 fn rule_76_a_restart_forgets_nothing() {
-    for advertise in [Advertise::Node, Advertise::Shard] {
-        let broker = Broker::start_with(options(2, advertise));
-        broker.client().create("t", 1);
-        let mut client = coordinator(&broker, "simple");
-        for offset in 0..100 {
-            assert_eq!(commit(&mut client, "simple", None, offset), ErrorCode::None);
-        }
-        let mut one = coordinator(&broker, "g");
-        let first = join_new(&mut one, "g");
-        sync(&mut one, "g", &first);
-        assert_eq!(commit(&mut one, "g", Some(&first), 5), ErrorCode::None);
-        let broker = broker.restart();
-        let mut client = coordinator(&broker, "simple");
-        assert_eq!(committed(&mut client, "simple").0, 99);
-        let mut one = coordinator(&broker, "g");
-        assert_eq!(committed(&mut one, "g").0, 5);
-        // The member goes on where it was.
-        assert_eq!(send_heartbeat(&mut one, "g", &first), ErrorCode::None);
-        assert_eq!(commit(&mut one, "g", Some(&first), 6), ErrorCode::None);
+    let broker = Broker::start_with(options(2));
+    broker.client().create("t", 1);
+    let mut client = coordinator(&broker, "simple");
+    for offset in 0..100 {
+        assert_eq!(commit(&mut client, "simple", None, offset), ErrorCode::None);
     }
+    let mut one = coordinator(&broker, "g");
+    let first = join_new(&mut one, "g");
+    sync(&mut one, "g", &first);
+    assert_eq!(commit(&mut one, "g", Some(&first), 5), ErrorCode::None);
+    let broker = broker.restart();
+    let mut client = coordinator(&broker, "simple");
+    assert_eq!(committed(&mut client, "simple").0, 99);
+    let mut one = coordinator(&broker, "g");
+    assert_eq!(committed(&mut one, "g").0, 5);
+    // The member goes on where it was.
+    assert_eq!(send_heartbeat(&mut one, "g", &first), ErrorCode::None);
+    assert_eq!(commit(&mut one, "g", Some(&first), 6), ErrorCode::None);
 }
 
 /// An admin client can write arbitrary records to `__consumer_offsets`.
 #[test]
 fn rule_76_what_cannot_be_read_costs_no_group() {
-    let broker = Broker::start_with(options(1, Advertise::Node));
+    let broker = Broker::start_with(options(1));
     broker.client().create("t", 1);
     let mut client = coordinator(&broker, "g");
     assert_eq!(commit(&mut client, "g", None, 7), ErrorCode::None);
@@ -270,7 +267,7 @@ fn rule_76_what_cannot_be_read_costs_no_group() {
 
 #[test]
 fn rule_74_groups_are_listed_described_and_deleted() {
-    let broker = Broker::start_with(options(2, Advertise::Node));
+    let broker = Broker::start_with(options(2));
     broker.client().create("t", 1);
     let mut one = coordinator(&broker, "g");
     let first = join_new(&mut one, "g");
@@ -314,23 +311,6 @@ fn rule_74_groups_are_listed_described_and_deleted() {
     assert_eq!(list.groups, []);
 }
 
-#[test]
-fn the_wrong_shard_is_no_coordinator() {
-    let broker = Broker::start_with(options(2, Advertise::Shard));
-    broker.client().create("t", 1);
-    drop(coordinator(&broker, "g"));
-    let codes: Vec<ErrorCode> = (0..2)
-        .map(|shard| {
-            let mut client = Client::connect(broker.address(shard));
-            eventually("an answer", || {
-                let code = commit(&mut client, "g", None, 1);
-                (code != ErrorCode::CoordinatorLoadInProgress).then_some(code)
-            })
-        })
-        .collect();
-    assert!(codes.contains(&ErrorCode::None) && codes.contains(&ErrorCode::NotCoordinator));
-}
-
 /// Commits offsets of 200 partitions with notes of 4,000 bytes; each is written anew.
 fn try_to_commit_much(client: &mut Client, group: &str, offset: i64) -> Vec<ErrorCode> {
     let partition = |partition_index| OffsetCommitRequestPartition {
@@ -364,7 +344,7 @@ fn commit_much(client: &mut Client, offset: i64) {
 #[test]
 fn groups_of_all_coordinators_share_one_limit_of_memory() {
     const LIMIT_BYTES: usize = 16 << 20;
-    let broker = Broker::start_with(options(1, Advertise::Node));
+    let broker = Broker::start_with(options(1));
     broker.client().create("wide", 200);
     let mut client = coordinator(&broker, "wide");
     commit_much(&mut client, 1);
@@ -387,7 +367,7 @@ fn groups_of_all_coordinators_share_one_limit_of_memory() {
 #[test]
 fn a_group_named_a_thousand_times_has_a_bounded_answer() {
     for shards in [1, 2] {
-        let broker = Broker::start_with(options(shards, Advertise::Node));
+        let broker = Broker::start_with(options(shards));
         broker.client().create("wide", 200);
         let mut client = coordinator(&broker, "wide");
         commit_much(&mut client, 1);

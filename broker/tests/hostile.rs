@@ -17,7 +17,6 @@ use common::client::{Client, Topic, fetch_request, offsets_request, produce_requ
 use common::exposition::scrape;
 use common::records::{self, batch, batch_of_size, idempotent};
 use common::{Broker, Options, TIMEOUT, eventually};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::api::api_versions::ApiVersionsRequest;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 use ringlog_wire::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
@@ -281,7 +280,7 @@ fn throw(stream: &mut TcpStream, frame: &[u8], id: i32, read: &mut Vec<u8>) -> b
 }
 
 fn open(broker: &Broker) -> TcpStream {
-    let stream = TcpStream::connect(broker.address(0)).expect("it listens");
+    let stream = TcpStream::connect(broker.address()).expect("it listens");
     // A frame may say that it is longer than it is, or that its fetch waits: then this ends it.
     stream.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout");
     stream.set_nodelay(true).expect("no delay");
@@ -293,10 +292,7 @@ fn malformed_frames_do_no_harm() {
     let _alone = alone();
     let frames_max: u64 = std::env::var("RINGLOG_HOSTILE_FRAMES")
         .map_or(20_000, |text| text.parse().expect("a number of frames"));
-    let options = Options {
-        set: vec!["auto.create.topics.enable=false"],
-        ..Options::two_shards(Advertise::Node)
-    };
+    let options = Options { set: vec!["auto.create.topics.enable=false"], ..Options::two_shards() };
     let broker = Broker::start_with(options);
     let mut good = broker.client();
     let topic = good.create("t", 2);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::common::client::{Client, Topic, produce_request};
 use crate::common::records::{batch, batch_of_size, build};
 use crate::common::{Broker, Options};
-use ringlog_broker::config::{Advertise, Io};
+use ringlog_broker::config::Io;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::BatchOptions;
@@ -87,37 +87,28 @@ fn large_batches_come_in_any_pieces() {
 
 #[test]
 fn others_write_while_a_large_batch_comes() {
-    for advertise in [Advertise::Node, Advertise::Shard] {
-        let broker =
-            Broker::start_with(Options { memory: "128M", ..Options::two_shards(advertise) });
-        let (mut slow, mut other) = (broker.client(), broker.client());
-        let topic = slow.create("t", 2);
-        for index in 0..2 {
-            let mut sent = Vec::new();
-            for round in 0..8 {
-                let records = large(900_000, round);
-                let frame = frame(10, 1000, &topic, index, records.clone());
-                let (first, rest) = frame.split_at(100_000 * usize::from(round));
-                slow.stream.write_all(first).expect("the broker reads");
-                sleep(Duration::from_millis(2));
-                if round % 3 > 0 {
-                    let records = batch_of_size(100 + 1000 * usize::from(round));
-                    // Another shard's partition, with `advertise=shard`: neither takes it.
-                    if other.produce(&topic, index, records.clone()).error_code == ErrorCode::None {
-                        sent.push(records);
-                    }
-                }
-                slow.stream.write_all(rest).expect("the broker reads");
-                let (error, _) = answer(&mut slow, 10, 1000);
-                match error {
-                    ErrorCode::None => sent.push(records),
-                    _ => assert_eq!(error, ErrorCode::NotLeaderOrFollower),
-                }
+    let broker = Broker::start_with(Options { memory: "128M", ..Options::two_shards() });
+    let (mut slow, mut other) = (broker.client(), broker.client());
+    let topic = slow.create("t", 2);
+    for index in 0..2 {
+        let mut sent = Vec::new();
+        for round in 0..8 {
+            let records = large(900_000, round);
+            let frame = frame(10, 1000, &topic, index, records.clone());
+            let (first, rest) = frame.split_at(100_000 * usize::from(round));
+            slow.stream.write_all(first).expect("the broker reads");
+            sleep(Duration::from_millis(2));
+            if round % 3 > 0 {
+                let records = batch_of_size(100 + 1000 * usize::from(round));
+                let answer = other.produce(&topic, index, records.clone());
+                assert_eq!(answer.error_code, ErrorCode::None);
+                sent.push(records);
             }
-            if !sent.is_empty() {
-                check(&mut other, &topic, index, &sent);
-            }
+            slow.stream.write_all(rest).expect("the broker reads");
+            assert_eq!(answer(&mut slow, 10, 1000).0, ErrorCode::None);
+            sent.push(records);
         }
+        check(&mut other, &topic, index, &sent);
     }
 }
 

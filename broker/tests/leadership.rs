@@ -2,7 +2,6 @@
 //! node [`OTHER`], exists only there: it never fetches.
 #![allow(clippy::disallowed_methods, reason = "the test looks at segment files from outside")]
 
-use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_records::{
     self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
@@ -26,7 +25,7 @@ const LATEST: i64 = -1;
 /// A broker of two shards, its node id, and a topic with one record on each shard.
 fn start() -> (Broker, i32, Topic) {
     let set = vec!["offsets.topic.num.partitions=1"];
-    let broker = Broker::start_with(Options { set, ..Options::two_shards(Advertise::Node) });
+    let broker = Broker::start_with(Options { set, ..Options::two_shards() });
     let (own, topic) = (broker.config.node_id, broker.client().create("t", 2));
     broker.client().append_to_all(&topic, 0..2, &batch(&[b"first"]));
     (broker, own, topic)

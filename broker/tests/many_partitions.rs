@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 use common::client::{Client, Topic, fetch_request, offsets_request, produce_request};
 use common::records::{self, batch};
 use common::{Broker, Dir, Options};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_partitions::{
     self, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
@@ -32,15 +31,12 @@ use ringlog_wire::api::offset_for_leader_epoch::{
 };
 use ringlog_wire::api::produce::{self, PartitionProduceData, ProduceResponse};
 
-/// The id of shard 0 where each shard is a broker of its own.
-const FIRST_ID: i32 = 1024;
 /// Kafka creates no more in one request, for it writes them as one batch.
 const CREATED_MAX: usize = 9000;
 const OK: i16 = 0;
 const OUT_OF_RANGE: i16 = 1;
 const CORRUPT: i16 = 2;
 const UNKNOWN_PARTITION: i16 = 3;
-const NOT_LEADER: i16 = 6;
 const UNKNOWN_EPOCH: i16 = 75;
 const UNKNOWN_ID: i16 = 100;
 
@@ -48,8 +44,6 @@ const UNKNOWN_ID: i16 = 100;
 struct Bench {
     client: Client,
     topic: Topic,
-    /// Whether the shard that is asked answers for the partition.
-    is_ours: Vec<bool>,
     /// Each partition's end.
     ends: Vec<i64>,
 }
@@ -104,26 +98,12 @@ impl Bench {
         let told = told.topics.iter().find(|told| told.topic_id == topic.id).expect("told");
         let indexes = told.partitions.iter().map(|partition| partition.partition_index);
         assert!(indexes.eq(0..partitions as i32), "each once, in order");
-        let us = match broker.options.advertise {
-            Advertise::Node => 1,
-            Advertise::Shard => FIRST_ID,
-        };
-        let is_ours: Vec<_> = told.partitions.iter().map(|p| p.leader_id == us).collect();
-        let ours = is_ours.iter().filter(|ours| **ours).count();
-        match broker.options.advertise {
-            Advertise::Node => assert_eq!(ours, partitions),
-            Advertise::Shard => assert!(ours >= partitions / broker.options.shards / 2),
-        }
-        Bench { client, topic, is_ours, ends: vec![0; partitions] }
+        Bench { client, topic, ends: vec![0; partitions] }
     }
 
     /// What a partition is answered with, if nothing else is wrong.
     fn code(&self, index: i32) -> i16 {
-        match usize::try_from(index).ok().and_then(|index| self.is_ours.get(index)) {
-            Some(true) => OK,
-            Some(false) => NOT_LEADER,
-            None => UNKNOWN_PARTITION,
-        }
+        if (0..self.ends.len() as i32).contains(&index) { OK } else { UNKNOWN_PARTITION }
     }
 
     fn code_or(&self, index: i32, wrong: Option<i16>) -> i16 {
@@ -387,14 +367,12 @@ fn resident_bytes() -> u64 {
 #[test]
 fn every_partition_is_answered_once_in_the_order_asked() {
     for shards in [1, 2, 4] {
-        for advertise in [Advertise::Node, Advertise::Shard] {
-            let options = Options { shards, advertise, memory: "256M", ..Options::default() };
-            println!("{shards} shards, {advertise:?}");
-            let broker = Broker::start_on(dir("many"), options);
-            let mut bench = Bench::new(&broker, 1000);
-            for count in [1, 100, 1000] {
-                bench.all(count);
-            }
+        let options = Options { shards, memory: "256M", ..Options::default() };
+        println!("{shards} shards");
+        let broker = Broker::start_on(dir("many"), options);
+        let mut bench = Bench::new(&broker, 1000);
+        for count in [1, 100, 1000] {
+            bench.all(count);
         }
     }
 }
@@ -424,7 +402,7 @@ fn wakes_though_it_rests(reader: &mut Client, bench: &mut Bench) {
 #[test]
 fn ten_thousand_partitions_in_one_request() {
     let count = std::env::var("RINGLOG_PARTITIONS").map_or(10_000, |text| text.parse().unwrap());
-    let options = Options { memory: "256M", ..Options::two_shards(Advertise::Node) };
+    let options = Options { memory: "256M", ..Options::two_shards() };
     let broker = Broker::start_on(dir("ten-thousand"), options);
     let before = resident_bytes();
     let mut bench = Bench::new(&broker, count);

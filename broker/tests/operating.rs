@@ -9,7 +9,6 @@ use crate::common::client::Client;
 use crate::common::exposition::{Page, exchange, get, scrape, scrape_fresh};
 use crate::common::records::{batch, batch_of_size};
 use crate::common::{Broker, Options, TIMEOUT, eventually};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_topics::{self, DeleteTopicsRequest, DeleteTopicsResponse};
 
@@ -228,12 +227,11 @@ fn is_served(to: SocketAddr) -> Option<Client> {
 #[test]
 fn connections_of_one_address_are_limited_over_all_shards() {
     let limits = vec!["max.connections.per.ip=3", "max.connections.per.ip.overrides=127.0.0.2:1"];
-    let advertise = Advertise::Node;
-    let broker = Broker::start_with(Options { set: limits, advertise, ..options(2) });
-    let mut held: Vec<Client> = (0..3).filter_map(|_| is_served(broker.address(0))).collect();
+    let broker = Broker::start_with(Options { set: limits, ..options(2) });
+    let mut held: Vec<Client> = (0..3).filter_map(|_| is_served(broker.address())).collect();
     assert_eq!(held.len(), 3);
     for _ in 0..4 {
-        assert!(is_served(broker.address(0)).is_none(), "one too many");
+        assert!(is_served(broker.address()).is_none(), "one too many");
     }
     let page = scrape_fresh(&broker);
     let refused =
@@ -241,7 +239,7 @@ fn connections_of_one_address_are_limited_over_all_shards() {
     assert_eq!(refused, Some(4.0));
     assert_eq!(page.sum("kafka_server_socketservermetrics_connections", &[]), 3.0);
     held.pop();
-    let again = eventually("room", || is_served(broker.address(0)));
+    let again = eventually("room", || is_served(broker.address()));
     held.push(again);
 }
 
@@ -256,21 +254,21 @@ fn connection_limits_change_while_the_broker_runs() {
         let broker = Broker::start();
         let mut admin = broker.client();
         set(&mut admin, BROKER, "", &[&format!("{name}={one}")]);
-        assert!(is_served(broker.address(0)).is_none(), "{name} is reached");
+        assert!(is_served(broker.address()).is_none(), "{name} is reached");
         let broker = broker.restart();
-        let mut admin = eventually("the one connection", || is_served(broker.address(0)));
-        assert!(is_served(broker.address(0)).is_none(), "{name} holds after a restart");
+        let mut admin = eventually("the one connection", || is_served(broker.address()));
+        assert!(is_served(broker.address()).is_none(), "{name} holds after a restart");
         set(&mut admin, BROKER, "", &[&format!("-{name}")]);
-        assert!(is_served(broker.address(0)).is_some(), "{name} is lifted");
+        assert!(is_served(broker.address()).is_some(), "{name} is lifted");
     }
 }
 
 #[test]
 fn connections_are_limited_over_all_shards() {
     let broker = Broker::start_with(Options { set: vec!["max.connections=5"], ..options(2) });
-    let held: Vec<Client> = (0..5).filter_map(|_| is_served(broker.address(0))).collect();
+    let held: Vec<Client> = (0..5).filter_map(|_| is_served(broker.address())).collect();
     assert_eq!(held.len(), 5);
-    assert!(is_served(broker.address(0)).is_none(), "one too many");
+    assert!(is_served(broker.address()).is_none(), "one too many");
     let page = scrape_fresh(&broker);
     let refused = [("reason", "max.connections")];
     assert_eq!(page.get("ringlog_connections_refused_total", &refused), Some(1.0));
@@ -280,7 +278,7 @@ fn connections_are_limited_over_all_shards() {
 fn a_silent_connection_is_closed_after_connections_max_idle_ms() {
     let set = vec!["connections.max.idle.ms=300"];
     let broker = Broker::start_with(Options { set, ..options(1) });
-    let mut idle = is_served(broker.address(0)).expect("it is served");
+    let mut idle = is_served(broker.address()).expect("it is served");
     assert!(idle.is_closed());
     let page = scrape_fresh(&broker);
     let killed = "kafka_server_socketservermetrics_expired_connections_killed_total";

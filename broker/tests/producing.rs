@@ -9,7 +9,6 @@ use crate::common::client::{Client, Topic, produce_request};
 use crate::common::oracle::{Target, case, check};
 use crate::common::records::{self, batch, batch_of_size, compressed, idempotent, reheaded};
 use crate::common::{Broker, Options, eventually, now_ms};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode::{
     InvalidProducerEpoch, InvalidRequest, InvalidRequiredAcks, InvalidTopicException,
     OutOfOrderSequenceNumber, UnknownServerError, UnknownTopicOrPartition,
@@ -28,7 +27,7 @@ use ringlog_wire::{ErrorCode, Reader, Uuid, header};
 /// Two shards, both ways of telling clients of them, and four.
 fn brokers() -> Vec<Broker> {
     let four = Options { shards: 4, memory: "128M", ..Options::default() };
-    let options = [Options::two_shards(Advertise::Node), four];
+    let options = [Options::two_shards(), four];
     options.into_iter().map(Broker::start_with).collect()
 }
 
@@ -126,7 +125,7 @@ fn rule_16_offset_and_epoch_are_set_in_place_and_the_crc_stays() {
 
 #[test]
 fn rule_16_a_later_epoch_stands_in_later_batches_only() {
-    let mut broker = Broker::start_with(Options::two_shards(Advertise::Node));
+    let mut broker = Broker::start_with(Options::two_shards());
     let topic = broker.client().create("t", 2);
     for epoch in [0, 2, 4] {
         let mut client = broker.client();
@@ -296,7 +295,7 @@ fn internal_topic(client: &mut Client, name: &str) -> Topic {
 
 #[test]
 fn rule_24_clients_do_not_write_to_the_coordinators_topics() {
-    for options in [Options::default(), Options::two_shards(Advertise::Node)] {
+    for options in [Options::default(), Options::two_shards()] {
         let target = Target::start_with(options);
         let mut client = target.client();
         for name in ["__consumer_offsets", "__transaction_state"] {
@@ -345,11 +344,10 @@ fn rule_24_clients_do_not_write_to_the_coordinators_topics() {
 // --- Idempotence -------------------------------------------------------------------------------
 
 /// The error codes that the test of rule 28 must provoke.
-const EXPECTED_CODES: [ErrorCode; 11] = [
+const EXPECTED_CODES: [ErrorCode; 10] = [
     ErrorCode::None,
     ErrorCode::CorruptMessage,
     ErrorCode::UnknownTopicOrPartition,
-    ErrorCode::NotLeaderOrFollower,
     ErrorCode::MessageTooLarge,
     ErrorCode::InvalidRequiredAcks,
     ErrorCode::OutOfOrderSequenceNumber,
@@ -399,57 +397,55 @@ fn idempotent_batches() -> Vec<Vec<u8>> {
 #[test]
 fn rule_28_no_idempotent_batch_is_answered_with_an_unknown_error() {
     let mut seen = Vec::new();
-    for advertise in [Advertise::Node, Advertise::Shard] {
-        let options = Options::two_shards(advertise);
-        let broker = Broker::start_with(options);
-        let mut client = broker.client();
-        let topic = client.create("t", 4);
-        let batches = idempotent_batches();
-        let good = |n| idempotent(5, 0, n, 1);
-        for version in produce::API.versions() {
-            for records in &batches {
-                for (index, acks) in [(0, -1), (1, 1), (2, -1), (3, 1), (9, 1), (0, 7)] {
-                    let mut request = produce_request(acks, &topic, index, records.clone());
-                    request.timeout_ms = index - 1;
-                    let response = client.call(&produce::API, version, &request);
-                    check_codes(&mut seen, &response);
-                }
+    let options = Options::two_shards();
+    let broker = Broker::start_with(options);
+    let mut client = broker.client();
+    let topic = client.create("t", 4);
+    let batches = idempotent_batches();
+    let good = |n| idempotent(5, 0, n, 1);
+    for version in produce::API.versions() {
+        for records in &batches {
+            for (index, acks) in [(0, -1), (1, 1), (2, -1), (3, 1), (9, 1), (0, 7)] {
+                let mut request = produce_request(acks, &topic, index, records.clone());
+                request.timeout_ms = index - 1;
+                let response = client.call(&produce::API, version, &request);
+                check_codes(&mut seen, &response);
             }
         }
-        // While its topic comes and goes.
-        for round in 0..20 {
-            let topic = client.create("gone", 4);
-            let mut ids = Vec::new();
-            let mut admin = broker.client();
-            for n in 0..40 {
-                if n == 20 {
-                    admin.delete("gone");
-                }
-                let request = produce_request(-1, &topic, n % 4, good(n / 4));
-                let version = if round % 2 == 0 { 9 } else { 13 };
-                ids.push((version, client.send(&produce::API, version, &request)));
-            }
-            for (version, id) in ids {
-                check_codes(&mut seen, &client.receive(&produce::API, version, id));
-            }
-        }
-        // While memory is short.
-        let value = vec![b'x'; 900_000];
+    }
+    // While its topic comes and goes.
+    for round in 0..20 {
+        let topic = client.create("gone", 4);
         let mut ids = Vec::new();
-        for n in 0..60 {
-            let options = BatchOptions {
-                producer_id: 6,
-                producer_epoch: 0,
-                base_sequence: n / 4,
-                ..BatchOptions::default()
-            };
-            let records = records::build(options, 1000, &[&value]);
-            let request = produce_request(-1, &topic, n % 4, records);
-            ids.push(client.send(&produce::API, 9, &request));
+        let mut admin = broker.client();
+        for n in 0..40 {
+            if n == 20 {
+                admin.delete("gone");
+            }
+            let request = produce_request(-1, &topic, n % 4, good(n / 4));
+            let version = if round % 2 == 0 { 9 } else { 13 };
+            ids.push((version, client.send(&produce::API, version, &request)));
         }
-        for id in ids {
-            check_codes(&mut seen, &client.receive(&produce::API, 9, id));
+        for (version, id) in ids {
+            check_codes(&mut seen, &client.receive(&produce::API, version, id));
         }
+    }
+    // While memory is short.
+    let value = vec![b'x'; 900_000];
+    let mut ids = Vec::new();
+    for n in 0..60 {
+        let options = BatchOptions {
+            producer_id: 6,
+            producer_epoch: 0,
+            base_sequence: n / 4,
+            ..BatchOptions::default()
+        };
+        let records = records::build(options, 1000, &[&value]);
+        let request = produce_request(-1, &topic, n % 4, records);
+        ids.push(client.send(&produce::API, 9, &request));
+    }
+    for id in ids {
+        check_codes(&mut seen, &client.receive(&produce::API, 9, id));
     }
     for expected in EXPECTED_CODES {
         assert!(seen.contains(&expected), "{expected} was to be seen: {seen:?}");

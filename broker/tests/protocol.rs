@@ -4,7 +4,7 @@
 use crate::common::client::{Topic, fetch_request, offsets_request, produce_request};
 use crate::common::records::{self, batch, batch_at, idempotent};
 use crate::common::{Broker, Client, Options};
-use ringlog_broker::config::{Advertise, Executor};
+use ringlog_broker::config::Executor;
 use ringlog_wire::ErrorCode::{
     CoordinatorNotAvailable, CorruptMessage, InvalidConfig, InvalidPartitions,
     InvalidProducerEpoch, InvalidRecord, InvalidReplicationFactor, InvalidRequest,
@@ -133,7 +133,7 @@ fn rule_8_what_is_not_served_ends_the_connection() {
 
 #[test]
 fn rule_11_pipelined_requests_are_answered_in_order() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Node));
+    let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     let topic = client.create("t", 2);
     // More than may be in flight at once, cheap ones behind those that wait for the disk.
@@ -326,7 +326,7 @@ fn metadata_in_every_version_creates_topics() {
         let broker_told = &response.brokers[0];
         assert_eq!(broker_told.node_id, 1);
         assert_eq!(broker_told.host, "127.0.0.1");
-        assert_eq!(broker_told.port, i32::from(broker.address(0).port()));
+        assert_eq!(broker_told.port, i32::from(broker.address().port()));
         assert_eq!(response.controller_id, if version >= 1 { 1 } else { -1 });
         assert_eq!(response.cluster_id.is_some(), version >= 2);
         // It can be produced to at once.
@@ -350,25 +350,6 @@ fn metadata_creates_the_coordinators_topics_as_they_are_needed() {
     }
     let response = ask_metadata(&mut client, 12, &["__share_group_state"], true);
     assert_eq!(response.topics[0].error_code, ErrorCode::UnknownTopicOrPartition);
-}
-
-#[test]
-fn who_sees_several_brokers_may_ask_for_as_many_replicas() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Shard));
-    let mut client = broker.client();
-    let mut create = |name: &str, replication_factor| -> CreateTopicsResponse {
-        let topic = CreatableTopic {
-            name: name.into(),
-            num_partitions: 2,
-            replication_factor,
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        client.call(&create_topics::API, 7, &request)
-    };
-    let told = create("two", 2).topics.remove(0);
-    assert_eq!((told.error_code, told.replication_factor), (ErrorCode::None, 1));
-    assert_eq!(create("three", 3).topics[0].error_code, ErrorCode::InvalidReplicationFactor);
 }
 
 /// Java replaces what is not UTF-8; librdkafka sends names as the system has them.
@@ -581,7 +562,7 @@ fn create(client: &mut Client, version: i16, topics: Vec<CreatableTopic>) -> Cre
 
 #[test]
 fn topics_are_created_and_deleted_in_every_version() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Shard));
+    let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     for version in create_topics::API.versions() {
         for delete_version in delete_topics::API.versions() {
@@ -710,12 +691,12 @@ fn producer_id(
 
 #[test]
 fn rule_30_producer_ids_are_new_on_every_shard_and_after_a_restart() {
-    let mut broker = Broker::start_with(Options::two_shards(Advertise::Shard));
+    let mut broker = Broker::start_with(Options::two_shards());
     let mut seen = std::collections::BTreeSet::new();
     for _ in 0..2 {
         for version in init_producer_id::API.versions() {
-            for shard in 0..2 {
-                let mut client = Client::connect(broker.address(shard));
+            for _ in 0..4 {
+                let mut client = broker.client();
                 let (code, id, epoch) = producer_id(&mut client, version, None);
                 assert_eq!((code, epoch), (ErrorCode::None, 0));
                 assert!(id >= 0 && seen.insert(id), "rule 30: {id} is new");
@@ -764,7 +745,7 @@ fn rules_25_to_27_the_window_of_five_recognises_duplicates() {
 
 #[test]
 fn rules_27_and_31_sequences_wrap_and_a_pipeline_keeps_its_order() {
-    let broker = Broker::start_with(Options::two_shards(Advertise::Node));
+    let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     let topic = client.create("t", 2);
     let (_, id, _) = producer_id(&mut client, 5, None);
@@ -793,7 +774,7 @@ fn rules_27_and_31_sequences_wrap_and_a_pipeline_keeps_its_order() {
 
 #[test]
 fn the_same_under_glommio() {
-    let options = Options { executor: Executor::Glommio, ..Options::two_shards(Advertise::Node) };
+    let options = Options { executor: Executor::Glommio, ..Options::two_shards() };
     let broker = Broker::start_with(options);
     let mut client = broker.client();
     let topic = client.create("t", 4);

@@ -1,6 +1,5 @@
 //! Retention by time and by size, the removal of deleted files, and `flush.ms`.
 
-use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::incremental_alter_configs::{
     self, AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -19,7 +18,7 @@ const DAY_MS: i64 = 24 * 3600 * 1000;
 
 fn start() -> Broker {
     let set = vec!["log.initial.task.delay.ms=0", "log.retention.check.interval.ms=20"];
-    Broker::start_with(Options { set, http: "127.0.0.1:0", ..Options::two_shards(Advertise::Node) })
+    Broker::start_with(Options { set, http: "127.0.0.1:0", ..Options::two_shards() })
 }
 
 fn await_start(client: &mut Client, topic: &Topic, offset: i64) {

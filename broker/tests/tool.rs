@@ -11,7 +11,7 @@ const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
 
 /// `ringlog topic …` against a broker: exit code, standard output, standard error.
 fn topic(broker: &Broker, args: &[&str]) -> (i32, String, String) {
-    let bootstrap = broker.address(0).to_string();
+    let bootstrap = broker.address().to_string();
     told(Command::new(RINGLOG).arg("topic").args(args).args(["--bootstrap-server", &bootstrap]))
 }
 
@@ -167,7 +167,7 @@ fn json_log_lines_are_json() {
         }
     }
     let serving: serde_json::Value = serde_json::from_str(&lines[lines.len() - 1]).expect("JSON");
-    for field in ["version", "node_id", "shards", "advertise", "partitions", "data_dir"] {
+    for field in ["version", "node_id", "shards", "partitions", "data_dir"] {
         assert!(serving["fields"].get(field).is_some(), "{field}: {serving}");
     }
 }

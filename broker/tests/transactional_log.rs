@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use crate::common::client::{Client, Topic, fetch_request, offsets_request, produce_request};
 use crate::common::records::{self, batch_at, build};
 use crate::common::{Broker, Options, now_ms};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_records::{
     self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
@@ -34,14 +33,14 @@ const LONG_MS: i32 = 8000;
 const AT_ONCE: Duration = Duration::from_secs(4);
 const UNVERIFIED: &str = "transaction.partition.verification.enable=false";
 
-fn unverified(shards: usize, advertise: Advertise) -> Options {
+fn unverified(shards: usize) -> Options {
     let set = vec![UNVERIFIED, "log.segment.bytes=1048576"];
-    Options { shards, advertise, memory: "128M", set, ..Options::default() }
+    Options { shards, memory: "128M", set, ..Options::default() }
 }
 
 /// One shard, and three with the bus between the connection and the partitions.
 fn brokers() -> Vec<Broker> {
-    let options = [unverified(1, Advertise::Node), unverified(3, Advertise::Node)];
+    let options = [unverified(1), unverified(3)];
     options.into_iter().map(Broker::start_with).collect()
 }
 
@@ -235,7 +234,7 @@ fn rule_38_and_39_readers_of_committed_records_see_what_is_decided() {
 
 #[test]
 fn rule_38_the_bound_is_exclusive_and_cuts_a_fetch() {
-    let broker = Broker::start_with(unverified(1, Advertise::Node));
+    let broker = Broker::start_with(unverified(1));
     let mut client = broker.client();
     let topic = client.create("t", 1);
     client.append(&topic, 0, plain(&[b"0", b"1"]));
@@ -367,7 +366,7 @@ fn rule_35_and_36_what_does_not_fit_is_refused() {
 
 #[test]
 fn one_request_ends_transactions_of_many_partitions() {
-    let broker = Broker::start_with(unverified(3, Advertise::Node));
+    let broker = Broker::start_with(unverified(3));
     let mut client = broker.client();
     let topic = client.create("t", 12);
     let all: Vec<i32> = (0..12).collect();
@@ -425,7 +424,7 @@ fn what_a_request_with_transactional_records_must_have() {
 
 #[test]
 fn rule_33_nothing_is_appended_that_no_coordinator_knows_of() {
-    for options in [Options::default(), Options::two_shards(Advertise::Node)] {
+    for options in [Options::default(), Options::two_shards()] {
         let broker = Broker::start_with(options);
         let mut client = broker.client();
         let topic = client.create("t", 4);
@@ -500,7 +499,7 @@ fn drain(client: &mut Client, topic: &Topic) -> Vec<i64> {
 
 #[test]
 fn what_was_aborted_is_known_after_a_restart_and_read_from_files() {
-    let broker = Broker::start_with(unverified(1, Advertise::Node));
+    let broker = Broker::start_with(unverified(1));
     let mut client = broker.client();
     let topic = client.create("t", 1);
     fill(&mut client, &topic);
@@ -528,7 +527,7 @@ fn what_was_aborted_is_known_after_a_restart_and_read_from_files() {
 
 #[test]
 fn a_broken_index_is_rebuilt_from_the_log() {
-    let broker = Broker::start_with(unverified(1, Advertise::Node));
+    let broker = Broker::start_with(unverified(1));
     let mut client = broker.client();
     let topic = client.create("t", 1);
     fill(&mut client, &topic);
@@ -548,7 +547,7 @@ fn a_broken_index_is_rebuilt_from_the_log() {
 #[test]
 fn rule_55_an_open_transaction_hides_the_largest_timestamp_behind_it() {
     const PRODUCER: (i64, i16) = (7, 0);
-    let broker = Broker::start_with(unverified(1, Advertise::Node));
+    let broker = Broker::start_with(unverified(1));
     let mut client = broker.client();
     let topic = client.create("t", 2);
     let (behind, before) = (0, 1);

@@ -7,7 +7,6 @@ use crate::common::records::{build, values};
 use crate::common::{Broker, Client, Options, eventually, now_ms};
 use crate::disk::{Mount, fill_up};
 use crate::groups::{COMPACT_SOON, await_compaction};
-use ringlog_broker::config::Advertise;
 use ringlog_wire::api::add_offsets_to_txn::{
     self, AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
 };
@@ -87,21 +86,6 @@ fn init(broker: &Broker, id: &str) -> Producer {
     Producer { id: id.into(), producer_id, epoch, sequence: 0 }
 }
 
-/// The client of the shard that has that partition.
-fn leader(broker: &Broker, topic: &Topic, index: i32) -> Client {
-    let shards = match broker.options.advertise {
-        Advertise::Node => 1,
-        Advertise::Shard => broker.options.shards,
-    };
-    let mut clients = (0..shards).map(|shard| Client::connect(broker.address(shard)));
-    clients
-        .find_map(|mut client| {
-            let found = client.offset_as(7, topic, index, -1);
-            found.error_code.is_none().then_some(client)
-        })
-        .expect("a leader")
-}
-
 impl Producer {
     fn add(&self, broker: &Broker, topic: &Topic, index: i32) -> ErrorCode {
         let request = AddPartitionsToTxnRequest {
@@ -143,7 +127,7 @@ impl Producer {
         let records = build(options, now_ms(), &[value.as_bytes()]);
         let mut request = produce_request(-1, topic, index, records);
         request.transactional_id = Some(self.id.clone());
-        let mut client = leader(broker, topic, index);
+        let mut client = broker.client();
         let told: ProduceResponse = client.call(&produce::API, version, &request);
         let code = told.responses[0].partition_responses[0].error_code;
         self.sequence += i32::from(code.is_none());
@@ -169,7 +153,7 @@ impl Producer {
 
 /// What a reader of committed records may see and is told of aborted transactions.
 fn committed(broker: &Broker, topic: &Topic, index: i32) -> (Vec<String>, i64, usize) {
-    let mut client = leader(broker, topic, index);
+    let mut client = broker.client();
     let ask = fetch_request(topic, &[(index, 0)]);
     let request = FetchRequest { isolation_level: COMMITTED, ..ask };
     let mut told: FetchResponse = client.call(&fetch::API, 12, &request);
@@ -191,11 +175,7 @@ fn settled(broker: &Broker, topic: &Topic, index: i32, end: i64) -> (Vec<String>
 }
 
 fn brokers() -> impl Iterator<Item = Broker> {
-    [(1, Advertise::Node), (2, Advertise::Node), (2, Advertise::Shard)].into_iter().map(
-        |(shards, advertise)| {
-            Broker::start_with(Options { shards, advertise, ..Options::default() })
-        },
-    )
+    [1, 2].into_iter().map(|shards| Broker::start_with(Options { shards, ..Options::default() }))
 }
 
 #[test]
@@ -289,25 +269,23 @@ fn a_transaction_is_committed_on_a_full_disk() {
 
 #[test]
 fn rule_76_a_transaction_outlives_a_restart() {
-    for advertise in [Advertise::Node, Advertise::Shard] {
-        let options = Options { shards: 2, advertise, ..Options::default() };
-        let broker = Broker::start_with(options);
-        let topic = broker.client().create("t", 1);
-        let mut producer = init(&broker, "r");
-        assert_eq!(producer.produce(&broker, 12, &topic, 0, "v1"), ErrorCode::None);
-        let broker = broker.restart();
-        assert_eq!(committed(&broker, &topic, 0), (vec![], 0, 0));
-        let code = eventually("the coordinator", || {
-            let code = producer.produce(&broker, 12, &topic, 0, "v2");
-            (code != ErrorCode::NotEnoughReplicas).then_some(code)
-        });
-        assert_eq!(code, ErrorCode::None);
-        assert_eq!(producer.end(&broker, 5, true), ErrorCode::None);
-        let seen = settled(&broker, &topic, 0, 3);
-        assert_eq!(seen, (vec!["v1".to_string(), "v2".to_string()], 0));
-        let broker = broker.restart();
-        assert_eq!(settled(&broker, &topic, 0, 3), seen);
-    }
+    let options = Options { shards: 2, ..Options::default() };
+    let broker = Broker::start_with(options);
+    let topic = broker.client().create("t", 1);
+    let mut producer = init(&broker, "r");
+    assert_eq!(producer.produce(&broker, 12, &topic, 0, "v1"), ErrorCode::None);
+    let broker = broker.restart();
+    assert_eq!(committed(&broker, &topic, 0), (vec![], 0, 0));
+    let code = eventually("the coordinator", || {
+        let code = producer.produce(&broker, 12, &topic, 0, "v2");
+        (code != ErrorCode::NotEnoughReplicas).then_some(code)
+    });
+    assert_eq!(code, ErrorCode::None);
+    assert_eq!(producer.end(&broker, 5, true), ErrorCode::None);
+    let seen = settled(&broker, &topic, 0, 3);
+    assert_eq!(seen, (vec!["v1".to_string(), "v2".to_string()], 0));
+    let broker = broker.restart();
+    assert_eq!(settled(&broker, &topic, 0, 3), seen);
 }
 
 /// Commits an offset of group `g` in the producer's transaction.
@@ -380,7 +358,7 @@ fn stable_offset(broker: &Broker, topic: &Topic) -> Result<i64, ErrorCode> {
 
 #[test]
 fn rule_40_offsets_in_a_transaction_count_when_it_is_committed() {
-    for (broker, version) in brokers().zip([0, 3, 3]).chain(brokers().zip([5, 5, 5])) {
+    for (broker, version) in brokers().zip([0, 3]).chain(brokers().zip([5, 5])) {
         let topic = broker.client().create("t", 1);
         let mut producer = init(&broker, "offsets");
         let is_second = version >= 5;

@@ -14,12 +14,10 @@ use crate::process::{self, Plan, Server};
 pub enum Kind {
     /// Apache Kafka on its defaults.
     Kafka,
-    /// Ringlog with this many shards, showing itself as `node` or `shard`.
+    /// Ringlog with this many shards.
     Ringlog {
         /// One pinned thread each.
         shards: u16,
-        /// `--advertise`.
-        advertise: String,
     },
 }
 
@@ -27,9 +25,9 @@ impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Kind::Kafka => write!(f, "Apache Kafka {}", crate::kafka::VERSION),
-            Kind::Ringlog { shards, advertise } => {
+            Kind::Ringlog { shards } => {
                 let plural = if *shards == 1 { "" } else { "s" };
-                write!(f, "{shards} shard{plural}, {advertise}")
+                write!(f, "{shards} shard{plural}")
             }
         }
     }
@@ -72,9 +70,7 @@ impl<'a> Brokers<'a> {
     pub fn start(&self, setup: &Setup<'_>) -> Result<Server, Failure> {
         match &setup.kind {
             Kind::Kafka => self.kafka.start(setup.folder, setup.port, setup.cpus, setup.settings),
-            Kind::Ringlog { shards, advertise } => {
-                start_ringlog(self.binaries, setup, *shards, advertise)
-            }
+            Kind::Ringlog { shards } => start_ringlog(self.binaries, setup, *shards),
         }
     }
 }
@@ -103,18 +99,12 @@ impl Setup<'_> {
     }
 }
 
-fn start_ringlog(
-    binaries: &Path,
-    setup: &Setup<'_>,
-    shards: u16,
-    advertise: &str,
-) -> Result<Server, Failure> {
+fn start_ringlog(binaries: &Path, setup: &Setup<'_>, shards: u16) -> Result<Server, Failure> {
     let mut command = vec![binaries.join("ringlog").display().to_string()];
     let options = [
         ("--data-dir", setup.data().display().to_string()),
         ("--listen", setup.address().to_string()),
         ("--shards", shards.to_string()),
-        ("--advertise", advertise.to_string()),
     ];
     for (flag, value) in options {
         command.extend([flag.to_string(), value]);

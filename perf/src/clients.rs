@@ -56,9 +56,6 @@ pub struct Arguments {
     /// Numbers of shards
     #[arg(long, value_delimiter = ',', default_value = "1,2")]
     shards: Vec<u16>,
-    /// Ways of showing itself: node, shard
-    #[arg(long, value_delimiter = ',', default_value = "node,shard")]
-    advertise: Vec<String>,
     /// The broker to test; with `kafka` its answers are kept as what is right
     #[arg(long, default_value = "ringlog")]
     server: ServerName,
@@ -149,13 +146,7 @@ fn kinds_of(arguments: &Arguments) -> Vec<Kind> {
     if arguments.server == ServerName::Kafka {
         return vec![Kind::Kafka];
     }
-    let mut kinds = Vec::new();
-    for &shards in &arguments.shards {
-        for advertise in &arguments.advertise {
-            kinds.push(Kind::Ringlog { shards, advertise: advertise.clone() });
-        }
-    }
-    kinds
+    arguments.shards.iter().map(|&shards| Kind::Ringlog { shards }).collect()
 }
 
 /// The broker settings that the clients' scenario expects.
@@ -232,7 +223,7 @@ impl Combination<'_> {
             Visit { address: setup.address(), folder: folder.path(), only: &self.clients.only };
         let mut reported = self.run_programs(&visit);
         server.check_alive()?;
-        note("kcat -L", brokers_shown(self.kind, &setup));
+        note("kcat -L", brokers_shown(&setup));
         let mut sent = reported.get(kcat::PREFIX).map_or(0, sent_by_kcat);
         if let Some(tools) = self.tools_of(&mut reported) {
             self.tell(tools, "kafka-producer-perf-test/many", self.producer_perf(&setup));
@@ -378,16 +369,12 @@ fn sent_by_kcat(reported: &CheckResults) -> u64 {
     CODECS.iter().filter(is_sent).count() as u64 * MESSAGES
 }
 
-fn brokers_shown(kind: &Kind, setup: &Setup<'_>) -> Result<String, Failure> {
+fn brokers_shown(setup: &Setup<'_>) -> Result<String, Failure> {
     let shown = crate::kcat::list(setup.address())?;
-    let expected = match kind {
-        Kind::Ringlog { shards, advertise } if advertise == "shard" => usize::from(*shards),
-        _ => 1,
-    };
-    if shown == expected {
+    if shown == 1 {
         Ok(format!("brokers shown: {shown}"))
     } else {
-        Err(format!("brokers shown: {shown}, expected: {expected}").into())
+        Err(format!("brokers shown: {shown}, expected: 1").into())
     }
 }
 

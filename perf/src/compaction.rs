@@ -115,7 +115,7 @@ fn measure_pair(
 ) -> Result<Pair, Failure> {
     let folder = TemporaryFolder::new(place.work(), "compaction")?;
     let setup = Setup {
-        kind: Kind::Ringlog { shards: 1, advertise: "node".into() },
+        kind: Kind::Ringlog { shards: 1 },
         folder: folder.path(),
         port: process::free_ports(2)?,
         cpus: SERVER_CPU,

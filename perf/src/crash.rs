@@ -51,9 +51,6 @@ pub struct Arguments {
     /// Shards of the broker
     #[arg(long, default_value_t = 2)]
     shards: u16,
-    /// node or shard
-    #[arg(long, default_value = "node")]
-    advertise: String,
     /// Partitions that are written to, a third of them by each request
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(3..))]
     partitions: u32,
@@ -85,7 +82,7 @@ struct Crash<'a> {
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let kind = match arguments.kafka {
         true => Kind::Kafka,
-        false => Kind::Ringlog { shards: arguments.shards, advertise: arguments.advertise.clone() },
+        false => Kind::Ringlog { shards: arguments.shards },
     };
     let kafka = if arguments.kafka { Kafka::fetch(place)? } else { Kafka::absent() };
     let brokers = Brokers::build(place, &kafka, std::slice::from_ref(&kind))?;

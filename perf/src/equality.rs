@@ -122,7 +122,7 @@ struct Equality {
 /// Runs the experiment; an error when the brokers differ.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let (machine, kafka) = (Machine::read(place)?, Kafka::fetch(place)?.unmeasured());
-    let ringlog = Kind::Ringlog { shards: 2, advertise: "node".into() };
+    let ringlog = Kind::Ringlog { shards: 2 };
     let brokers = Brokers::build(place, &kafka, std::slice::from_ref(&ringlog))?;
     let folder = TemporaryFolder::new(place.work(), "equality")?;
     let folders = ["kafka", "ringlog"].map(|name| folder.path().join(name));

@@ -55,9 +55,6 @@ pub struct Arguments {
     /// Shards of the broker
     #[arg(long, default_value_t = 2)]
     shards: u16,
-    /// node or shard
-    #[arg(long, default_value = "node")]
-    advertise: String,
     /// How often the broker is killed under transfers [default: 100; quick: 10; Apache Kafka: 3]
     #[arg(long)]
     kills: Option<u32>,
@@ -111,9 +108,7 @@ const PARTS: [(&str, Part); 4] = [
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let kind = match arguments.server {
         ServerName::Kafka => Kind::Kafka,
-        ServerName::Ringlog => {
-            Kind::Ringlog { shards: arguments.shards, advertise: arguments.advertise.clone() }
-        }
+        ServerName::Ringlog => Kind::Ringlog { shards: arguments.shards },
     };
     let is_compared = arguments.parts.iter().any(|part| part == "rebalance");
     let is_kafka_needed = kind == Kind::Kafka || is_compared;

@@ -179,7 +179,7 @@ impl<'a> Harness<'a> {
         settings: &'s [&'s str],
     ) -> Result<Setup<'s>, Failure> {
         Ok(Setup {
-            kind: Kind::Ringlog { shards: 1, advertise: "node".into() },
+            kind: Kind::Ringlog { shards: 1 },
             folder: folder.path(),
             port: process::free_ports(2)?,
             cpus: SERVER_CPU,

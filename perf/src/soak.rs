@@ -130,7 +130,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let mut flags = vec!["--memory", scale.memory];
     flags.extend(arguments.broker.iter().map(String::as_str));
     let setup = Setup {
-        kind: Kind::Ringlog { shards: 1, advertise: "node".into() },
+        kind: Kind::Ringlog { shards: 1 },
         folder: folder.path(),
         port: process::free_ports(2)?,
         cpus: SERVER_CPU,

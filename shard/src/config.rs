@@ -3,8 +3,6 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::service::ShardId;
-
 /// Most shards of one process.
 pub const SHARDS_MAX: usize = 256;
 
@@ -18,24 +16,6 @@ pub enum Host {
     Bare,
 }
 
-/// Which shards accept the connections of a listener.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ListenOn {
-    /// One shard.
-    Shard(ShardId),
-    /// Every shard, each with its own socket of the same address (SO_REUSEPORT).
-    EveryShard,
-}
-
-/// One address to listen on.
-#[derive(Clone, Copy, Debug)]
-pub struct ListenerConfig {
-    /// The address; port 0 takes a free one, told by [`crate::Handle::local_addrs`].
-    pub addr: SocketAddr,
-    /// The shards that accept connections on this listener.
-    pub on: ListenOn,
-}
-
 /// What a set of shards is told at its start.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
@@ -43,8 +23,9 @@ pub struct ShardConfig {
     pub shards: usize,
     /// The cpus to pin shards to, in rotation; `None` pins nothing.
     pub cpus: Option<Vec<usize>>,
-    /// Where to listen. [`crate::Service::accepted`] is told the index in this list.
-    pub listeners: Vec<ListenerConfig>,
+    /// The addresses to listen on. Every shard accepts on each, with a socket of its own
+    /// (SO_REUSEPORT). Port 0 takes a free port, which [`crate::Handle::local_addrs`] tells.
+    pub listeners: Vec<SocketAddr>,
     /// How long an idle shard looks for work before it sleeps.
     pub spin: Duration,
     /// Bytes of chunk memory of each shard ([`crate::Core::pool`]); taken from the system as used.

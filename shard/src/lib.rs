@@ -49,7 +49,7 @@ pub mod uring;
 #[cfg(not(feature = "glommio"))]
 use host_absent as host_glommio;
 
-pub use config::{Host, ListenOn, ListenerConfig, ShardConfig};
+pub use config::{Host, ShardConfig};
 pub use core::Core;
 pub use seam::is_planted;
 pub use service::{CloseReason, ConnId, Service, ShardId};

@@ -15,7 +15,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::buf::Pool;
 use crate::bus::{self, Bus, Mailbox};
-use crate::config::{Host, ListenOn, SHARDS_MAX, ShardConfig};
+use crate::config::{Host, SHARDS_MAX, ShardConfig};
 use crate::core::{Core, Limits, Listening, Parts};
 use crate::helper::Helper;
 use crate::probe::{self, Finding, Level};
@@ -236,14 +236,6 @@ fn check(config: &ShardConfig) -> Result<(), StartError> {
     if config.receive_small_buffer_bytes == 0 || config.receive_buffer_bytes == 0 {
         return wrong("receive buffers must have bytes");
     }
-    for listener in &config.listeners {
-        match listener.on {
-            ListenOn::Shard(id) if id.index() >= config.shards => {
-                return wrong(&format!("{} is on shard {id}, which is not", listener.addr));
-            }
-            _ => {}
-        }
-    }
     Ok(())
 }
 
@@ -252,17 +244,11 @@ fn listen(config: &ShardConfig) -> Result<(Vec<Vec<Listening>>, Vec<SocketAddr>)
     let mut sockets: Vec<Vec<Listening>> = (0..config.shards).map(|_| Vec::new()).collect();
     let mut addrs = Vec::new();
     for (index, listener) in config.listeners.iter().enumerate() {
-        let shared = listener.on == ListenOn::EveryShard;
-        let mut addr = listener.addr;
-        if shared {
-            // Shards share the port; another broker of the same user would share it unnoticed.
-            bound(addr, false).map_err(|error| StartError::Listen(addr, error))?;
-        }
-        for (shard, own) in sockets.iter_mut().enumerate() {
-            if !shared && listener.on != ListenOn::Shard(ShardId(shard as u16)) {
-                continue;
-            }
-            let socket = bound(addr, shared).map_err(|error| StartError::Listen(addr, error))?;
+        let mut addr = *listener;
+        // Shards share the port; another broker of the same user would share it unnoticed.
+        bound(addr, false).map_err(|error| StartError::Listen(addr, error))?;
+        for own in &mut sockets {
+            let socket = bound(addr, true).map_err(|error| StartError::Listen(addr, error))?;
             socket.listen(LISTEN_BACKLOG).map_err(|error| StartError::Listen(addr, error))?;
             let bound = socket.local_addr().ok().and_then(|bound| bound.as_socket());
             addr = bound.unwrap_or(addr);
@@ -276,6 +262,10 @@ fn listen(config: &ShardConfig) -> Result<(Vec<Vec<Listening>>, Vec<SocketAddr>)
 fn bound(addr: SocketAddr, shared: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
+    if addr.is_ipv6() {
+        // `[::]` accepts IPv4 connections too, whatever `net.ipv6.bindv6only` says.
+        socket.set_only_v6(false)?;
+    }
     if shared {
         socket.set_reuse_port(true)?;
     }

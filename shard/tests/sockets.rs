@@ -9,10 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ringlog_shard::buf::{Landing, ReadBuf, Slice};
-use ringlog_shard::{
-    CloseReason, ConnId, Core, Handle, Host, ListenOn, ListenerConfig, Service, ShardConfig,
-    ShardId, run,
-};
+use ringlog_shard::{CloseReason, ConnId, Core, Handle, Host, Service, ShardConfig, ShardId, run};
 
 /// First byte of a command; anything else is echoed.
 const COMMAND_CLOSE: u8 = b'C';
@@ -149,7 +146,7 @@ impl Service for Echo {
 fn serve(change: impl FnOnce(&mut ShardConfig)) -> (Handle<()>, Arc<Counts>, SocketAddr) {
     let addr = "127.0.0.1:0".parse().unwrap();
     let mut config = ShardConfig {
-        listeners: vec![ListenerConfig { addr, on: ListenOn::Shard(ShardId(0)) }],
+        listeners: vec![addr],
         memory: 16 << 20,
         host: Host::Bare,
         ..ShardConfig::default()
@@ -451,23 +448,20 @@ fn many_connections_on_the_glommio_host() {
 #[test]
 fn an_address_in_use_is_a_clear_error() {
     let (handle, _, addr) = serve(|_| {});
-    assert_in_use(addr, ListenOn::Shard(ShardId(0)));
+    assert_in_use(addr);
     finish(handle);
 }
 
 /// What the shards of one program share, two programs do not.
 #[test]
 fn a_shared_port_is_not_shared_with_another_program() {
-    let (handle, _, addr) = serve(|config| {
-        config.shards = 2;
-        config.listeners[0].on = ListenOn::EveryShard;
-    });
-    assert_in_use(addr, ListenOn::EveryShard);
+    let (handle, _, addr) = serve(|config| config.shards = 2);
+    assert_in_use(addr);
     finish(handle);
 }
 
-fn assert_in_use(addr: SocketAddr, on: ListenOn) {
-    let listeners = vec![ListenerConfig { addr, on }];
+fn assert_in_use(addr: SocketAddr) {
+    let listeners = vec![addr];
     let config = ShardConfig { listeners, host: Host::Bare, ..ShardConfig::default() };
     let make =
         |_| Echo { counts: Arc::default(), bulk: None, paused: Vec::new(), live: Vec::new() };

@@ -3,7 +3,7 @@
 //!
 //! AlterConfigs replaces all the settings of a resource, IncrementalAlterConfigs changes some. The
 //! controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard works by
-//! the new settings. This file translates advertised broker ids to node ids.
+//! the new settings.
 
 use ringlog_machines::metadata;
 use ringlog_machines::metadata::alter::{
@@ -20,7 +20,7 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message as _;
 
 use super::outcome::{ControllerCall, error_of};
-use super::{Outcome, Reply, ReplyTo, Request, World, forward, topology};
+use super::{Outcome, Reply, ReplyTo, Request, World, forward};
 
 /// A resource of a request: kind and name, as the client gave them.
 pub type Resource = (i8, String);
@@ -142,11 +142,10 @@ fn name_inside(world: &World, kind: i8, name: &str) -> Result<String, String> {
     let Ok(id) = name.parse::<i32>() else {
         return Err(format!("Node id must be an integer, but it is: {name}"));
     };
-    let config = &world.config;
-    if topology::shard_of_broker(config, id).is_some() {
-        return Ok(config.node_id.to_string());
+    let own = world.config.node_id;
+    if id == own {
+        return Ok(own.to_string());
     }
-    let own = world.broker_of_shard(world.shard);
     Err(match kind {
         RESOURCE_BROKER => format!("Unexpected broker id, expected {own}, but received {id}"),
         _ => format!("Unexpected node id. Expected {own}, but received {id}"),

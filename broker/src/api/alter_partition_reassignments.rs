@@ -2,12 +2,11 @@
 //! forbidden.
 //!
 //! On a single node no replica can move (rule 65 of `wire/PROTOCOL.md`). A reassignment to the
-//! current replica succeeds, any other is rejected, and there is never one to cancel. With
-//! `advertise = shard` a partition cannot change its shard either.
+//! current replica succeeds, any other is rejected, and there is never one to cancel.
 
 use std::sync::Arc;
 
-use ringlog_machines::metadata::{TopicImage, names, placement, reassign};
+use ringlog_machines::metadata::{TopicImage, names, reassign};
 use ringlog_wire::api::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
@@ -75,18 +74,11 @@ fn check(
         let text = format!("Unable to find partition {}:{index}.", topic.name);
         return Err((ErrorCode::UnknownTopicOrPartition, Some(text)));
     };
-    let Some(outside) = &asked.replicas else {
+    let Some(replicas) = &asked.replicas else {
         return Err((ErrorCode::NoReassignmentInProgress, None));
     };
-    let told = |(code, text)| (code, Some(text));
-    let mut inside = outside.clone();
-    world.make_inside_ids(&mut inside);
-    reassign::check_move(&world.image, index, partition, &inside, may_change).map_err(told)?;
-    let home = placement::shard_of(topic.id, index, world.config.shards);
-    match world.outside_ids(home, &partition.replicas) == *outside {
-        true => Ok(()),
-        false => Err(told(reassign::stays())),
-    }
+    reassign::check_move(&world.image, index, partition, replicas, may_change)
+        .map_err(|(code, text)| (code, Some(text)))
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::collections::HashSet;
 use ringlog_machines::coordinator::{Answer, Ask, Kind, Ticket};
 use ringlog_machines::group::{self, Client};
 use ringlog_machines::partition::{Role, TopicPartition};
-use ringlog_machines::topics::Place;
 use ringlog_machines::txn;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
@@ -27,11 +26,6 @@ pub(super) fn each_once(mut ids: Vec<String>) -> Vec<String> {
     ids
 }
 
-/// Whether clients take the shard of that partition for another broker.
-fn is_elsewhere(world: &World, of: TopicPartition) -> bool {
-    !world.forwards() && matches!(world.place(of), Some(Place::Remote(_)))
-}
-
 impl Request<'_> {
     /// Asks the coordinator of each id, and replies with what `respond` makes of the answers.
     pub fn ask_coordinators<R: Message>(
@@ -42,10 +36,7 @@ impl Request<'_> {
         weight: Weight,
         respond: impl FnOnce(CoordinatorAnswers) -> R + 'static,
     ) -> Outcome {
-        let partition = |id: &str| match world.coordinator_of(kind, id) {
-            Ok(of) if is_elsewhere(world, of) => Err(ErrorCode::NotCoordinator),
-            found => found,
-        };
+        let partition = |id: &str| world.coordinator_of(kind, id);
         let questions = asks.into_iter().map(|(id, ask)| (partition(id.as_ref()), ask)).collect();
         let respond = self.respond(respond);
         Outcome::AskCoordinators(CoordinatorCall { questions, weight, respond })
@@ -63,8 +54,7 @@ impl Request<'_> {
             let indexes = 0..topic.places.len() as i32;
             indexes.map(|index| TopicPartition { topic: topic.name.id, index })
         });
-        let here =
-            partitions.filter(|of| world.role(*of) == Role::Leader && !is_elsewhere(world, *of));
+        let here = partitions.filter(|of| world.role(*of) == Role::Leader);
         let questions = here.map(|of| (Ok(of), ask())).collect();
         let respond = self.respond(respond);
         Outcome::AskCoordinators(CoordinatorCall { questions, weight: Weight::Light, respond })

@@ -1,7 +1,7 @@
 //! CreatePartitions · key 37 · v0–3.  v3: quota errors (never given).
 //!
 //! The controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard has
-//! its new partitions open. Broker ids in manual assignments are translated as in CreateTopics.
+//! its new partitions open.
 
 use ringlog_machines::metadata::Reply;
 use ringlog_machines::metadata::request::ControlAsk;
@@ -14,18 +14,14 @@ use super::outcome::error_of;
 use super::{Outcome, Request, World};
 
 /// Passes a CreatePartitions request to the controller.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let mut view = match CreatePartitionsRequest::decode(request.version, request.body) {
+pub fn handle(_: &World, request: &Request<'_>) -> Outcome {
+    let view = match CreatePartitionsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let Some(bytes) = request.bytes_with(elements(&view)) else {
         return Outcome::too_many_elements(request.api);
     };
-    let assignments = view.topics.iter_mut().filter_map(|topic| topic.assignments.as_mut());
-    for assignment in assignments.flatten() {
-        world.make_inside_ids(&mut assignment.broker_ids);
-    }
     let names = view.topics.iter().map(|topic| topic.name.clone()).collect();
     let ask = ControlAsk::CreatePartitions(view);
     request.ask_controller(ask, bytes, |_, answer| match answer {

@@ -2,7 +2,7 @@
 //! describes the topic. v6: quota errors (never given).  v7: topic ids.
 //!
 //! The controller decides ([`ringlog_machines::metadata`]); this file carries the request there and
-//! the answer back. It also translates the advertised broker ids in manual assignments to node ids.
+//! the answer back.
 
 use ringlog_machines::metadata::Reply;
 use ringlog_machines::metadata::request::ControlAsk;
@@ -13,17 +13,14 @@ use super::outcome::error_of;
 use super::{Outcome, Request, World};
 
 /// Passes a CreateTopics request to the controller.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let mut view = match CreateTopicsRequest::decode(request.version, request.body) {
+pub fn handle(_: &World, request: &Request<'_>) -> Outcome {
+    let view = match CreateTopicsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let Some(bytes) = request.bytes_with(elements(&view)) else {
         return Outcome::too_many_elements(request.api);
     };
-    for assignment in view.topics.iter_mut().flat_map(|topic| &mut topic.assignments) {
-        world.make_inside_ids(&mut assignment.broker_ids);
-    }
     let names = view.topics.iter().map(|topic| topic.name.clone()).collect();
     let ask = ControlAsk::CreateTopics(view);
     request.ask_controller(ask, bytes, |_, answer| match answer {

@@ -1,8 +1,7 @@
 //! DescribeCluster · key 60 · v0–2.  v1: brokers or controllers.  v2: fenced brokers.
 //!
-//! Brokers and controller are those that Metadata names: with `advertise = shard` every shard is a
-//! broker. A broker does not speak for controllers, as in Kafka. Fenced brokers are those that the
-//! metadata log still registers beside this node.
+//! Brokers and controller are those that Metadata names. A broker does not speak for controllers,
+//! as in Kafka. Fenced brokers are those that the metadata log still registers beside this node.
 
 use ringlog_wire::api::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse, ENDPOINTS_BROKERS,

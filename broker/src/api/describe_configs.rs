@@ -1,10 +1,10 @@
 //! DescribeConfigs · key 32 · v1–4.  v1: sources and synonyms.  v3: types and documentation.
 //!
-//! Any shard answers, from its image and the configuration. With `advertise = shard` the id of
-//! every shard is this broker's. Broker loggers: `root` is what `RINGLOG_LOG` chose at the start.
-//! There are no client metrics subscriptions, so these have no settings.
+//! Any shard answers, from its image and the configuration. Broker loggers: `root` is what
+//! `RINGLOG_LOG` chose at the start. There are no client metrics subscriptions, so these have no
+//! settings.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use ringlog_machines::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
 use ringlog_machines::metadata::describe::{Entry, Wanted};
@@ -28,8 +28,8 @@ const ANSWER_BYTES_MAX: usize = 32 << 20;
 const SOURCE_LOGGER: i8 = 6;
 
 type Refusal = (ErrorCode, String);
-/// What the configuration says, by shard, once it was needed.
-type Statics = HashMap<usize, BTreeMap<String, String>>;
+/// What the configuration says, once it was needed.
+type Statics = Option<BTreeMap<String, String>>;
 
 /// Answers a DescribeConfigs request.
 pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
@@ -49,7 +49,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         seen.insert((resource.resource_type, &resource.resource_name, &resource.configuration_keys))
     });
     let asked: Vec<&DescribeConfigsResource> = asked.collect();
-    let mut statics = Statics::new();
+    let mut statics = None;
     let (mut body, mut errors) = (Vec::new(), Vec::new());
     // Resource by resource, so that an answer that grows too large is noticed in time.
     body.put_i32(0);
@@ -111,13 +111,12 @@ fn entries_of(
         }
         RESOURCE_BROKER if name.is_empty() => Ok(world.config_sources().describe_brokers(&wanted)),
         RESOURCE_BROKER => {
-            let own = world.broker_of_shard(world.shard);
-            let shard = this_node(world, name, |id| {
+            let own = world.config.node_id;
+            check_broker_id(world, name, |id| {
                 format!("Unexpected broker id, expected {own} or empty string, but received {id}")
             })
             .map_err(invalid)?;
-            let made = || topology::statics(&world.config, shard);
-            let statics = statics.entry(shard).or_insert_with(made);
+            let statics = statics.get_or_insert_with(|| topology::statics(&world.config));
             let around = ConfigSources { statics, ..world.config_sources() };
             Ok(around.describe_broker(&wanted))
         }
@@ -125,8 +124,8 @@ fn entries_of(
             Err(invalid("Broker id must not be empty".into()))
         }
         RESOURCE_BROKER_LOGGER => {
-            let own = world.broker_of_shard(world.shard);
-            this_node(world, name, |id| {
+            let own = world.config.node_id;
+            check_broker_id(world, name, |id| {
                 format!("Unexpected broker id, expected {own} but received {id}")
             })
             .map_err(invalid)?;
@@ -142,15 +141,15 @@ fn entries_of(
     }
 }
 
-/// The shard of this node that clients know as broker `name`; the error is for the user.
-fn this_node(
+/// Checks that `name` is this broker's id; the error is for the user.
+fn check_broker_id(
     world: &World,
     name: &str,
     unexpected: impl Fn(i32) -> String,
-) -> Result<usize, String> {
+) -> Result<(), String> {
     let not_a_number = || format!("Broker id must be an integer, but it is: {name}");
     let id = name.parse::<i32>().map_err(|_| not_a_number())?;
-    topology::shard_of_broker(&world.config, id).ok_or_else(|| unexpected(id))
+    if id == world.config.node_id { Ok(()) } else { Err(unexpected(id)) }
 }
 
 fn told(

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use ringlog_machines::metadata::{PartitionImage, TopicImage, names, placement};
+use ringlog_machines::metadata::{PartitionImage, TopicImage, names};
 use ringlog_wire::api::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -128,18 +128,16 @@ fn describe(
     index: i32,
     partition: &PartitionImage,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let home = placement::shard_of(topic.id, index, world.config.shards);
-    let leader_id = world.outside_leader(home, partition);
-    let (isr_nodes, offline_replicas) = world.outside_isr(topic.id, index, partition);
+    let (isr_nodes, offline_replicas) = world.isr_and_offline(topic.id, index, partition);
     DescribeTopicPartitionsResponsePartition {
         error_code: ErrorCode::None,
         partition_index: index,
-        leader_id,
+        leader_id: partition.leader,
         leader_epoch: partition.leader_epoch,
-        replica_nodes: world.outside_ids(home, &partition.replicas),
+        replica_nodes: partition.replicas.clone(),
         isr_nodes,
-        eligible_leader_replicas: Some(world.outside_ids(home, &partition.elr)),
-        last_known_elr: Some(world.outside_ids(home, &partition.last_known_elr)),
+        eligible_leader_replicas: Some(partition.elr.clone()),
+        last_known_elr: Some(partition.last_known_elr.clone()),
         offline_replicas,
     }
 }

@@ -1,12 +1,11 @@
 //! FindCoordinator · key 10 · v0–6.  v1: transactions.  v4: many keys at once.  v6: share groups.
 //!
-//! The coordinator of a group or transactional id is the shard that has its partition of the
+//! The coordinator of a group or transactional id is the broker that leads its partition of the
 //! coordinators' topic. That topic is created when somebody first asks, before the answer. There is
 //! no coordinator of share groups yet: COORDINATOR_NOT_AVAILABLE, which clients take as "ask again
 //! later". Kinds of keys that Kafka does not know are refused as there.
 
 use ringlog_machines::coordinator::{Kind, partition_of};
-use ringlog_machines::metadata::placement;
 use ringlog_machines::metadata::request::ControlAsk;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -99,14 +98,11 @@ pub fn topic_of(world: &World, kind: Kind) -> CreatableTopic {
 /// Says where the coordinator of a key is; `None` if there is none now.
 fn locator(world: &World) -> impl FnMut(Kind, &str) -> Option<NodeEndpoint> {
     let brokers = world.brokers();
-    let shards = world.config.shards;
     move |kind, key| {
         let topic = world.topics.named(kind.topic())?;
         let index = partition_of(key, i32::try_from(topic.places.len()).ok().filter(|n| *n > 0)?);
         let partition = world.image.partition(topic.name.id, index)?;
-        let leader =
-            world.outside_leader(placement::shard_of(topic.name.id, index, shards), partition);
-        brokers.iter().find(|broker| broker.node_id == leader).cloned()
+        brokers.iter().find(|broker| broker.node_id == partition.leader).cloned()
     }
 }
 

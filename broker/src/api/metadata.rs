@@ -1,16 +1,15 @@
 //! Metadata · key 3 · v0–13.  v4: automatic creation can be declined.  v10–12: topics by id
 //! (KIP-516).
 //!
-//! With `advertise = shard` every shard is listed as a broker. A topic that may be created
-//! automatically is created before the answer, so the client finds it at once. Without an
-//! authorizer, all operations are reported as authorized (v8, [`operations`]).
+//! A topic that may be created automatically is created before the answer, so the client finds it
+//! at once. Without an authorizer, all operations are reported as authorized (v8, [`operations`]).
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use ringlog_machines::coordinator::Kind;
 use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
-use ringlog_machines::metadata::{Reply as ControlReply, TopicImage, names, placement};
+use ringlog_machines::metadata::{Reply as ControlReply, TopicImage, names};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 use ringlog_wire::api::metadata::{
@@ -209,11 +208,9 @@ fn one(
 }
 
 fn describe(world: &World, topic: &Arc<TopicImage>) -> MetadataResponseTopic {
-    let shards = world.config.shards;
     let partitions = topic.partitions.iter().map(|(index, partition)| {
-        let home = placement::shard_of(topic.id, *index, shards);
-        let leader_id = world.outside_leader(home, partition);
-        let (isr_nodes, offline_replicas) = world.outside_isr(topic.id, *index, partition);
+        let leader_id = partition.leader;
+        let (isr_nodes, offline_replicas) = world.isr_and_offline(topic.id, *index, partition);
         MetadataResponsePartition {
             error_code: match leader_id {
                 -1 => ErrorCode::LeaderNotAvailable,
@@ -222,7 +219,7 @@ fn describe(world: &World, topic: &Arc<TopicImage>) -> MetadataResponseTopic {
             partition_index: *index,
             leader_id,
             leader_epoch: partition.leader_epoch,
-            replica_nodes: world.outside_ids(home, &partition.replicas),
+            replica_nodes: partition.replicas.clone(),
             isr_nodes,
             offline_replicas,
         }

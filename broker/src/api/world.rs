@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringlog_machines::cluster::directories::DIRECTORY_LOST;
 use ringlog_machines::coordinator::{Kind, partition_of};
 use ringlog_machines::metadata::topic_config::ConfigSources;
-use ringlog_machines::metadata::{Image, PartitionImage, placement};
+use ringlog_machines::metadata::{Image, PartitionImage};
 use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_machines::rules::TopicRules;
 use ringlog_machines::topics::{Place, Topics};
@@ -13,9 +13,9 @@ use ringlog_storage::LogConfig;
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::topology::{broker_of_shard, brokers};
+use super::topology;
+use crate::config::Config;
 use crate::config::cluster::Address;
-use crate::config::{Advertise, Config};
 use crate::offline::Offline;
 
 /// The broker as one shard sees it. The node changes it between requests.
@@ -35,12 +35,6 @@ pub struct World {
 }
 
 impl World {
-    /// Whether clients' requests go on to the shard that owns a partition. With `advertise = shard`
-    /// that shard is another broker, and clients are redirected instead.
-    pub fn forwards(&self) -> bool {
-        self.config.advertise == Advertise::Node
-    }
-
     /// Where a partition is; `None` if there is no such partition.
     pub fn place(&self, of: TopicPartition) -> Option<Place> {
         self.topics.with_id(of.topic)?.place(of.index)
@@ -94,11 +88,6 @@ impl World {
         (TopicRules::of(around, topic), self.config.log_config(around, topic))
     }
 
-    /// The id under which clients know a shard.
-    pub fn broker_of_shard(&self, shard: usize) -> i32 {
-        broker_of_shard(&self.config, shard)
-    }
-
     /// Where a broker of the cluster is reached, unless it is fenced or lacks this one's listener.
     pub fn address_of(&self, id: i32) -> Option<Address> {
         let listener = &self.config.cluster.as_ref()?.listener;
@@ -115,7 +104,7 @@ impl World {
     /// Every broker that clients are told of.
     pub fn brokers(&self) -> Vec<NodeEndpoint> {
         if self.config.cluster.is_none() {
-            return brokers(&self.config);
+            return vec![topology::broker(&self.config)];
         }
         let reachable = self.image.brokers.values().filter_map(|broker| {
             let Address { host, port } = self.address_of(broker.id)?;
@@ -132,7 +121,7 @@ impl World {
     /// The broker to which clients send requests for the controller. Any passes them on.
     pub fn controller_id(&self) -> i32 {
         match self.config.cluster.is_none() || self.is_alive(self.config.node_id) {
-            true => self.broker_of_shard(0),
+            true => self.config.node_id,
             false => self.brokers().first().map_or(-1, |broker| broker.node_id),
         }
     }
@@ -172,43 +161,14 @@ impl World {
             return None;
         }
         let partition = self.image.partition(topic, index).filter(|it| self.is_alive(it.leader))?;
-        let leader =
-            self.outside_leader(placement::shard_of(topic, index, self.config.shards), partition);
-        let is_news =
-            error == ErrorCode::FencedLeaderEpoch || leader != self.broker_of_shard(self.shard);
+        let leader = partition.leader;
+        let is_news = error == ErrorCode::FencedLeaderEpoch || leader != self.config.node_id;
         is_news.then_some((leader, partition.leader_epoch))
-    }
-
-    /// Node ids of the metadata log as clients see them, for a partition whose home is `home`.
-    pub fn outside_ids(&self, home: usize, nodes: &[i32]) -> Vec<i32> {
-        let config = &self.config;
-        let outside = |&node: &i32| match node == config.node_id {
-            true => broker_of_shard(config, home),
-            false => node,
-        };
-        nodes.iter().map(outside).collect()
-    }
-
-    /// Turns ids as clients know them into those of the metadata log. Every shard of this node
-    /// stands for the node; what clients were never told of stays as it is, so that it is refused
-    /// under the name it was given, or becomes -1 if it would pass for the node.
-    pub fn make_inside_ids(&self, ids: &mut [i32]) {
-        let config = &self.config;
-        if config.advertise != Advertise::Shard {
-            return;
-        }
-        for id in ids {
-            *id = match placement::node_and_shard(*id) {
-                Some((node, shard)) if node == config.node_id && shard < config.shards => node,
-                _ if *id == config.node_id => -1,
-                _ => *id,
-            };
-        }
     }
 
     /// The in-sync and the offline replicas of a partition as clients see them. A leader that takes
     /// no writes stays the leader: it may still serve reads, and producers learn the reason.
-    pub fn outside_isr(
+    pub fn isr_and_offline(
         &self,
         topic: Uuid,
         index: i32,
@@ -220,15 +180,9 @@ impl World {
                 replicas.filter(|(id, dir)| !self.is_alive(**id) || **dir == DIRECTORY_LOST);
             return (partition.isr.clone(), offline.map(|(id, _)| *id).collect());
         }
-        let home = placement::shard_of(topic, index, self.config.shards);
-        let offline = self.offline.cause(topic, index).map(|_| self.broker_of_shard(home));
-        let mut isr = self.outside_ids(home, &partition.isr);
+        let offline = self.offline.cause(topic, index).map(|_| self.config.node_id);
+        let mut isr = partition.isr.clone();
         isr.retain(|id| Some(*id) != offline);
         (isr, offline.into_iter().collect())
-    }
-
-    /// The leader of a partition as clients see it, -1 if it has none.
-    pub fn outside_leader(&self, home: usize, partition: &PartitionImage) -> i32 {
-        self.outside_ids(home, &[partition.leader])[0]
     }
 }

@@ -128,7 +128,7 @@ fn registration(
         min_supported_version: range.min,
         max_supported_version: range.max,
     });
-    let (host, port) = (config.advertised_host.clone(), config.advertised_port_of(0));
+    let (host, port) = (config.advertised_host.clone(), config.advertised_port());
     BrokerRegistrationRequest {
         broker_id: config.node_id,
         incarnation_id: random_uuid(),

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use ringlog_broker::config::{Advertise, Config, Executor, Flags, Io, Machine};
+use ringlog_broker::config::{Config, Executor, Flags, Io, Machine};
 use ringlog_broker::serve::{self, Clocks, Server};
 
 pub use client::Client;
@@ -84,7 +84,6 @@ const NO_RETENTION_CHECK: &str = "log.initial.task.delay.ms=86400000";
 #[derive(Clone, Debug)]
 pub struct Options {
     pub shards: usize,
-    pub advertise: Advertise,
     pub executor: Executor,
     pub memory: &'static str,
     pub set: Vec<&'static str>,
@@ -96,7 +95,6 @@ impl Default for Options {
     fn default() -> Options {
         Options {
             shards: 1,
-            advertise: Advertise::Node,
             executor: Executor::Bare,
             memory: "64M",
             set: Vec::new(),
@@ -107,9 +105,9 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Two shards, told to clients in this way.
-    pub fn two_shards(advertise: Advertise) -> Options {
-        Options { shards: 2, advertise, ..Options::default() }
+    /// Two shards.
+    pub fn two_shards() -> Options {
+        Options { shards: 2, ..Options::default() }
     }
 }
 
@@ -173,9 +171,9 @@ impl Broker {
         self.dir.as_ref().expect("it runs")
     }
 
-    /// Where shard `shard` listens.
-    pub fn address(&self, shard: usize) -> SocketAddr {
-        self.config.listen_of(shard)
+    /// Where it listens.
+    pub fn address(&self) -> SocketAddr {
+        self.config.listen
     }
 
     /// Where its metrics are; it must have been started with an address for them.
@@ -184,9 +182,9 @@ impl Broker {
         server.http_address().expect("it listens")
     }
 
-    /// A client of the first shard (with one port for all shards: of any).
+    /// A client of any of its shards.
     pub fn client(&self) -> Client {
-        Client::connect(self.address(0))
+        Client::connect(self.address())
     }
 
     /// Stops in order, and gives the directory back.
@@ -220,10 +218,9 @@ impl Drop for Broker {
 fn resolve(path: &Path, options: &Options) -> Config {
     let flags = Flags {
         data_dir: Some(path.to_path_buf()),
-        listen: Some(free_ports(options.shards).to_string()),
+        listen: Some(free_ports(1).to_string()),
         shards: Some(options.shards),
         cpus: Some("none".into()),
-        advertise: Some(options.advertise),
         http_listen: Some(options.http.into()),
         memory: Some(options.memory.into()),
         io: Some(options.io),

@@ -33,7 +33,7 @@ impl Target {
             Ok(address) => Target { broker: None, address: address.parse().expect("an address") },
             Err(_) => {
                 let broker = Broker::start_with(options);
-                let address = broker.address(0);
+                let address = broker.address();
                 Target { broker: Some(broker), address }
             }
         }

@@ -50,7 +50,7 @@ impl Launch {
         Command::new("prlimit")
             .args(self.descriptors.map(|count| format!("--nofile={count}")))
             .args(["--", binary.as_deref().unwrap_or(env!("CARGO_BIN_EXE_ringlog"))])
-            .args(["--cpus", "none", "--advertise", "node", "--data-dir"])
+            .args(["--cpus", "none", "--data-dir"])
             .arg(self.data.clone().unwrap_or(scratch.path().join("data")))
             .args(["--listen", &address.to_string()])
             .args(["--http-listen", &http_of(address).to_string()])

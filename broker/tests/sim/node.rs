@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringlog_broker::config::{self, Advertise, Config, DurabilityFlag, Flags, Io};
+use ringlog_broker::config::{self, Config, DurabilityFlag, Flags, Io};
 use ringlog_broker::serve::{self, Clocks, Server};
 use ringlog_shard::sim::{self, Crash, Machine};
 use ringlog_storage::Durability;
@@ -13,7 +13,7 @@ use crate::FAULTY_SPAN;
 use crate::clients::Target;
 use crate::history::{History, Loss};
 
-/// The port of shard 0.
+/// The port on which the broker listens.
 pub const PORT: u16 = 9092;
 /// How long a clean stop may take, stalls of the disk included.
 const STOP_SPAN_MAX: Duration = Duration::from_secs(60);
@@ -70,7 +70,6 @@ impl Node {
         let flags = Flags {
             data_dir: Some("/data".into()),
             listen: Some(format!("{}:{PORT}", machine.ip())),
-            advertise: Some(random.pick(&[Advertise::Node, Advertise::Shard])),
             durability: Some(flag),
             io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Direct, Io::Buffered])),
             http_listen: Some("none".into()),

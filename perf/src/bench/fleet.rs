@@ -29,7 +29,7 @@ const KAFKA_WAKES: Duration = Duration::from_millis(500);
 const KAFKA_DELETE_WAIT: Duration = Duration::from_millis(1500);
 /// Between runs: the disk's own queue empties, a JVM's collectors settle.
 const PEACE: Duration = Duration::from_millis(500);
-/// As many as a broker of eight shards needs; the next ones are a Kafka controller's.
+/// The ports that are kept free for one broker and for a Kafka controller beside it.
 const PORTS: u16 = 10;
 
 /// A broker that serves.

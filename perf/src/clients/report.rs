@@ -221,7 +221,7 @@ mod tests {
         let program =
             Program { name: "kcat", version: "1".into(), command, has_scenario, is_alone };
         let run = BTreeMap::from([("kcat".to_string(), reported)]);
-        Results::of(&[program], vec!["1 shard, node".into()], &[run])
+        Results::of(&[program], vec!["1 shard".into()], &[run])
     }
 
     #[test]

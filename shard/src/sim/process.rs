@@ -18,7 +18,7 @@ use crate::buf::Pool;
 use crate::bus::{self, Mailbox};
 use crate::core::{Core, Limits, Listening, Parts};
 use crate::turn::{Shard, Turn};
-use crate::{Handle, ListenOn, Service, ShardConfig, ShardId, helper, seam};
+use crate::{Handle, Service, ShardConfig, ShardId, helper, seam};
 
 /// How often a background thread typically gets to its work.
 const BACKGROUND_INTERVAL: Micros = 1_000_000;
@@ -61,7 +61,7 @@ pub(crate) fn start_shards<S: Service>(
     config: &ShardConfig,
     make: impl Fn(ShardId) -> S,
 ) -> io::Result<Handle<S::Message>> {
-    let mut addresses: Vec<SocketAddr> = config.listeners.iter().map(|it| it.addr).collect();
+    let mut addresses: Vec<SocketAddr> = config.listeners.clone();
     let mut mailboxes = Vec::new();
     let helper = |is_ordered| {
         helper::Helper::Simulated(Helper { is_ordered, busy_until: AtomicU64::new(0) })
@@ -70,12 +70,10 @@ pub(crate) fn start_shards<S: Service>(
     let lane_messages = super::random().pick(&[2, 16, config.lane_messages]);
     for bus in bus::connect(config.shards, lane_messages) {
         let (id, mut listening) = (bus.me(), Vec::new());
-        for (index, listener) in config.listeners.iter().enumerate() {
-            if [ListenOn::EveryShard, ListenOn::Shard(id)].contains(&listener.on) {
-                let (socket, address) = Socket::listen(addresses[index].port());
-                addresses[index] = address;
-                listening.push(Listening { index, socket: seam::Socket::Simulated(socket) });
-            }
+        for (index, address) in addresses.iter_mut().enumerate() {
+            let (socket, bound) = Socket::listen(address.port());
+            *address = bound;
+            listening.push(Listening { index, socket: seam::Socket::Simulated(socket) });
         }
         let (mailbox, pool) = (Arc::new(Mailbox::new()?), Pool::new("chunks", config.memory)?);
         mailboxes.push(mailbox.clone());

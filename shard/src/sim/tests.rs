@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::*;
 use crate::buf::ReadBuf;
 use crate::fs::DataDir;
-use crate::{CloseReason, ConnId, Core, ListenOn, ListenerConfig, Service, ShardConfig, ShardId};
+use crate::{CloseReason, ConnId, Core, Service, ShardConfig, ShardId};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -100,7 +100,7 @@ impl Service for Relay {
 fn start_relay(next: Option<SocketAddr>) -> (Machine, SocketAddr) {
     let machine = Machine::add();
     let addr = SocketAddr::new(machine.ip(), 7);
-    let listeners = vec![ListenerConfig { addr, on: ListenOn::EveryShard }];
+    let listeners = vec![addr];
     let config = ShardConfig { shards: 2, listeners, ..ShardConfig::default() };
     machine.execute(|| crate::run(config, move |_| Relay { next, ends: Vec::new() }).unwrap());
     (machine, addr)

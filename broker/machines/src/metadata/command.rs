@@ -23,8 +23,6 @@ pub struct Settings {
     pub num_partitions: i32,
     /// `default.replication.factor`.
     pub replication_factor: i16,
-    /// The number of advertised brokers: each shard may be one.
-    pub advertised_brokers: i16,
     /// `delete.topic.enable`.
     pub delete_topic_enable: bool,
     /// The static broker configuration, which gives topics their defaults.

@@ -139,19 +139,16 @@ impl Controller {
         self.place_replicas(factor, partitions as usize)
     }
 
-    /// Assigns replicas to `count` partitions, all on this node. When shards are advertised as
-    /// brokers, a replication factor up to their number is accepted but gives one replica: more
-    /// copies on one disk would add no safety.
+    /// Assigns replicas to `count` partitions, all on this node.
     pub(super) fn place_replicas(
         &self,
         factor: i16,
         count: usize,
     ) -> Result<Vec<Vec<i32>>, Refusal> {
-        let brokers = self.settings.advertised_brokers.max(1);
-        if factor > brokers {
+        if factor > 1 {
             let text = format!(
                 "Unable to replicate the partition {factor} time(s): The target replication \
-                 factor of {factor} cannot be reached because only {brokers} broker(s) are \
+                 factor of {factor} cannot be reached because only 1 broker(s) are \
                  registered or some brokers have all their log directories cordoned."
             );
             return Err((ErrorCode::InvalidReplicationFactor, text));

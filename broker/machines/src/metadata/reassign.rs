@@ -29,14 +29,9 @@ pub fn check_move(
         let text = format!("The replication factor is changed from {old} to {new}");
         return Err((ErrorCode::InvalidReplicationFactor, text));
     }
-    match partition.replicas == replicas {
-        true => Ok(()),
-        false => Err(stays()),
+    if partition.replicas != replicas {
+        let text = "Partitions do not move: one node keeps every replica.";
+        return Err((ErrorCode::InvalidReplicaAssignment, text.into()));
     }
-}
-
-/// The refusal of a move that one node cannot make.
-pub fn stays() -> Refusal {
-    let text = "Partitions do not move: one node keeps every replica.";
-    (ErrorCode::InvalidReplicaAssignment, text.into())
+    Ok(())
 }

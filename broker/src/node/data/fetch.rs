@@ -343,7 +343,7 @@ impl Fetches {
         let mut found = false;
         for (at, (ask, place)) in asks.iter().enumerate() {
             let result = match *place {
-                Ok(Place::Remote(shard)) if cx.world.forwards() => {
+                Ok(Place::Remote(shard)) => {
                     let ask = FetchAsk { bytes_max: ask.bytes_max.min(left), ..*ask };
                     let result = Fetched::error(&ask, ErrorCode::None);
                     match remote.iter_mut().find(|(other, _)| *other == shard) {

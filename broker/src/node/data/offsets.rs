@@ -95,13 +95,13 @@ impl OffsetLookups {
                     }
                     Err(code) => results[at] = OffsetFound::error(ask, code),
                 },
-                Ok(Place::Remote(shard)) if cx.world.forwards() => {
+                Ok(Place::Remote(shard)) => {
                     match remote.iter_mut().find(|(other, _)| *other == shard) {
                         Some((_, asks)) => asks.push(*ask),
                         None => remote.push((shard, vec![*ask])),
                     }
                 }
-                Ok(Place::Remote(_) | Place::Opening | Place::Follower(_) | Place::Elsewhere) => {
+                Ok(Place::Opening | Place::Follower(_) | Place::Elsewhere) => {
                     results[at] = OffsetFound::error(ask, ErrorCode::NotLeaderOrFollower);
                 }
                 Ok(Place::Failed) => {

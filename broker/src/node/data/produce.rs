@@ -337,7 +337,7 @@ impl Produces {
                     }
                 }
             }
-            Place::Remote(shard) if cx.world.forwards() => {
+            Place::Remote(shard) => {
                 let records = plan.terms.records(records).unwrap_or_default();
                 let records = OnBus::new(records, &self.bus_bytes);
                 let part =
@@ -351,7 +351,6 @@ impl Produces {
                     _ => Entry::waiting(to.index),
                 }
             }
-            Place::Remote(_) => Entry::refused(to.index, ErrorCode::NotLeaderOrFollower),
             Place::Opening | Place::Failed | Place::Follower(_) | Place::Elsewhere => {
                 let records = plan.terms.records(records);
                 Entry::refused(to.index, self.refuse_early(cx, to, Some(place), records))

@@ -214,8 +214,6 @@ impl Queries {
         questions: Questions,
     ) -> Key {
         let answers = vec![Err(ErrorCode::UnknownServerError); questions.len()];
-        // This node's own questions reach every shard, however shards are advertised.
-        let is_inside = matches!(origin, Origin::Coordinator(..));
         let key = self.pending.insert(Pending { answers, outstanding: 1, origin });
         let mut remote: Vec<Vec<Query>> = vec![Vec::new(); cx.shared.config.shards];
         let mut told = 0;
@@ -223,7 +221,7 @@ impl Queries {
         for (entry, question) in (0..).zip(questions) {
             let answer = match question {
                 Err(code) => Some(Err(code)),
-                Ok((of, Place::Remote(shard), question)) if is_inside || cx.world.forwards() => {
+                Ok((of, Place::Remote(shard), question)) => {
                     remote[shard].push(Query { entry, of, question });
                     None
                 }

@@ -70,7 +70,6 @@ pub fn settings() -> Settings {
     Settings {
         num_partitions: 3,
         replication_factor: 1,
-        advertised_brokers: 1,
         delete_topic_enable: true,
         statics: BTreeMap::new(),
     }
