@@ -8,10 +8,9 @@ RUN cargo build --release --locked --bin ringlog
 FROM docker.io/library/debian:bookworm-slim
 COPY --from=build /src/target/release/ringlog /usr/local/bin/ringlog
 RUN install -d -o 9092 -g 9092 /var/lib/ringlog
+COPY broker/deploy/container.toml /etc/ringlog/container.toml
 USER 9092:9092
-# The data lies in a subdirectory, because the root of a volume may have lost+found in it.
-ENV RINGLOG_DATA_DIR=/var/lib/ringlog/data \
-    RINGLOG_LISTEN=0.0.0.0:9092 \
+ENV RINGLOG_CONFIG=/etc/ringlog/container.toml \
     RINGLOG_HTTP_LISTEN=0.0.0.0:9644
 VOLUME /var/lib/ringlog
 EXPOSE 9092 9644

@@ -1,26 +1,40 @@
-//! The configuration. In order of precedence: flags, `RINGLOG_…` environment variables, a TOML
-//! file, defaults.
+//! The configuration. In order of precedence: flags, `RINGLOG_*` variables, `KAFKA_*` variables, a
+//! file (Ringlog's TOML or Kafka's `server.properties`), defaults. `broker/docs/configuration.md`
+//! describes it for operators.
 //!
 //! Invariant: a [`Config`] is complete and checked; nothing below `main` reads the environment.
 
 pub mod cluster;
-pub mod file;
+mod directory;
+mod environment;
+mod file;
+mod flags;
+mod listeners;
 mod origin;
+mod properties;
+mod role;
+mod settings;
+#[cfg(test)]
+mod source_tests;
+mod sources;
 
 use std::collections::BTreeMap;
-use std::net::{Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
-pub use origin::Origins;
 use ringlog_machines::defaults::BrokerDefaults;
-use ringlog_machines::metadata::no_effect;
 use ringlog_machines::metadata::topic_config::{ConfigSources, DURABILITY};
 use ringlog_machines::rules;
 use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
-use serde::Deserialize;
+
+pub use self::flags::{DurabilityFlag, Executor, FetchPath, Flags, Io, LogFormat};
+pub use self::listeners::{Listener, ListenerId};
+pub use self::origin::Origins;
+use self::origin::Report;
+use self::role::Role;
+pub use self::sources::{Network, Sources, canonical_host_name};
 
 /// The most shards of one process.
 pub const SHARDS_MAX: usize = 256;
@@ -38,142 +52,8 @@ const SPIN_MICROS: u64 = 30;
 /// The least memory that a shard can work in, bytes.
 pub const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
 
-const LISTEN_DEFAULT: &str = "127.0.0.1:9092";
 const HTTP_LISTEN_DEFAULT: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9644);
-
-/// When a record counts as acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum DurabilityFlag {
-    /// It is in the log's buffers.
-    Memory,
-    /// Its write completed: survives the death of the process.
-    Written,
-    /// Its write was flushed: survives power loss.
-    Synced,
-}
-
-impl DurabilityFlag {
-    /// The one of that name; `written` for what is none.
-    pub fn named(name: &str) -> DurabilityFlag {
-        match name {
-            "memory" => DurabilityFlag::Memory,
-            "synced" => DurabilityFlag::Synced,
-            _ => DurabilityFlag::Written,
-        }
-    }
-
-    /// The word for it, on the command line and in `ringlog.durability`.
-    pub fn name(self) -> &'static str {
-        match self {
-            DurabilityFlag::Memory => "memory",
-            DurabilityFlag::Written => "written",
-            DurabilityFlag::Synced => "synced",
-        }
-    }
-}
-
-/// How segments are written and read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Io {
-    /// Past the page cache, but for small writes of a shard with little to do.
-    Auto,
-    /// O_DIRECT.
-    Direct,
-    /// Through the page cache: for file systems without O_DIRECT, and for comparison.
-    Buffered,
-}
-
-/// How fetched bytes reach the socket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum FetchPath {
-    /// What measurement says is best here: `copy`.
-    Auto,
-    /// Slices of the log's memory, plain sends (the kernel copies once).
-    Copy,
-    /// Slices of the log's memory, MSG_ZEROCOPY sends (for real network cards).
-    Zerocopy,
-}
-
-/// How log lines look.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum LogFormat {
-    /// For people, in colours on a terminal.
-    Auto,
-    /// For people, without colours.
-    Text,
-    /// One JSON object a line.
-    Json,
-}
-
-/// The flags of `ringlog`, each also `RINGLOG_…` and a key of the TOML file.
-#[derive(Args, Clone, Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
-pub struct Flags {
-    /// Directory of the data, one per process, locked while in use [default: ./ringlog-data]
-    #[arg(long, env = "RINGLOG_DATA_DIR")]
-    pub data_dir: Option<PathBuf>,
-    /// Where clients connect [default: 127.0.0.1:9092]
-    #[arg(long, env = "RINGLOG_LISTEN", value_name = "HOST:PORT")]
-    pub listen: Option<String>,
-    /// Host name that Metadata tells clients [default: the host of --listen]
-    #[arg(long, env = "RINGLOG_ADVERTISED_HOST")]
-    pub advertised_host: Option<String>,
-    /// Port that Metadata tells clients [default: the one it listens on]
-    #[arg(long, env = "RINGLOG_ADVERTISED_PORT")]
-    pub advertised_port: Option<u16>,
-    /// Kafka's node.id [default: 1]
-    #[arg(long, env = "RINGLOG_NODE_ID")]
-    pub node_id: Option<i32>,
-    /// Be a broker of the KRaft cluster that has these controllers [default: a single node]
-    #[arg(long, env = "RINGLOG_JOIN", value_name = "HOST:PORT,…")]
-    pub join: Option<String>,
-    /// Join only the cluster with this id [default: the data directory's, or the controllers']
-    #[arg(long, env = "RINGLOG_CLUSTER_ID", allow_hyphen_values = true)]
-    pub cluster_id: Option<String>,
-    /// Shards, one core each [default: the cores the process may use]
-    #[arg(long, env = "RINGLOG_SHARDS")]
-    pub shards: Option<usize>,
-    /// Cores to pin shards to, as 0,2,4-7, or `none` for no pinning [default: all allowed, if there
-    /// is a shard for each]
-    #[arg(long, env = "RINGLOG_CPUS")]
-    pub cpus: Option<String>,
-    /// When a record is acknowledged [default: written]
-    #[arg(long, env = "RINGLOG_DURABILITY")]
-    pub durability: Option<DurabilityFlag>,
-    /// How segments are written and read [default: auto]
-    #[arg(long, env = "RINGLOG_IO")]
-    pub io: Option<Io>,
-    /// How fetched bytes reach the socket [default: auto]
-    #[arg(long, env = "RINGLOG_FETCH_PATH")]
-    pub fetch_path: Option<FetchPath>,
-    /// Memory of all shards together, as 512M or 4G [default: a quarter of the
-    /// machine's, or of the control group's limit]
-    #[arg(long, env = "RINGLOG_MEMORY")]
-    pub memory: Option<String>,
-    /// Microseconds that an idle shard spins before it sleeps, while that finds work [default: 30]
-    #[arg(long, env = "RINGLOG_SPIN_MICROS")]
-    pub spin_micros: Option<u64>,
-    /// Run each shard's loop inside a glommio executor or bare [default: glommio]
-    #[arg(long, env = "RINGLOG_EXECUTOR")]
-    pub executor: Option<Executor>,
-    /// Log lines for people or as JSON [default: auto]
-    #[arg(long, env = "RINGLOG_LOG_FORMAT")]
-    pub log_format: Option<LogFormat>,
-    /// Which log lines, as `debug` or `info,ringlog_broker=debug` [default: info]
-    #[arg(long, env = "RINGLOG_LOG", value_name = "FILTER")]
-    pub log: Option<String>,
-    /// Address of /metrics, /health and /ready, or `none` [default: 127.0.0.1:9644]
-    #[arg(long, env = "RINGLOG_HTTP_LISTEN", value_name = "HOST:PORT")]
-    pub http_listen: Option<String>,
-    /// A broker default by Kafka's name, as num.partitions=4; may be repeated
-    #[arg(long = "set", value_name = "KEY=VALUE")]
-    pub set: Vec<String>,
-}
 
 /// Where the control thread listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -185,29 +65,19 @@ pub struct HttpListen {
     pub is_explicit: bool,
 }
 
-/// What hosts a shard's loop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Executor {
-    /// A pinned glommio executor, the loop one task in it.
-    Glommio,
-    /// A pinned thread that runs the loop and nothing else.
-    Bare,
-}
-
 /// The broker's configuration, complete and checked.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Root of the data directory.
     pub data_dir: PathBuf,
-    /// The address on which all shards listen.
-    pub listen: SocketAddr,
-    /// Host that clients are told.
-    pub advertised_host: String,
-    /// Port that clients are told, where it is another than it listens on.
-    pub advertised_port: Option<u16>,
+    /// The listeners, at least one. A [`ListenerId`] is a position in this list.
+    pub listeners: Vec<Listener>,
     /// Kafka's node.id.
     pub node_id: i32,
+    /// The id that the cluster must have. A new single node takes it as its own.
+    pub cluster_id: Option<String>,
+    /// `broker.rack`.
+    pub rack: Option<String>,
     /// The cluster that this broker joins; `None` for a single node.
     pub cluster: Option<cluster::ClusterConfig>,
     /// Number of shards, 1..=[`SHARDS_MAX`].
@@ -234,6 +104,13 @@ pub struct Config {
     pub defaults: BrokerDefaults,
     /// What the user set, under Kafka's names: topics take their defaults from it.
     pub statics: BTreeMap<String, String>,
+    /// Whether the operator gave a configuration of Kafka's: a `server.properties` file, or
+    /// `KAFKA_*` variables that are broker settings.
+    pub has_kafka_configuration: bool,
+    /// Where each option was given, for errors that are found only at the start.
+    pub origins: Origins,
+    /// Lines for the log about what was given and has no effect.
+    pub warnings: Vec<String>,
 }
 
 /// What the machine offers, given by `main` (it may look; this module may not).
@@ -248,17 +125,45 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The bytes that `--memory` stands for. The cache fills them, so they have to exist.
-    fn memory_for(&self, flag: Option<&str>) -> Result<u64, String> {
-        let Some(text) = flag else { return Ok(self.memory_bytes / 4) };
-        let bytes = parse_bytes(text).map_err(|error| format!("--memory: {error}"))?;
-        if bytes > self.memory_bytes {
+    /// The bytes that `--memory` gives each shard. The cache fills them, so they have to exist.
+    fn memory_per_shard(&self, flag: Option<&str>, shards: usize) -> Result<u64, String> {
+        let bytes = flag.map_or(Ok(self.memory_bytes / 4), parse_bytes)?;
+        if let Some(text) = flag.filter(|_| bytes > self.memory_bytes) {
             return Err(format!(
-                "--memory: {text} is more than the {} MiB of this machine or control group",
+                "{text} is more than the {} MiB of this machine or control group",
                 self.memory_bytes >> 20
             ));
         }
-        Ok(bytes)
+        if bytes / (shards as u64) < MEMORY_PER_SHARD_MIN {
+            return Err(format!(
+                "{shards} shards need at least {} MiB, found {} MiB; give more or run fewer shards",
+                (MEMORY_PER_SHARD_MIN >> 20) * shards as u64,
+                bytes >> 20
+            ));
+        }
+        Ok(bytes / shards as u64)
+    }
+
+    /// The number of shards, and the cores to pin them to.
+    fn shards(&self, sources: &Sources, report: &mut Report) -> (usize, Option<Vec<usize>>) {
+        let Sources { flags, origins, .. } = sources;
+        let cpus = match flags.cpus.as_deref() {
+            Some("none") => None,
+            Some(list) => report.check(origins.of("--cpus"), parse_cpus(list, &self.cpus)),
+            None => Some(self.cpus.clone()),
+        };
+        let usable = cpus.as_ref().map_or(self.cpus.len(), Vec::len);
+        let shards = flags.shards.unwrap_or(usable.min(self.cpu_quota.unwrap_or(usize::MAX)));
+        if shards == 0 || shards > SHARDS_MAX {
+            let why = format!("expected 1 to {SHARDS_MAX}, found {shards}");
+            report.problem(origins.of("--shards"), why);
+            return (1, None);
+        }
+        // More shards than cores: legal (tests do it), but then pinning two to one core would only
+        // hurt.
+        let cpus = cpus.filter(|cpus| cpus.len() >= shards);
+        // Where there are cores to spare, others may use them, and begin with the first ones too.
+        (shards, cpus.filter(|cpus| flags.cpus.is_some() || cpus.len() == shards))
     }
 
     /// The files that may tell a memory limit of a process whose `/proc/self/cgroup` is `text`.
@@ -308,79 +213,76 @@ pub fn cores_of_quota(text: &str) -> Option<usize> {
 }
 
 impl Config {
-    /// Lays `flags` (which clap already merged with the environment) over `file` over the defaults.
+    /// Lays `flags` over `weaker` over the defaults, for a program that embeds the broker.
     ///
     /// # Errors
-    /// The flag (see [`Origins`]), then what was expected, what was found, and what to do.
-    pub fn resolve(flags: Flags, file: Flags, machine: &Machine) -> Result<Config, String> {
-        let shards = flags.shards.or(file.shards);
-        let cpus_text = flags.cpus.or(file.cpus);
-        let cpus = match cpus_text.as_deref() {
-            Some("none") => None,
-            Some(list) => Some(parse_cpus(list, &machine.cpus)?),
-            None => Some(machine.cpus.clone()),
+    /// As [`Config::from_sources`].
+    pub fn resolve(flags: Flags, weaker: Flags, machine: &Machine) -> Result<Config, String> {
+        let mut sources = Sources::default();
+        sources.add_flags(flags.or(weaker));
+        Config::from_sources(sources, machine)
+    }
+
+    /// Checks all that the operator has given, and completes it with the defaults.
+    ///
+    /// # Errors
+    /// One line for each problem: where the value was given, what is wrong, and what to do.
+    pub fn from_sources(mut sources: Sources, machine: &Machine) -> Result<Config, String> {
+        let mut report = std::mem::take(&mut sources.report);
+        let node_id = role::node_id(&sources, &mut report);
+        let controllers = match role::resolve(&sources, node_id, &mut report) {
+            Role::SingleNode => None,
+            Role::Member(controllers) => Some(controllers),
+            Role::Controller => return Err(report.problems.join("\n")),
         };
-        let usable = cpus.as_ref().map_or(machine.cpus.len(), Vec::len);
-        let quota = machine.cpu_quota.unwrap_or(usize::MAX);
-        let shards = shards.unwrap_or(usable.min(quota));
-        if shards == 0 || shards > SHARDS_MAX {
-            return Err(format!("--shards: expected 1 to {SHARDS_MAX}, found {shards}"));
-        }
-        // More shards than cores: legal (tests do it), but then pinning two to one core would only
-        // hurt.
-        let cpus = cpus.filter(|cpus| cpus.len() >= shards);
-        // Where there are cores to spare, others may use them, and begin with the first ones too.
-        let cpus = cpus.filter(|cpus| cpus_text.is_some() || cpus.len() == shards);
-        let node_id = flags.node_id.or(file.node_id).unwrap_or(1);
-        if node_id < 0 {
-            return Err(format!("--node-id: expected 0 or more, found {node_id}"));
-        }
-        let listen = flags.listen.or(file.listen).unwrap_or(LISTEN_DEFAULT.into());
-        let (host, listen) = look_up(&listen)
-            .map_err(|why| format!("--listen: expected HOST:PORT as {LISTEN_DEFAULT}, {why}"))?;
-        let advertised_host =
-            advertised_host(flags.advertised_host.or(file.advertised_host), host, listen)?;
-        let advertised_port = flags.advertised_port.or(file.advertised_port);
-        let memory = flags.memory.or(file.memory);
-        let memory_bytes = machine.memory_for(memory.as_deref())?;
-        let memory_per_shard = memory_bytes / shards as u64;
-        if memory_per_shard < MEMORY_PER_SHARD_MIN {
-            return Err(format!(
-                "--memory: {shards} shards need at least {} MiB, found {} MiB; give more or run \
-                 fewer shards",
-                (MEMORY_PER_SHARD_MIN >> 20) * shards as u64,
-                memory_bytes >> 20
-            ));
-        }
-        let spin_micros = flags.spin_micros.or(file.spin_micros).unwrap_or(SPIN_MICROS);
-        let mut defaults = broker_defaults(&[file.set, flags.set].concat())?;
-        let (join, cluster_id) = (flags.join.or(file.join), flags.cluster_id.or(file.cluster_id));
-        let cluster = cluster::resolve(join, cluster_id, &mut defaults)?;
+        let (listeners, inter_broker) = listeners::resolve(&sources, &mut report);
+        let (data_dir, data_dir_origin) = directory::resolve(&sources, &mut report);
+        let mut defaults = settings::resolve(&sources, &mut report);
+        let cluster =
+            cluster::resolve(&sources, controllers, inter_broker, &mut defaults, &mut report);
+        let cluster_id = cluster::id(&sources, &mut report);
+        let (shards, cpus) = machine.shards(&sources, &mut report);
+        let has_kafka_configuration = sources.has_kafka_configuration();
         let mut statics = defaults.set.clone();
-        if let Some(durability) = flags.durability.or(file.durability) {
-            statics.insert(DURABILITY.into(), durability.name().into());
+        let durability = sources.flags.durability.map(DurabilityFlag::name);
+        if let Some(option) = sources.option("--durability", durability)
+            && sources::overrides(&option, sources.setting(DURABILITY).as_ref(), &mut report)
+        {
+            statics.insert(DURABILITY.into(), option.value);
         }
-        let durability = DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str));
-        let http_listen = http_listen(flags.http_listen.or(file.http_listen).as_deref())?;
+        let Sources { flags, mut origins, .. } = sources;
+        let memory = machine.memory_per_shard(flags.memory.as_deref(), shards);
+        let memory_per_shard = report.check(origins.of("--memory"), memory).unwrap_or_default();
+        let http_listen = http_listen(flags.http_listen.as_deref());
+        let http_listen = report.check(origins.of("--http-listen"), http_listen).flatten();
+        if !report.problems.is_empty() {
+            return Err(report.problems.join("\n"));
+        }
+        if let Some(origin) = data_dir_origin {
+            origins.set("--data-dir", origin);
+        }
         Ok(Config {
-            http_listen,
+            data_dir,
+            listeners,
+            node_id: node_id.unwrap_or(1),
+            cluster_id,
+            rack: statics.get("broker.rack").filter(|rack| !rack.is_empty()).cloned(),
             cluster,
-            data_dir: flags.data_dir.or(file.data_dir).unwrap_or("./ringlog-data".into()),
-            listen,
-            advertised_host,
-            advertised_port,
-            node_id,
             shards,
             cpus,
-            durability,
-            io: flags.io.or(file.io).unwrap_or(Io::Auto),
-            fetch_path: flags.fetch_path.or(file.fetch_path).unwrap_or(FetchPath::Auto),
+            durability: DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str)),
+            io: flags.io.unwrap_or(Io::Auto),
+            fetch_path: flags.fetch_path.unwrap_or(FetchPath::Auto),
             memory_per_shard,
-            is_memory_granted: memory.is_some(),
-            spin: Duration::from_micros(spin_micros),
-            executor: flags.executor.or(file.executor).unwrap_or(Executor::Glommio),
+            is_memory_granted: flags.memory.is_some(),
+            spin: Duration::from_micros(flags.spin_micros.unwrap_or(SPIN_MICROS)),
+            executor: flags.executor.unwrap_or(Executor::Glommio),
+            http_listen,
             defaults,
             statics,
+            has_kafka_configuration,
+            origins,
+            warnings: report.warnings,
         })
     }
 
@@ -417,24 +319,10 @@ impl Config {
         usize::try_from(share.max(COORDINATOR_MEMORY_MIN)).unwrap_or(usize::MAX)
     }
 
-    /// The port that clients are told.
-    pub fn advertised_port(&self) -> u16 {
-        self.advertised_port.unwrap_or(self.listen.port())
+    /// The listener with this id.
+    pub fn listener(&self, id: ListenerId) -> &Listener {
+        &self.listeners[usize::from(id.0)]
     }
-}
-
-/// Reads Kafka's settings, and warns of those without effect.
-fn broker_defaults(settings: &[String]) -> Result<BrokerDefaults, String> {
-    let defaults = BrokerDefaults::parse(settings)?;
-    for key in &defaults.unused {
-        tracing::warn!(key, "a setting of Kafka's that means nothing here is passed over");
-    }
-    for key in defaults.set.keys() {
-        if let Some(reason) = no_effect::of_broker(key) {
-            tracing::warn!(key, "{reason}");
-        }
-    }
-    Ok(defaults)
 }
 
 fn http_listen(text: Option<&str>) -> Result<Option<HttpListen>, String> {
@@ -444,50 +332,17 @@ fn http_listen(text: Option<&str>) -> Result<Option<HttpListen>, String> {
     if text == "none" {
         return Ok(None);
     }
-    let (_, address) = look_up(text).map_err(|why| {
-        format!("--http-listen: expected HOST:PORT as {HTTP_LISTEN_DEFAULT} or none, {why}")
+    let with_host = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.into() };
+    let address = listeners::look_up(with_host).map_err(|why| {
+        format!("expected HOST:PORT as {HTTP_LISTEN_DEFAULT} or none, found {text:?}: {why}")
     })?;
     Ok(Some(HttpListen { address, is_explicit: true }))
-}
-
-/// The host of a `HOST:PORT` and the address that it stands for. Of a name's addresses the first
-/// IPv4 one is taken, as by Kafka.
-fn look_up(text: &str) -> Result<(&str, SocketAddr), String> {
-    let addresses = text.to_socket_addrs().map_err(|error| format!("found {text:?}: {error}"))?;
-    let address = addresses.min_by_key(SocketAddr::is_ipv6);
-    let address = address.ok_or_else(|| format!("found {text:?}, which has no address"))?;
-    let host = text.rsplit_once(':').map_or(text, |(host, _)| host);
-    Ok((host.trim_matches(['[', ']']), address))
-}
-
-fn advertised_host(
-    host: Option<String>,
-    listen_host: &str,
-    listen: SocketAddr,
-) -> Result<String, String> {
-    match host {
-        Some(host) if host.is_empty() || host.len() > 255 => {
-            Err(format!("--advertised-host: expected a host name, found {} bytes", host.len()))
-        }
-        Some(host) if host.contains([':', '/']) && host.parse::<Ipv6Addr>().is_err() => {
-            Err(format!(
-                "--advertised-host: expected a host name or an address, found {host:?}; the port \
-                 is said with --advertised-port"
-            ))
-        }
-        Some(host) => Ok(host),
-        None if listen.ip().is_unspecified() => Err(format!(
-            "--listen {listen} is every address of this machine, which no client can dial; \
-             say with --advertised-host by what name clients reach it"
-        )),
-        None => Ok(listen_host.to_string()),
-    }
 }
 
 fn parse_cpus(text: &str, allowed: &[usize]) -> Result<Vec<usize>, String> {
     let cpus = parse_list(text)?;
     match cpus.iter().find(|cpu| !allowed.contains(cpu)) {
-        Some(cpu) => Err(format!("--cpus: this process may run on {allowed:?}, found {cpu}")),
+        Some(cpu) => Err(format!("this process may run on {allowed:?}, found {cpu}")),
         None => Ok(cpus),
     }
 }
@@ -503,11 +358,11 @@ pub fn parse_list(text: &str) -> Result<Vec<usize>, String> {
         let parse = |s: &str| {
             s.trim()
                 .parse::<usize>()
-                .map_err(|_| format!("--cpus: expected a list as 0,2,4-7 or none, found {text:?}"))
+                .map_err(|_| format!("expected a list as 0,2,4-7 or none, found {text:?}"))
         };
         let (low, high) = (parse(low)?, parse(high)?);
         if low > high || high >= 1 << 16 {
-            return Err(format!("--cpus: expected a range from low to high, found {part:?}"));
+            return Err(format!("expected a range from low to high, found {part:?}"));
         }
         cpus.extend(low..=high);
     }
@@ -515,17 +370,17 @@ pub fn parse_list(text: &str) -> Result<Vec<usize>, String> {
     Ok(cpus)
 }
 
-/// Reads `512M`, `4G`, `1073741824`.
+/// Reads `512M`, `4G`, `1Gi`, `1073741824`. All units are powers of 1024.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let upper = text.trim().to_ascii_uppercase();
     let digits_end = upper.find(|c: char| !c.is_ascii_digit()).unwrap_or(upper.len());
     let (digits, unit) = upper.split_at(digits_end);
     let shift = match unit {
         "" | "B" => 0,
-        "K" | "KB" | "KIB" => 10,
-        "M" | "MB" | "MIB" => 20,
-        "G" | "GB" | "GIB" => 30,
-        "T" | "TB" | "TIB" => 40,
+        "K" | "KB" | "KI" | "KIB" => 10,
+        "M" | "MB" | "MI" | "MIB" => 20,
+        "G" | "GB" | "GI" | "GIB" => 30,
+        "T" | "TB" | "TI" | "TIB" => 40,
         _ => return Err(format!("expected a size as 512M or 4G, found {text:?}")),
     };
     digits
@@ -552,16 +407,16 @@ mod tests {
         let config = resolve(Flags::default()).unwrap();
         assert_eq!(config.shards, 2);
         assert_eq!(config.memory_per_shard, 1 << 30);
-        assert_eq!(config.advertised_host, "127.0.0.1");
+        assert_eq!(config.listeners[0].advertised.to_string(), "127.0.0.1:9092");
     }
 
     #[test]
     fn the_host_that_is_listened_on_is_advertised_as_it_was_written() {
         let on = |text: &str| resolve(Flags { listen: Some(text.into()), ..Flags::default() });
-        let named = on("localhost:19092").unwrap();
-        assert_eq!(named.listen.to_string(), "127.0.0.1:19092");
-        assert_eq!(named.advertised_host, "localhost");
-        assert_eq!(on("[::1]:9092").unwrap().advertised_host, "::1");
+        let named = on("localhost:19092").unwrap().listeners.remove(0);
+        assert_eq!(named.address.to_string(), "127.0.0.1:19092");
+        assert_eq!(named.advertised.host, "localhost");
+        assert_eq!(on("[::1]:9092").unwrap().listeners[0].advertised.host, "::1");
         assert!(on("localhost").unwrap_err().starts_with("--listen: expected HOST:PORT"));
     }
 
@@ -630,18 +485,15 @@ mod tests {
         for host in ["broker:9092", "PLAINTEXT://broker", "[::1]:5"] {
             assert!(of(host, None).unwrap_err().contains("--advertised-port"), "{host}");
         }
-        let port = |port| of("::1", port).unwrap().advertised_port();
+        let port = |port| of("::1", port).unwrap().listeners[0].advertised.port;
         assert_eq!((port(None), port(Some(29_092))), (9092, 29_092));
     }
 
     #[test]
-    fn flags_win_over_the_file() {
-        let (file, _) =
-            file::parse("my.toml", "shards = 1\nnode-id = 7\n[kafka]\n\"num.partitions\" = 3\n")
-                .unwrap();
-        let flags = Flags { node_id: Some(9), ..Flags::default() };
-        let config = Config::resolve(flags, file, &machine()).unwrap();
-        assert_eq!((config.shards, config.node_id, config.defaults.num_partitions), (1, 9, 3));
+    fn memory_is_given_as_in_kubernetes_too() {
+        for text in ["1Gi", "1G", "1024Mi", "1048576Ki", "1GiB"] {
+            assert_eq!(parse_bytes(text), Ok(1 << 30), "{text}");
+        }
     }
 
     #[test]

@@ -12,7 +12,9 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use clap::error::ContextKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use ringlog_broker::config::{Config, Flags, LogFormat, Machine, Origins, cores_of_quota, file};
+use ringlog_broker::config::{
+    Config, Flags, LogFormat, Machine, Network, Sources, canonical_host_name, cores_of_quota,
+};
 use ringlog_broker::tool::log::{self, LogArgs};
 use ringlog_broker::tool::topic::{self, TopicArgs};
 use ringlog_broker::{check, serve};
@@ -30,7 +32,8 @@ const ENDED_BY_SIGNAL: i32 = 130;
 /// Ringlog stores streams of events and serves them to Kafka clients.
 ///
 /// Without a command it runs the broker, until Ctrl-C or SIGTERM. An option is taken from its flag,
-/// else from its environment variable, else from the file given with --config.
+/// else from its environment variable, else from the file given with --config. Kafka's broker
+/// settings are read from KAFKA_* variables too, as in Kafka's container image.
 #[derive(Parser)]
 #[command(name = "ringlog", version, args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -43,7 +46,8 @@ struct Cli {
 /// The options of the broker, which `check` takes too.
 #[derive(Args)]
 struct BrokerArgs {
-    /// A TOML file with the same keys as the flags, and Kafka's broker settings under `[kafka]`
+    /// Kafka's server.properties, or a TOML file with the same keys as the flags and with Kafka's
+    /// broker settings under `[kafka]`
     #[arg(long, env = "RINGLOG_CONFIG", value_name = "FILE")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -74,7 +78,7 @@ fn main() -> ExitCode {
     match outcome {
         Ok(code) => code,
         Err(why) => {
-            eprintln!("ringlog: {why}");
+            why.lines().for_each(|line| eprintln!("ringlog: {line}"));
             ExitCode::FAILURE
         }
     }
@@ -103,21 +107,35 @@ fn with_config(
     matches: &ArgMatches,
     action: fn(Config) -> Result<ExitCode, String>,
 ) -> Result<ExitCode, String> {
-    let (file, mut origins) = config.as_deref().map(read_config).transpose()?.unwrap_or_default();
+    let mut sources = Sources::new(network());
+    if let Some(path) = config {
+        sources.add_file(&path.display().to_string(), &read_config(&path)?);
+    }
+    sources.add_environment(std::env::vars_os());
     for argument in Cli::command().get_arguments() {
         let (Some(option), Some(variable)) = (argument.get_long(), argument.get_env()) else {
             continue;
         };
         match matches.value_source(argument.get_id().as_str()) {
-            Some(ValueSource::CommandLine) => origins.set(option, format!("--{option}")),
-            Some(ValueSource::EnvVariable) => origins.set(option, variable.display().to_string()),
+            Some(ValueSource::CommandLine) => sources.note_option(option, None),
+            Some(ValueSource::EnvVariable) => sources.note_option(option, variable.to_str()),
             _ => {}
         }
     }
-    let format = flags.log_format.or(file.log_format).unwrap_or(LogFormat::Auto);
-    begin_logging(format, flags.log.as_deref().or(file.log.as_deref()))
-        .and_then(|()| action(Config::resolve(flags, file, &machine()?)?))
-        .map_err(|error| origins.attribute(&error))
+    sources.add_flags(flags);
+    let Flags { log_format, log, .. } = sources.flags();
+    let logging = begin_logging(log_format.unwrap_or(LogFormat::Auto), log.as_deref())
+        .map_err(|error| sources.origins().attribute(&error));
+    let config = match (Config::from_sources(sources, &machine()?), logging) {
+        (Ok(config), Ok(())) => config,
+        (Err(problems), Err(problem)) => return Err(format!("{problems}\n{problem}")),
+        (Err(problems), _) | (_, Err(problems)) => return Err(problems),
+    };
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+    let origins = config.origins.clone();
+    action(config).map_err(|error| origins.attribute(&error))
 }
 
 fn run_topic(args: &TopicArgs) -> Result<ExitCode, String> {
@@ -190,11 +208,21 @@ fn wall_ms() -> i64 {
     since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-fn read_config(path: &Path) -> Result<(Flags, Origins), String> {
-    let name = path.display().to_string();
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| format!("the configuration file {name} cannot be read: {error}"))?;
-    file::parse(&name, &text)
+#[allow(clippy::disallowed_methods, reason = "the file is read before there is a shard")]
+fn read_config(path: &Path) -> Result<Vec<u8>, String> {
+    std::fs::read(path).map_err(|error| {
+        format!("the configuration file {} cannot be read: {error}", path.display())
+    })
+}
+
+/// The machine's name, and whether it has IPv6, as the kernel tells it.
+fn network() -> Network {
+    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    let host_name = match read("/proc/sys/kernel/hostname").trim() {
+        "" => Network::default().host_name,
+        name => canonical_host_name(name, &read("/etc/hosts")).to_string(),
+    };
+    Network { host_name, has_ipv6: !read("/proc/net/if_inet6").is_empty() }
 }
 
 fn begin_logging(format: LogFormat, filter: Option<&str>) -> Result<(), String> {

@@ -38,7 +38,7 @@ pub use self::join::{Joining, join};
 use self::progress::{CountingDisk, Progress};
 use crate::api::topology;
 pub use crate::clocks::Clocks;
-use crate::config::{Config, Executor, FetchPath, Io};
+use crate::config::{Config, Executor, FetchPath, Io, Listener};
 use crate::connections::{self, Connections};
 use crate::http::health::Survey;
 use crate::http::{self, Http};
@@ -55,8 +55,9 @@ const CONTROL_POOL_BYTES: usize = 32 << 20;
 /// File descriptors that are neither connections' nor segments': the HTTP port, and the files that
 /// helper threads open for a moment.
 const DESCRIPTORS_FIXED: u64 = 64;
-/// The descriptors reserved for each shard: its rings, listener and wake-up descriptors.
-const DESCRIPTORS_PER_SHARD: u64 = 16;
+/// The descriptors reserved for each shard: its rings and wake-up descriptors. Each listener adds
+/// one.
+const DESCRIPTORS_PER_SHARD: u64 = 15;
 
 /// Logs that are opened at a time, where there are no more shards than that. After a crash each of
 /// them flushes a few files, and its thread mostly waits for the disk.
@@ -96,7 +97,7 @@ pub fn start(config: Config, clocks: Clocks) -> Result<Server, String> {
     if starting.is_blank {
         format(config, data, clocks).map_err(in_dir(config))?;
     }
-    let root = read_root(data, config.node_id).map_err(in_dir(config))?;
+    let root = read_root(data, config).map_err(in_dir(config))?;
     run_steps(data, &root.steps).map_err(in_dir(config))?;
     let (controller, image) =
         start_controller(config, data, &root, clocks).map_err(in_dir(config))?;
@@ -186,8 +187,9 @@ impl Starting {
             logs.into_iter().map(|logs| Startup { logs, ..Startup::default() }).collect();
         (startups[0].controller, startups[0].ends) = (controller, ends);
         let handle = run_shards(&shared, image, startups)?;
-        for address in handle.local_addrs() {
-            tracing::info!(%address, "listening");
+        for (address, listener) in handle.local_addrs().iter().zip(&shared.config.listeners) {
+            let Listener { name, advertised, .. } = listener;
+            tracing::info!(%address, name, %advertised, "listening");
         }
         if let Some(cluster) = &shared.cluster {
             let offline = Arc::clone(&shared.offline);
@@ -262,25 +264,21 @@ fn read_if_there(data: &DataDir, path: &str) -> std::io::Result<Option<Vec<u8>>>
 }
 
 fn node(config: &Config, directory: Uuid) -> Node {
-    let endpoint = |name: &str| Endpoint {
-        name: name.into(),
-        host: config.advertised_host.clone(),
-        port: config.advertised_port(),
-        security_protocol: 0,
-    };
+    let endpoints = topology::endpoints(config);
     Node {
         id: config.node_id,
         directory,
         incarnation: random_uuid(),
         controller_incarnation: random_uuid(),
-        endpoints: vec![endpoint("PLAINTEXT")],
-        controller_endpoint: endpoint("CONTROLLER"),
-        rack: Some(topology::rack(config)),
+        controller_endpoint: Endpoint { name: "CONTROLLER".into(), ..endpoints[0].clone() },
+        endpoints,
+        rack: config.rack.clone(),
     }
 }
 
 fn format(config: &Config, data: &DataDir, clocks: Clocks) -> Result<(), String> {
-    let identity = datadir::Identity::draw(&mut random_uuid);
+    let mut identity = datadir::Identity::draw(&mut random_uuid);
+    identity.cluster_id = config.cluster_id.clone().unwrap_or(identity.cluster_id);
     let node = node(config, identity.directory);
     for step in datadir::format_steps((clocks.wall_ms)(), &node, &identity.cluster_id) {
         carry_out(data, &step).map_err(|error| format!("cannot be formatted: {error}"))?;
@@ -290,7 +288,7 @@ fn format(config: &Config, data: &DataDir, clocks: Clocks) -> Result<(), String>
 }
 
 /// Reads the files at the root. Its steps are to be run before any log is touched.
-fn read_root(data: &DataDir, node_id: i32) -> Result<Root, String> {
+fn read_root(data: &DataDir, config: &Config) -> Result<Root, String> {
     use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
     let read = |path: &str| {
         read_if_there(data, path).map_err(|error| format!("{path} cannot be read: {error}"))
@@ -305,7 +303,10 @@ fn read_root(data: &DataDir, node_id: i32) -> Result<Root, String> {
         high_watermarks: read(offsets::HIGH_WATERMARK)?,
         quorum_state: read(&quorum_state)?,
     };
-    let root = datadir::open(node_id, &files).map_err(|refusal| refusal.to_string())?;
+    let root = datadir::open(config.node_id, &files).map_err(|refusal| refusal.to_string())?;
+    if let Some(given) = config.cluster_id.as_ref().filter(|given| **given != root.cluster_id) {
+        return Err(format!("it belongs to cluster {}, not to {given}", root.cluster_id));
+    }
     for warning in &root.warnings {
         tracing::warn!(warning, "a checkpoint is of no use");
     }
@@ -531,7 +532,8 @@ fn open_log(
 fn connection_limits(config: &Config) -> connections::Limits {
     let wanted = config.defaults.max_connections as u64;
     let files = probe::raise_open_files();
-    let fixed = DESCRIPTORS_FIXED + DESCRIPTORS_PER_SHARD * config.shards as u64;
+    let per_shard = DESCRIPTORS_PER_SHARD + config.listeners.len() as u64;
+    let fixed = DESCRIPTORS_FIXED + per_shard * config.shards as u64;
     let room = files.saturating_sub(fixed).max(files / 2);
     if room < wanted {
         tracing::warn!(
@@ -558,7 +560,7 @@ fn run_shards(
     let shard_config = ShardConfig {
         shards: config.shards,
         cpus: config.cpus.clone(),
-        listeners: vec![config.listen],
+        listeners: config.listeners.iter().map(|listener| listener.address).collect(),
         spin: config.spin,
         memory: config.pool_memory_per_shard(),
         host: match config.executor {

@@ -18,6 +18,7 @@ mod fetch_sessions;
 mod fetching;
 mod full_disk;
 mod groups;
+mod kafka_configuration;
 mod landing;
 mod leadership;
 mod log_tool;

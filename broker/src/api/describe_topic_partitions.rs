@@ -17,6 +17,7 @@ use ringlog_wire::api::describe_topic_partitions::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, World, operations};
+use crate::config::ListenerId;
 
 /// Most partitions of one page (Kafka's `max.request.partition.size.limit`).
 const PARTITIONS_PER_PAGE_MAX: i32 = 2000;
@@ -28,7 +29,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let response = match is_cursor_sound(&view) {
-        true => page(world, &view),
+        true => page(world, &view, request.listener),
         false => refused(&view),
     };
     Outcome::Reply(request.reply_to().answer(&response))
@@ -59,7 +60,11 @@ fn page_size(wanted: i32) -> usize {
     wanted.clamp(1, PARTITIONS_PER_PAGE_MAX) as usize
 }
 
-fn page(world: &World, view: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+fn page(
+    world: &World,
+    view: &DescribeTopicPartitionsRequest,
+    listener: ListenerId,
+) -> DescribeTopicPartitionsResponse {
     let begin = view.cursor.as_ref().map_or("", |cursor| cursor.topic_name.as_str());
     let asked: BTreeSet<&str> = view.topics.iter().map(|topic| topic.name.as_str()).collect();
     // When listing all topics, visit only those of this page.
@@ -83,8 +88,9 @@ fn page(world: &World, view: &DescribeTopicPartitionsRequest) -> DescribeTopicPa
         let first = cursor.map_or(0, |cursor| cursor.partition_index);
         let mut partitions = topic.partitions.range(first..);
         let told = partitions.by_ref().take(left);
-        let told: Vec<_> =
-            told.map(|(index, partition)| describe(world, topic, *index, partition)).collect();
+        let told: Vec<_> = told
+            .map(|(index, partition)| describe(world, topic, *index, partition, listener))
+            .collect();
         left -= told.len();
         response.topics.push(topic_of(topic, told));
         if let Some((next, _)) = partitions.next() {
@@ -127,12 +133,17 @@ fn describe(
     topic: &TopicImage,
     index: i32,
     partition: &PartitionImage,
+    listener: ListenerId,
 ) -> DescribeTopicPartitionsResponsePartition {
-    let (isr_nodes, offline_replicas) = world.isr_and_offline(topic.id, index, partition);
+    let (isr_nodes, offline_replicas) = world.isr_and_offline(topic.id, index, partition, listener);
     DescribeTopicPartitionsResponsePartition {
         error_code: ErrorCode::None,
         partition_index: index,
-        leader_id: partition.leader,
+        leader_id: if world.lacks_listener(partition.leader, listener) {
+            -1
+        } else {
+            partition.leader
+        },
         leader_epoch: partition.leader_epoch,
         replica_nodes: partition.replicas.clone(),
         isr_nodes,

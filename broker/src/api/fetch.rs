@@ -17,6 +17,7 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::{Uuid, frame, header};
 
 use super::{Outcome, PARTITIONS_MAX, Reply, ReplyTo, Request, World};
+use crate::config::ListenerId;
 
 /// A request of so many partitions is searched for one that is named twice; a larger one gets a
 /// table for that.
@@ -33,15 +34,20 @@ pub type Planned = (Groups, Vec<(FetchAsk, Result<Place, ErrorCode>)>);
 pub enum Requester {
     /// A consumer of before version 11, which only a leader serves.
     OldConsumer,
-    /// A consumer, with some broker of its rack if it is to be sent to a replica there.
-    Consumer(Option<i32>),
+    /// A consumer. If it is to be sent to a replica in its rack: some broker of that rack, and the
+    /// listener that the replica must have.
+    Consumer(Option<(i32, ListenerId)>),
     /// A follower's node id and broker epoch.
     Follower(i32, i64),
 }
 
 impl Requester {
     /// The sender of a request, and which records it may read.
-    pub fn of(world: &World, view: &RequestView<'_>) -> (Requester, Isolation) {
+    pub fn of(
+        world: &World,
+        view: &RequestView<'_>,
+        listener: ListenerId,
+    ) -> (Requester, Isolation) {
         if view.replica_id() >= 0 {
             return (
                 Requester::Follower(view.replica_id(), view.replica_epoch()),
@@ -53,7 +59,9 @@ impl Requester {
             Some(cluster) if cluster.selects_by_rack => {
                 let mut brokers = world.image.brokers.values();
                 Requester::Consumer(
-                    brokers.find(|it| it.rack.as_deref() == Some(view.rack_id())).map(|it| it.id),
+                    brokers
+                        .find(|it| it.rack.as_deref() == Some(view.rack_id()))
+                        .map(|it| (it.id, listener)),
                 )
             }
             _ => Requester::Consumer(None),
@@ -308,7 +316,7 @@ pub fn reply(
     }
     leaders.sort_unstable();
     leaders.dedup();
-    let records_bytes = writer.finish(&world.endpoints(&leaders));
+    let records_bytes = writer.finish(&world.endpoints(&leaders, to.listener));
     if out.len() - start + records_bytes > frame::SIZE_MAX {
         return Reply::from(Vec::new());
     }

@@ -17,6 +17,7 @@ use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, World};
+use crate::config::ListenerId;
 
 /// Most keys of one request: each costs more memory than the bytes that name it.
 const KEYS_MAX: usize = 100_000;
@@ -49,10 +50,10 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         let ask = ControlAsk::CreateTopics(creation(world, kind));
         // If the topic could not be created, there is no coordinator, and the answer says so.
         return request.ask_controller(ask, request.body.len(), move |world, _| {
-            answer(to.version, view, &mut locator(world))
+            answer(to.version, view, &mut locator(world, to.listener))
         });
     }
-    Outcome::Reply(to.answer(&answer(request.version, view, &mut locator(world))))
+    Outcome::Reply(to.answer(&answer(request.version, view, &mut locator(world, to.listener))))
 }
 
 fn kind_of(key_type: i8) -> Option<Kind> {
@@ -96,8 +97,8 @@ pub fn topic_of(world: &World, kind: Kind) -> CreatableTopic {
 }
 
 /// Says where the coordinator of a key is; `None` if there is none now.
-fn locator(world: &World) -> impl FnMut(Kind, &str) -> Option<NodeEndpoint> {
-    let brokers = world.brokers();
+fn locator(world: &World, listener: ListenerId) -> impl FnMut(Kind, &str) -> Option<NodeEndpoint> {
+    let brokers = world.brokers(listener);
     move |kind, key| {
         let topic = world.topics.named(kind.topic())?;
         let index = partition_of(key, i32::try_from(topic.places.len()).ok().filter(|n| *n > 0)?);

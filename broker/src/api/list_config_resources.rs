@@ -49,8 +49,8 @@ fn resources(world: &World, kind: i8) -> Vec<ConfigResource> {
             world.image.topics_by_name().map(|topic| topic.name.to_string()).collect()
         }
         RESOURCE_BROKER | RESOURCE_BROKER_LOGGER => {
-            let brokers = world.brokers();
-            brokers.into_iter().map(|broker| broker.node_id.to_string()).collect()
+            let brokers = world.image.brokers.values().filter(|broker| !broker.fenced);
+            brokers.map(|broker| broker.id.to_string()).collect()
         }
         RESOURCE_GROUP => group_config::configured_groups(&world.image).map(String::from).collect(),
         _ => Vec::new(),

@@ -1,6 +1,9 @@
 //! Metadata · key 3 · v0–13.  v4: automatic creation can be declined.  v10–12: topics by id
 //! (KIP-516).
 //!
+//! Brokers are named by their addresses for the listener that the request came through. A partition
+//! whose leader has no such listener has no leader for this client (LISTENER_NOT_FOUND from v6).
+//!
 //! A topic that may be created automatically is created before the answer, so the client finds it
 //! at once. Without an authorizer, all operations are reported as authorized (v8, [`operations`]).
 
@@ -18,7 +21,7 @@ use ringlog_wire::api::metadata::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World, find_coordinator, operations};
+use super::{Outcome, ReplyTo, Request, World, find_coordinator, operations};
 
 /// Most topics that one request may create by asking for them; the rest are unknown until it asks
 /// again.
@@ -37,7 +40,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     }
     let missing = to_create(world, request.version, &view);
     if missing.is_empty() {
-        let response = answer(world, request.version, &view, &HashMap::new());
+        let response = answer(world, to, &view, &HashMap::new());
         return Outcome::Reply(to.answer(&response));
     }
     // What is not set on this broker is left to the controller.
@@ -55,7 +58,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let create = CreateTopicsRequest { topics: topics.collect(), ..CreateTopicsRequest::default() };
     let ask = ControlAsk::CreateTopics(create);
     request.ask_controller(ask, request.body.len(), move |world, answer| {
-        created(world, to.version, &view, answer)
+        created(world, to, &view, answer)
     })
 }
 
@@ -112,7 +115,7 @@ fn to_create(world: &World, version: i16, view: &MetadataRequest) -> Vec<String>
 /// The controller has created what a request asked for, or refused to.
 fn created(
     world: &World,
-    version: i16,
+    to: ReplyTo,
     view: &MetadataRequest,
     answered: ControlAnswer,
 ) -> MetadataResponse {
@@ -129,17 +132,17 @@ fn created(
             }
         }
     }
-    answer(world, version, view, &refused)
+    answer(world, to, view, &refused)
 }
 
 fn answer(
     world: &World,
-    version: i16,
+    to: ReplyTo,
     view: &MetadataRequest,
     refused: &HashMap<String, ErrorCode>,
 ) -> MetadataResponse {
     let brokers: Vec<_> = world
-        .brokers()
+        .brokers(to.listener)
         .into_iter()
         .map(|broker| MetadataResponseBroker {
             node_id: broker.node_id,
@@ -150,16 +153,16 @@ fn answer(
         .collect();
     let all = match &view.topics {
         None => true,
-        Some(topics) => version == 0 && topics.is_empty(),
+        Some(topics) => to.version == 0 && topics.is_empty(),
     };
     let mut topics: Vec<_> = match (&view.topics, all) {
         (Some(topics), false) => {
             // Each topic once, however often it is asked for: a small request gets no huge answer.
             let mut seen = HashSet::new();
             let fresh = topics.iter().filter(|asked| seen.insert((&asked.name, asked.topic_id)));
-            fresh.map(|asked| one(world, asked, refused)).collect()
+            fresh.map(|asked| one(world, to, asked, refused)).collect()
         }
-        _ => world.image.topics_by_name().map(|topic| describe(world, topic)).collect(),
+        _ => world.image.topics_by_name().map(|topic| describe(world, to, topic)).collect(),
     };
     if view.include_topic_authorized_operations {
         // As in Kafka, unknown topic names get operations too, since they could be created.
@@ -167,7 +170,7 @@ fn answer(
             topic.topic_authorized_operations = operations::TOPIC;
         }
     }
-    let controller_id = world.controller_id();
+    let controller_id = world.controller_id(to.listener);
     MetadataResponse {
         brokers,
         cluster_id: Some(world.image.cluster_id.to_string()),
@@ -183,6 +186,7 @@ fn answer(
 
 fn one(
     world: &World,
+    to: ReplyTo,
     asked: &MetadataRequestTopic,
     refused: &HashMap<String, ErrorCode>,
 ) -> MetadataResponseTopic {
@@ -195,27 +199,30 @@ fn one(
     };
     if !asked.topic_id.is_zero() {
         return match world.image.topic(asked.topic_id) {
-            Some(topic) => describe(world, topic),
+            Some(topic) => describe(world, to, topic),
             None => MetadataResponseTopic { name: None, ..unknown(ErrorCode::UnknownTopicId) },
         };
     }
     let name = asked.name.as_deref().unwrap_or_default();
     match world.image.topic_named(name) {
-        Some(topic) => describe(world, topic),
+        Some(topic) => describe(world, to, topic),
         None if names::check_topic_name(name).is_err() => unknown(ErrorCode::InvalidTopicException),
         None => unknown(refused.get(name).copied().unwrap_or(ErrorCode::UnknownTopicOrPartition)),
     }
 }
 
-fn describe(world: &World, topic: &Arc<TopicImage>) -> MetadataResponseTopic {
+fn describe(world: &World, to: ReplyTo, topic: &Arc<TopicImage>) -> MetadataResponseTopic {
     let partitions = topic.partitions.iter().map(|(index, partition)| {
-        let leader_id = partition.leader;
-        let (isr_nodes, offline_replicas) = world.isr_and_offline(topic.id, *index, partition);
+        let (leader_id, error_code) = match partition.leader {
+            -1 => (-1, ErrorCode::LeaderNotAvailable),
+            id if !world.lacks_listener(id, to.listener) => (id, ErrorCode::None),
+            _ if to.version >= 6 => (-1, ErrorCode::ListenerNotFound),
+            _ => (-1, ErrorCode::LeaderNotAvailable),
+        };
+        let (isr_nodes, offline_replicas) =
+            world.isr_and_offline(topic.id, *index, partition, to.listener);
         MetadataResponsePartition {
-            error_code: match leader_id {
-                -1 => ErrorCode::LeaderNotAvailable,
-                _ => ErrorCode::None,
-            },
+            error_code,
             partition_index: *index,
             leader_id,
             leader_epoch: partition.leader_epoch,

@@ -181,7 +181,7 @@ pub fn reply(
         }
         leaders.sort_unstable();
         leaders.dedup();
-        writer.finish(0, &world.endpoints(&leaders));
+        writer.finish(0, &world.endpoints(&leaders, to.listener));
     })
 }
 

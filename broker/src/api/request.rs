@@ -9,6 +9,8 @@ use ringlog_wire::api::Api;
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame, header};
 
+use crate::config::ListenerId;
+
 /// Most partitions of one request: each costs more memory than the bytes that name it.
 pub const PARTITIONS_MAX: usize = 100_000;
 
@@ -22,6 +24,8 @@ const ELEMENT_BYTES: usize = 64;
 pub struct Request<'a> {
     /// The connection it came on.
     pub conn: ConnId,
+    /// The listener that accepted the connection. Replies name the brokers' addresses for it.
+    pub listener: ListenerId,
     /// Its place among that connection's requests.
     pub sequence: u64,
     /// Its API.
@@ -43,6 +47,8 @@ pub struct Request<'a> {
 pub struct ReplyTo {
     /// The connection.
     pub conn: ConnId,
+    /// The listener that accepted the connection. Replies name the brokers' addresses for it.
+    pub listener: ListenerId,
     /// The request's place there.
     pub sequence: u64,
     /// The API.
@@ -86,6 +92,7 @@ impl Request<'_> {
     pub fn reply_to(&self) -> ReplyTo {
         ReplyTo {
             conn: self.conn,
+            listener: self.listener,
             sequence: self.sequence,
             api: self.api,
             version: self.version,

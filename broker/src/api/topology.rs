@@ -2,47 +2,37 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_wire::api::leader::NodeEndpoint;
+use ringlog_machines::metadata::Endpoint;
 
-use crate::config::Config;
+use crate::config::{Config, Listener};
 
-/// What broker settings were fixed at the start, by Kafka's names.
+/// The broker settings that were fixed at the start, by Kafka's names.
 pub fn statics(config: &Config) -> BTreeMap<String, String> {
-    let id = config.node_id.to_string();
-    let listen = config.listen;
-    let (host, port) = (&config.advertised_host, config.advertised_port());
-    let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
-    let mut statics = config.statics.clone();
-    let (listener, roles) = match &config.cluster {
-        Some(cluster) => (&*cluster.listener, "broker"),
-        None => {
-            statics.insert("broker.rack".into(), rack(config));
-            ("PLAINTEXT", "broker,controller")
-        }
+    let list = |address_of: fn(&Listener) -> String| {
+        let items = config.listeners.iter().map(|it| format!("{}://{}", it.name, address_of(it)));
+        items.collect::<Vec<_>>().join(",")
     };
+    let roles = if config.cluster.is_some() { "broker" } else { "broker,controller" };
     let own = [
-        ("advertised.listeners", format!("{listener}://{host}:{port}")),
-        ("broker.id", id.clone()),
-        ("listeners", format!("{listener}://{listen}")),
+        ("advertised.listeners", list(|listener| listener.advertised.to_string())),
+        ("broker.id", config.node_id.to_string()),
+        ("listeners", list(|listener| listener.address.to_string())),
         ("log.dirs", config.data_dir.display().to_string()),
-        ("node.id", id),
+        ("node.id", config.node_id.to_string()),
         ("process.roles", roles.to_string()),
     ];
+    let mut statics = config.statics.clone();
     statics.extend(own.map(|(name, value)| (name.to_string(), value)));
     statics
 }
 
-/// The name of the machine as a rack: shards of one machine share their fate.
-pub fn rack(config: &Config) -> String {
-    format!("node-{}", config.node_id)
-}
-
-/// The broker that a single node appears as.
-pub fn broker(config: &Config) -> NodeEndpoint {
-    NodeEndpoint {
-        node_id: config.node_id,
-        host: config.advertised_host.clone(),
-        port: i32::from(config.advertised_port()),
-        rack: Some(rack(config)),
-    }
+/// The endpoints that this broker registers with the controller, one for each listener.
+pub fn endpoints(config: &Config) -> Vec<Endpoint> {
+    let endpoint = |listener: &Listener| Endpoint {
+        name: listener.name.clone(),
+        host: listener.advertised.host.clone(),
+        port: listener.advertised.port,
+        security_protocol: 0,
+    };
+    config.listeners.iter().map(endpoint).collect()
 }

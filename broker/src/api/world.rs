@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringlog_machines::cluster::directories::DIRECTORY_LOST;
 use ringlog_machines::coordinator::{Kind, partition_of};
 use ringlog_machines::metadata::topic_config::ConfigSources;
-use ringlog_machines::metadata::{Image, PartitionImage};
+use ringlog_machines::metadata::{BrokerImage, Image, PartitionImage};
 use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_machines::rules::TopicRules;
 use ringlog_machines::topics::{Place, Topics};
@@ -13,9 +13,8 @@ use ringlog_storage::LogConfig;
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::topology;
-use crate::config::Config;
 use crate::config::cluster::Address;
+use crate::config::{Config, ListenerId};
 use crate::offline::Offline;
 
 /// The broker as one shard sees it. The node changes it between requests.
@@ -88,12 +87,25 @@ impl World {
         (TopicRules::of(around, topic), self.config.log_config(around, topic))
     }
 
-    /// Where a broker of the cluster is reached, unless it is fenced or lacks this one's listener.
+    /// Where this broker reaches another, unless that is fenced or lacks the inter-broker listener.
     pub fn address_of(&self, id: i32) -> Option<Address> {
         let listener = &self.config.cluster.as_ref()?.listener;
         let broker = self.image.brokers.get(&id).filter(|broker| !broker.fenced)?;
-        let endpoint = broker.endpoints.iter().find(|endpoint| endpoint.name == *listener)?;
+        let endpoint = broker.endpoint(listener)?;
         Some(Address { host: endpoint.host.clone(), port: endpoint.port })
+    }
+
+    /// A broker as the clients of `listener` reach it, if it has a listener of that name.
+    pub fn endpoint_of(&self, broker: &BrokerImage, listener: ListenerId) -> Option<NodeEndpoint> {
+        let endpoint = broker.endpoint(&self.config.listener(listener).name)?;
+        let (host, port) = (endpoint.host.clone(), endpoint.port.into());
+        Some(NodeEndpoint { node_id: broker.id, host, port, rack: broker.rack.clone() })
+    }
+
+    /// Whether a broker is registered without a listener of the name that `listener` has here.
+    pub fn lacks_listener(&self, id: i32, listener: ListenerId) -> bool {
+        let name = &self.config.listener(listener).name;
+        self.image.brokers.get(&id).is_some_and(|broker| broker.endpoint(name).is_none())
     }
 
     /// Whether a broker is registered and not fenced.
@@ -101,28 +113,17 @@ impl World {
         self.image.brokers.get(&id).is_some_and(|broker| !broker.fenced)
     }
 
-    /// Every broker that clients are told of.
-    pub fn brokers(&self) -> Vec<NodeEndpoint> {
-        if self.config.cluster.is_none() {
-            return vec![topology::broker(&self.config)];
-        }
-        let reachable = self.image.brokers.values().filter_map(|broker| {
-            let Address { host, port } = self.address_of(broker.id)?;
-            Some(NodeEndpoint {
-                node_id: broker.id,
-                host,
-                port: port.into(),
-                rack: broker.rack.clone(),
-            })
-        });
-        reachable.collect()
+    /// Every broker that the clients of `listener` are told of.
+    pub fn brokers(&self, listener: ListenerId) -> Vec<NodeEndpoint> {
+        let alive = self.image.brokers.values().filter(|broker| !broker.fenced);
+        alive.filter_map(|broker| self.endpoint_of(broker, listener)).collect()
     }
 
     /// The broker to which clients send requests for the controller. Any passes them on.
-    pub fn controller_id(&self) -> i32 {
+    pub fn controller_id(&self, listener: ListenerId) -> i32 {
         match self.config.cluster.is_none() || self.is_alive(self.config.node_id) {
             true => self.config.node_id,
-            false => self.brokers().first().map_or(-1, |broker| broker.node_id),
+            false => self.brokers(listener).first().map_or(-1, |broker| broker.node_id),
         }
     }
 
@@ -133,12 +134,12 @@ impl World {
         (leader >= 0 && leader != self.config.node_id).then_some(leader)
     }
 
-    /// Where the brokers of these ids are reached.
-    pub fn endpoints(&self, ids: &[i32]) -> Vec<NodeEndpoint> {
+    /// Where the clients of `listener` reach the brokers of these ids.
+    pub fn endpoints(&self, ids: &[i32], listener: ListenerId) -> Vec<NodeEndpoint> {
         if ids.is_empty() {
             return Vec::new();
         }
-        let mut brokers = self.brokers();
+        let mut brokers = self.brokers(listener);
         brokers.retain(|broker| ids.contains(&broker.node_id));
         brokers
     }
@@ -173,11 +174,15 @@ impl World {
         topic: Uuid,
         index: i32,
         partition: &PartitionImage,
+        listener: ListenerId,
     ) -> (Vec<i32>, Vec<i32>) {
         if self.config.cluster.is_some() {
             let replicas = partition.replicas.iter().zip(&partition.directories);
-            let offline =
-                replicas.filter(|(id, dir)| !self.is_alive(**id) || **dir == DIRECTORY_LOST);
+            let offline = replicas.filter(|(id, dir)| {
+                !self.is_alive(**id)
+                    || self.lacks_listener(**id, listener)
+                    || **dir == DIRECTORY_LOST
+            });
             return (partition.isr.clone(), offline.map(|(id, _)| *id).collect());
         }
         let offline = self.offline.cause(topic, index).map(|_| self.config.node_id);

@@ -5,8 +5,14 @@ use std::time::Duration;
 
 use ringlog_machines::defaults::BrokerDefaults;
 
+use super::origin::Report;
+use super::sources::Sources;
+
 /// The only replica selector that Kafka ships (KIP-392).
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+
+/// The longest cluster id in bytes. The ids that Kafka's tools make have 22.
+const CLUSTER_ID_BYTES_MAX: usize = 255;
 
 /// Settings that are 1 on a single node, with Kafka's defaults for a cluster.
 const REPLICA_COUNTS: [(&str, &str); 4] = [
@@ -26,9 +32,9 @@ pub struct Address {
 }
 
 impl Address {
-    /// Reads `HOST:PORT`. The `ID@` of Kafka's `controller.quorum.voters` may precede it.
-    fn parse(text: &str) -> Option<Address> {
-        let (host, port) = text.trim().rsplit('@').next()?.rsplit_once(':')?;
+    /// Reads `HOST:PORT`.
+    pub(super) fn parse(text: &str) -> Option<Address> {
+        let (host, port) = text.trim().rsplit_once(':')?;
         let (host, port) = (host.trim_matches(['[', ']']).to_string(), port.parse().ok()?);
         (!host.is_empty() && !host.contains('/')).then_some(Address { host, port })
     }
@@ -36,21 +42,20 @@ impl Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}:{}", self.host, self.port)
+        match self.host.contains(':') {
+            true => write!(out, "[{}]:{}", self.host, self.port),
+            false => write!(out, "{}:{}", self.host, self.port),
+        }
     }
 }
 
-/// What `--join` adds to the configuration.
+/// The part of the configuration that only a member of a cluster has.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
     /// Where to look for the active controller; not empty.
     pub controllers: Vec<Address>,
-    /// `--cluster-id`.
-    pub cluster_id: Option<String>,
-    /// `inter.broker.listener.name`: the name of this broker's only listener.
+    /// `inter.broker.listener.name`: the listener through which this broker reaches the others.
     pub listener: String,
-    /// `broker.rack`.
-    pub rack: Option<String>,
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i64,
     /// `replica.lag.time.max.ms`.
@@ -67,43 +72,54 @@ pub struct ClusterConfig {
     pub selects_by_rack: bool,
 }
 
-/// Reads `--join` and `--cluster-id`, and gives `defaults` the replication factors of a cluster.
+/// Reads `--cluster-id`.
+pub(super) fn id(sources: &Sources, report: &mut Report) -> Option<String> {
+    let given = sources.option("--cluster-id", sources.flags.cluster_id.as_ref())?;
+    let id = given.value;
+    let is_printable = id.bytes().all(|byte| byte.is_ascii_graphic());
+    if !is_printable || !(1..=CLUSTER_ID_BYTES_MAX).contains(&id.len()) {
+        let why = format!("expected an id as `kafka-storage random-uuid` prints it, found {id:?}");
+        report.problem(given.origin, why);
+    }
+    Some(id)
+}
+
+/// Reads the settings of a broker that joins `controllers`, and gives `defaults` the replication
+/// factors of a cluster. Without controllers, it checks that one replica is enough.
 pub(super) fn resolve(
-    join: Option<String>,
-    cluster_id: Option<String>,
+    sources: &Sources,
+    controllers: Option<Vec<Address>>,
+    listener: String,
     defaults: &mut BrokerDefaults,
-) -> Result<Option<ClusterConfig>, String> {
-    let Some(join) = join else {
-        return match REPLICA_COUNTS.iter().find(|(name, _)| defaults.number(name) > 1) {
-            Some((name, _)) => Err(format!("--set: {name} must be 1 without --join")),
-            None if cluster_id.is_some() => Err("--cluster-id: it needs --join".into()),
-            None => Ok(None),
-        };
+    report: &mut Report,
+) -> Option<ClusterConfig> {
+    let place = |name: &str| sources.setting(name).map(|given| given.origin.place);
+    let Some(controllers) = controllers else {
+        for (name, _) in REPLICA_COUNTS.iter().filter(|(name, _)| defaults.number(name) > 1) {
+            let why = "this must be 1 on a single node. To join a cluster, give --join or \
+                       process.roles=broker";
+            report.problem(place(name).unwrap_or_default(), why);
+        }
+        return None;
     };
-    let controllers =
-        join.split(',').map(Address::parse).collect::<Option<_>>().ok_or_else(|| {
-            format!("--join: expected controllers as HOST:PORT,HOST:PORT, found {join:?}")
-        })?;
     for (name, count) in REPLICA_COUNTS.iter().filter(|(_, count)| *count != "1") {
         defaults.set.entry(name.to_string()).or_insert(count.to_string());
     }
-    let text = |name: &str| defaults.set.get(name).cloned().filter(|value| !value.is_empty());
     let span = |name: &str| Duration::from_millis(defaults.number(name) as u64);
-    let selector = text("replica.selector.class");
-    if selector.as_ref().is_some_and(|class| class != RACK_AWARE_SELECTOR) {
-        return Err(format!("--set: replica.selector.class can only be {RACK_AWARE_SELECTOR}"));
+    let selector = sources.setting("replica.selector.class");
+    if let Some(class) = selector.as_ref().filter(|class| class.value != RACK_AWARE_SELECTOR) {
+        report.problem(&class.origin, format!("Ringlog has only {RACK_AWARE_SELECTOR}"));
     }
     let fetch_wait = span("replica.fetch.wait.max.ms");
     for longer in ["replica.socket.timeout.ms", "replica.lag.time.max.ms"] {
         if span(longer) <= fetch_wait {
-            return Err(format!("--set: {longer} must be above replica.fetch.wait.max.ms"));
+            let place = place(longer).or(place("replica.fetch.wait.max.ms")).unwrap_or_default();
+            report.problem(place, format!("{longer} must be above replica.fetch.wait.max.ms"));
         }
     }
-    Ok(Some(ClusterConfig {
+    Some(ClusterConfig {
         controllers,
-        cluster_id,
-        listener: text("inter.broker.listener.name").unwrap_or("PLAINTEXT".into()).to_uppercase(),
-        rack: text("broker.rack"),
+        listener,
         heartbeat_interval_ms: defaults.number("broker.heartbeat.interval.ms"),
         lag_ms_max: defaults.number("replica.lag.time.max.ms"),
         fetch_wait,
@@ -111,5 +127,5 @@ pub(super) fn resolve(
         partition_bytes_max: defaults.number("replica.fetch.max.bytes") as i32,
         socket_timeout: span("replica.socket.timeout.ms"),
         selects_by_rack: selector.is_some(),
-    }))
+    })
 }

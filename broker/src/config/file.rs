@@ -1,44 +1,71 @@
-//! The configuration file: TOML with the flags' names as keys, and Kafka's broker settings in a
-//! table `[kafka]`. Every error names the file and the line.
+//! Ringlog's own configuration file: TOML with the flags' names as keys, and Kafka's broker
+//! settings in a table `[kafka]`. Every problem names the file and the line.
 
-use clap::{Args, Command};
-use ringlog_machines::defaults::{self, BrokerDefaults};
 use serde::Deserialize;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Deserializer};
 
-use super::{Flags, Origins};
+use super::flags::Flags;
+use super::origin::{Level, Origin, Origins, Report, Setting, WrittenFor};
 
-/// Reads the `text` of the file at `path`. The settings of `[kafka]` become [`Flags::set`].
-///
-/// # Errors
-/// `path:line:`, what is wrong there, and how to mend it.
-pub fn parse(path: &str, text: &str) -> Result<(Flags, Origins), String> {
-    let source = Source { path, text };
-    let mut root = DeTable::parse(text).map_err(|error| source.toml_error(&error))?;
-    let (mut origins, mut settings) = (Origins::default(), Vec::new());
-    for (key, value) in leaves(root.get_ref()) {
+/// What a file gives.
+#[derive(Default)]
+pub(super) struct File {
+    pub flags: Flags,
+    pub origins: Origins,
+    pub settings: Vec<Setting>,
+}
+
+/// Reads the `text` of the file at `path`. Keys that have a problem are left out.
+pub(super) fn parse(path: &str, text: &str, report: &mut Report) -> File {
+    let (source, mut file) = (Source { path, text }, File::default());
+    let root = match DeTable::parse(text) {
+        Ok(root) => root,
+        Err(error) => {
+            report.problems.push(source.toml_error(&error));
+            return file;
+        }
+    };
+    let mut leaves = leaves(root.get_ref());
+    leaves.sort_by_key(|(_, value)| value.span().start);
+    for (key, value) in leaves {
         let place = source.place(value.span().start);
         if let Some(name) = key.strip_prefix("kafka.") {
-            let setting = format!("{name}={}", source.setting_value(value));
-            check_setting(&setting).map_err(|why| format!("{place}: {why}"))?;
-            settings.push(setting);
-        } else if key == "set" {
-            for item in value.get_ref().as_array().into_iter().flatten() {
-                check_setting(&source.setting_value(item))
-                    .map_err(|why| format!("{}: {why}", source.place(item.span().start)))?;
+            file.add_setting(&place, name, &source.setting_value(value), report);
+        } else if let ("set", Some(items)) = (&*key, value.get_ref().as_array()) {
+            for item in items {
+                let (place, line) = (source.place(item.span().start), source.setting_value(item));
+                match line.split_once('=') {
+                    Some((name, value)) => file.add_setting(&place, name.trim(), value, report),
+                    None => report.problem(place, format!("expected KEY=VALUE, found {line:?}")),
+                }
             }
-        } else if is_option(&key) {
-            origins.set(&key, format!("{place}: {key}"));
+        } else if Flags::has_option(&key) {
+            // Each option is read from a table of its own, so that one error hides no other.
+            let mut alone = DeTable::new();
+            alone.insert(Spanned::new(value.span(), key.clone().into()), value.clone());
+            match Flags::deserialize(Deserializer::from(Spanned::new(value.span(), alone))) {
+                Ok(flags) => file.flags = flags.or(file.flags),
+                Err(error) => report.problems.push(source.toml_error(&error)),
+            }
+            let origin = Origin::new(format!("{place}: {key}"), Level::File);
+            file.origins.set(&format!("--{key}"), origin);
         } else {
-            return Err(format!("{place}: {}", unknown_option(&key)));
+            report.problem(place, unknown_option(&key));
         }
     }
-    root.get_mut().remove("kafka");
-    let mut flags =
-        Flags::deserialize(Deserializer::from(root)).map_err(|error| source.toml_error(&error))?;
-    flags.set.splice(..0, settings);
-    Ok((flags, origins))
+    file
+}
+
+impl File {
+    fn add_setting(&mut self, place: &str, name: &str, value: &str, report: &mut Report) {
+        if Flags::has_option(name) {
+            let why = format!("{name} is an option of Ringlog; move it above [kafka]");
+            return report.problem(place, why);
+        }
+        let origin = Origin::new(format!("{place}: {name}"), Level::File);
+        self.settings.push(Setting::new(name, value, origin, WrittenFor::Ringlog));
+    }
 }
 
 struct Source<'a> {
@@ -98,31 +125,12 @@ fn leaves<'a, 'i>(table: &'a DeTable<'i>) -> Vec<(String, &'a Spanned<DeValue<'i
     found
 }
 
-fn is_option(key: &str) -> bool {
-    let command = Flags::augment_args(Command::new("ringlog"));
-    command.get_arguments().any(|argument| argument.get_long() == Some(key))
-}
-
-/// Checks one `name=value` of Kafka's broker settings.
-fn check_setting(setting: &str) -> Result<(), String> {
-    let name = setting.split('=').next().unwrap_or_default().trim();
-    if is_option(name) {
-        return Err(format!("{name} is an option of Ringlog; move it above [kafka]"));
-    }
-    if defaults::flag_for(name).is_some() {
-        return Err(unknown_option(name));
-    }
-    let checked = BrokerDefaults::parse(&[setting.to_string()]);
-    checked.map(drop).map_err(|why| why.trim_start_matches("--set: ").to_string())
-}
-
 /// What to write instead of `key`, which is not the name of an option.
 fn unknown_option(key: &str) -> String {
     let dashed = key.replace(['_', '.'], "-");
-    let option = defaults::flag_for(key).map_or(&*dashed, |flag| flag.trim_start_matches('-'));
-    if is_option(option) {
-        format!("instead of {key}, write `{option} = …` at the top of the file")
-    } else if key.contains('.') {
+    if Flags::has_option(&dashed) {
+        format!("instead of {key}, write `{dashed} = …` at the top of the file")
+    } else if key.contains('.') || key == "listeners" {
         format!("{key} is not an option; Kafka's broker settings go below a line [kafka]")
     } else {
         format!("{key} is not an option; `ringlog --help` lists them")
@@ -134,14 +142,16 @@ mod tests {
     use super::*;
 
     fn settings(text: &str) -> Vec<String> {
-        parse("my.toml", text).unwrap().0.set
+        let settings = parse("my.toml", text, &mut Report::default()).settings.into_iter();
+        settings.map(|it| format!("{}={}", it.name, it.given.value)).collect()
     }
 
     #[track_caller]
     fn assert_refused(text: &str, place: &str, advice: &str) {
-        let error = parse("my.toml", text).unwrap_err();
+        let mut report = Report::default();
+        parse("my.toml", text, &mut report);
+        let [error] = &report.problems[..] else { panic!("{report:?}") };
         assert!(error.starts_with(place) && error.contains(advice), "{error}");
-        assert!(!error.contains("--set"), "{error}");
     }
 
     #[test]
@@ -159,22 +169,16 @@ mod tests {
 
     #[test]
     fn a_bad_value_is_told_with_its_line() {
-        assert_refused("[kafka]\n\nnum.partitions = 0", "my.toml:3: ", "at least 1");
-        assert_refused("set = [\n'num.partitions=1',\n'x.y=1']", "my.toml:3: ", "x.y");
+        assert_refused("set = [\n'num.partitions=1',\n'x.y']", "my.toml:3: ", "x.y");
+        assert_refused("\nset = 'num.partitions=1'", "my.toml:2: set: ", "sequence");
         assert_refused("\nio = 'fast'", "my.toml:2: io: ", "`direct`");
         assert_refused("\nmemory = 4G", "my.toml:2: memory: ", "quoted");
     }
 
     #[test]
-    fn a_setting_that_is_an_option_here_names_the_option() {
-        assert_refused("[kafka]\nlog.dirs = '/x'", "my.toml:2: ", "`data-dir = …`");
-        assert_refused("log.dirs = '/x'", "my.toml:1: ", "`data-dir = …`");
-        assert_refused("data_dir = '/x'", "my.toml:1: ", "`data-dir = …`");
-    }
-
-    #[test]
     fn a_key_in_the_wrong_table_is_told_where_to_go() {
-        assert_refused("num.partitions = 4", "my.toml:1: ", "below a line [kafka]");
+        assert_refused("data_dir = '/x'", "my.toml:1: ", "`data-dir = …`");
+        assert_refused("log.dirs = '/x'", "my.toml:1: ", "below a line [kafka]");
         assert_refused("[kafka]\nmemory = '1G'", "my.toml:2: ", "above [kafka]");
         assert_refused("colour = 1", "my.toml:1: ", "--help");
     }

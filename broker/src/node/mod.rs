@@ -65,6 +65,7 @@ pub(crate) use self::memory::{LogMemory, PoolMemory};
 pub use self::message::Message;
 pub(crate) use self::shared::{ClosedShard, Shared};
 use self::shutdown::Shutdown;
+use crate::config::ListenerId;
 use crate::node::clients::Clients;
 use crate::node::context::{Common, Context};
 use crate::node::controller::LocalController;
@@ -175,8 +176,15 @@ impl Service for NodeShard {
         });
     }
 
-    fn accepted(&mut self, core: &mut ShardCore, conn: ConnId, _: usize, peer: SocketAddr) -> bool {
-        self.clients.accepted(&mut self.common.context(core), conn, peer)
+    fn accepted(
+        &mut self,
+        core: &mut ShardCore,
+        conn: ConnId,
+        listener: usize,
+        peer: SocketAddr,
+    ) -> bool {
+        let listener = ListenerId(u8::try_from(listener).expect("listeners are few"));
+        self.clients.accepted(&mut self.common.context(core), conn, listener, peer)
     }
 
     fn received(&mut self, core: &mut ShardCore, conn: ConnId, bytes: &[u8]) {

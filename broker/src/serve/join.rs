@@ -13,8 +13,8 @@ use ringlog_wire::Uuid;
 use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 
 use super::{Clocks, Server, Starting, in_dir, read_root, run_steps};
+use crate::api::topology;
 use crate::config::Config;
-use crate::config::cluster::ClusterConfig;
 use crate::node::{Cluster, Control, ControlStart, ControlThread, random_uuid};
 
 const ENDED: &str = "the control thread has ended";
@@ -67,13 +67,10 @@ pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
     let settings = config.cluster.clone().ok_or("--join: it is missing")?;
     let starting = Starting::new(config, clocks)?;
     let Starting { config, data, .. } = &starting;
-    let root = (!starting.is_blank).then(|| read_root(data, config.node_id));
+    let root = (!starting.is_blank).then(|| read_root(data, config));
     let root = root.transpose().map_err(in_dir(config))?;
     let found = root.as_ref().map(|root| &root.cluster_id);
-    if let Some((found, given)) = found.zip(settings.cluster_id.as_ref()).filter(|(a, b)| a != b) {
-        return Err(in_dir(config)(format!("it belongs to cluster {found}, not to {given}")));
-    }
-    let cluster_id = found.or(settings.cluster_id.as_ref()).cloned();
+    let cluster_id = found.or(config.cluster_id.as_ref()).cloned();
     let directory =
         root.as_ref().map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
 
@@ -81,7 +78,7 @@ pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
     let previous_epoch = root.as_ref().and_then(|root| root.clean);
     let registration = BrokerRegistrationRequest {
         previous_broker_epoch: previous_epoch.unwrap_or(-1),
-        ..registration(config, &settings, directory)
+        ..registration(config, directory)
     };
     let interval_ms = settings.heartbeat_interval_ms;
 
@@ -118,28 +115,24 @@ fn thread_config() -> ShardConfig {
     }
 }
 
-fn registration(
-    config: &Config,
-    settings: &ClusterConfig,
-    directory: Uuid,
-) -> BrokerRegistrationRequest {
+fn registration(config: &Config, directory: Uuid) -> BrokerRegistrationRequest {
     let features = features::supported_as_broker().into_iter().map(|range| Feature {
         name: range.name,
         min_supported_version: range.min,
         max_supported_version: range.max,
     });
-    let (host, port) = (config.advertised_host.clone(), config.advertised_port());
+    let listeners = topology::endpoints(config).into_iter().map(|endpoint| Listener {
+        name: endpoint.name,
+        host: endpoint.host,
+        port: endpoint.port,
+        security_protocol: endpoint.security_protocol,
+    });
     BrokerRegistrationRequest {
         broker_id: config.node_id,
         incarnation_id: random_uuid(),
-        listeners: vec![Listener {
-            name: settings.listener.clone(),
-            host,
-            port,
-            security_protocol: 0,
-        }],
+        listeners: listeners.collect(),
         features: features.collect(),
-        rack: settings.rack.clone(),
+        rack: config.rack.clone(),
         log_dirs: vec![directory],
         ..BrokerRegistrationRequest::default()
     }
@@ -180,7 +173,7 @@ impl Joining {
                 Identity { cluster_id: image.cluster_id.to_string(), directory: self.directory };
             run_steps(data, &datadir::member_format_steps(node_id, identity))?;
             tracing::info!(cluster_id = &*image.cluster_id, "formatted a new data directory");
-            return read_root(data, node_id);
+            return read_root(data, &starting.config);
         };
         run_steps(data, &root.steps)?;
         Ok(root)

@@ -173,7 +173,7 @@ impl Broker {
 
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
-        self.config.listen
+        self.config.listeners[0].address
     }
 
     /// Where its metrics are; it must have been started with an address for them.

@@ -71,7 +71,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "authorizer.class.name", Word(NOTHING), "", Static;
     "auto.create.topics.enable", Boolean, "true", Static;
     "broker.heartbeat.interval.ms", Int(1, INT_MAX), "2000", Static;
-    "broker.id", Int(i32::MIN, INT_MAX), "-1", Static;
+    "broker.id", Int(-1, INT_MAX), "-1", Static;
     "broker.rack", Text, NONE, Static;
     "compression.gzip.level", GzipLevel, "-1", Dynamic;
     "compression.lz4.level", Int(1, 17), "9", Dynamic;
@@ -79,6 +79,9 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "compression.zstd.level", Int(-131_072, 22), "3", Dynamic;
     "connections.max.idle.ms", Long(-1, LONG_MAX), "600000", Static;
     "controlled.shutdown.enable", Boolean, "true", Static;
+    "controller.listener.names", List, NONE, Static;
+    "controller.quorum.bootstrap.servers", List, "", Static;
+    "controller.quorum.voters", List, "", Static;
     "default.replication.factor", Int(1, 32_767), "1", Static;
     "delete.topic.enable", Boolean, "true", Static;
     "fetch.max.bytes", Int(1024, INT_MAX), "57671680", Static;

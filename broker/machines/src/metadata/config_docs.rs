@@ -74,7 +74,7 @@ const TOPICS: &[(&str, &str)] = &[
 /// Broker settings that are not the default of a topic setting, ascending by name.
 #[rustfmt::skip]
 const BROKERS: &[(&str, &str)] = &[
-    ("advertised.listeners", "Where clients connect: --advertised-host and -port, --listen."),
+    ("advertised.listeners", "The address that the clients of each listener are told."),
     ("authorizer.class.name", "Who decides what a client may do; none here."),
     ("auto.create.topics.enable", "Create a topic when a client asks for its metadata."),
     ("broker.heartbeat.interval.ms",
@@ -83,6 +83,9 @@ const BROKERS: &[(&str, &str)] = &[
     ("broker.rack", "Brokers of one rack share their fate, so replicas are spread."),
     ("connections.max.idle.ms", "An idle connection is closed after this; milliseconds."),
     ("controlled.shutdown.enable", "Hand partitions over before stopping; always done."),
+    ("controller.listener.names", "The listeners that belong to controllers; they are not opened."),
+    ("controller.quorum.bootstrap.servers", "Where the cluster's controllers are found."),
+    ("controller.quorum.voters", "The ids and addresses of the cluster's controllers."),
     ("default.replication.factor", "Replicas of a topic that does not say how many."),
     ("delete.topic.enable", "Let topics be deleted."),
     ("fetch.max.bytes", "Most bytes of one fetch answer, whatever the client asks."),
@@ -119,7 +122,7 @@ const BROKERS: &[(&str, &str)] = &[
     ("group.min.session.timeout.ms",
      "Smallest session timeout that a member may ask for; milliseconds."),
     ("inter.broker.listener.name",
-     "The name of this broker's listener in a cluster, the same on all brokers."),
+     "The listener through which the brokers of a cluster reach each other."),
     ("listener.security.protocol.map", "Each listener's protocol."),
     ("listeners", "Where the broker listens: --listen."),
     ("log.cleaner.backoff.ms", "The cleaner's pause when no log needs compaction; milliseconds."),
@@ -160,7 +163,7 @@ const BROKERS: &[(&str, &str)] = &[
     ("offsets.topic.num.partitions", "Partitions of the topic of committed offsets."),
     ("offsets.topic.replication.factor", "Replicas of the topic of committed offsets."),
     ("offsets.topic.segment.bytes", "Segment size of the topic of committed offsets."),
-    ("process.roles", "What the process is: a broker and a controller."),
+    ("process.roles", "broker joins a cluster; broker,controller is a single node."),
     ("producer.id.expiration.ms",
      "How long an idle producer's sequence numbers are remembered; milliseconds."),
     ("replica.fetch.max.bytes",

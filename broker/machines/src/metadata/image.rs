@@ -181,6 +181,13 @@ pub struct BrokerImage {
     pub is_migrating_zk_broker: bool,
 }
 
+impl BrokerImage {
+    /// The endpoint of its listener with this name.
+    pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
+        self.endpoints.iter().find(|endpoint| endpoint.name == listener)
+    }
+}
+
 /// A registered controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerImage {

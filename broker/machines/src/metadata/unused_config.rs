@@ -1,5 +1,5 @@
 //! Kafka 4.3's broker settings that mean nothing here: there are no such threads, purgatories,
-//! replicas of other nodes, tiers, or mechanisms yet. `--set` takes them with a warning, so that a
+//! replicas of other nodes, tiers, or mechanisms yet. They are taken with a warning, so that a
 //! configuration of Kafka's starts; those that Kafka changes while it runs may be changed, and are
 //! kept and shown as they were set.
 //!
@@ -82,13 +82,13 @@ pub const STATIC: &[&str] = &[
     "alter.log.dirs.replication.quota.window.size.seconds", "auto.leader.rebalance.enable",
     "broker.session.timeout.ms", "client.quota.callback.class",
     "connection.failed.authentication.delay.ms", "connections.max.reauth.ms",
-    "controller.listener.names", "controller.performance.always.log.threshold.ms",
+    "controller.performance.always.log.threshold.ms",
     "controller.performance.sample.period.ms", "controller.quorum.append.linger.ms",
-    "controller.quorum.auto.join.enable", "controller.quorum.bootstrap.servers",
+    "controller.quorum.auto.join.enable",
     "controller.quorum.election.backoff.max.ms", "controller.quorum.election.timeout.ms",
     "controller.quorum.fetch.max.bytes", "controller.quorum.fetch.snapshot.max.bytes",
     "controller.quorum.fetch.timeout.ms", "controller.quorum.request.timeout.ms",
-    "controller.quorum.retry.backoff.ms", "controller.quorum.voters", "controller.quota.window.num",
+    "controller.quorum.retry.backoff.ms", "controller.quota.window.num",
     "controller.quota.window.size.seconds", "controller.socket.timeout.ms",
     "create.topic.policy.class.name", "delegation.token.expiry.check.interval.ms",
     "delegation.token.expiry.time.ms", "delegation.token.max.lifetime.ms",

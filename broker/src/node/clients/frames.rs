@@ -171,6 +171,7 @@ impl Clients {
         cx.counters.request(api.key, header.version);
         let request = Request {
             conn,
+            listener: session.listener,
             sequence,
             api,
             version: header.version,

@@ -16,6 +16,7 @@ use rustc_hash::FxHashMap;
 
 use self::fair::Rotation;
 use self::input::Input;
+use crate::config::ListenerId;
 use crate::metrics::Refused;
 use crate::node::clients::session::{Session, Stall};
 use crate::node::context::Context;
@@ -38,7 +39,15 @@ pub struct Clients {
 
 impl Clients {
     /// Takes a new connection in, unless a limit is reached; says whether it did.
-    pub fn accepted(&mut self, cx: &mut Context<'_>, conn: ConnId, peer: SocketAddr) -> bool {
+    pub fn accepted(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        listener: ListenerId,
+        peer: SocketAddr,
+    ) -> bool {
+        // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
+        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let entered = match cx.world.stopping {
             true => Err(Refused::Stopping),
             false => cx.shared.connections.enter(peer.ip()),
@@ -48,7 +57,7 @@ impl Clients {
             return false;
         }
         cx.counters.connections_opened += 1;
-        self.sessions.insert(conn, Session::new(peer, cx.core.steady_ms()));
+        self.sessions.insert(conn, Session::new(peer, listener, cx.core.steady_ms()));
         true
     }
 

@@ -15,6 +15,7 @@ use ringlog_wire::frame::{FrameError, SIZE_BYTES, frame_size};
 
 use super::fair::Share;
 use crate::api::Reply;
+use crate::config::ListenerId;
 
 /// Requests of one connection that may wait for their replies at once.
 pub const INFLIGHT_PER_CONNECTION_MAX: usize = 64;
@@ -94,13 +95,15 @@ pub struct Session<S> {
     pub reserved: usize,
     /// The client's address, for log lines.
     pub peer: std::net::SocketAddr,
+    /// The listener that accepted the connection.
+    pub listener: ListenerId,
     /// The shard's clock when bytes last arrived, milliseconds.
     pub active_ms: i64,
 }
 
 impl<S: Deref<Target = [u8]>> Session<S> {
     /// A connection that has just been accepted.
-    pub fn new(peer: std::net::SocketAddr, now_ms: i64) -> Session<S> {
+    pub fn new(peer: std::net::SocketAddr, listener: ListenerId, now_ms: i64) -> Session<S> {
         Session {
             input: Vec::new(),
             handled: 0,
@@ -117,6 +120,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             input_seen: (0, 0),
             reserved: 0,
             peer,
+            listener,
             active_ms: now_ms,
         }
     }
@@ -256,7 +260,7 @@ mod tests {
     use super::*;
 
     fn session() -> Session<&'static [u8]> {
-        Session::new("127.0.0.1:1".parse().unwrap(), 0)
+        Session::new("127.0.0.1:1".parse().unwrap(), ListenerId(0), 0)
     }
 
     #[allow(clippy::disallowed_methods, reason = "any time will do")]

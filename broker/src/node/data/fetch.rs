@@ -141,7 +141,7 @@ fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -
     let wait = Duration::from_millis(at_least_0(view.max_wait_ms()) as u64).min(FETCH_WAIT_MAX);
     let bytes_max =
         at_least_0(view.max_bytes()).min(cx.shared.config.defaults.fetch_max_bytes as usize);
-    let (requester, isolation) = Requester::of(cx.world, view);
+    let (requester, isolation) = Requester::of(cx.world, view, to.listener);
     let mut pending = PendingFetch {
         origin: Origin::Client(to),
         requester,

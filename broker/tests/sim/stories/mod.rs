@@ -11,6 +11,7 @@
 //! ```
 
 mod files;
+mod listeners;
 mod records;
 mod restarts;
 

@@ -53,10 +53,11 @@ pub(super) fn admit(
         (_, checked) => {
             checked?;
             result.diverging = partition.diverging(last_epoch, offset);
-            if let Requester::Consumer(Some(neighbour)) = requester {
+            if let Requester::Consumer(Some((neighbour, listener))) = requester {
                 let leader = cx.shared.config.node_id;
-                result.preferred_replica =
-                    nearest(image, partition.followers(), [leader, neighbour], offset);
+                let followers = partition.followers().iter();
+                let reachable = followers.filter(|it| !cx.world.lacks_listener(it.id, listener));
+                result.preferred_replica = nearest(image, reachable, [leader, neighbour], offset);
             }
         }
     }
@@ -78,16 +79,15 @@ fn is_readable(world: &crate::api::World, ask: &FetchAsk) -> bool {
 
 /// The most advanced in-sync follower that has `offset` and is in the rack of `neighbour`, unless
 /// the leader is in that rack too.
-fn nearest(
+fn nearest<'a>(
     image: &Image,
-    followers: &[Replica],
+    followers: impl Iterator<Item = &'a Replica>,
     [leader, neighbour]: [i32; 2],
     offset: i64,
 ) -> Option<i32> {
     let rack = |id| image.brokers.get(&id).and_then(|broker| broker.rack.as_deref());
-    let near = followers
-        .iter()
-        .filter(|it| rack(it.id) == rack(neighbour) && rack(leader) != rack(neighbour));
+    let near =
+        followers.filter(|it| rack(it.id) == rack(neighbour) && rack(leader) != rack(neighbour));
     let able =
         near.filter(|it| it.is_in_sync && (it.log_start..=it.durable_offset).contains(&offset));
     able.max_by_key(|it| it.durable_offset).map(|it| it.id)

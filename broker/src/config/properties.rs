@@ -1,0 +1,113 @@
+//! The syntax of `server.properties`, which is that of `java.util.Properties.load`.
+//!
+//! The file is ISO 8859-1, as it is for Kafka, so that a path means the same directory for both.
+
+use std::iter::Peekable;
+use std::str::Chars;
+
+const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
+/// Some editors put these bytes at the start of a file.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// A key and its value, or the reason why they cannot be read. The reason never quotes the value,
+/// which may be a password.
+pub(super) type Pair = Result<(String, String), String>;
+
+/// Returns the entries of a file in their order, each with the number of its first line.
+pub(super) fn parse(bytes: &[u8]) -> Vec<(usize, Pair)> {
+    let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
+    let text = bytes.iter().copied().map(char::from).collect::<String>().replace("\r\n", "\n");
+    let mut lines = (1..).zip(text.split(['\n', '\r']).map(|it| it.trim_start_matches(BLANKS)));
+    let mut entries = Vec::new();
+    while let Some((number, line)) = lines.next() {
+        if line.starts_with(['#', '!']) {
+            continue;
+        }
+        let mut joined = line.to_string();
+        // An odd number of backslashes at the end continues the entry on the next line.
+        while joined.chars().rev().take_while(|last| *last == '\\').count() % 2 == 1 {
+            joined.pop();
+            joined.extend(lines.next().map(|(_, line)| line));
+        }
+        if !joined.is_empty() {
+            entries.push((number, split(&joined)));
+        }
+    }
+    entries
+}
+
+/// The key ends at the first `=`, `:` or blank that is not escaped.
+fn split(line: &str) -> Pair {
+    let mut rest = line.chars().peekable();
+    let key = unescape(&mut rest, |next| matches!(next, '=' | ':') || BLANKS.contains(&next))?;
+    while rest.next_if(|next| BLANKS.contains(next)).is_some() {}
+    rest.next_if(|next| matches!(next, '=' | ':'));
+    while rest.next_if(|next| BLANKS.contains(next)).is_some() {}
+    Ok((key, unescape(&mut rest, |_| false)?))
+}
+
+/// Reads up to the first character for which `is_end` holds, and resolves backslashes.
+fn unescape(rest: &mut Peekable<Chars<'_>>, is_end: fn(char) -> bool) -> Result<String, String> {
+    // Java's strings are UTF-16: two `\u` escapes may stand for one character.
+    let mut units = Vec::new();
+    while let Some(next) = rest.next_if(|next| !is_end(*next)) {
+        let escaped = if next == '\\' { rest.next() } else { None };
+        units.push(match escaped {
+            Some('t') => 0x09,
+            Some('n') => 0x0a,
+            Some('f') => 0x0c,
+            Some('r') => 0x0d,
+            Some('u') => (0..4)
+                .try_fold(0, |unit, _| Some(unit * 16 + rest.next()?.to_digit(16)? as u16))
+                .ok_or("\\u must be followed by 4 hexadecimal digits; write a backslash as \\\\")?,
+            literal => literal.unwrap_or(next) as u16,
+        });
+    }
+    Ok(String::from_utf16_lossy(&units))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse;
+
+    #[track_caller]
+    fn check(bytes: &[u8], expected: &[(usize, &str, &str)]) {
+        let expected =
+            expected.iter().map(|&(line, key, value)| (line, Ok((key.into(), value.into()))));
+        assert_eq!(parse(bytes), expected.collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_key_ends_at_an_equals_sign_a_colon_or_a_blank() {
+        for line in ["a=b", "a:b", "a b", "  a \t= \x0cb", "a : b"] {
+            check(line.as_bytes(), &[(1, "a", "b")]);
+        }
+        check(
+            b"a\nb=\nc==d\ne=f:g #h",
+            &[(1, "a", ""), (2, "b", ""), (3, "c", "=d"), (4, "e", "f:g #h")],
+        );
+    }
+
+    #[test]
+    fn comments_are_skipped_and_never_continued() {
+        check(b"\xef\xbb\xbf# one \\\na=1\r\n\r  ! two\rb=2", &[(2, "a", "1"), (5, "b", "2")]);
+    }
+
+    #[test]
+    fn an_odd_number_of_backslashes_continues_a_line() {
+        check(b"a=1,\\\r\n   2,\\\n\t#3\nb=4", &[(1, "a", "1,2,#3"), (4, "b", "4")]);
+        check(b"a=1\\\\\nb=2\\\n\nc=3\\", &[(1, "a", "1\\"), (2, "b", "2"), (4, "c", "3")]);
+    }
+
+    #[test]
+    fn escapes_and_latin_1_are_decoded() {
+        check(br"a\=b\ c=\t\n\:\q\u00e9\ud83d\ude00", &[(1, "a=b c", "\t\n:qé😀")]);
+        check(b"a=\xe9", &[(1, "a", "é")]);
+    }
+
+    #[test]
+    fn a_bad_escape_spoils_only_its_own_entry() {
+        let entries = parse(b"a=C:\\users\nb=\\u12\nc=1");
+        assert_eq!(entries.iter().map(|it| it.1.is_ok()).collect::<Vec<_>>(), [false, false, true]);
+    }
+}

@@ -1,0 +1,81 @@
+//! Checks Kafka's broker settings one by one. Each is obeyed, refused or named in a warning.
+
+use std::collections::BTreeMap;
+
+use ringlog_machines::defaults::{self, BrokerDefaults};
+use ringlog_machines::metadata::{broker_config, no_effect};
+
+use super::origin::{Report, Setting, WrittenFor};
+use super::sources::Sources;
+
+const UNKNOWN: &str = "Kafka 4.3 has no broker setting of this name";
+
+/// Returns the settings that take effect.
+pub(super) fn resolve(sources: &Sources, report: &mut Report) -> BrokerDefaults {
+    let is_last = |(at, setting): &(usize, &Setting)| {
+        !sources.settings[at + 1..].iter().any(|later| later.name == setting.name)
+    };
+    let mut set = BTreeMap::new();
+    let mut without_effect = BTreeMap::<&str, Vec<&str>>::new();
+    for (_, setting) in sources.settings.iter().enumerate().filter(is_last) {
+        let Setting { name, given, .. } = setting;
+        if report.check(&given.origin, check(sources, setting)).is_none() {
+            continue;
+        }
+        if broker_config::find(name).is_some() {
+            set.insert(name.clone(), given.value.clone());
+            warn_of_stronger_synonym(sources, setting, report);
+        }
+        if let Some(reason) = no_effect::of_broker(name) {
+            without_effect.entry(reason).or_default().push(&given.origin.place);
+        }
+    }
+    for (reason, places) in without_effect {
+        report.warn(places.join(", "), reason);
+    }
+    let defaults = BrokerDefaults::new(set);
+    let (min, max) = ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms");
+    if let Some(given) = sources.setting(min)
+        && defaults.number(min) > defaults.number(max)
+    {
+        report.problem(given.origin, format!("{min} must not exceed {max}"));
+    }
+    defaults
+}
+
+/// Says why the broker cannot start with a setting.
+fn check(sources: &Sources, setting: &Setting) -> Result<(), String> {
+    let (name, value) = (setting.name.as_str(), setting.given.value.as_str());
+    let base = broker_config::without_listener(name).unwrap_or(name);
+    let is_for_ringlog = setting.written_for == WrittenFor::Ringlog;
+    let asks_for_security = match name {
+        "authorizer.class.name" => !value.is_empty(),
+        "security.inter.broker.protocol" => value != "PLAINTEXT",
+        // In Kafka these do nothing unless a listener uses them, and such a listener is refused.
+        _ => is_for_ringlog && (base.contains("ssl.") || base.contains("sasl.")),
+    };
+    if asks_for_security {
+        return Err("Ringlog has no TLS, SASL or authorization, and does not start without the \
+                    protection that this setting asks for. Remove the setting only if every \
+                    client may read, write and delete everything"
+            .into());
+    }
+    if broker_config::find(name).is_none() {
+        let is_mistake = is_for_ringlog && !broker_config::is_known(base);
+        return if is_mistake { Err(UNKNOWN.into()) } else { Ok(()) };
+    }
+    if value.contains("${") && sources.setting("config.providers").is_some() {
+        return Err("Ringlog does not run config.providers. Write the value itself".into());
+    }
+    defaults::check(name, value)
+}
+
+/// As in Kafka, `log.retention.ms` wins over `log.retention.hours` wherever each is given. That
+/// surprises an operator who gives the latter in a stronger source.
+fn warn_of_stronger_synonym(sources: &Sources, setting: &Setting, report: &mut Report) {
+    let synonyms = broker_config::synonyms_of(&setting.name);
+    let mut stronger = synonyms.into_iter().take_while(|name| *name != setting.name);
+    if let Some(winner) = stronger.find_map(|name| sources.setting(name)) {
+        report.warn(&setting.given.origin, format!("has no effect beside {}", winner.origin));
+    }
+}

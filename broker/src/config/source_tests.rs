@@ -1,0 +1,275 @@
+//! Tests of whole configurations as operators write them: a file, variables and flags.
+
+use clap::{Args, Command, FromArgMatches};
+
+use super::*;
+
+/// A combined node as Kafka's sample has it. It has 6 lines.
+const COMBINED: &str = "process.roles=broker,controller
+node.id=7
+controller.listener.names=CONTROLLER
+listeners=PLAINTEXT://:9092,CONTROLLER://:9093
+advertised.listeners=PLAINTEXT://kafka-7:9092
+log.dirs=/data
+";
+
+/// Resolves a `server.properties` (if not empty), and words that are variables or flags.
+fn resolve(file: &str, words: &str) -> Result<Config, String> {
+    resolve_with("server.properties", file, words)
+}
+
+fn resolve_with(path: &str, file: &str, words: &str) -> Result<Config, String> {
+    let mut sources = Sources::new(Network { host_name: "box.example".into(), has_ipv6: false });
+    if !file.is_empty() {
+        sources.add_file(path, file.as_bytes());
+    }
+    let (flags, variables): (Vec<_>, Vec<_>) =
+        words.split_whitespace().partition(|word| word.starts_with("--"));
+    let variables = variables.iter().map(|word| word.split_once('=').unwrap());
+    sources.add_environment(variables.map(|(name, value)| (name.into(), value.into())));
+    for flag in &flags {
+        sources.note_option(flag[2..].split('=').next().unwrap(), None);
+    }
+    let command = Flags::augment_args(Command::new("ringlog").no_binary_name(true));
+    sources.add_flags(Flags::from_arg_matches(&command.get_matches_from(flags)).unwrap());
+    Config::from_sources(
+        sources,
+        &Machine { cpus: vec![0], cpu_quota: None, memory_bytes: 1 << 30 },
+    )
+}
+
+/// Asserts that there is exactly one problem, and that it has this start and these words.
+#[track_caller]
+fn assert_refused(file: &str, words: &str, start: &str, advice: &str) {
+    let error = resolve(file, words).map(drop).unwrap_err();
+    let is_expected = error.starts_with(start) && error.contains(advice);
+    assert!(is_expected && error.lines().count() == 1, "{error}");
+}
+
+#[track_caller]
+fn listeners(file: &str, words: &str) -> Vec<String> {
+    let listeners = resolve(file, words).unwrap().listeners.into_iter();
+    listeners.map(|it| format!("{} {} {}", it.name, it.address, it.advertised)).collect()
+}
+
+#[track_caller]
+fn controllers(file: &str, words: &str) -> Option<String> {
+    let addresses = resolve(file, words).unwrap().cluster?.controllers;
+    Some(addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
+}
+
+#[test]
+fn flags_win_over_variables_and_variables_over_the_file() {
+    let properties = "node.id=1\nlog.dirs=/file\nnum.partitions=1";
+    let toml = "node-id = 1\ndata-dir = '/file'\n[kafka]\nnum.partitions = 1";
+    let variables = "KAFKA_NODE_ID=2 KAFKA_LOG_DIRS=/variable KAFKA_NUM_PARTITIONS=2";
+    let flags = format!("{variables} --node-id=3 --data-dir=/flag --set=num.partitions=3");
+    // Without a telling extension, the content decides what a file is.
+    for (path, file) in
+        [("a.properties", properties), ("a.toml", toml), ("a", properties), ("a", toml)]
+    {
+        for (words, number, dir) in
+            [("", 1, "/file"), (variables, 2, "/variable"), (&flags, 3, "/flag")]
+        {
+            let config = resolve_with(path, file, words).unwrap();
+            assert_eq!((config.node_id, config.defaults.num_partitions), (number, number));
+            assert_eq!(config.data_dir, PathBuf::from(dir));
+        }
+    }
+    assert_refused(
+        "",
+        "--node-id=1 --set=node.id=2",
+        "--set node.id: ",
+        "conflicts with --node-id",
+    );
+    assert_refused("memory=1G", "", "server.properties:1: memory: ", "as flags");
+}
+
+#[test]
+fn older_names_count_as_in_kafka() {
+    let config = resolve("broker.id=4\nlog.dir=/one", "").unwrap();
+    assert_eq!((config.node_id, config.data_dir), (4, "/one".into()));
+    let config = resolve("broker.id=-1\nnode.id=5\nlog.dirs=/two\nlog.dir=/one", "").unwrap();
+    assert_eq!((config.node_id, config.data_dir), (5, "/two".into()));
+    assert_eq!(resolve("node.id=1", "").unwrap().data_dir, PathBuf::from("/tmp/kafka-logs"));
+    assert_refused("broker.id=4\nnode.id=5", "", "server.properties:1: broker.id: ", "the same");
+    assert_refused("broker.id=-2", "", "server.properties:1: broker.id: ", "at least -1");
+    assert_refused("node.id=-2", "", "server.properties:1: node.id: ", "at least 0");
+}
+
+#[test]
+fn all_problems_are_reported_at_once_with_their_sources() {
+    let file = "num.partitions=0\nlisteners=SSL://:1\nlog.dirs=a,b\nx=\\u1\nlog.roll.ms=soon\n\
+                log.cleaner.min.compaction.lag.ms=9\nlog.cleaner.max.compaction.lag.ms=5";
+    let words = "KAFKA_AUTHORIZER_CLASS_NAME=x --memory=lots --shards=0 --set=a.b=1";
+    let error = resolve(file, words).unwrap_err();
+    let mut places: Vec<_> = error.lines().map(|it| it.split(": ").next().unwrap()).collect();
+    places.sort_unstable();
+    let lines = (1..=6).map(|line| format!("server.properties:{line}"));
+    let others = ["--memory", "--set a.b", "--shards", "KAFKA_AUTHORIZER_CLASS_NAME"];
+    assert_eq!(places, others.map(String::from).into_iter().chain(lines).collect::<Vec<_>>());
+    let toml = "io = 'fast'\nshards = 'x'\ncolour = 1\n[kafka]\nnum.partitions = 0";
+    assert_eq!(resolve_with("a.toml", toml, "").unwrap_err().lines().count(), 4);
+}
+
+#[test]
+fn what_has_no_effect_is_named_in_a_warning_without_its_value() {
+    let file = "log.dirs=/a\nnum.io.threads=8\nssl.key.password=secret\nlog.retention.ms=5";
+    let words = "KAFKA_TYPO=secret KAFKA_LOG_RETENTION_HOURS=-1 KAFKA_HEAP_OPTS=-Xmx1G";
+    let warnings = resolve(file, words).unwrap().warnings.join("\n");
+    for place in ["2: num.io.threads", "3: ssl.key.password", "KAFKA_TYPO", "RETENTION_HOURS"] {
+        assert!(warnings.contains(place), "{place}: {warnings}");
+    }
+    assert!(!warnings.contains("secret") && !warnings.contains("HEAP"), "{warnings}");
+    assert_eq!(resolve(COMBINED, "").unwrap().warnings, [""; 0]);
+    let file = "config.providers=env\nbroker.rack=${env:ZONE}";
+    assert_refused(file, "", "server.properties:2: broker.rack: ", "config.providers");
+}
+
+#[test]
+fn only_broker_settings_make_a_configuration_of_kafkas() {
+    let has = |file, words| resolve(file, words).unwrap().has_kafka_configuration;
+    assert!(has("# nothing", "") && has("", "KAFKA_NUM_PARTITIONS=2"));
+    assert!(!has("", "KAFKA_HEAP_OPTS=-Xmx1G KAFKA_PORT=tcp://a:1 KAFKA_BROKERS=a:1"));
+    assert!(!has("", "--set=num.partitions=2"));
+    let id = |words| resolve("", words).unwrap().cluster_id;
+    assert_eq!(id("CLUSTER_ID=production"), None);
+    assert_eq!(id("CLUSTER_ID=abc KAFKA_NODE_ID=1").as_deref(), Some("abc"));
+    assert_eq!(id("CLUSTER_ID=abc KAFKA_NODE_ID=1 --cluster-id=d").as_deref(), Some("d"));
+}
+
+#[test]
+fn security_that_is_asked_for_stops_the_start_and_a_mention_does_not() {
+    const MAP: &str = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
+    for (words, start) in [
+        ("KAFKA_AUTHORIZER_CLASS_NAME=x".into(), "KAFKA_AUTHORIZER_CLASS_NAME: "),
+        ("KAFKA_CFG_AUTHORIZER_CLASS_NAME=x".into(), "KAFKA_CFG_AUTHORIZER_CLASS_NAME: "),
+        ("KAFKA_SECURITY_INTER_BROKER_PROTOCOL=SSL".into(), "KAFKA_SECURITY_INTER"),
+        ("KAFKA_LISTENERS=PLAINTEXT://:1,sasl_ssl://:2".into(), "KAFKA_LISTENERS: "),
+        (format!("{MAP}=PLAINTEXT:SSL"), "server.properties:4: listeners: "),
+        (format!("{MAP}=PLAINTEXT:SSL --listen=:1"), "--listen: "),
+        (format!("{MAP}=controller:SASL_PLAINTEXT"), "server.properties:3: "),
+        ("--set=ssl.keystore.location=/x".into(), "--set ssl.keystore.location: "),
+    ] {
+        assert_refused(COMBINED, &words, start, "TLS");
+    }
+    assert_refused("", "KAFKA_ADVERTISED_LISTENERS=SSL://a:1", "KAFKA_ADVERTISED_", "TLS");
+    assert_refused("listeners=TLS://:1", "", "server.properties:1: ", "no security protocol");
+    let mentions = format!(
+        "{MAP}=SSL:SSL,OTHER:SASL_SSL KAFKA_AUTHORIZER_CLASS_NAME= KAFKA_SSL_CLIENT_AUTH=none \
+         KAFKA_SASL_ENABLED_MECHANISMS=PLAIN KAFKA_SECURITY_INTER_BROKER_PROTOCOL=PLAINTEXT"
+    );
+    resolve(COMBINED, &mentions).unwrap();
+}
+
+#[test]
+fn a_combined_node_runs_alone_only_as_the_only_controller() {
+    const VOTERS: &str = "KAFKA_CONTROLLER_QUORUM_VOTERS";
+    const SERVERS: &str = "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS";
+    for words in [
+        format!("{VOTERS}=7@anywhere:1"),
+        format!("{VOTERS}=7@localhost:9093 --node-id=9"),
+        format!("{SERVERS}=localhost:9093"),
+        format!("{SERVERS}=kafka-7:9093"),
+        format!("{SERVERS}=box:9093"),
+    ] {
+        assert_eq!(controllers(COMBINED, &words), None, "{words}");
+    }
+    for words in [
+        format!("{VOTERS}=7@a:9093,8@b:9093,9@c:9093 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3"),
+        format!("{VOTERS}=8@localhost:9093"),
+        format!("{VOTERS}=7@kafka-6:9093 --node-id=9"),
+        format!("{SERVERS}=kafka-7:9093,kafka-8:9093"),
+        format!("{SERVERS}=kafka-8:9093"),
+        format!("{SERVERS}=localhost:9094"),
+        format!("{SERVERS}=kafka-8:9093 {VOTERS}=7@kafka-7:9093"),
+    ] {
+        assert_refused(COMBINED, &words, "KAFKA_CONTROLLER_QUORUM_", "process.roles=broker");
+    }
+    assert_eq!(controllers(COMBINED, "--join=c:1").as_deref(), Some("c:1"));
+}
+
+#[test]
+fn a_members_settings_never_start_a_single_node() {
+    let member = "process.roles=broker\nnode.id=2\n";
+    let of = |words| controllers(member, words).unwrap();
+    assert_eq!(of("KAFKA_CONTROLLER_QUORUM_VOTERS=5@a:1,6@[::1]:2"), "a:1,[::1]:2");
+    assert_eq!(of("--set=controller.quorum.bootstrap.servers=a:1"), "a:1");
+    assert_eq!(of("KAFKA_CONTROLLER_QUORUM_VOTERS=5@a:1 --join=b:2"), "b:2");
+    assert_refused(member, "", "server.properties:1: process.roles: ", "needs its controllers");
+    assert_refused(member, "KAFKA_CONTROLLER_QUORUM_VOTERS=2@a:1", "KAFKA_", "a controller's id");
+    assert_refused(member, "KAFKA_CONTROLLER_QUORUM_VOTERS=a:1", "KAFKA_", "ID@HOST:PORT");
+    assert_refused(
+        "process.roles=broker",
+        "--set=controller.quorum.voters=5@a:1",
+        "server.",
+        "node.id",
+    );
+    assert_refused(
+        "",
+        "--set=controller.quorum.voters=5@a:1",
+        "--set ",
+        "process.roles is missing",
+    );
+    assert_refused("", "KAFKA_ZOOKEEPER_CONNECT=zk:2181", "KAFKA_ZOOKEEPER_CONNECT: ", "KRaft");
+    assert_refused("process.roles=brokers", "", "server.properties:1: ", "broker,controller");
+    assert_refused("default.replication.factor=3", "", "server.properties:1: ", "single node");
+}
+
+#[test]
+fn several_log_directories_are_refused() {
+    for (file, words, start) in [
+        ("", "--data-dir=a,b", "--data-dir: "),
+        ("", "KAFKA_LOG_DIR=a,b", "KAFKA_LOG_DIR: "),
+        ("log.dirs=/a, /b", "", "server.properties:1: log.dirs: "),
+        ("log.dirs=/a,/b", "--data-dir=/b/", "server.properties:1: log.dirs: "),
+    ] {
+        assert_refused(file, words, start, "kafka-reassign-partitions");
+    }
+    assert_eq!(resolve("log.dirs=/a,/b", "--data-dir=/c").unwrap().data_dir, PathBuf::from("/c"));
+    assert_eq!(resolve("log.dirs=/a,", "").unwrap().data_dir, PathBuf::from("/a"));
+}
+
+#[test]
+fn each_listener_has_an_address_to_bind_and_one_to_advertise() {
+    assert_eq!(listeners("", "--listen=:9092"), ["PLAINTEXT 0.0.0.0:9092 box.example:9092"]);
+    assert_eq!(listeners("", "KAFKA_NODE_ID=1"), ["PLAINTEXT 127.0.0.1:9092 127.0.0.1:9092"]);
+    assert_eq!(listeners("node.id=1", ""), ["PLAINTEXT 0.0.0.0:9092 box.example:9092"]);
+    assert_eq!(listeners(COMBINED, ""), ["PLAINTEXT 0.0.0.0:9092 kafka-7:9092"]);
+    assert_eq!(listeners(COMBINED, "--advertised-host=h"), ["PLAINTEXT 0.0.0.0:9092 h:9092"]);
+    assert_eq!(listeners(COMBINED, "--listen=[::1]:5"), ["PLAINTEXT [::1]:5 [::1]:5"]);
+    let implied = "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://a:1,out://b:2 \
+                   KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=OUT:PLAINTEXT";
+    assert_eq!(listeners("", implied), ["PLAINTEXT 0.0.0.0:1 a:1", "OUT 0.0.0.0:2 b:2"]);
+    let named = "--join=c:1 --set=inter.broker.listener.name=inside";
+    assert_eq!(listeners("", named), ["INSIDE 127.0.0.1:9092 127.0.0.1:9092"]);
+}
+
+#[test]
+fn listeners_that_cannot_work_are_refused() {
+    let file =
+        "listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT\ncontroller.listener.names=C";
+    for (words, advice) in [
+        ("KAFKA_LISTENERS=:9092", "expected NAME://HOST:PORT"),
+        ("KAFKA_LISTENERS=A://:70000", "expected NAME://HOST:PORT"),
+        ("KAFKA_LISTENERS=A://:1,a://:2", "two listeners have the name A"),
+        ("KAFKA_LISTENERS=A://:1,PLAINTEXT://127.0.0.1:1", "the same port"),
+        ("KAFKA_LISTENERS=A://:1,B://:2", "set inter.broker.listener.name"),
+        ("KAFKA_LISTENERS=A://:1 KAFKA_INTER_BROKER_LISTENER_NAME=B", "B is not among"),
+        ("KAFKA_LISTENERS=A://:1 KAFKA_ADVERTISED_LISTENERS=B://h:1", "B is not among"),
+        ("KAFKA_LISTENERS=A://0.0.0.0:1", "clients cannot connect"),
+        ("KAFKA_LISTENERS=A://:1 KAFKA_ADVERTISED_LISTENERS=A://[::]:1", "clients cannot connect"),
+        ("KAFKA_LISTENERS=C://:1", "controller.listener.names"),
+    ] {
+        assert_refused(file, words, "KAFKA_", advice);
+    }
+    let words = "--listen=PLAINTEXT://:1,A://:2 --advertised-port=3";
+    assert_refused(file, words, "--advertised-port: ", "several listeners");
+}
+
+#[test]
+fn a_pod_is_known_by_its_full_name() {
+    let hosts = "# kafka-0\n127.0.0.1 localhost\n10.1.2.3\tkafka-0.kafka.svc kafka-0\n";
+    assert_eq!(canonical_host_name("kafka-0", hosts), "kafka-0.kafka.svc");
+    assert_eq!(canonical_host_name("other", hosts), "other");
+}

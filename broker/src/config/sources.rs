@@ -1,0 +1,184 @@
+//! Gathers what the operator has given: a file, the environment and the command line.
+//!
+//! Ringlog's own options end up in one [`Flags`], and Kafka's broker settings in one list. Both
+//! remember where each value came from. Nothing is checked here beyond the syntax.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use ringlog_machines::metadata::broker_config;
+
+use super::flags::Flags;
+use super::origin::{Given, Level, Origin, Origins, Report, Setting, WrittenFor};
+use super::{environment, file, properties};
+
+/// What the machine offers to a listener that names no host, as in `:9092`.
+#[derive(Clone, Debug)]
+pub struct Network {
+    /// The name that such a listener advertises.
+    pub host_name: String,
+    /// Whether such a listener can accept IPv6 connections beside IPv4 connections.
+    pub has_ipv6: bool,
+}
+
+impl Default for Network {
+    fn default() -> Network {
+        Network { host_name: "localhost".into(), has_ipv6: false }
+    }
+}
+
+/// The full name of the machine `host_name` according to `hosts`, the text of `/etc/hosts`. In a
+/// Kubernetes pod, only the full name can be resolved by other pods.
+pub fn canonical_host_name<'a>(host_name: &'a str, hosts: &'a str) -> &'a str {
+    let names = |line: &'a str| line.split('#').next().unwrap_or("").split_whitespace().skip(1);
+    let line = hosts.lines().find(|line| names(line).any(|name| name == host_name));
+    line.and_then(|line| names(line).next()).unwrap_or(host_name)
+}
+
+/// The sources of a configuration. Add them from the weakest to the strongest: the file, the
+/// environment, the flags.
+#[derive(Debug, Default)]
+pub struct Sources {
+    /// The strongest value of each option.
+    pub(super) flags: Flags,
+    pub(super) origins: Origins,
+    /// All settings, the overridden ones too. Of several with one name, the last counts.
+    pub(super) settings: Vec<Setting>,
+    pub(super) network: Network,
+    pub(super) has_properties_file: bool,
+    /// The errors of syntax.
+    pub(super) report: Report,
+}
+
+impl Sources {
+    /// No sources yet, on a machine with this network.
+    pub fn new(network: Network) -> Sources {
+        Sources { network, ..Sources::default() }
+    }
+
+    /// The options that were given so far.
+    pub fn flags(&self) -> &Flags {
+        &self.flags
+    }
+
+    /// The places where those options were given.
+    pub fn origins(&self) -> &Origins {
+        &self.origins
+    }
+
+    /// Adds the file at `path`: Ringlog's TOML or Kafka's `server.properties`. If the extension
+    /// does not tell which it is, a file is TOML if it has a table or one of Ringlog's options.
+    pub fn add_file(&mut self, path: &str, bytes: &[u8]) {
+        let entries = properties::parse(bytes);
+        let is_ringlogs = |key: &str| key.starts_with('[') || Flags::has_option(key);
+        let mut keys = entries.iter().filter_map(|(_, pair)| Some(&pair.as_ref().ok()?.0));
+        let looks_like_toml = keys.any(|key| is_ringlogs(key));
+        if path.ends_with(".toml") || looks_like_toml && !path.ends_with(".properties") {
+            return self.add_toml(path, bytes);
+        }
+        self.has_properties_file = true;
+        for (line, pair) in entries {
+            let place = format!("{path}:{line}");
+            let Some((name, value)) = self.report.check(&place, pair) else { continue };
+            let origin = Origin::new(format!("{place}: {}", name.escape_debug()), Level::File);
+            if is_ringlogs(&name) {
+                let why = "this belongs in Ringlog's TOML file. Beside a properties file, give \
+                           Ringlog's own options as flags or as RINGLOG_* variables";
+                self.report.problem(origin, why);
+            } else {
+                self.settings.push(Setting::new(&name, &value, origin, WrittenFor::Kafka));
+            }
+        }
+    }
+
+    fn add_toml(&mut self, path: &str, bytes: &[u8]) {
+        let text = str::from_utf8(bytes).map_err(|error| format!("TOML must be UTF-8: {error}"));
+        if let Some(text) = self.report.check(path, text) {
+            let file = file::parse(path, text, &mut self.report);
+            (self.flags, self.origins) = (file.flags, file.origins);
+            self.settings.extend(file.settings);
+        }
+    }
+
+    /// Adds the `KAFKA_*` variables among `variables`. The `RINGLOG_*` variables come with the
+    /// flags.
+    pub fn add_environment(&mut self, variables: impl IntoIterator<Item = (OsString, OsString)>) {
+        let variables = variables.into_iter();
+        let variables: BTreeMap<_, _> =
+            variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
+        for (variable, value) in &variables {
+            let text = value.to_string_lossy();
+            let Some(name) = environment::setting_name(variable, &text) else { continue };
+            if value.to_str().is_none() {
+                self.report.problem(variable, "the value is not UTF-8");
+                continue;
+            }
+            let origin = Origin::new(variable, Level::KafkaVariable);
+            self.settings.push(Setting::new(&name, &text, origin, WrittenFor::Kafka));
+        }
+        // Other software uses the name CLUSTER_ID too, so it counts only beside Kafka's settings.
+        if !self.has_kafka_configuration() {
+            return;
+        }
+        for variable in environment::CLUSTER_ID_VARIABLES {
+            if let Some(id) = variables.get(variable).filter(|id| !id.is_empty()) {
+                self.flags.cluster_id = Some(id.to_string_lossy().trim().to_string());
+                self.origins.set("--cluster-id", Origin::new(variable, Level::KafkaVariable));
+            }
+        }
+    }
+
+    /// Notes that the flags will have the option `--long` from the command line, or from this
+    /// `RINGLOG_*` variable.
+    pub fn note_option(&mut self, long: &str, variable: Option<&str>) {
+        let flag = format!("--{long}");
+        let origin = match variable {
+            Some(variable) => Origin::new(variable, Level::RinglogVariable),
+            None => Origin::new(&flag, Level::CommandLine),
+        };
+        self.origins.set(&flag, origin);
+    }
+
+    /// Adds flags, which override all that was added before.
+    pub fn add_flags(&mut self, flags: Flags) {
+        for line in &flags.set {
+            let Some((name, value)) = line.split_once('=') else {
+                self.report.problem("--set", format!("expected KEY=VALUE, found {line:?}"));
+                continue;
+            };
+            let origin = Origin::new(format!("--set {}", name.trim()), Level::CommandLine);
+            self.settings.push(Setting::new(name, value, origin, WrittenFor::Ringlog));
+        }
+        self.flags = flags.or(std::mem::take(&mut self.flags));
+    }
+
+    /// Whether there is a properties file, or a `KAFKA_*` variable that is a broker setting.
+    pub(super) fn has_kafka_configuration(&self) -> bool {
+        let is_kafkas = |setting: &Setting| {
+            setting.written_for == WrittenFor::Kafka && broker_config::is_known(&setting.name)
+        };
+        self.has_properties_file || self.settings.iter().any(is_kafkas)
+    }
+
+    /// The value of a setting that counts. An empty value is the same as none.
+    pub(super) fn setting(&self, name: &str) -> Option<Given> {
+        let last = self.settings.iter().rfind(|setting| setting.name == name)?;
+        (!last.given.value.is_empty()).then(|| last.given.clone())
+    }
+
+    /// The `value` of the option `flag` with its origin.
+    pub(super) fn option(&self, flag: &str, value: Option<impl ToString>) -> Option<Given> {
+        Some(Given { value: value?.to_string(), origin: self.origins.of(flag) })
+    }
+}
+
+/// Whether one of Ringlog's options wins over the setting of Kafka's that has the same purpose.
+/// To have both in one source is a problem.
+pub(super) fn overrides(option: &Given, setting: Option<&Given>, report: &mut Report) -> bool {
+    let Some(setting) = setting else { return true };
+    if option.origin.level == setting.origin.level {
+        let why = format!("this conflicts with {}. Remove one of them", option.origin);
+        report.problem(&setting.origin, why);
+    }
+    option.origin.level >= setting.origin.level
+}

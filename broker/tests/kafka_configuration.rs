@@ -1,0 +1,260 @@
+//! The program with configurations that were written for Apache Kafka: `server.properties` files
+//! and the variables of a container. The rules themselves are tested in `src/config`.
+#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
+
+use std::fs;
+use std::io::Read;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::{Child, Command};
+
+use ringlog_wire::api::describe_cluster::{self, DescribeClusterRequest, DescribeClusterResponse};
+use ringlog_wire::api::describe_configs::{
+    self, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
+};
+use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
+use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
+
+use crate::common::records::batch;
+use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports};
+
+/// The settings that all three sample files of Kafka 4.3 have, with a directory of the test's.
+const SAMPLE_COMMON: &str = "controller.quorum.bootstrap.servers=localhost:$CONTROLLER
+controller.listener.names=CONTROLLER
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,\
+SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL
+num.network.threads=3
+num.io.threads=8
+socket.send.buffer.bytes=102400
+socket.receive.buffer.bytes=102400
+socket.request.max.bytes=104857600
+log.dirs=data
+num.partitions=1
+num.recovery.threads.per.data.dir=2
+offsets.topic.replication.factor=1
+share.coordinator.state.topic.replication.factor=1
+share.coordinator.state.topic.min.isr=1
+transaction.state.log.replication.factor=1
+transaction.state.log.min.isr=1
+log.retention.hours=168
+log.segment.bytes=1073741824
+log.retention.check.interval.ms=300000
+";
+
+/// A working directory, and the free ports that `$ONE`, `$TWO` and `$CONTROLLER` stand for.
+struct Place {
+    dir: Dir,
+    one: u16,
+    two: u16,
+    controller: u16,
+}
+
+/// A `ringlog` that is killed when this is dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+impl Place {
+    fn new() -> Place {
+        let (dir, one) = (Dir::fresh(), free_ports(3).port());
+        fs::create_dir_all(dir.path()).unwrap();
+        Place { dir, one, two: one + 1, controller: one + 2 }
+    }
+
+    /// Runs `ringlog` with a `server.properties` (if not empty), variables and arguments.
+    fn run(&self, file: &str, variables: &str, arguments: &[&str]) -> Running {
+        let ports = [("$ONE", self.one), ("$TWO", self.two), ("$CONTROLLER", self.controller)];
+        let fill = |text: &str| {
+            ports
+                .iter()
+                .fold(text.to_string(), |text, (name, port)| text.replace(name, &port.to_string()))
+        };
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog"));
+        command.current_dir(self.dir.path()).args(arguments.iter().map(|it| fill(it)));
+        command.args([
+            "--shards",
+            "2",
+            "--cpus",
+            "none",
+            "--memory",
+            "128Mi",
+            "--http-listen",
+            "none",
+        ]);
+        if !file.is_empty() {
+            fs::write(self.dir.path().join("server.properties"), fill(file)).unwrap();
+            command.args(["--config", "server.properties"]);
+        }
+        command.envs(fill(variables).split_whitespace().map(|it| it.split_once('=').unwrap()));
+        command.stderr(fs::File::create(self.dir.path().join("log")).unwrap());
+        Running(command.spawn().unwrap())
+    }
+
+    /// Like [`Place::run`], and waits until the broker serves.
+    fn serve(&self, file: &str, variables: &str, arguments: &[&str]) -> Running {
+        let mut running = self.run(file, variables, arguments);
+        eventually("the start", || {
+            assert_eq!(running.0.try_wait().unwrap(), None, "{}", self.log());
+            self.log().contains("serving").then_some(())
+        });
+        running
+    }
+
+    /// Like [`Place::run`], and returns what the program prints before it fails.
+    fn refusal(&self, file: &str, variables: &str, arguments: &[&str]) -> String {
+        let mut running = self.run(file, variables, arguments);
+        assert_eq!(eventually("the exit", || running.0.try_wait().unwrap()).code(), Some(1));
+        self.log()
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.dir.path().join("log")).unwrap()
+    }
+}
+
+fn client(port: u16) -> Client {
+    Client::connect(SocketAddr::from(([127, 0, 0, 1], port)))
+}
+
+fn all_metadata(port: u16) -> MetadataResponse {
+    client(port).call(&metadata::API, 12, &MetadataRequest { topics: None, ..Default::default() })
+}
+
+/// The only broker, as `ID@HOST:PORT`. Metadata, DescribeCluster and FindCoordinator must agree.
+fn advertised(port: u16) -> String {
+    let brokers = all_metadata(port).brokers;
+    let [broker] = &brokers[..] else { panic!("{brokers:?}") };
+    let expected = (broker.node_id, &broker.host, broker.port);
+    let told: DescribeClusterResponse =
+        client(port).call(&describe_cluster::API, 2, &DescribeClusterRequest::default());
+    assert_eq!((told.brokers[0].broker_id, &told.brokers[0].host, told.brokers[0].port), expected);
+    let request = FindCoordinatorRequest { key: "group".into(), ..Default::default() };
+    let told: FindCoordinatorResponse = client(port).call(&find_coordinator::API, 3, &request);
+    assert_eq!((told.node_id, &told.host, told.port), expected);
+    format!("{}@{}:{}", broker.node_id, broker.host, broker.port)
+}
+
+/// Creates a topic with the broker's defaults. Returns its partitions and its `retention.ms`.
+fn new_topic(port: u16) -> (usize, String) {
+    let topic = client(port).create("new", -1);
+    assert_eq!(client(port).append(&topic, 0, batch(&[b"v"])), 0);
+    let resource = DescribeConfigsResource {
+        resource_type: 2,
+        resource_name: "new".into(),
+        configuration_keys: Some(vec!["retention.ms".into()]),
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let told: DescribeConfigsResponse = client(port).call(&describe_configs::API, 4, &request);
+    let described = all_metadata(port).topics.into_iter().find(|it| it.topic_id == topic.id);
+    (described.unwrap().partitions.len(), told.results[0].configs[0].value.clone().unwrap())
+}
+
+#[test]
+fn a_server_properties_with_two_listeners_serves_both() {
+    let file = "# SSL is named, but no listener uses it.
+        process.roles=broker,controller
+        node.id=7
+        broker.rack=east
+        controller.quorum.voters=7@localhost:$CONTROLLER
+        controller.listener.names=CONTROLLER
+        listeners=INSIDE://127.0.0.1:$ONE,\\
+            OUTSIDE://:$TWO,\\
+            CONTROLLER://127.0.0.1:$CONTROLLER
+        advertised.listeners=INSIDE://127.0.0.1:$ONE,OUTSIDE://outside.example:443
+        inter.broker.listener.name : INSIDE
+        listener.security.protocol.map=CONTROLLER:PLAINTEXT,INSIDE:PLAINTEXT,\
+        OUTSIDE:PLAINTEXT,SSL:SSL
+        log.dirs=data/kafka
+        num.io.threads=8
+        log.retention.hours=336";
+    let place = Place::new();
+    let _running = place.serve(file, "", &[]);
+    assert_eq!(advertised(place.one), format!("7@127.0.0.1:{}", place.one));
+    assert_eq!(advertised(place.two), "7@outside.example:443");
+    assert_eq!(all_metadata(place.one).brokers[0].rack.as_deref(), Some("east"));
+    assert_eq!(new_topic(place.two), (1, "1209600000".into()));
+    assert!(place.dir.path().join("data/kafka/new-0").is_dir());
+    assert!(place.log().contains("server.properties:14: num.io.threads: has no effect"));
+}
+
+#[test]
+fn the_variables_of_a_container_configure_the_broker() {
+    let variables = "KAFKA_NODE_ID=3 KAFKA_PROCESS_ROLES=broker,controller
+        KAFKA_CONTROLLER_QUORUM_VOTERS=3@localhost:$CONTROLLER
+        KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER
+        KAFKA_LISTENERS=PLAINTEXT://:$ONE,CONTROLLER://:$CONTROLLER
+        KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:$ONE
+        KAFKA_LOG_DIRS=data/kafka KAFKA_LOG_RETENTION_HOURS=-1 KAFKA_NUM_PARTITIONS=6
+        KAFKA_HEAP_OPTS=-Xmx1G KAFKA_PORT=tcp://127.0.0.1:9092 CLUSTER_ID=4L6g3nShT-eMCtK--X86sw";
+    let place = Place::new();
+    let running = place.serve("", variables, &[]);
+    assert_eq!(advertised(place.one), format!("3@localhost:{}", place.one));
+    assert_eq!(new_topic(place.one), (6, "-1".into()));
+    assert_eq!(all_metadata(place.one).cluster_id.as_deref(), Some("4L6g3nShT-eMCtK--X86sw"));
+    assert!(place.dir.path().join("data/kafka/new-5").is_dir());
+    assert!(!place.log().contains("KAFKA_"), "{}", place.log());
+    drop(running);
+
+    let log = place.refusal("", &variables.replace("=4L6g", "=5L6g"), &[]);
+    assert!(log.contains("KAFKA_LOG_DIRS data/kafka: it belongs to cluster 4L6g"), "{log}");
+}
+
+#[test]
+fn ringlogs_flags_and_variables_win_over_kafkas() {
+    let (place, file) = (Place::new(), "node.id=1\nlog.dirs=file\nlisteners=PLAINTEXT://:$TWO");
+    let variables = "KAFKA_NODE_ID=2 RINGLOG_NODE_ID=3 KAFKA_LOG_DIRS=variable";
+    let _running = place.serve(file, variables, &["--listen", ":$ONE", "--advertised-host", "h"]);
+    assert_eq!(advertised(place.one), format!("3@h:{}", place.one));
+    assert!(place.dir.path().join("variable").is_dir());
+}
+
+#[test]
+fn kafkas_sample_of_a_combined_node_starts_a_single_node() {
+    let file = "process.roles=broker,controller\nnode.id=1\ninter.broker.listener.name=PLAINTEXT
+        listeners=PLAINTEXT://:$ONE,CONTROLLER://:$CONTROLLER
+        advertised.listeners=PLAINTEXT://localhost:$ONE,CONTROLLER://localhost:$CONTROLLER";
+    let place = Place::new();
+    let _running = place.serve(&format!("{SAMPLE_COMMON}{file}"), "", &[]);
+    assert_eq!(advertised(place.one), format!("1@localhost:{}", place.one));
+}
+
+#[test]
+fn kafkas_sample_of_a_broker_asks_the_controller_and_does_not_serve_alone() {
+    let file = "process.roles=broker\nnode.id=2\ninter.broker.listener.name=PLAINTEXT
+        listeners=PLAINTEXT://localhost:$ONE\nadvertised.listeners=PLAINTEXT://localhost:$ONE";
+    let place = Place::new();
+    let controller = TcpListener::bind(("127.0.0.1", place.controller)).unwrap();
+    controller.set_nonblocking(true).unwrap();
+    let _running = place.run(&format!("{SAMPLE_COMMON}{file}"), "", &[]);
+    let (mut connection, _) = eventually("a call to the controller", || controller.accept().ok());
+    connection.set_read_timeout(Some(TIMEOUT)).unwrap();
+    connection.read_exact(&mut [0; 8]).expect("a request");
+    assert!(TcpStream::connect(("127.0.0.1", place.one)).is_err(), "{}", place.log());
+}
+
+#[test]
+fn kafkas_sample_of_a_controller_is_refused() {
+    let file = "process.roles=controller\nnode.id=1\nlisteners=CONTROLLER://:$CONTROLLER
+        advertised.listeners=CONTROLLER://localhost:$CONTROLLER\n";
+    let log = Place::new().refusal(&format!("{file}{SAMPLE_COMMON}"), "", &[]);
+    assert!(log.starts_with("ringlog: server.properties:1: process.roles: "), "{log}");
+    assert!(log.contains("Run this node with Apache Kafka") && log.lines().count() == 1, "{log}");
+}
+
+#[test]
+fn a_start_and_a_check_report_all_problems_and_create_nothing() {
+    let (place, file) = (Place::new(), "listeners=SSL://:$ONE\nlog.dirs=a,b");
+    for arguments in [&[][..], &["check"]] {
+        let log = place.refusal(file, "KAFKA_NUM_PARTITIONS=0 RINGLOG_LOG=a=[", arguments);
+        let places: Vec<_> = log.lines().map(|line| line.split(": ").nth(1).unwrap()).collect();
+        let file = ["server.properties:1", "server.properties:2"];
+        assert_eq!(places, [file[0], file[1], "KAFKA_NUM_PARTITIONS", "RINGLOG_LOG"], "{log}");
+        let log = place.refusal("", "", &[arguments, &["--data-dir", "a,b"]].concat());
+        assert!(log.starts_with("ringlog: --data-dir: \"a,b\" names 2 directories"), "{log}");
+    }
+    assert_eq!(fs::read_dir(place.dir.path()).unwrap().count(), 2, "only the file and the log");
+}
