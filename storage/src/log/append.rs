@@ -187,6 +187,10 @@ impl<M: Memory> Log<M> {
         leader_epoch: i32,
     ) -> Result<Option<Appended>, AppendError> {
         self.check_batch(header, leader_epoch)?;
+        // Only a leader refuses this. A follower has to copy whatever an earlier setting allowed.
+        if header.size() as u64 > self.config.segment_bytes {
+            return Err(AppendError::TooLarge { segment_bytes: self.config.segment_bytes });
+        }
         if header.producer_id < -1 {
             return Err(AppendError::Malformed);
         }
@@ -255,9 +259,6 @@ impl<M: Memory> Log<M> {
         }
         if self.end.checked_add(i64::from(header.last_offset_delta) + 1).is_none() {
             return Err(AppendError::Malformed);
-        }
-        if header.size() as u64 > self.config.segment_bytes {
-            return Err(AppendError::TooLarge { segment_bytes: self.config.segment_bytes });
         }
         match self.epochs.latest() {
             Some(latest) if leader_epoch < latest.epoch => {

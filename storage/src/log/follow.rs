@@ -13,7 +13,8 @@ use crate::transaction::Marker;
 
 impl<M: Memory> Log<M> {
     /// Appends a batch at the offset and in the leader epoch that its header gives. The caller has
-    /// checked the CRC. Sequence numbers and producer epochs are not checked: the leader did that.
+    /// checked the CRC. Sequence numbers, producer epochs and the size are not checked: the leader
+    /// did that. A batch that is larger than `segment.bytes` gets a segment of its own.
     ///
     /// A leader's log has gaps if it was ever compacted, whatever its policy is now. A batch behind
     /// a gap counts as durable only after a checkpoint, which this requests.
