@@ -27,8 +27,9 @@ use crate::{host_bare, host_glommio};
 
 /// Connections that wait to be accepted, per listener.
 const LISTEN_BACKLOG: i32 = 1024;
-/// Threads for blocking jobs in any order, for all shards together.
-const HELPERS: usize = 8;
+/// Threads for blocking jobs in any order, for all shards together. They mostly wait for flushes,
+/// and a file system completes concurrent flushes together.
+const HELPERS: usize = 16;
 /// How long to retry binding a port that is in use, and how often.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_millis(500);
 const PREDECESSOR_LOOK: Duration = Duration::from_millis(5);

@@ -21,7 +21,7 @@ impl<M: Memory> Log<M> {
         if self.as_closed {
             return Ok(());
         }
-        self.write_out(disk)?;
+        self.write_out(disk, self.segments.len())?;
         if self.size_bytes() > 0 || self.producers.count() > 0 {
             let path = self.dir.join(file_name(self.end, "snapshot"));
             disk.replace(&path, &self.producers.encode_snapshot())?;
@@ -37,26 +37,35 @@ impl<M: Memory> Log<M> {
         disk.sync_dir(&self.dir)
     }
 
-    /// Everything in memory to the disk, flushed, with true lengths and with its indexes.
-    pub(super) fn write_out(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+    /// Writes the batches of the open segment at `index` that are only in memory, without a flush.
+    pub(super) fn write_batches(&self, disk: &mut dyn Disk, index: usize) -> Result<(), DiskError> {
         assert!(self.pending.is_empty(), "ops in flight are answered before a blocking operation");
-        for index in self.first_open()..self.segments.len() {
+        let segment = &self.segments[index];
+        let path = self.dir.join(segment.log_name());
+        let mut at = segment.writer.as_ref().expect("an open segment has a writer").written;
+        if segment.size == 0 {
+            disk.write_at(&path, 0, &[])?; // Kafka has the file from the first moment
+        }
+        while at < segment.size {
+            let bytes = (segment.size - at).min(CLOSE_WRITE_BYTES);
+            let mut piece = vec![0; bytes as usize];
+            segment.tail.gather(at, &mut piece);
+            disk.write_at(&path, at, &piece)?;
+            at += bytes;
+        }
+        Ok(())
+    }
+
+    /// Completes the files of the open segments before index `end`: all batches are written and
+    /// flushed, and each file has its true length and its indexes.
+    pub(super) fn write_out(&mut self, disk: &mut dyn Disk, end: usize) -> Result<(), DiskError> {
+        for index in self.first_open()..end {
+            self.write_batches(disk, index)?;
             let segment = &mut self.segments[index];
             let path = self.dir.join(segment.log_name());
-            let writer = segment.writer.as_mut().expect("an open segment has a writer");
-            let mut at = writer.written;
-            if segment.size == 0 {
-                disk.write_at(&path, 0, &[])?; // Kafka has the file from the first moment
-            }
-            while at < segment.size {
-                let bytes = (segment.size - at).min(CLOSE_WRITE_BYTES);
-                let mut piece = vec![0; bytes as usize];
-                segment.tail.gather(at, &mut piece);
-                disk.write_at(&path, at, &piece)?;
-                at += bytes;
-            }
             disk.truncate(&path, segment.size)?;
             disk.sync(&path)?;
+            let writer = segment.writer.as_mut().expect("an open segment has a writer");
             let seal = writer.seal.take();
             segment.indexes_mut().close();
             for (name, bytes) in segment.index_files() {

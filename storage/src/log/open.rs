@@ -44,6 +44,17 @@ pub struct RecoveryHint {
     pub cleaner_offset: i64,
 }
 
+/// Why a log is built from its files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occasion {
+    /// The process starts, or the log has failed. What the scan has checked gets a recovery point
+    /// at once, so that a crash loop never scans the same bytes twice.
+    Recovery,
+    /// A follower has cut the log, and producers may be waiting for it. The files of a recovery
+    /// point cost eight flushes, so they are left to the next regular checkpoint.
+    Truncation,
+}
+
 /// What was cut off a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cut {
@@ -249,15 +260,26 @@ impl<M: Memory> Log<M> {
         topic_id: Uuid,
         look_back: LookBack<'_>,
     ) -> Result<(Log<M>, RecoveryReport), OpenError> {
+        Log::open_for(Occasion::Recovery, disk, dir.into(), config, hint, topic_id, look_back)
+    }
+
+    pub(super) fn open_for(
+        occasion: Occasion,
+        disk: &mut dyn Disk,
+        dir: PathBuf,
+        config: LogConfig,
+        hint: RecoveryHint,
+        topic_id: Uuid,
+        look_back: LookBack<'_>,
+    ) -> Result<(Log<M>, RecoveryReport), OpenError> {
         config.assert_valid();
-        let dir = PathBuf::from(dir);
         let listing = list_or_create(disk, &dir, topic_id)?;
         // First, because recovery may need their space.
         for name in listing.strays.iter().filter(|name| name.ends_with(".deleted")) {
             let path = dir.join(name);
             at(&path, remove_if_there(disk, &path))?;
         }
-        if !hint.clean {
+        if !hint.clean && occasion == Occasion::Recovery {
             forget_unflushed(disk, &dir, &listing, hint.recovery_point)?;
         }
         let outcome = Attempt::settle(disk, &dir, &config, (hint, look_back), &listing)?;
@@ -276,7 +298,7 @@ impl<M: Memory> Log<M> {
             return Err(OpenError::RecordsLost { end: outcome.end, expected });
         }
         outcome.make_cut(disk, &dir, &listing)?;
-        let (log, report) = Log::assemble(disk, dir, config, hint, topic_id, outcome)?;
+        let (log, report) = Log::assemble(occasion, disk, dir, config, hint, topic_id, outcome)?;
         for name in &listing.strays {
             let path = log.dir.join(name);
             // A half-written file of a crash is gone when its file was written anew.
@@ -286,6 +308,7 @@ impl<M: Memory> Log<M> {
     }
 
     fn assemble(
+        occasion: Occasion,
         disk: &mut dyn Disk,
         dir: PathBuf,
         config: LogConfig,
@@ -332,12 +355,18 @@ impl<M: Memory> Log<M> {
         }
         log.load_tail(disk)?;
         let report = outcome.report;
+        // Recovery accepts a gap in the offsets only below a recovery point.
+        let is_checkpointed = occasion == Occasion::Recovery || outcome.compacted_at.is_some();
         if outcome.dirty {
             log.write_aborted(disk, &outcome.aborted_changed)?;
             log.write_base_snapshots(disk, outcome.base_snapshots)?;
-            log.write_trusted(disk, &report, outcome.epochs_changed)?;
+            log.write_rebuilt_indexes(disk, &report, is_checkpointed)?;
+            match is_checkpointed {
+                true => log.write_checkpoint(disk, outcome.epochs_changed)?,
+                false => log.postpone_checkpoint(report.snapshot, outcome.epochs_changed),
+            }
         }
-        log.sort_snapshots(disk, &outcome.snapshots)?;
+        log.sort_snapshots(disk, &outcome.snapshots, is_checkpointed)?;
         let active = log.active().file;
         log.keep_aborted(active);
         Ok((log, report))
@@ -420,18 +449,20 @@ impl<M: Memory> Log<M> {
         Ok(())
     }
 
-    /// The files that let the next opening believe what this one has checked.
-    pub(super) fn write_trusted(
+    /// Writes the indexes that the scan has rebuilt; those of the active segment only if
+    /// `with_active` is true.
+    fn write_rebuilt_indexes(
         &mut self,
         disk: &mut dyn Disk,
         report: &RecoveryReport,
-        epochs_changed: bool,
+        with_active: bool,
     ) -> Result<(), OpenError> {
         for index in 0..self.segments.len() {
             let is_last = index + 1 == self.segments.len();
             let segment = &mut self.segments[index];
             let base = segment.base_offset;
-            if segment.size == 0 || !report.rebuilt_indexes.contains(&base) {
+            let is_wanted = report.rebuilt_indexes.contains(&base) && (with_active || !is_last);
+            if segment.size == 0 || !is_wanted {
                 continue;
             }
             let mut indexes = segment.indexes_mut().clone();
@@ -447,6 +478,28 @@ impl<M: Memory> Log<M> {
                 segment.indexes = Indexes::OnDisk;
             }
         }
+        Ok(())
+    }
+
+    /// Leaves the recovery point at the producer snapshot from which the scan began. The next
+    /// checkpoint then writes the indexes, the leader epochs and a snapshot, as it would anyway.
+    fn postpone_checkpoint(&mut self, snapshot: Option<i64>, epochs_changed: bool) {
+        let first = self.first_segment_offset();
+        self.checkpoints.recovery_point = snapshot.unwrap_or(first).clamp(first, self.end);
+        self.checkpoints.epochs_dirty |= epochs_changed;
+        let has_file = self.active().size > 0;
+        let writer = self.writer_mut(self.segments.len() - 1);
+        writer.checkpointed = 0;
+        // The directory was flushed together with the cut.
+        writer.has_entry |= has_file;
+    }
+
+    /// Writes the leader epochs and the producer snapshot of a recovery point at the log's end.
+    fn write_checkpoint(
+        &mut self,
+        disk: &mut dyn Disk,
+        epochs_changed: bool,
+    ) -> Result<(), OpenError> {
         if epochs_changed {
             let path = self.dir.join(EPOCHS_NAME);
             at(&path, disk.replace(&path, self.epochs.render().as_bytes()))?;
@@ -476,7 +529,13 @@ impl<M: Memory> Log<M> {
     }
 
     /// Snapshots at segment bases stay, as do the one that was loaded and the one at the end.
-    fn sort_snapshots(&mut self, disk: &mut dyn Disk, found: &[i64]) -> Result<(), OpenError> {
+    /// `is_checkpointed` says that the one at the end was just written.
+    fn sort_snapshots(
+        &mut self,
+        disk: &mut dyn Disk,
+        found: &[i64],
+        is_checkpointed: bool,
+    ) -> Result<(), OpenError> {
         let is_base = |offset: i64| self.segments.iter().any(|s| s.base_offset == offset);
         for &offset in found {
             let kept = self.checkpoints.mid_snapshots.contains(&offset) || offset == self.end;
@@ -491,7 +550,8 @@ impl<M: Memory> Log<M> {
         if found.iter().any(|&offset| offset > end) {
             at(&self.dir, disk.sync_dir(&self.dir))?;
         }
-        if self.checkpoints.mid_snapshots.back() != Some(&end) {
+        let has_end = is_checkpointed || found.contains(&end);
+        if has_end && self.checkpoints.mid_snapshots.back() != Some(&end) {
             self.checkpoints.mid_snapshots.push_back(end);
         }
         self.checkpoints

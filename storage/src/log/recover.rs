@@ -50,7 +50,7 @@ pub(super) struct Outcome<C: Chunk> {
     /// The segment whose index of aborted transactions is none: nothing from there on is believed.
     distrusted: Option<i64>,
     /// The last offset at which the scan saw that compaction has removed records.
-    compacted_at: Option<i64>,
+    pub compacted_at: Option<i64>,
     pub files: u32,
 }
 

@@ -1,12 +1,17 @@
 //! Cutting the log back to an offset, as a follower does when its history has diverged.
 //!
-//! It blocks, and it is a reopening: everything goes to the disk, files are cut there, and the log
-//! is built anew from them by the same code that recovers one. So there is no second way to get
-//! memory, indexes, epochs and producers into agreement.
+//! A truncation blocks, and it is a reopening: the batches go to the disk, the files are cut there,
+//! and the log is built anew from them by the same code that recovers one. So there is no second
+//! way to get memory, indexes, epochs and producers into agreement.
+//!
+//! A change of leader can truncate thousands of logs at once, while their producers wait. The usual
+//! truncation therefore flushes only twice: the segment that was cut, and its directory.
 
 use std::path::Path;
 
-use super::open::{OpenError, RecoveryHint, RecoveryReport, at, flushed, remove_if_there};
+use super::look_back::LookBack;
+use super::open::{Occasion, OpenError, RecoveryHint, RecoveryReport};
+use super::open::{at, flushed, remove_if_there};
 use super::scan::{ScanFrom, Scanner};
 use super::{EPOCHS_NAME, Log};
 use crate::ops::{Disk, Memory};
@@ -33,36 +38,18 @@ impl<M: Memory> Log<M> {
         disk: &mut dyn Disk,
         truncation: Truncation,
     ) -> Result<(Log<M>, RecoveryReport), OpenError> {
-        let (dir, config, topic_id) = (self.dir.clone(), self.config.clone(), self.topic_id);
-        let hint = match truncation {
+        let log_start = match truncation {
             Truncation::To(offset) if offset >= self.log_start => {
-                let loses_batches = offset < self.end;
-                let report = self.truncate_to(disk, offset)?;
-                if loses_batches {
-                    return Ok((self, report));
-                }
-                let (log_start, recovery_point) = (self.log_start, self.end);
-                let cleaner_offset = self.cleaning.offset;
-                self.as_closed = false;
-                flushed(&dir, self.close(disk))?;
-                RecoveryHint {
-                    clean: true,
-                    log_start,
-                    recovery_point,
-                    cleaner_offset,
-                    ..RecoveryHint::default()
-                }
+                let report = self.cut_and_reopen(disk, offset.min(self.end))?;
+                return Ok((self, report));
             }
-            Truncation::To(log_start) | Truncation::RestartAt(log_start) => {
-                remove_segments(disk, &dir)?;
-                RecoveryHint { log_start, ..RecoveryHint::default() }
-            }
+            Truncation::To(offset) | Truncation::RestartAt(offset) => offset,
         };
-        let (log, report) =
-            Log::open(disk, dir.to_str().expect("it came as text"), config, hint, topic_id)?;
-        if log.end < hint.recovery_point {
-            return Err(OpenError::RecordsLost { end: log.end, expected: hint.recovery_point });
-        }
+        let Log { dir, config, topic_id, .. } = self;
+        remove_segments(disk, &dir)?;
+        let hint = RecoveryHint { log_start, ..RecoveryHint::default() };
+        let name = dir.to_str().expect("it came as text");
+        let (log, report) = Log::open(disk, name, config, hint, topic_id)?;
         // Only the name of its segment tells where an empty log begins.
         if log.size_bytes() == 0 {
             let path = dir.join(log.active().log_name());
@@ -80,14 +67,18 @@ impl<M: Memory> Log<M> {
         offset: i64,
     ) -> Result<RecoveryReport, OpenError> {
         assert!(offset >= self.log_start, "what is before the start is gone already");
-        assert!(self.failure.is_none(), "a failed log is reopened first");
-        assert!(!self.is_cleaning(), "a round of cleaning is ended first");
         if offset >= self.end {
             // An epoch without batches goes too: the leader may send more of an older one.
             self.checkpoints.epochs_dirty |= self.epochs.truncate_from_end(self.end);
             return Ok(RecoveryReport::default());
         }
-        let written = self.write_out(disk);
+        self.cut_and_reopen(disk, offset)
+    }
+
+    /// Cuts the files before the batch that holds `offset`. Returns where the log then ends.
+    fn cut_files(&mut self, disk: &mut dyn Disk, offset: i64) -> Result<i64, OpenError> {
+        let active = self.segments.len() - 1;
+        let written = self.write_out(disk, active).and_then(|()| self.write_batches(disk, active));
         at(&self.dir, written)?;
         let index = self.segment_for(offset);
         let (end, position) = self.cut_point(disk, index, offset)?;
@@ -97,22 +88,38 @@ impl<M: Memory> Log<M> {
                 at(&path, remove_if_there(disk, &path))?;
             }
         }
+        if index < active {
+            // If a power loss brought those segments back, the log would have a hole.
+            at(&self.dir, disk.sync_dir(&self.dir))?;
+        }
         let segment = &mut self.segments[index];
-        let base = segment.base_offset;
-        let path = self.dir.join(file_name(base, "log"));
+        let path = self.dir.join(segment.log_name());
         at(&path, disk.truncate(&path, position))?;
-        flushed(&path, disk.sync(&path))?;
         if segment.loaded().is_some() {
+            let base = segment.base_offset;
             let indexes = segment.indexes_mut();
             indexes.truncate_to(end);
             let files = [("index", indexes.offset.encode()), ("timeindex", indexes.time.encode())];
             for (suffix, bytes) in files {
+                // An entry behind the cut would make recovery read the whole segment again.
                 let path = self.dir.join(file_name(base, suffix));
-                at(&path, disk.replace(&path, &bytes))?;
+                if disk.size(&path).is_ok_and(|size| size > bytes.len() as u64) {
+                    at(&path, disk.replace(&path, &bytes))?;
+                }
             }
         }
-        at(&self.dir, disk.sync_dir(&self.dir))?;
-        let dir = self.dir.to_str().expect("it came as text").to_owned();
+        Ok(end)
+    }
+
+    /// Cuts the log at `offset`, which is at most its end. Opening it again flushes the cut.
+    fn cut_and_reopen(
+        &mut self,
+        disk: &mut dyn Disk,
+        offset: i64,
+    ) -> Result<RecoveryReport, OpenError> {
+        assert!(self.failure.is_none(), "a failed log is reopened first");
+        assert!(!self.is_cleaning(), "a round of cleaning is ended first");
+        let end = self.cut_files(disk, offset)?;
         let recovery_point = self.checkpoints.recovery_point.min(end);
         let hint = RecoveryHint {
             recovery_point,
@@ -120,7 +127,9 @@ impl<M: Memory> Log<M> {
             cleaner_offset: self.cleaning.offset.min(end),
             ..RecoveryHint::default()
         };
-        let (mut log, report) = Log::open(disk, &dir, self.config.clone(), hint, self.topic_id)?;
+        let (dir, config, look_back) = (self.dir.clone(), self.config.clone(), LookBack::default());
+        let (mut log, report) =
+            Log::open_for(Occasion::Truncation, disk, dir, config, hint, self.topic_id, look_back)?;
         let expected = end.min(self.durable_offset());
         if log.end < expected {
             return Err(OpenError::RecordsLost { end: log.end, expected });

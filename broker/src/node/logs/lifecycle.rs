@@ -29,9 +29,9 @@ use crate::node::shared::ClosedLog;
 use crate::offline::Cause;
 use crate::planted::Bug;
 
-/// How many logs a shard opens concurrently; other helper jobs, such as segment rolls, queue behind
-/// them.
-const OPENS_MAX: usize = 4;
+/// How many logs a shard opens or truncates concurrently: half of the helper threads. Other helper
+/// jobs, such as segment rolls, queue behind them.
+const OPENS_MAX: usize = 8;
 
 /// The delay before a failed log is reopened.
 const REOPEN_AFTER_MS: i64 = 1000;
@@ -74,8 +74,9 @@ pub struct Lifecycle {
     opening: FxHashMap<TopicPartition, OpeningLog>,
     /// The logs that wait for a helper thread.
     to_open: VecDeque<TopicPartition>,
-    /// How many logs the helper threads are opening.
-    opens: usize,
+    /// The logs that the helper threads are opening. If one is deleted meanwhile, its entry gets
+    /// the topic, and its directory is removed when the helper thread is done with it.
+    in_flight: FxHashMap<TopicPartition, Option<Arc<TopicName>>>,
     /// Logs that a change of metadata has added or dropped, and that are not open or gone yet.
     changing: usize,
     /// The partitions that take no writes.
@@ -181,7 +182,7 @@ impl Lifecycle {
 
     /// Gives the helper threads the next logs to open.
     fn open_next(&mut self, cx: &mut Context<'_>) {
-        while self.opens < OPENS_MAX
+        while self.in_flight.len() < OPENS_MAX
             && let Some(of) = self.to_open.pop_front()
         {
             let Some(topic) = cx.world.topics.with_id(of.topic) else {
@@ -192,9 +193,9 @@ impl Lifecycle {
                 continue;
             };
             let Some(opening) = self.opening.get_mut(&of) else { continue };
-            let (hint, of_image, truncating) =
-                (opening.hint, opening.of_image, opening.truncating.take());
-            self.opens += 1;
+            let (hint, truncating) = (opening.hint, opening.truncating.take());
+            let is_alone = self.in_flight.insert(of, None).is_none();
+            assert!(is_alone, "only one helper thread works on a log at a time");
             // If a replica that has lost records led, the others would drop their copies of them.
             let is_checked = cx.shared.cluster.is_some() && !Bug::ServeAfterLoss.is_planted();
             let expected = if is_checked { opening.promised_offset } else { 0 };
@@ -206,26 +207,22 @@ impl Lifecycle {
             let (_, config) = cx.world.settings_of(&topic.name.name);
             let mut disk = BlockingDisk(cx.shared.data.clone());
             let deleted = Arc::clone(&cx.shared.deleted_dirs);
-            let open = move || {
+            cx.spawn_unordered(move || {
                 let opened = match truncating.map(|boxed| *boxed) {
                     Some((log, truncation)) => log.truncate(&mut disk, truncation),
                     None => open_or_replace(disk, &deleted, &name, of.index, config, hint)
                         .and_then(check),
                 };
                 Completion::LogOpened(of, Box::new(opened))
-            };
-            // No topic is deleted before the image that made it is applied. Later one may be, while
-            // a log that failed is opened again: its directory has to be removed after that.
-            match of_image {
-                true => cx.spawn_unordered(open),
-                false => cx.spawn(open),
-            }
+            });
         }
     }
 
     /// An attempt to open a log has ended.
     pub fn log_opened(&mut self, cx: &mut Context<'_>, of: TopicPartition, opened: Opened) {
-        self.opens -= 1;
+        if let Some(Some(deleted)) = self.in_flight.remove(&of) {
+            self.remove_dir(cx, &deleted, of.index);
+        }
         self.open_next(cx);
         // The replica may have been taken from this node meanwhile.
         let Some(opening) = self.opening.get_mut(&of) else { return };
@@ -303,9 +300,10 @@ impl Lifecycle {
                 let why = "the leader lacks them (an unclean election) or has deleted them";
                 tracing::warn!(%partition, log_end, ?truncation, why, "dropping committed records")
             }
-            false => {
+            false if cx.lines.allow() => {
                 tracing::info!(%partition, log_end, ?truncation, "truncating to follow the leader")
             }
+            false => {}
         }
         // For the reopening that follows a failed truncation. The leader has counted on all that
         // was durable here, which is more than this replica's high watermark.
@@ -443,7 +441,7 @@ impl Lifecycle {
     fn drop_log(
         &mut self,
         cx: &mut Context<'_>,
-        topic: &TopicName,
+        topic: &Arc<TopicName>,
         index: i32,
         place: Place,
         code: ErrorCode,
@@ -453,8 +451,10 @@ impl Lifecycle {
             Place::Open(slot) | Place::Follower(slot) => slot,
             Place::Opening | Place::Failed => {
                 self.changing += 1;
-                // The helper runs jobs in order, so a pending reopen finishes first.
-                return self.remove_dir(cx, topic, index);
+                return match self.in_flight.get_mut(&TopicPartition { topic: topic.id, index }) {
+                    Some(deleted) => *deleted = Some(Arc::clone(topic)),
+                    None => self.remove_dir(cx, topic, index),
+                };
             }
         };
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
