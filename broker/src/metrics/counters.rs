@@ -205,6 +205,8 @@ pub struct CleanupCounters {
     pub rounds: u64,
     /// Rounds that ended in an error.
     pub rounds_failed: u64,
+    /// Rounds that kept all tombstones and markers, because a replica was not in sync.
+    pub rounds_keeping_tombstones: u64,
     /// The cleaner's reads and writes.
     pub traffic: ringlog_storage::cleaner::Traffic,
     /// Partitions that are not compacted because a file is corrupt.

@@ -406,6 +406,9 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<Controller
     let evicted = total(shards, |figures| figures.producers_evicted);
     let help = "Idempotent producers forgotten for lack of memory; what they send again is new.";
     text.single("ringlog_producers_evicted_total", Kind::Counter, help, evicted);
+    let rounds = total(shards, |figures| figures.cleanup.rounds_keeping_tombstones);
+    let help = "Rounds of compaction that kept all tombstones because a replica was not in sync.";
+    text.single("ringlog_cleaner_rounds_keeping_tombstones_total", Kind::Counter, help, rounds);
 }
 
 fn loops(text: &mut Text, shards: &[Shard<'_>]) {

@@ -4,6 +4,7 @@
 //! - A tombstone gets a delete horizon in the first round that sees it, and goes in the first round
 //!   after that time (KIP-534).
 //! - A marker is treated like a tombstone once a round finds no batch of its transaction.
+//! - Unlike in Kafka, neither goes in a round with [`Plan::keep_tombstones`].
 //! - A batch without records goes, unless [`Plan::keeps_header`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -171,7 +172,7 @@ impl Filter {
 }
 
 fn is_past_horizon(plan: &Plan, header: &BatchHeader) -> bool {
-    header.delete_horizon().is_some_and(|horizon| horizon <= plan.now_ms)
+    !plan.keeps_tombstones && header.delete_horizon().is_some_and(|horizon| horizon <= plan.now_ms)
 }
 
 fn decompressed<'a>(batch: &Batch<'a>, codecs: &'a mut Codecs) -> Result<Batch<'a>, BatchError> {

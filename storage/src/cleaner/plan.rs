@@ -21,6 +21,8 @@ pub struct Plan {
     /// All segments: a transaction's marker may lie behind the dirty range.
     pub(crate) segments: Vec<Source>,
     pub(crate) producers: BTreeMap<i64, LastBatch>,
+    /// See [`Plan::keep_tombstones`].
+    pub(crate) keeps_tombstones: bool,
 }
 
 /// A segment as the cleaner sees it.
@@ -84,6 +86,12 @@ impl std::fmt::Display for CleanError {
 impl std::error::Error for CleanError {}
 
 impl Plan {
+    /// Makes this round keep all tombstones and transaction markers, however old they are. A
+    /// replica that lacks them still has the records that they delete or abort.
+    pub fn keep_tombstones(&mut self) {
+        self.keeps_tombstones = true;
+    }
+
     /// Whether a batch's header stays even without records: it carries a producer's state, or it is
     /// the last of the round, by which consumers advance to the end of the cleaned range.
     pub(super) fn keeps_header(&self, header: &BatchHeader) -> bool {

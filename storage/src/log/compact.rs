@@ -109,6 +109,7 @@ impl<M: Memory> Log<M> {
             dirty: self.cleanable(now_ms, high_watermark),
             segments: segments.collect(),
             producers: producers.collect(),
+            keeps_tombstones: false,
         })
     }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::rules::CleanerSettings;
 use ringlog_machines::slab::Key;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Progress, STEP_READ_BYTES_MAX, Swap, Traffic};
@@ -115,12 +116,18 @@ impl LogCleaner {
         });
         cx.counters.cleanup.dirty_percent = dirtiest.map_or(0, |(_, ratio)| (ratio * 100.0) as u64);
         let Some((slot, _)) = dirtiest.filter(|_| settings(cx).is_enabled) else { return };
-        let partition = &mut cx.logs.get_mut(slot).expect("it was just found").partition;
+        let hosted = cx.logs.get_mut(slot).expect("it was just found");
+        let (of, partition) = (hosted.of, &mut hosted.partition);
         let plan = partition.log.begin_cleaning(now_ms, partition.high_watermark());
+        let mut plan = plan.expect("a round is due");
+        if !is_fully_replicated(cx, of) {
+            plan.keep_tombstones();
+            cx.counters.cleanup.rounds_keeping_tombstones += 1;
+        }
         cx.shared.cleaning_shards.fetch_add(1, Relaxed);
         let mut limits = settings(cx).limits;
         limits.map_bytes = limits.map_bytes.min(cx.core.pool().budget_bytes() / MAP_MEMORY_SHARE);
-        let cleaner = Cleaner::new(plan.expect("a round is due"), limits, &random_uuid().0);
+        let cleaner = Cleaner::new(plan, limits, &random_uuid().0);
         let (now, paused) = (cx.core.now(), Some((Box::new(cleaner), None)));
         let traffic = Traffic::default();
         self.round = Some(Round { slot, began: now, traffic, paused, resumes_at: now });
@@ -233,6 +240,14 @@ impl LogCleaner {
 
 fn settings(cx: &Context<'_>) -> CleanerSettings {
     CleanerSettings::of(cx.world.config_sources(), cx.shared.cleaning_shards.load(Relaxed).max(1))
+}
+
+/// Whether every assigned replica is in sync, and so has all records below the high watermark. Only
+/// then may tombstones and markers go: a replica that never got them would keep the deleted or
+/// aborted records, and serve them when it leads.
+fn is_fully_replicated(cx: &Context<'_>, of: TopicPartition) -> bool {
+    let partition = cx.world.image.partition(of.topic, of.index);
+    partition.is_some_and(|it| it.replicas.iter().all(|replica| it.isr.contains(replica)))
 }
 
 /// Whether the log in `slot` is in service and its policy is to compact.
