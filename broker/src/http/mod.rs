@@ -84,7 +84,8 @@ pub fn begin_survey(
     remote: &Remote<Message>,
     status: Arc<SharedStatus>,
 ) -> impl FnOnce() -> Survey + use<> {
-    let (shards, answers) = (remote.shards(), shards::request_snapshots(remote, Detail::Health));
+    let detail = Detail::All { partitions_max: 0 };
+    let (shards, answers) = (remote.shards(), shards::request_snapshots(remote, detail));
     move || {
         let (snapshots, status) = (answers.try_iter().collect(), status.lock().clone());
         Survey { shards, snapshots, status, was_ready: false }

@@ -12,6 +12,8 @@ pub struct ReplicationFigures {
     pub bytes_in: u64,
     /// Bytes of records sent to followers.
     pub bytes_out: u64,
+    /// Times that a follower's fetch has looked at a partition led here.
+    pub partition_reads: u64,
     /// Times that the ISR of a partition led here became smaller.
     pub isr_shrinks: u64,
     /// Times that it became larger.
@@ -40,7 +42,7 @@ type Metric = (&'static str, Kind, &'static str, fn(&ReplicationFigures) -> u64)
 
 /// The metrics that are sums over the shards.
 #[rustfmt::skip]
-const SUMS: [Metric; 9] = [
+const SUMS: [Metric; 10] = [
     ("kafka_server_replicamanager_leadercount", Kind::Gauge,
      "Partitions led here.", |it| it.leaders),
     ("kafka_server_replicamanager_underreplicatedpartitions", Kind::Gauge,
@@ -59,6 +61,9 @@ const SUMS: [Metric; 9] = [
      "Bytes of records fetched from leaders.", |it| it.bytes_in),
     ("kafka_server_brokertopicmetrics_replicationbytesout_total", Kind::Counter,
      "Bytes of records sent to followers.", |it| it.bytes_out),
+    ("ringlog_replication_partition_reads_total", Kind::Counter,
+     "Times that a follower's fetch looked at a partition, also while it waited.",
+     |it| it.partition_reads),
 ];
 
 /// Writes the figures of all shards.

@@ -40,6 +40,8 @@ pub enum Event {
     Resigned(Key),
     /// A partition follows this broker, in a new epoch or with a newly opened log.
     Follow(TopicPartition, i32),
+    /// A follower cannot append its leader's records, because the disk is nearly full.
+    NoSpaceToFollow(TopicPartition),
     /// Markers go to this broker.
     SendMarker(i32, RemoteMarker),
     /// A verification goes to this broker.

@@ -43,6 +43,7 @@ use crate::node::logs::retention::RetentionChecks;
 use crate::node::message::{Answered, Completion, ControllerCaller, CoordinatorCaller, Message};
 use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
+use crate::offline::Cause;
 use crate::planted::Bug;
 
 /// The parts of a shard behind its connections.
@@ -133,6 +134,9 @@ impl Parts {
                 self.message(cx, cx.world.shard, message);
             } else if let Some(slot) = cx.logs.next_dirty() {
                 self.commit_log(cx, slot);
+            } else if self.fetches.has_woken() {
+                // After all logs, so that a fetch makes one pass however many of them have moved.
+                self.fetches.run_woken(cx);
             } else if let Some(next) = cx.disk.scheduler.pop(cx.core.now(), &cx.shared.volume_load)
             {
                 self.start_queued(cx, next);
@@ -264,6 +268,9 @@ impl Parts {
             Message::Delta(delta) => {
                 self.publisher.apply(cx, &delta, lifecycle, &mut self.checkpoints, coordinators);
                 self.peers.brokers_changed(cx);
+                if delta.begins_leadership_of(cx.shared.config.node_id) {
+                    self.fetches.expect_new_partitions(cx);
+                }
             }
             Message::DeltaApplied => {
                 if let Some(controller) = &mut self.controller {
@@ -368,6 +375,10 @@ impl Parts {
                 Event::Elected(slot) => self.coordinators.schedule_load(slot),
                 Event::Resigned(slot) => self.coordinators.unload(cx, slot),
                 Event::Follow(of, leader) => self.peers.follow(cx, of, leader),
+                Event::NoSpaceToFollow(of) => {
+                    let why = "a follower has no room for its leader's records";
+                    self.lifecycle.outages.went_offline(cx, of, Cause::DiskFull, &why);
+                }
                 Event::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),
                 Event::SendVerification(broker, asked) => self.peers.verify(cx, broker, asked),
                 Event::LogFailed(slot) => self.produces.log_failed(cx, slot),

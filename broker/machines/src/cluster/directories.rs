@@ -1,8 +1,9 @@
 //! Keeps the metadata true about where this broker's replicas are (`broker/KRAFT.md` A6, C8).
 //!
 //! The controller elects a replica only if it is recorded in a directory that its broker has. So
-//! replicas on a replaced disk are reported anew. And a leader whose log keeps failing reports that
-//! replica as lost until it works again, which moves the leadership of this partition alone.
+//! replicas on a replaced disk are reported anew. And a replica whose log keeps failing is reported
+//! as lost until it works again. The controller then takes it out of the ISR, and moves the
+//! leadership if it led. Otherwise producers with acks=all would wait `replica.lag.time.max.ms`.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,7 @@ use ringlog_wire::api::assign_replicas_to_dirs::{Directory, Partition, Topic};
 
 use super::by_topic;
 use crate::metadata::Image;
+use crate::metadata::image::NO_LEADER;
 use crate::partition::TopicPartition;
 
 /// Kafka's id for the directory of a replica that cannot be used.
@@ -22,15 +24,26 @@ const METADATA_VERSION_MIN: i16 = 17;
 /// The most partitions that a controller takes in one request.
 const PARTITIONS_MAX: usize = 2250;
 
-/// How long a leader's log is offline before it gives way: two attempts to reopen it.
+/// How long a log is offline before its replica leaves the ISR: two attempts to reopen it.
 const RESIGN_AFTER_MS: i64 = 3000;
+
+/// Why a replica is watched.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Watch {
+    /// Its metadata has changed.
+    #[default]
+    Changed,
+    /// Its log has been offline since this time, in milliseconds.
+    OfflineSince(i64),
+    /// It was reported to be in this broker's directory.
+    Reported,
+}
 
 /// The replicas whose recorded directory may have to change.
 pub struct Directories {
     node_id: i32,
     directory: Uuid,
-    /// Each with the time since which it is offline.
-    watched: BTreeMap<TopicPartition, Option<i64>>,
+    watched: BTreeMap<TopicPartition, Watch>,
 }
 
 impl Directories {
@@ -51,22 +64,30 @@ impl Directories {
         image: &Image,
         is_offline: impl Fn(TopicPartition) -> bool,
     ) -> Vec<Directory> {
-        let (mut here, mut lost) = (Vec::new(), Vec::new());
-        self.watched.retain(|&of, offline_since_ms| {
+        let (mut here, mut again, mut lost) = (Vec::new(), Vec::new(), Vec::new());
+        self.watched.retain(|&of, watch| {
             let Some(partition) = image.partition(of.topic, of.index) else { return false };
             let replica = partition.replicas.iter().position(|id| *id == self.node_id);
             let Some(recorded) = replica.map(|at| partition.directories[at]) else { return false };
-            if !is_offline(of) {
-                *offline_since_ms = None;
-                here.extend((recorded != self.directory).then_some(of));
-                return recorded != self.directory;
-            }
-            let is_lasting = now_ms - *offline_since_ms.get_or_insert(now_ms) >= RESIGN_AFTER_MS;
-            if is_lasting && partition.leader == self.node_id && partition.isr.len() > 1 {
-                lost.push(of);
+            match (is_offline(of), *watch) {
+                (true, Watch::OfflineSince(since_ms)) => {
+                    let can_leave =
+                        partition.isr.contains(&self.node_id) && partition.isr.len() > 1;
+                    lost.extend((can_leave && now_ms - since_ms >= RESIGN_AFTER_MS).then_some(of));
+                }
+                (true, _) => *watch = Watch::OfflineSince(now_ms),
+                (false, _) if recorded != self.directory => {
+                    *watch = Watch::Reported;
+                    here.push(of);
+                }
+                // Kafka's controller elects by the directory that it had before the request, so
+                // only a repeated report makes this replica the leader.
+                (false, Watch::Reported) if partition.leader == NO_LEADER => again.push(of),
+                (false, _) => return false,
             }
             true
         });
+        here.append(&mut again);
         if image.metadata_version() < Some(METADATA_VERSION_MIN) {
             return Vec::new();
         }

@@ -65,6 +65,19 @@ impl Delta {
         })
     }
 
+    /// Whether it makes the node the leader of a replicated partition in a new leader epoch.
+    pub fn begins_leadership_of(&self, node_id: i32) -> bool {
+        let begins = |topic, index| {
+            let old_epoch = self.old.partition(topic, index).map(|it| it.leader_epoch);
+            self.new.partition(topic, index).is_some_and(|new| {
+                new.leader == node_id
+                    && new.replicas.len() > 1
+                    && Some(new.leader_epoch) != old_epoch
+            })
+        };
+        self.changed_topics().any(|(topic, indexes)| indexes.iter().any(|it| begins(topic.id, *it)))
+    }
+
     /// Whether a topic was created.
     pub fn creates_topics(&self) -> bool {
         self.changed_topics().any(|(topic, _)| self.old.topic(topic.id).is_none())

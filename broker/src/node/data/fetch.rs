@@ -47,6 +47,14 @@ const REST_PER_PARTITION: Duration = Duration::from_micros(1);
 /// How long a fetch waits for memory to read into, before it looks again.
 const MEMORY_BACKOFF: Duration = Duration::from_millis(20);
 
+/// A follower can add a partition to its session only when its last fetch is answered, and the
+/// producers of that partition wait meanwhile. So a broker that has just gained a leadership holds
+/// followers' fetches for only this long, in place of their usual 500 ms.
+const NEW_LEADER_WAIT_MAX: Duration = Duration::from_millis(25);
+/// For how long after gaining a leadership it does so: enough for the followers to get the same
+/// metadata and to open or truncate their logs.
+const NEW_LEADER_PERIOD: Duration = Duration::from_secs(2);
+
 /// The requester of a fetch.
 #[derive(Clone, Copy, Debug)]
 enum Origin {
@@ -166,14 +174,9 @@ fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -
     pending
 }
 
-/// How long a fetch rests after a pass over so many. A session's passes look at what has moved.
-fn rest_after(count: usize, reader: Reader) -> Duration {
-    match reader {
-        Reader::Sessionless | Reader::New { .. } if count > PARTITIONS_AT_ONCE => {
-            REST_PER_PARTITION * count as u32
-        }
-        _ => Duration::ZERO,
-    }
+/// How long a fetch rests after a pass over `count` partitions.
+fn rest_after(count: usize) -> Duration {
+    if count > PARTITIONS_AT_ONCE { REST_PER_PARTITION * count as u32 } else { Duration::ZERO }
 }
 
 /// Bytes that a read from files, of `bytes_max` at most, may bring.
@@ -204,6 +207,10 @@ pub struct Fetches {
     by_connection: FxHashMap<ConnId, Key>,
     /// When fetches make their next pass at the latest.
     deadlines: BTreeSet<(Instant, Key)>,
+    /// The fetches that have more to read, and make their next pass at the end of this turn.
+    woken: BTreeSet<Key>,
+    /// The end of the [`NEW_LEADER_PERIOD`].
+    is_new_leader_until: Option<Instant>,
     sessions: Sessions,
 }
 
@@ -231,7 +238,10 @@ impl Fetches {
                 }
             },
         };
-        let pending = plan(cx, to, view, reader);
+        let (mut pending, now) = (plan(cx, to, view, reader), cx.core.now());
+        if pending.isolation == Isolation::Replica && self.is_new_leader_until > Some(now) {
+            pending.deadline = pending.deadline.min(now + NEW_LEADER_WAIT_MAX);
+        }
         let key = self.pending.insert(pending);
         if let Reader::Session(session) = reader
             && let Some(session) = self.sessions.get_mut(session)
@@ -258,14 +268,26 @@ impl Fetches {
             && at <= cx.core.now()
         {
             self.deadlines.pop_first();
-            self.expire_fetch(cx, key);
+            self.resume_fetch(cx, key);
         }
     }
 
     /// The broker stops: every fetch gets what there is.
     pub fn stop(&mut self, cx: &mut Context<'_>) {
         for key in self.pending.keys().collect::<Vec<_>>() {
-            self.expire_fetch(cx, key);
+            self.resume_fetch(cx, key);
+        }
+    }
+
+    /// This broker has gained a leadership, on any shard. Answers the followers' waiting fetches,
+    /// so that they can ask for the new partition; see [`NEW_LEADER_WAIT_MAX`].
+    pub fn expect_new_partitions(&mut self, cx: &mut Context<'_>) {
+        self.is_new_leader_until = Some(cx.core.now() + NEW_LEADER_PERIOD);
+        let is_followers = |key: &Key| {
+            self.pending.get(*key).is_some_and(|pending| pending.isolation == Isolation::Replica)
+        };
+        for key in self.pending.keys().filter(is_followers).collect::<Vec<_>>() {
+            self.hurry_fetch(cx, key);
         }
     }
 
@@ -303,11 +325,14 @@ impl Fetches {
         (pending.woken, pending.is_short) = (false, false);
         let pass = pending.pass;
         let asks = std::mem::take(&mut pending.asks);
+        if pending.isolation == Isolation::Replica {
+            cx.counters.replication.partition_reads += asks.len() as u64;
+        }
         let PendingFetch { bytes_max, isolation, requester, .. } = *pending;
         let Pass { results, colds, remote } =
             self.read_asks(cx, &asks, bytes_max, (requester, isolation));
         let Some(pending) = self.pending.get_mut(key) else { return };
-        pending.rests_until = cx.core.now() + rest_after(asks.len(), reader);
+        pending.rests_until = cx.core.now() + rest_after(asks.len());
         pending.asks = asks;
         pending.results = results;
         pending.outstanding = colds.len() + remote.len();
@@ -539,33 +564,46 @@ impl Fetches {
         }
     }
 
-    /// A watched partition has more.
+    /// A watched partition has more. The fetch reads it in [`Fetches::run_woken`].
     pub fn wake_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
         let Some(pending) = self.pending.get_mut(key) else { return };
+        pending.woken = true;
         match pending.outstanding {
             // Once rested, or woken no more, nobody misses the entry.
             0 if pending.rests_until > cx.core.now() => {
                 self.deadlines.insert((pending.rests_until, key));
             }
-            0 => self.fetch_pass(cx, key),
-            _ => pending.woken = true,
+            0 => drop(self.woken.insert(key)),
+            _ => {}
         }
     }
 
-    /// The fetch has waited long enough: it gets what one more pass finds.
-    fn expire_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
+    /// Whether [`Fetches::run_woken`] has something to do.
+    pub fn has_woken(&self) -> bool {
+        !self.woken.is_empty()
+    }
+
+    /// Runs one pass of each fetch that was woken.
+    pub fn run_woken(&mut self, cx: &mut Context<'_>) {
+        for key in std::mem::take(&mut self.woken) {
+            self.resume_fetch(cx, key);
+        }
+    }
+
+    /// Runs a pass of a fetch that is waiting. One whose pass is under way is left alone.
+    fn resume_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
         if self.pending.get(key).is_some_and(|pending| pending.outstanding == 0) {
             self.fetch_pass(cx, key);
         }
     }
 
-    /// Answers a waiting fetch early, because its client has sent another request.
+    /// Answers a waiting fetch early, with what there is.
     fn hurry_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
         let now = cx.core.now();
         let Some(pending) = self.pending.get_mut(key) else { return };
         self.deadlines.remove(&(pending.deadline, key));
         pending.deadline = now;
-        self.expire_fetch(cx, key);
+        self.resume_fetch(cx, key);
     }
 
     /// A connection has ended: nobody waits for its fetch any more.

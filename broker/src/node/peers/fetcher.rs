@@ -2,6 +2,9 @@
 //!
 //! A cycle: fetch, append, wait until that is durable, fetch again. The next fetch is the
 //! acknowledgement. A partition with an error leaves the session for a while; the others go on.
+//!
+//! A new partition joins the session with the next fetch. The fetch in flight is never given up for
+//! it: with a distant or busy leader, no fetch would ever complete while partitions keep coming.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -30,15 +33,12 @@ use ringlog_wire::batch::BatchHeader;
 use super::link::{Link, backoff};
 use crate::node::cluster::handle::Cluster;
 use crate::node::context::Context;
+use crate::node::event::Event;
 use crate::node::memory::{LogChunk, LogMemory, PoolMemory};
 use crate::planted::Bug;
 
 /// How long a fetch waits for the writes of the last one. Slower partitions then sit it out.
 const WRITE_WAIT_MAX: Duration = Duration::from_millis(500);
-
-/// How long a new partition waits for a fetch that the leader holds. Its producers wait too, so the
-/// fetch is then given up, which takes a new connection and session.
-const HELD_FETCH_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// Failures in a row after which a partition's trouble is logged: about three seconds' worth. Fewer
 /// are usual while metadata spreads.
@@ -69,9 +69,8 @@ pub struct Fetcher {
     lookups: BTreeMap<TopicPartition, (FetchPosition, i64)>,
     /// Empty logs whose first batch begins below the leader's log start: (base, offset to fetch).
     starts_in_batch: BTreeMap<TopicPartition, (i64, i64)>,
-    /// When the fetch in flight was sent, until the first byte of its response.
-    held_since: Option<Instant>,
-    has_new_partitions: bool,
+    /// The partitions whose writes the next fetch waits for, until `writes_until`.
+    writing: Vec<TopicPartition>,
     writes_until: Option<Instant>,
     arriving: ArrivingResponse,
     /// The partition whose records are being received into a chunk.
@@ -116,8 +115,7 @@ impl Fetcher {
             failures: BTreeMap::new(),
             lookups: BTreeMap::new(),
             starts_in_batch: BTreeMap::new(),
-            held_since: None,
-            has_new_partitions: false,
+            writing: Vec::new(),
             writes_until: None,
             arriving: ArrivingResponse::default(),
             landing_for: None,
@@ -129,16 +127,11 @@ impl Fetcher {
         self.delayed.remove(&of);
         self.failures.remove(&of);
         self.changed.insert(of);
-        self.has_new_partitions = true;
     }
 
     /// The times at which [`Fetcher::poll`] has something to do, besides the link's.
-    pub fn deadlines(&self) -> [Option<Instant>; 3] {
-        [self.resume_at, self.writes_until, self.give_up_at()]
-    }
-
-    fn give_up_at(&self) -> Option<Instant> {
-        self.held_since.filter(|_| self.has_new_partitions).map(|since| since + HELD_FETCH_WAIT_MAX)
+    pub fn deadlines(&self) -> [Option<Instant>; 2] {
+        [self.resume_at, self.writes_until]
     }
 
     /// Sends the next request, if it is time for one.
@@ -146,9 +139,6 @@ impl Fetcher {
         let now = cx.core.now();
         if self.resume_at.take_if(|at| *at <= now).is_some() {
             self.changed.append(&mut self.delayed);
-        }
-        if self.give_up_at().is_some_and(|at| at <= now) {
-            self.link.abort(cx.core, None);
         }
         let broker_epoch = cluster.broker_epoch().filter(|_| !cx.world.stopping);
         let has_work = !self.changed.is_empty() || !self.session.is_empty();
@@ -158,13 +148,11 @@ impl Fetcher {
         if !self.lookups.is_empty() {
             return self.send_lookups(cx, cluster);
         }
-        let is_writing = |of: &TopicPartition| {
-            let replica = self.session.position(*of).and(following(cx, *of, self.leader));
-            replica.is_some_and(|(_, partition)| next_fetch(partition).is_none())
+        let is_written = |of: &mut TopicPartition| {
+            following(cx, *of, self.leader).is_none_or(|(_, it)| next_fetch(it).is_some())
         };
-        if self.writes_until.is_none_or(|until| until <= now)
-            || !self.changed.iter().any(is_writing)
-        {
+        while self.writing.pop_if(is_written).is_some() {}
+        if self.writing.is_empty() || self.writes_until.is_none_or(|until| until <= now) {
             self.send_fetch(cx, cluster, broker_epoch);
         }
     }
@@ -185,11 +173,12 @@ impl Fetcher {
         let partition_bytes =
             settings.partition_bytes_max - settings.partition_bytes_max / BLOCKS_PER_CHUNK;
         let request = self.session.request(request, changes, partition_bytes);
-        (self.has_new_partitions, self.writes_until) = (false, None);
+        self.writing.clear();
+        self.writes_until = None;
         if self.session.is_empty() {
             return self.reset_session();
         }
-        (self.held_since, self.arriving) = (Some(now), ArrivingResponse::default());
+        self.arriving = ArrivingResponse::default();
         self.link.send(cx.core, &fetch::API, settings.socket_timeout, |_| request);
     }
 
@@ -244,7 +233,6 @@ impl Fetcher {
 
     /// Takes bytes from the leader.
     pub fn received(&mut self, cx: &mut Context<'_>, bytes: &[u8]) {
-        self.held_since = None;
         let Some(response) = self.link.received(cx.core, bytes) else {
             self.landing_for = self.land(cx);
             return;
@@ -360,8 +348,11 @@ impl Fetcher {
         let is_internal =
             cx.logs.get(slot).is_some_and(|it| names::is_internal(&it.partition.topic.name));
         if !is_internal && !cx.disk.space.admit(&cx.shared.space, records.bytes().len() as u64) {
+            cx.emit(Event::NoSpaceToFollow(of));
             return self.fail(cx, of, &"the disk is nearly full");
         }
+        let exceeds_memory = records.bytes().len() > cx.core.pool().budget_bytes() / 2;
+        self.writing.push(of);
         match append(cx, slot, position, records) {
             Ok(()) => drop(self.failures.remove(&of)),
             Err(FollowerError::StartsAt(base)) => {
@@ -374,6 +365,9 @@ impl Fetcher {
                 if found > expected =>
             {
                 truncate(cx, slot, Truncation::To(expected - 1))
+            }
+            Err(FollowerError::Append(AppendError::NoMemory)) if exceeds_memory => {
+                self.fail(cx, of, &"a batch is too large for this shard's memory: raise --memory")
             }
             Err(FollowerError::Append(AppendError::NoMemory)) => self.delay(cx, of, backoff(0)),
             Err(error) => self.fail(cx, of, &error),
@@ -427,7 +421,6 @@ impl Fetcher {
         {
             tracing::warn!(leader = self.leader, why, "cannot fetch from a leader: retrying");
         }
-        self.held_since = None;
         self.reset_session();
     }
 }

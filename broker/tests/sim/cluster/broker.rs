@@ -104,6 +104,13 @@ impl Broker {
         self.server.borrow().as_ref().is_some_and(|(_, process)| *process == self.machine.crashes())
     }
 
+    /// Calls `action` in the running process.
+    pub fn with_server<R>(&self, action: impl FnOnce(&Server) -> R) -> R {
+        let server = self.server.borrow();
+        let (server, _) = server.as_ref().expect("the broker is up");
+        self.machine.execute(|| action(server)).expect("the broker is up")
+    }
+
     /// Whether the disk has failed an operation of the present process.
     pub fn had_disk_errors(&self) -> bool {
         self.machine.disk_errors() > self.errors_at_start.get()

@@ -43,13 +43,17 @@ fn a_session_names_only_changes_and_full_requests_rotate() {
 
 /// This node leads [`FIRST`], and its replica is recorded in `directory`.
 fn leading(directory: Uuid, isr: &[i32]) -> Image {
+    led_by(NODE, directory, isr)
+}
+
+fn led_by(leader: i32, directory: Uuid, isr: &[i32]) -> Image {
     let partition = PartitionRecord {
         partition_id: 0,
         topic_id: FIRST.topic,
         replicas: vec![NODE, 5],
         directories: vec![directory, Uuid([5; 16])],
         isr: isr.to_vec(),
-        leader: NODE,
+        leader,
         leader_epoch: 0,
         partition_epoch: 0,
         ..Default::default()
@@ -71,6 +75,25 @@ fn a_replaced_disk_and_a_lasting_failure_are_reported() {
     assert_eq!(reported(5000, &recorded, true), Some(DIRECTORY_LOST));
     assert_eq!(reported(6000, &leading(DIRECTORY_LOST, &[5]), false), Some(DIRECTORY));
     assert_eq!(reported(7000, &recorded, false), None);
+}
+
+#[test]
+fn a_failed_follower_is_reported_while_it_is_in_sync() {
+    let mut directories = Directories::new(NODE, DIRECTORY);
+    directories.watch(FIRST);
+    let mut reported = |now_ms, image: &Image, is_offline| {
+        directories.missing(now_ms, image, |_| is_offline).first().map(|it| it.id)
+    };
+    assert_eq!(reported(0, &led_by(5, DIRECTORY, &[5, NODE]), true), None);
+    assert_eq!(reported(5000, &led_by(5, DIRECTORY, &[5, NODE]), true), Some(DIRECTORY_LOST));
+    assert_eq!(reported(6000, &led_by(5, DIRECTORY_LOST, &[5]), true), None);
+    assert_eq!(reported(7000, &led_by(-1, DIRECTORY_LOST, &[]), false), Some(DIRECTORY));
+    assert_eq!(
+        reported(8000, &led_by(-1, DIRECTORY, &[]), false),
+        Some(DIRECTORY),
+        "to be elected"
+    );
+    assert_eq!(reported(9000, &leading(DIRECTORY, &[NODE]), false), None);
 }
 
 #[test]

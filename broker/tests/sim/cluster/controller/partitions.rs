@@ -313,7 +313,14 @@ impl Controller {
         directory: Uuid,
     ) -> Result<(), ErrorCode> {
         let at = partition.replicas.iter().position(|it| *it == id);
-        partition.directories[at.ok_or(ErrorCode::NotLeaderOrFollower)?] = directory;
+        let (at, old) = (at.ok_or(ErrorCode::NotLeaderOrFollower)?, partition.clone());
+        partition.directories[at] = directory;
+        if old.leader == NO_LEADER && old.directories[at] != directory {
+            // Kafka's election in this request still sees the old directory.
+            partition.partition_epoch += 1;
+            self.write_change(&old, &partition);
+            return Ok(());
+        }
         if !self.brokers[&id].record.log_dirs.contains(&directory) {
             partition.isr.retain(|member| *member != id);
         }
