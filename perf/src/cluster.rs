@@ -14,6 +14,7 @@ mod history;
 mod migrate;
 mod replicas;
 mod sandbox;
+mod stalls;
 mod tools;
 mod versions;
 mod workload;
@@ -42,6 +43,8 @@ pub enum Experiment {
     Chaos(chaos::Arguments),
     /// Messages a second and CPU per GB of three Ringlogs and three Apache brokers
     Bench(bench::Arguments),
+    /// How long writes stand still with thousands of partitions, and beside a failed disk
+    Stalls(stalls::Arguments),
     /// Raise metadata.version and transaction.version under load
     Versions,
     /// Wrong ids, foreign directories, absent controllers, unsupported features, a wiped disk
@@ -57,6 +60,7 @@ pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
         Experiment::Migrate => ("migrate", migrate::run(place, &mut promises)),
         Experiment::Chaos(it) => ("chaos", chaos::run(place, it, &mut promises)),
         Experiment::Bench(it) => ("bench", bench::run(place, it, &mut promises)),
+        Experiment::Stalls(it) => ("stalls", stalls::run(place, it, &mut promises)),
         Experiment::Versions => ("versions", versions::run(place, &mut promises)),
         Experiment::BadInput => ("bad-input", bad_input::run(place, &mut promises)),
     };

@@ -12,7 +12,7 @@ use ringlog_wire::api::{
     create_topics, delete_records, fetch, find_coordinator, incremental_alter_configs as alter,
     list_offsets, offset_commit, offset_fetch, produce, write_txn_markers as markers,
 };
-use ringlog_wire::batch::{Batch, BatchHeader};
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchHeader, BatchOptions};
 
 use crate::Failure;
 use crate::process::eventually;
@@ -94,6 +94,31 @@ impl Connection {
         let result = result.ok_or(INCOMPLETE)?;
         check(result.error_code, || format!("append {header:?} to {topic} at {}", self.0.peer()))?;
         Ok(result.base_offset)
+    }
+
+    /// Writes one record to each of a topic's `partitions`, in one request. Returns the partitions
+    /// that have answered with an error.
+    pub fn write_to_each(
+        &mut self,
+        topic: &str,
+        partitions: &[i32],
+        acks: i16,
+    ) -> Result<Vec<i32>, Failure> {
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        batch.push(now_ms(), None, Some(b"value"), &[]);
+        let batch = batch.finish();
+        let data = |&index| produce::PartitionProduceData { index, records: Some(batch.clone()) };
+        let topic_data = vec![produce::TopicProduceData {
+            name: topic.into(),
+            partition_data: partitions.iter().map(data).collect(),
+            ..Default::default()
+        }];
+        let timeout_ms = TIMEOUT_MS / 2;
+        let request =
+            produce::ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data };
+        let response: produce::ProduceResponse = self.0.call_up_to(&produce::API, 9, &request)?;
+        let results = &response.responses.first().ok_or(INCOMPLETE)?.partition_responses;
+        Ok(results.iter().filter(|it| !it.error_code.is_none()).map(|it| it.index).collect())
     }
 
     /// Writes a transaction marker, as a coordinator does.

@@ -3,22 +3,27 @@
 //! as a seed's does. Its times are simulated, so they do not depend on the speed of this machine.
 //!
 //! Unless a story says otherwise, the brokers and controllers have Kafka's default settings: a
-//! session of 9 s, a heartbeat every 2 s, and 30 s for a follower to lag. `min.insync.replicas` is 2.
+//! session of 9 s, a heartbeat every 2 s, and 30 s for a follower to lag. The cluster's
+//! `min.insync.replicas` is 2.
 //!
 //! ```text
 //! cargo test --test sim stories                       all of them
 //! RINGLOG_LOG=info cargo test --test sim NAME -- --nocapture
 //! ```
 
+mod compaction;
 mod files;
 mod listeners;
 mod records;
+mod replication;
 mod restarts;
 
 use std::fmt::Debug;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringlog_broker::http::health::Survey;
+use ringlog_broker::metrics::report;
 use ringlog_shard::sim::{self, Crash};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::Api;
@@ -54,9 +59,15 @@ pub struct Setup {
     pub settings: &'static [&'static str],
 }
 
+impl Setup {
+    /// Three brokers in one rack, with two shards each.
+    pub const DEFAULT: Setup =
+        Setup { brokers: 3, shards: 2, round_trip: Duration::ZERO, settings: &[] };
+}
+
 impl Default for Setup {
     fn default() -> Setup {
-        Setup { brokers: 3, shards: 2, round_trip: Duration::ZERO, settings: &[] }
+        Setup::DEFAULT
     }
 }
 
@@ -184,6 +195,18 @@ impl Story {
     pub fn elect(&self, topic: &str, leader: i32) {
         let id = self.topic_id(topic);
         self.cluster.decide(|controller| controller.move_leaders_to(id, leader));
+    }
+
+    /// The value of a metric without labels, as a broker's `/metrics` has it.
+    pub async fn metric(&self, broker: i32, name: &str) -> u64 {
+        let finish = self.broker(broker).with_server(|server| server.begin_survey());
+        sim::sleep(POLL).await;
+        let Survey { snapshots, status, .. } = finish();
+        let process = ringlog_shard::process::stats();
+        let info = report::ProcessInfo { process, started_seconds: 0.0, node_id: broker, status };
+        let page = report::page(&snapshots, &info);
+        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("there is no metric {name}"))
     }
 
     /// Sends one request to a broker on a new connection, and returns the response.

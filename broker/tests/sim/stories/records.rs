@@ -38,8 +38,9 @@ impl Story {
             partition_data: partitions.iter().map(data).collect(),
             ..Default::default()
         }];
-        let request =
-            ProduceRequest { transactional_id: None, acks, timeout_ms: 60_000, topic_data };
+        let is_transactional = Batch::parse(batch).expect("a batch").0.header().is_transactional();
+        let transactional_id = is_transactional.then(|| "story".into());
+        let request = ProduceRequest { transactional_id, acks, timeout_ms: 60_000, topic_data };
         match self.call::<ProduceResponse>(broker, &produce::API, 11, &request).await {
             Ok(it) => it.responses[0].partition_responses.iter().map(|it| it.error_code).collect(),
             Err(_) => vec![ErrorCode::NetworkException; partitions.len()],

@@ -1,0 +1,112 @@
+//! Compaction while a replica is away for longer than `delete.retention.ms`.
+
+use ringlog_shard::sim;
+use ringlog_wire::api::write_txn_markers::{
+    self, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
+};
+use ringlog_wire::batch::{BatchBuilder, BatchOptions};
+
+use super::records::record;
+use super::{Setup, Story, seconds, tell};
+
+const SETUP: Setup = Setup {
+    settings: &[
+        "log.cleaner.backoff.ms=1000",
+        "log.cleaner.dedupe.buffer.size=65536",
+        "transaction.partition.verification.enable=false",
+    ],
+    ..Setup::DEFAULT
+};
+const TOPIC_SETTINGS: [(&str, &str); 4] = [
+    ("cleanup.policy", "compact"),
+    ("delete.retention.ms", "1000"),
+    ("segment.ms", "1000"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+];
+
+/// Writes another key for 20 s, so that segments roll and every replica runs many rounds.
+async fn let_the_cleaners_work(story: &Story) {
+    for _ in 0..10 {
+        story.produce_batch("table", &record(Some("filler"), Some("value"))).await;
+        sim::sleep(seconds(2)).await;
+    }
+}
+
+/// The records of a replica, without those of [`let_the_cleaners_work`].
+fn stored(story: &Story, id: i32) -> Vec<String> {
+    story.stored(id, "table-0").into_iter().filter(|it| !it.starts_with("filler")).collect()
+}
+
+#[test]
+fn a_deleted_record_does_not_come_back_with_a_replica_that_was_away() {
+    tell(SETUP, async |story| {
+        story.create_topic("table", 1, &[1, 2, 3], &TOPIC_SETTINGS);
+        story.produce_batch("table", &record(Some("key"), Some("old"))).await;
+        story.stop(3).await;
+        story.produce_batch("table", &record(Some("key"), None)).await;
+        let_the_cleaners_work(&story).await;
+        for id in [1, 2] {
+            assert_eq!(
+                stored(&story, id),
+                ["key="],
+                "broker {id} compacts, and keeps the tombstone"
+            );
+            assert!(story.metric(id, "ringlog_cleaner_rounds_keeping_tombstones_total").await > 0);
+        }
+
+        story.start(3).await;
+        story.wait_for_isr("table", &[1, 2, 3]).await;
+        story.elect("table", 3);
+        let_the_cleaners_work(&story).await;
+        for id in [1, 2, 3] {
+            assert_eq!(stored(&story, id), [""; 0], "broker {id} has neither record nor tombstone");
+        }
+    });
+}
+
+#[test]
+fn an_aborted_record_does_not_come_back_with_a_replica_that_was_away() {
+    const PRODUCER_ID: i64 = 7;
+    let transactional = |sequence, value: &str| {
+        let options = BatchOptions {
+            producer_id: PRODUCER_ID,
+            producer_epoch: 0,
+            base_sequence: sequence,
+            transactional: true,
+            ..BatchOptions::default()
+        };
+        let mut builder = BatchBuilder::new(options);
+        builder.push(sim::wall_ms(), Some(value.as_bytes()), Some(value.as_bytes()), &[]);
+        builder.finish()
+    };
+    let end_transaction = async |story: &Story, transaction_result| {
+        let topic = WritableTxnMarkerTopic { name: "table".into(), partition_indexes: vec![0] };
+        let markers = vec![WritableTxnMarker {
+            producer_id: PRODUCER_ID,
+            transaction_result,
+            topics: vec![topic],
+            ..Default::default()
+        }];
+        let request = WriteTxnMarkersRequest { markers };
+        let response = story.call(1, &write_txn_markers::API, 1, &request).await;
+        let response: WriteTxnMarkersResponse = response.expect("the leader answers");
+        assert!(response.markers[0].topics[0].partitions[0].error_code.is_none());
+    };
+    tell(SETUP, async move |story| {
+        story.create_topic("table", 1, &[1, 2, 3], &TOPIC_SETTINGS);
+        story.produce_batch("table", &transactional(0, "aborted")).await;
+        story.stop(3).await;
+        end_transaction(&story, false).await;
+        // Without the abort marker, this transaction's commit marker would commit both.
+        story.produce_batch("table", &transactional(1, "committed")).await;
+        end_transaction(&story, true).await;
+        let_the_cleaners_work(&story).await;
+
+        story.start(3).await;
+        story.wait_for_isr("table", &[1, 2, 3]).await;
+        story.elect("table", 3);
+        let_the_cleaners_work(&story).await;
+        assert_eq!(stored(&story, 3), ["committed=committed"]);
+    });
+}

@@ -1,0 +1,202 @@
+//! Replication at the sizes and distances of real clusters, and with followers that cannot follow.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ringlog_shard::sim::{self, DiskFault};
+
+use super::records::{ALL, record};
+use super::{Setup, Story, seconds, tell};
+
+const DISTANT: Setup = Setup { round_trip: Duration::from_millis(80), ..Setup::DEFAULT };
+/// Longer than any story.
+const FOREVER: Duration = seconds(3600);
+
+/// Keeps writing to a topic with acks=all, and notes the longest time that a write has taken.
+fn keep_producing(story: &Story, topic: &'static str) -> Rc<Cell<Duration>> {
+    let (story, longest) = (story.clone(), Rc::new(Cell::new(Duration::ZERO)));
+    let noted = longest.clone();
+    sim::spawn(async move {
+        loop {
+            let took = story.produce(topic, "steady").await;
+            noted.set(noted.get().max(took));
+            sim::sleep(Duration::from_millis(10)).await;
+        }
+    });
+    longest
+}
+
+/// Creates a topic that broker 1 leads, and waits until it takes writes.
+async fn ready_topic(story: &Story, name: &str, partitions: i32) {
+    story.create_topic(name, partitions, &[1, 2, 3], &[]);
+    story.produce(name, "first").await;
+}
+
+#[test]
+fn a_large_new_topic_does_not_stall_other_topics_across_80_ms() {
+    tell(DISTANT, async |story| {
+        ready_topic(&story, "orders", 1).await;
+        let longest = keep_producing(&story, "orders");
+        // The followers then gain their partitions one after the other, for several seconds.
+        for id in [2, 3] {
+            story
+                .broker(id)
+                .machine
+                .set_speed(Duration::from_millis(10), Duration::from_micros(20));
+        }
+        ready_topic(&story, "large", 1500).await;
+        sim::sleep(seconds(2)).await;
+        assert!(longest.get() < seconds(1), "a write took {:?}", longest.get());
+    });
+}
+
+#[test]
+fn a_busy_leader_is_followed_while_topics_keep_coming() {
+    tell(Setup::DEFAULT, async |story| {
+        ready_topic(&story, "orders", 1).await;
+        // Each turn of the leader's shards begins about 40 ms late.
+        story.broker(1).machine.set_speed(Duration::from_micros(200), Duration::from_millis(40));
+        let longest = keep_producing(&story, "orders");
+        for index in 0..300 {
+            story.create_topic(&format!("topic-{index}"), 1, &[1, 2, 3], &[]);
+            sim::sleep(Duration::from_millis(40)).await;
+        }
+        sim::sleep(seconds(5)).await;
+        assert!(longest.get() < seconds(5), "a write took {:?}", longest.get());
+        assert_eq!(story.partitions("orders")[0].partition_epoch, 0, "the ISR has not changed");
+    });
+}
+
+#[test]
+fn a_new_leader_does_not_wait_for_the_fetches_that_it_holds() {
+    tell(Setup::DEFAULT, async |story| {
+        // The followers have idle fetches waiting on broker 2, on every shard.
+        story.create_topic("idle", 8, &[2, 1, 3], &[]);
+        ready_topic(&story, "orders", 1).await;
+        for round in 0..5 {
+            sim::sleep(seconds(3) + Duration::from_millis(100) * round).await;
+            story.elect("orders", 2);
+            sim::sleep(Duration::from_millis(10)).await;
+            let took = story.produce("orders", "after the election").await;
+            assert!(took < Duration::from_millis(200), "the first write took {took:?}");
+            story.elect("orders", 1);
+        }
+    });
+}
+
+#[test]
+fn a_follower_whose_disk_fails_leaves_the_isr_within_seconds() {
+    for fault in [DiskFault::Write, DiskFault::NoSpace] {
+        tell(Setup::DEFAULT, async move |story| {
+            ready_topic(&story, "orders", 4).await;
+            story.broker(3).machine.fail_disk(fault, 100, FOREVER);
+            let took = story.produce("orders", "while it fails").await;
+            assert!(took < seconds(8), "{fault:?}: acks=all took {took:?}");
+            story.wait_for_isr("orders", &[1, 2]).await;
+
+            story.broker(3).machine.fail_disk(fault, 0, Duration::ZERO);
+            story.wait_for_isr("orders", &[1, 2, 3]).await;
+            sim::sleep(seconds(10)).await;
+            story.elect("orders", 3);
+            assert_eq!(story.leader("orders"), 3, "the repaired replica can lead");
+            assert_eq!(story.consume("orders", 0).await, ["first", "while it fails"]);
+        });
+    }
+}
+
+#[test]
+fn a_follower_whose_disk_is_nearly_full_leaves_the_isr_within_seconds() {
+    tell(Setup::DEFAULT, async |story| {
+        ready_topic(&story, "orders", 1).await;
+        story.broker(3).machine.fill_disk(10 << 20, seconds(60));
+        sim::sleep(seconds(15)).await;
+        let took = story.produce("orders", "while it is full").await;
+        assert!(took < seconds(8), "acks=all took {took:?}");
+        assert_eq!(story.partitions("orders")[0].isr, [1, 2]);
+        story.wait_for_isr("orders", &[1, 2, 3]).await;
+    });
+}
+
+#[test]
+fn an_eligible_replica_leads_when_its_disk_works_again() {
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
+        story.create_topic("orders", 1, &[1, 2], &[]);
+        story.produce("orders", "first").await;
+        story.broker(2).machine.fail_disk(DiskFault::Write, 100, seconds(30));
+        story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("second"))).await;
+        story.wait_for_isr("orders", &[1]).await;
+        story.kill(1);
+        story.wait_until("broker 2 leads", || story.leader("orders") == 2).await;
+    });
+}
+
+#[test]
+fn a_leaders_work_is_proportional_to_the_partitions_of_a_request() {
+    const PARTITIONS: i32 = 900;
+    const READS: &str = "ringlog_replication_partition_reads_total";
+    tell(Setup::DEFAULT, async |story| {
+        ready_topic(&story, "wide", PARTITIONS).await;
+        sim::sleep(seconds(3)).await;
+        let before = story.metric(1, READS).await;
+        let all: Vec<i32> = (0..PARTITIONS).collect();
+        let codes = story.try_produce(1, ("wide", &all), ALL, &record(None, Some("second"))).await;
+        assert!(codes.iter().all(|code| code.is_none()));
+        sim::sleep(seconds(1)).await;
+        let reads = (story.metric(1, READS).await - before) / PARTITIONS as u64;
+        assert!(reads < 40, "the two followers' fetches read each partition {reads} times");
+    });
+}
+
+#[test]
+fn truncating_many_logs_takes_few_flushes_and_little_time() {
+    const PARTITIONS: i32 = 500;
+    tell(Setup::DEFAULT, async |story| {
+        ready_topic(&story, "wide", PARTITIONS).await;
+        // Broker 3 gets a record in each partition that broker 2, the next leader, does not get.
+        sim::partition(story.broker(1).machine.ip(), story.broker(2).machine.ip(), FOREVER);
+        let all: Vec<i32> = (0..PARTITIONS).collect();
+        story.try_produce(1, ("wide", &all), 1, &record(None, Some("only on 1 and 3"))).await;
+        sim::sleep(seconds(1)).await;
+        assert_eq!(story.stored(3, "wide-499"), ["first", "only on 1 and 3"]);
+        story.kill(1);
+        let follower = story.broker(3).machine;
+        follower.set_speed(Duration::from_millis(5), Duration::from_micros(20));
+        story.wait_until("broker 2 leads", || story.leader("wide") == 2).await;
+
+        let before = follower.flushes();
+        let took = story.produce("wide", "after the election").await;
+        let flushes = (follower.flushes() - before) as f64 / f64::from(PARTITIONS);
+        assert!(flushes < 4.0, "{flushes} flushes for each log");
+        assert!(took < seconds(2), "acks=all took {took:?}");
+        story.wait_for_isr("wide", &[2, 3]).await;
+
+        // The cut is durable, although no recovery point was written for it.
+        story.broker(3).crash(sim::Crash::PowerLoss);
+        assert!(!story.stored(3, "wide-499").contains(&"only on 1 and 3".into()));
+        story.start(3).await;
+        story.wait_for_isr("wide", &[2, 3]).await;
+        assert_eq!(story.stored(3, "wide-499"), ["first", "after the election"]);
+    });
+}
+
+#[test]
+fn a_follower_copies_a_batch_that_is_larger_than_segment_bytes() {
+    tell(Setup::DEFAULT, async |story| {
+        story.create_topic("orders", 1, &[1, 2, 3], &[("max.message.bytes", "2000000")]);
+        story.produce("orders", "first").await;
+        story.stop(3).await;
+        let large = "x".repeat(1_500_000);
+        story.produce("orders", &large).await;
+        story.produce("orders", "last").await;
+        let id = story.topic_id("orders");
+        story.cluster.decide(|controller| {
+            controller.set_topic_config(id, "segment.bytes", Some("1048576"));
+            controller.set_topic_config(id, "max.message.bytes", Some("1000"));
+        });
+        story.start(3).await;
+        story.wait_for_isr("orders", &[1, 2, 3]).await;
+        story.elect("orders", 3);
+        assert!(story.consume("orders", 0).await == ["first", &large, "last"]);
+    });
+}
