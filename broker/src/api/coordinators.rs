@@ -26,6 +26,20 @@ pub(super) fn each_once(mut ids: Vec<String>) -> Vec<String> {
     ids
 }
 
+/// The answers of all coordinators that can list their groups or transactions.
+///
+/// A partition that has moved away, or whose log has failed, is left out, so that it does not hide
+/// the others.
+///
+/// # Errors
+/// COORDINATOR_LOAD_IN_PROGRESS, after which the client asks again and gets a complete list.
+pub(super) fn available(answers: CoordinatorAnswers) -> Result<Vec<Answer>, ErrorCode> {
+    let is_absent = |answer: &Result<_, _>| {
+        matches!(answer, Err(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable))
+    };
+    answers.into_iter().filter(|answer| !is_absent(answer)).collect()
+}
+
 impl Request<'_> {
     /// Asks the coordinator of each id, and replies with what `respond` makes of the answers.
     pub fn ask_coordinators<R: Message>(

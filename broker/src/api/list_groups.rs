@@ -9,6 +9,7 @@ use ringlog_machines::group::{Event, Filters, Response};
 use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use ringlog_wire::error::ErrorCode;
 
+use super::coordinators::available;
 use super::{Outcome, Request, World};
 
 /// Answers a ListGroups request.
@@ -27,20 +28,19 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     request.ask_each_coordinator(world, Kind::Groups, ask, respond)
 }
 
-/// All lists as one; or one's error, for a list that lacks groups without saying so misleads.
+/// Merges the lists of all coordinators.
 fn together(answers: Vec<Result<Answer, ErrorCode>>) -> ListGroupsResponse {
-    let mut all = ListGroupsResponse::default();
-    for answer in answers {
-        match answer {
-            Ok(Answer::Group(Response::List(mut some))) => all.groups.append(&mut some.groups),
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
-            // It has moved, or its log has failed, which is the same to Kafka: nobody is the
-            // coordinator of its groups. The others are to be seen nevertheless.
-            Err(ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable) => {}
-            Err(error_code) => return ListGroupsResponse { error_code, ..Default::default() },
-        }
+    let groups = |answer: Answer| match answer.into_group() {
+        Response::List(list) => list.groups,
+        _ => unreachable!("a coordinator answers what it is asked"),
+    };
+    match available(answers) {
+        Ok(lists) => ListGroupsResponse {
+            groups: lists.into_iter().flat_map(groups).collect(),
+            ..Default::default()
+        },
+        Err(error_code) => ListGroupsResponse { error_code, ..Default::default() },
     }
-    all
 }
 
 #[cfg(test)]

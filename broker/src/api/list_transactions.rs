@@ -11,6 +11,7 @@ use ringlog_machines::txn::{self, Event, Filters, IdFilter, Response};
 use ringlog_wire::api::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 use ringlog_wire::error::ErrorCode;
 
+use super::coordinators::available;
 use super::{Outcome, Request, World};
 
 /// A pattern may take as much memory, bytes.
@@ -66,17 +67,31 @@ fn together(
     answers: Vec<Result<Answer, ErrorCode>>,
     unknown_state_filters: Vec<String>,
 ) -> ListTransactionsResponse {
-    let mut all = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
-    for answer in answers {
-        match answer {
-            Ok(Answer::Transaction(Response::List(mut some))) => {
-                all.transaction_states.append(&mut some.transaction_states);
-            }
-            Ok(_) => unreachable!("a coordinator answers what it is asked"),
-            Err(error_code) => {
-                return ListTransactionsResponse { error_code, ..Default::default() };
-            }
+    let transactions = |answer: Answer| match answer.into_transaction() {
+        Response::List(list) => list.transaction_states,
+        _ => unreachable!("a coordinator answers what it is asked"),
+    };
+    match available(answers) {
+        Ok(lists) => ListTransactionsResponse {
+            unknown_state_filters,
+            transaction_states: lists.into_iter().flat_map(transactions).collect(),
+            ..Default::default()
+        },
+        Err(error_code) => ListTransactionsResponse { error_code, ..Default::default() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_that_has_failed_or_moved_does_not_hide_the_others() {
+        let transaction_states = vec![Default::default()];
+        let list = ListTransactionsResponse { transaction_states, ..Default::default() };
+        for code in [ErrorCode::NotCoordinator, ErrorCode::CoordinatorNotAvailable] {
+            let answers = vec![Err(code), Ok(Answer::Transaction(Response::List(list.clone())))];
+            assert_eq!(together(answers, Vec::new()), list, "{code}");
         }
     }
-    all
 }

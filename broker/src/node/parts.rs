@@ -478,6 +478,7 @@ impl Parts {
             controller.snapshots.tick(cx);
         }
         self.coordinators.tick(cx);
+        self.coordinators.producer_ids.tick(cx);
         self.cleaner.tick(cx);
         self.lifecycle.reopen_failed_logs(cx);
         self.lifecycle.outages.tick(cx);

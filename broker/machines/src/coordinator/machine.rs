@@ -19,12 +19,36 @@ pub enum Ask {
 }
 
 /// An input to a coordinator.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum Event {
     /// For a group coordinator.
     Group(group::Event),
     /// For a transaction coordinator.
     Transaction(txn::Event),
+}
+
+/// A kind of request that changes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Query {
+    /// It asks for all groups or all transactions.
+    List,
+    /// It asks about one group or transaction.
+    Lookup,
+}
+
+impl Event {
+    /// The kind of query that this event is, if it changes nothing.
+    pub fn query(&self) -> Option<Query> {
+        use group::Event::{ConsumerDescribe, Describe, Fetch, List};
+        match self {
+            Event::Group(List { .. }) | Event::Transaction(txn::Event::List { .. }) => {
+                Some(Query::List)
+            }
+            Event::Group(Describe { .. } | ConsumerDescribe { .. } | Fetch { .. })
+            | Event::Transaction(txn::Event::Describe { .. }) => Some(Query::Lookup),
+            _ => None,
+        }
+    }
 }
 
 impl Ask {
@@ -206,6 +230,18 @@ impl Machine {
                 of_transactions(transactions.step(clock.now_ms, event, next_producer_id), clock)
             }
             (_, event) => panic!("{:?} is not asked {event:?}", self.kind()),
+        }
+    }
+
+    /// Answers a [`Query`]. The replay need not have ended: the answer is as of its last record.
+    pub fn query(&mut self, event: Event, clock: Clock, topics: ImageView<'_>) -> Answer {
+        assert!(event.query().is_some(), "only a query may come before the end of the replay");
+        let (new_uuid, next_producer_id) = (&mut Uuid::default, &mut || None);
+        let mut decision = self.step(event, Around { clock, topics, new_uuid, next_producer_id });
+        assert!(decision.records.is_empty(), "a query changes nothing");
+        match decision.commands.pop() {
+            Some(Command::Reply { answer, .. }) => answer,
+            other => unreachable!("a query is answered at once, not with {other:?}"),
         }
     }
 

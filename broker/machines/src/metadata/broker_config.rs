@@ -159,6 +159,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "node.id", Int(0, INT_MAX), NONE, Static;
     "num.partitions", Int(1, INT_MAX), "1", Static;
     "offset.metadata.max.bytes", Int(i32::MIN, INT_MAX), "4096", Static;
+    "offsets.commit.timeout.ms", Int(1, INT_MAX), "5000", Static;
     "offsets.retention.check.interval.ms", Long(1, LONG_MAX), "600000", Static;
     "offsets.retention.minutes", Int(1, INT_MAX), "10080", Static;
     "offsets.topic.num.partitions", Int(1, INT_MAX), "50", Static;

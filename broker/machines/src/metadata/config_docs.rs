@@ -156,6 +156,8 @@ const BROKERS: &[(&str, &str)] = &[
     ("node.id", "This broker's number in the cluster: --node-id."),
     ("num.partitions", "Partitions of a topic that does not say how many."),
     ("offset.metadata.max.bytes", "Largest note that may be kept with a committed offset; bytes."),
+    ("offsets.commit.timeout.ms",
+     "How long a group's requests wait for the replicas of its offsets; milliseconds."),
     ("offsets.retention.check.interval.ms",
      "How often old committed offsets are looked for; milliseconds."),
     ("offsets.retention.minutes",

@@ -120,7 +120,7 @@ pub const STATIC: &[&str] = &[
     "max.request.partition.size.limit", "metadata.log.dir",
     "metadata.max.idle.interval.ms", "metrics.num.samples",
     "metrics.recording.level", "metrics.sample.window.ms", "num.replica.alter.log.dirs.threads",
-    "offsets.commit.timeout.ms", "offsets.load.buffer.size", "offsets.topic.compression.codec",
+    "offsets.load.buffer.size", "offsets.topic.compression.codec",
     "producer.id.expiration.check.interval.ms", "producer.purgatory.purge.interval.requests",
     "queued.max.request.bytes", "queued.max.requests", "quota.window.num",
     "quota.window.size.seconds", "remote.log.index.file.cache.ttl.ms",

@@ -14,12 +14,16 @@ use crate::node::message::ControllerCaller;
 
 type Waiting = (ReplyTo, Respond<Result<i64, ErrorCode>>);
 
+/// How long a client waits for a cluster's controller to give out producer ids, in milliseconds.
+/// It is then told to ask again.
+const WAIT_MS_MAX: i64 = 3000;
+
 /// The unused producer ids of one shard.
 #[derive(Default)]
 pub struct ProducerIdPool {
     block: Range<i64>,
-    /// InitProducerId requests that wait for the next block.
-    waiting: Vec<Waiting>,
+    /// InitProducerId requests that wait for the next block, each with its time of arrival.
+    waiting: Vec<(i64, Waiting)>,
     /// The controller has been asked for it.
     is_refilling: bool,
 }
@@ -35,9 +39,20 @@ impl ProducerIdPool {
         match self.take() {
             Some(id) => cx.respond(client, Ok(id)),
             None => {
-                self.waiting.push(client);
+                self.waiting.push((cx.core.steady_ms(), client));
                 self.refill(cx);
             }
+        }
+    }
+
+    /// Answers the clients that have waited too long. A single node's controller always answers.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        if cx.shared.cluster.is_none() {
+            return;
+        }
+        let before_ms = cx.core.steady_ms() - WAIT_MS_MAX;
+        for (_, client) in self.waiting.extract_if(.., |(since_ms, _)| *since_ms <= before_ms) {
+            cx.respond(client, Err(ErrorCode::CoordinatorLoadInProgress));
         }
     }
 
@@ -58,7 +73,7 @@ impl ProducerIdPool {
         if let Ok(block) = block {
             self.block = block.first..block.first + block.count;
         }
-        for client in std::mem::take(&mut self.waiting) {
+        for (_, client) in std::mem::take(&mut self.waiting) {
             match block {
                 Ok(_) => self.serve(cx, client),
                 Err(code) => cx.respond(client, Err(code)),

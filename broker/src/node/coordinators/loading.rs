@@ -1,6 +1,6 @@
 //! Loads a coordinator from its log.
 //!
-//! Invariant: a coordinator serves only after its whole log has been replayed. The log is read by
+//! Invariant: a coordinator decides only after its whole log has been replayed. The log is read by
 //! offset, as a consumer reads it, so the cleaner may replace segments meanwhile. Like a consumer,
 //! a load has to end within `delete.retention.ms`, or it may miss tombstones and markers.
 
@@ -32,27 +32,33 @@ impl Coordinators {
             return;
         }
         for slot in std::mem::take(&mut self.opened) {
-            let Some(hosted) = cx.logs.get(slot) else { continue };
-            let Some(kind) = Kind::of_topic(&hosted.partition.topic.name) else { continue };
-            if hosted.deleted || !hosted.partition.is_leader() || hosted.partition.log.is_failed() {
-                continue;
-            }
-            let (of, next) = (hosted.of, hosted.partition.log.log_start_offset());
-            self.incarnations += 1;
-            let coordinator = Coordinator {
-                of,
-                incarnation: self.incarnations,
-                machine: Machine::new(kind, &cx.shared.config.defaults, super::clock(cx)),
-                loaded_at: super::clock(cx),
-                bytes: 0,
-                reader: Some(Reader { next, reading: false, failing_since_ms: None }),
-                held: VecDeque::new(),
-                deadline_ms: None,
-            };
-            self.remove(slot);
-            self.by_log.insert(slot, coordinator);
-            self.read_on(cx, slot);
+            self.load(cx, slot);
         }
+    }
+
+    /// Begins to load the coordinator of a log, if it has one and this node leads it.
+    pub(super) fn load(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get(slot) else { return };
+        let Some(kind) = Kind::of_topic(&hosted.partition.topic.name) else { return };
+        if hosted.deleted || !hosted.partition.is_leader() || hosted.partition.log.is_failed() {
+            return;
+        }
+        let (of, next) = (hosted.of, hosted.partition.log.log_start_offset());
+        self.incarnations += 1;
+        let coordinator = Coordinator {
+            of,
+            incarnation: self.incarnations,
+            machine: Machine::new(kind, &cx.shared.config.defaults, super::clock(cx)),
+            loaded_at: super::clock(cx),
+            bytes: 0,
+            reader: Some(Reader { next, reading: false, failing_since_ms: None }),
+            held: VecDeque::new(),
+            deadline_ms: None,
+            unreplicated: None,
+        };
+        self.remove(slot);
+        self.by_log.insert(slot, coordinator);
+        self.read_on(cx, slot);
     }
 
     /// Reads on in the log of a coordinator, until a read has to wait for the disk.
@@ -172,8 +178,7 @@ impl Coordinators {
         self.decide(cx, slot, |machine, around| machine.loaded(around, epoch));
     }
 
-    /// Retries loads that failed or lacked memory. A coordinator whose log lacks replicas is loaded
-    /// again, which answers what waits and keeps sessions from expiring until they are back.
+    /// Retries loads that failed or lacked memory, and looks for logs that are stalled.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.core.steady_ms();
         let due = self.unread.extract_if(.., |(again_ms, _)| *again_ms <= now_ms);
@@ -184,14 +189,13 @@ impl Coordinators {
             }
         }
         for slot in self.by_log.keys().copied().collect::<Vec<_>>() {
-            let is_stale = |it: &Coordinator| {
-                super::clock(cx).was_set_back_since(it.loaded_at)
-                    || (it.is_serving() && super::is_stalled(cx, slot))
-            };
+            let is_stale = |it: &Coordinator| super::clock(cx).was_set_back_since(it.loaded_at);
             if self.by_log.get(&slot).is_some_and(is_stale) {
                 self.unload(cx, slot);
                 self.schedule_load(slot);
             }
+            self.watch_replication(cx, slot);
+            self.reload_if_stalled(cx, slot);
             self.read_on(cx, slot);
         }
     }
@@ -208,11 +212,16 @@ impl Coordinators {
         if !self.remove(slot) {
             return;
         }
+        for ticket in self.waiting_for(slot) {
+            self.answer_asker(cx, ticket, Err(ErrorCode::NotCoordinator));
+        }
+    }
+
+    /// The requests that wait for the coordinator of a log.
+    pub(super) fn waiting_for(&self, slot: Key) -> Vec<Ticket> {
         let askers = &self.askers;
         let waiting = askers.keys().filter(|key| askers.get(*key).is_some_and(|a| a.slot == slot));
-        for key in waiting.collect::<Vec<_>>() {
-            self.answer_asker(cx, Ticket(key.to_u64()), Err(ErrorCode::NotCoordinator));
-        }
+        waiting.map(|key| Ticket(key.to_u64())).collect()
     }
 
     /// Unloads all coordinators, at shutdown.

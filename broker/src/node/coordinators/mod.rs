@@ -1,14 +1,15 @@
 //! The coordinators of one shard: questions reach them here, their decisions go to their logs, and
 //! what they decided is done when it is durable.
 //!
-//! Invariants: a coordinator serves only when its log has been read to the end; a decision's
+//! Invariants: a coordinator decides only when its log has been read to the end; a decision's
 //! records are one batch; its commands are carried out in the order of decisions, when everything
 //! up to that batch is durable; everyone who asks is answered exactly once, with NOT_COORDINATOR if
-//! the coordinator is lost meanwhile.
+//! the coordinator is lost meanwhile. `stalls.rs` bounds the wait for replicas.
 
 pub mod calls;
 mod loading;
 mod offsets;
+mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -56,6 +57,8 @@ struct Coordinator {
     held: VecDeque<(i64, Vec<Command>)>,
     /// Its place in the order of deadlines, on the steady clock, milliseconds.
     deadline_ms: Option<i64>,
+    /// The oldest records that wait for other replicas, as of the last tick.
+    unreplicated: Option<stalls::Unreplicated>,
 }
 
 /// How far its log has been read.
@@ -79,6 +82,8 @@ struct Asker {
     caller: CoordinatorCaller,
     /// The coordinator's log.
     slot: Key,
+    /// A copy of the request, if it is a query whose answer waits for replicas.
+    query: Option<Box<Event>>,
 }
 
 /// The coordinators whose partitions are on this shard.
@@ -178,12 +183,6 @@ impl Coordinators {
     }
 }
 
-/// Whether a log has records that wait for more replicas, as every later answer would.
-fn is_stalled(cx: &Context<'_>, slot: Key) -> bool {
-    let partition = cx.logs.get(slot).map(|hosted| &hosted.partition);
-    partition.is_some_and(|it| it.is_under_min_isr() && it.high_watermark() < it.log.end_offset())
-}
-
 fn clock(cx: &Context<'_>) -> Clock {
     Clock { now_ms: cx.core.steady_ms(), wall_ms: cx.core.wall_ms() }
 }
@@ -198,23 +197,24 @@ impl Coordinators {
         of: TopicPartition,
         ask: Ask,
     ) {
-        let refusal = match self.serving(cx, of) {
-            _ if cx.world.stopping => Err(ErrorCode::NotCoordinator),
-            Ok(slot) if is_stalled(cx, slot) => Err(ErrorCode::CoordinatorNotAvailable),
-            Ok(_) if !cx.make_room(ROOM_BYTES) => Err(ErrorCode::CoordinatorLoadInProgress),
-            served => served,
-        };
-        let slot = match refusal {
+        let slot = match self.find(cx, of) {
             Ok(slot) => slot,
-            Err(code) => {
-                let answer = Err(code);
-                return cx.post(from, Message::Coordinated { caller, answer });
-            }
+            Err(code) => return cx.post(from, Message::Coordinated { caller, answer: Err(code) }),
         };
-        let asker = Asker { shard: from, caller, slot };
+        self.reload_if_stalled(cx, slot);
+        let asker = Asker { shard: from, caller, slot, query: None };
         let ticket = Ticket(self.askers.insert(asker).to_u64());
+        let event = ask.event(ticket);
+        if !self.by_log.get(&slot).is_some_and(Coordinator::is_serving) {
+            let answer = self.answer_while_loading(cx, slot, event);
+            return self.answer_asker(cx, ticket, answer);
+        }
+        if !cx.make_room(ROOM_BYTES) {
+            return self.answer_asker(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
+        }
+        self.keep_query(cx, ticket, &event);
         let is_under_min_isr = cx.logs.get(slot).is_some_and(|it| it.partition.is_under_min_isr());
-        match ask.event(ticket) {
+        match event {
             // Their records would stall the log, and with it the heartbeats of all its groups.
             Event::Group(group::Event::Commit { .. } | group::Event::TxnCommit { .. })
                 if is_under_min_isr =>
@@ -228,20 +228,26 @@ impl Coordinators {
         }
     }
 
-    /// The log of a coordinator that serves.
-    fn serving(&self, cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
-        let place = cx.world.place(of);
-        match place {
-            Some(Place::Open(slot)) => match self.by_log.get(&slot) {
-                Some(coordinator) if coordinator.is_serving() => Ok(slot),
-                Some(_) => Err(ErrorCode::CoordinatorLoadInProgress),
-                None => Err(ErrorCode::NotCoordinator),
-            },
+    /// The log of a partition's coordinator, which may still be loading.
+    fn find(&self, cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
+        match cx.world.place(of) {
+            _ if cx.world.stopping => Err(ErrorCode::NotCoordinator),
+            Some(Place::Open(slot)) if self.by_log.contains_key(&slot) => Ok(slot),
+            Some(Place::Open(_)) => Err(ErrorCode::NotCoordinator),
             Some(Place::Opening) => Err(ErrorCode::CoordinatorLoadInProgress),
             Some(Place::Failed) => Err(ErrorCode::CoordinatorNotAvailable),
             Some(Place::Remote(_) | Place::Follower(_) | Place::Elsewhere) | None => {
                 Err(ErrorCode::NotCoordinator)
             }
+        }
+    }
+
+    /// The topics as coordinators see them.
+    fn topics<'a>(&self, cx: &'a Context<'_>) -> ImageView<'a> {
+        ImageView {
+            metadata: cx.world.config_sources(),
+            version: self.topics_version,
+            created_version: self.topics_created_version,
         }
     }
 
@@ -252,17 +258,14 @@ impl Coordinators {
         slot: Key,
         event: impl FnOnce(&mut Machine, Around<'_>) -> Decision,
     ) {
+        let topics = self.topics(cx);
         let coordinator = self.by_log.get_mut(&slot);
         let serving = coordinator.filter(|coordinator| coordinator.is_serving());
         let Some(coordinator) = serving else { return };
         let producer_ids = &mut self.producer_ids;
         let around = Around {
             clock: clock(cx),
-            topics: ImageView {
-                metadata: cx.world.config_sources(),
-                version: self.topics_version,
-                created_version: self.topics_created_version,
-            },
+            topics,
             new_uuid: &mut random_uuid,
             next_producer_id: &mut || producer_ids.take(),
         };

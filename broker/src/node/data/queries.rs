@@ -29,6 +29,10 @@ use crate::planted::Bug;
 /// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
 
+/// How long a WriteTxnMarkers request waits for the replicas, in milliseconds. Its senders wait for
+/// 30 s by default, and repeat a marker that has timed out.
+const MARKERS_WAIT_MS: i64 = 20_000;
+
 /// The recipient of the answers.
 enum Origin {
     Client(ReplyTo, Respond<Answers>),
@@ -75,6 +79,8 @@ pub struct Queries {
     pending: Slab<Pending>,
     /// By the slot of their partition.
     deletions: BTreeMap<Key, Vec<Deletion>>,
+    /// The WriteTxnMarkers requests in `pending`, each with its deadline on the steady clock.
+    marker_deadlines: BTreeMap<Key, i64>,
 }
 
 impl Queries {
@@ -87,8 +93,12 @@ impl Queries {
         call: PartitionCall,
     ) {
         let entry = call.questions.len() as u32;
+        let has_markers = call.questions.iter().any(is_marker);
         let origin = Origin::Client(to, call.respond);
         let key = self.begin_asking(cx, coordinators, origin, call.questions);
+        if has_markers && cx.shared.cluster.is_some() {
+            self.marker_deadlines.insert(key, cx.core.steady_ms() + MARKERS_WAIT_MS);
+        }
         let Some(pending) = self.pending.get_mut(key).filter(|_| call.with_volume) else {
             return self.answered(cx, coordinators, key, []);
         };
@@ -191,6 +201,7 @@ impl Queries {
         if pending.outstanding > 0 {
             return;
         }
+        self.marker_deadlines.remove(&key);
         let Some(Pending { answers, origin, .. }) = self.pending.remove(key) else { return };
         match origin {
             Origin::Client(to, respond) => cx.respond((to, respond), answers),
@@ -213,7 +224,7 @@ impl Queries {
         origin: Origin,
         questions: Questions,
     ) -> Key {
-        let answers = vec![Err(ErrorCode::UnknownServerError); questions.len()];
+        let answers = questions.iter().map(|it| Err(if_unanswered(it))).collect();
         let key = self.pending.insert(Pending { answers, outstanding: 1, origin });
         let mut remote: Vec<Vec<Query>> = vec![Vec::new(); cx.shared.config.shards];
         let mut told = 0;
@@ -290,8 +301,16 @@ impl Queries {
         }
     }
 
-    /// Times deletions out, once a second.
+    /// Times deletions and markers out, once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        for (key, _) in self.marker_deadlines.extract_if(.., |_, at_ms| *at_ms <= now_ms) {
+            if let Some(Pending { answers, origin: Origin::Client(to, respond), .. }) =
+                self.pending.remove(key)
+            {
+                cx.respond((to, respond), answers);
+            }
+        }
         for slot in self.deletions.keys().copied().collect::<Vec<_>>() {
             self.check_deletions(cx, slot);
         }
@@ -408,6 +427,15 @@ impl Queries {
             Question::WriteMarker { .. } => unreachable!("a marker is answered later"),
         }
     }
+}
+
+fn is_marker<P>(question: &Result<(P, Place, Question), ErrorCode>) -> bool {
+    matches!(question, Ok((_, _, Question::WriteMarker { .. })))
+}
+
+/// The error that a question has until its answer arrives. Only markers can end without one.
+fn if_unanswered<P>(question: &Result<(P, Place, Question), ErrorCode>) -> ErrorCode {
+    if is_marker(question) { ErrorCode::RequestTimedOut } else { ErrorCode::UnknownServerError }
 }
 
 fn producer_state(producer_id: i64, entry: &ProducerEntry) -> ProducerState {
