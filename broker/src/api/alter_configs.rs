@@ -7,23 +7,17 @@
 
 use ringlog_machines::metadata;
 use ringlog_machines::metadata::alter::{
-    ConfigChanges, Op, RESOURCE_BROKER_LOGGER, Refusal, ResourceChange, check_before_forwarding,
+    ConfigChanges, Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding,
 };
 use ringlog_machines::metadata::image::RESOURCE_BROKER;
 use ringlog_machines::metadata::request::ControlAsk;
-use ringlog_shard::buf::Slice;
-use ringlog_wire::api::alter_configs::{
-    AlterConfigsRequest, AlterConfigsResourceResponse, AlterConfigsResponse,
-};
+use ringlog_wire::api::alter_configs::AlterConfigsRequest;
 use ringlog_wire::api::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use ringlog_wire::error::ErrorCode;
-use ringlog_wire::message::Message as _;
 
+use super::config_results::{Resource, reply};
 use super::outcome::{ControllerCall, error_of};
-use super::{Outcome, Reply, ReplyTo, Request, World, forward};
-
-/// A resource of a request: kind and name, as the client gave them.
-pub type Resource = (i8, String);
+use super::{Outcome, Request, World, forward};
 
 /// Passes an AlterConfigs request to the controller.
 pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
@@ -94,8 +88,8 @@ fn pass_on(
         // A request is forwarded whole or not at all.
         let text = "Not changed, because another resource of the request is invalid.";
         let skipped = |()| Err((ErrorCode::InvalidRequest, text.to_string()));
-        let results = results.into_iter().map(|result| result.and_then(skipped)).collect();
-        return Outcome::Reply(reply(to, named, results));
+        let results = results.into_iter().map(|result| result.and_then(skipped));
+        return Outcome::Reply(reply(to, named.into_iter().zip(results)));
     }
     let respond = Box::new(move |_: &World, answer| {
         let results = match answer {
@@ -105,32 +99,10 @@ fn pass_on(
                 vec![Err((code, code.name().to_string())); named.len()]
             }
         };
-        reply(to, named, results)
+        assert!(named.len() == results.len(), "a result for each resource");
+        reply(to, named.into_iter().zip(results))
     });
     Outcome::AskController(ControllerCall { ask: ControlAsk::AlterConfigs(ask), bytes, respond })
-}
-
-/// The controller has changed what a request asked for, or refused to.
-fn reply(to: ReplyTo, named: Vec<Resource>, results: Vec<Result<(), Refusal>>) -> Reply<Slice> {
-    assert!(named.len() == results.len(), "a result for each resource");
-    let responses = named.into_iter().zip(results).map(|((kind, name), result)| {
-        let (error_code, error_message) = match result {
-            Ok(()) => (ErrorCode::None, None),
-            Err((code, text)) => (code, Some(text)),
-        };
-        AlterConfigsResourceResponse {
-            error_code,
-            error_message,
-            resource_type: kind,
-            resource_name: name,
-        }
-    });
-    // The two APIs' answers are the same but for where they become flexible.
-    let response = AlterConfigsResponse { throttle_time_ms: 0, responses: responses.collect() };
-    let flexible = to.api.is_flexible(to.version);
-    let version = if flexible { 2 } else { 1 };
-    let bytes = to.frame(|out| response.encode(version, out));
-    Reply { errors: response.errors(), ..Reply::from(bytes) }
 }
 
 /// A resource's name in the metadata log; the error says why it cannot be meant.

@@ -17,6 +17,7 @@ pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub mod api_versions;
 pub mod client_quotas;
+mod config_results;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
 pub mod coordinators;

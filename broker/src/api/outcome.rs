@@ -1,5 +1,7 @@
 //! What a handler wants done with its request.
 
+use std::time::Duration;
+
 use ringlog_machines::coordinator;
 use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
 use ringlog_machines::partition::TopicPartition;
@@ -35,8 +37,8 @@ pub enum Outcome {
     FindOffsets(Vec<(OffsetAsk, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
     /// Ask the controller.
     AskController(ControllerCall),
-    /// Have the controller of the cluster answer.
-    Forward(EnvelopeRequest),
+    /// Have the controller of the cluster answer, and wait for it at most this long.
+    Forward(EnvelopeRequest, Duration),
     /// Take an unused producer id.
     TakeProducerId(Respond<Result<i64, ErrorCode>>),
 }

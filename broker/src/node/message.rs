@@ -23,12 +23,13 @@ use ringlog_machines::validate::Refusal;
 use ringlog_shard::ConnId;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Swap, Traffic};
 use ringlog_storage::{AbortedPlan, AbortedSearch, DiskError, Log, OpenError, RecoveryReport};
+use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::records::PartitionChangeRecord;
 
-use crate::api::ReplyTo;
 use crate::api::fetch::{FetchAsk, Fetched, Requester};
 use crate::api::partitions::{Answer, OffsetAsk, OffsetFound, Question};
+use crate::api::{ReplyTo, forward};
 use crate::metrics::{Detail, Snapshot};
 use crate::node::disk::handles::FileJob;
 use crate::node::disk::read::{BlockingRead, ColdRead};
@@ -258,8 +259,10 @@ pub enum Message {
     CheckpointsSaved(TopicPartition, bool),
     /// The controller has refused a leader's proposal.
     IsrChangeRefused(TopicPartition, IsrChange),
-    /// The controller's response to a forwarded request, or why there is none.
-    Forwarded(ReplyTo, Result<Vec<u8>, ErrorCode>),
+    /// The controller's response to a forwarded request.
+    Forwarded(ReplyTo, Vec<u8>),
+    /// A forwarded request has no response from the controller.
+    ForwardFailed(ReplyTo, Box<EnvelopeRequest>, forward::Failure),
     /// A job of this shard on a helper thread has ended.
     Completed(Box<Completion>),
     /// The HTTP thread asks for health or metrics.

@@ -114,9 +114,10 @@ impl Parts {
                 let key = self.controller_calls.insert((to, respond));
                 cx.ask_controller(ControllerCaller::Client(key), ask, bytes);
             }
-            Outcome::Forward(envelope) => {
+            Outcome::Forward(envelope, wait) => {
                 let cluster = cx.shared.cluster.as_ref().expect("a single node forwards nothing");
-                cluster.post(Control::Forward(Forward { shard: cx.world.shard, to, envelope }));
+                let shard = cx.world.shard;
+                cluster.post(Control::Forward(Forward { shard, to, envelope, wait }));
             }
             Outcome::TakeProducerId(respond) => {
                 self.coordinators.producer_ids.serve(cx, (to, respond))
@@ -255,9 +256,9 @@ impl Parts {
                 cx.ask_controller(ControllerCaller::Nobody, ControlAsk::ChangePartition(change), 0);
             }
             Message::Controlled { caller, answer } => self.controlled(cx, caller, answer),
-            Message::Forwarded(to, Ok(response)) => cx.reply(to, api::forward::reply(&response)),
-            Message::Forwarded(to, Err(code)) => {
-                cx.close(to.conn, format!("{} cannot be forwarded: {code}", to.api.name));
+            Message::Forwarded(to, response) => cx.reply(to, api::forward::reply(&response)),
+            Message::ForwardFailed(to, envelope, failure) => {
+                self.carry_out(cx, to, api::forward::refuse(to, &envelope, failure))
             }
             Message::IsrChangeRefused(of, change) => {
                 replication::isr_change_refused(cx, of, &change)

@@ -1,7 +1,7 @@
 //! A blocking connection to one broker: a request out, its answer in, in the latest version that
 //! both sides speak.
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ impl Client {
         let id = self.correlation_id;
         let write = |out: &mut Vec<u8>| request.write(version, out);
         let frame = encode_request(api, version, id, Some(CLIENT_ID), write);
-        let broken = |error: std::io::Error| format!("the connection broke: {error}");
+        let broken = |error: io::Error| connection_failure(api, &error);
         self.stream.write_all(&frame).map_err(broken)?;
         let mut size = [0; 4];
         self.stream.read_exact(&mut size).map_err(broken)?;
@@ -126,6 +126,24 @@ impl Client {
             return Err("an answer to another request came".into());
         }
         R::read_from(version, &mut Reader::new(body)).map_err(unreadable)
+    }
+}
+
+/// Says in plain words why a request got no response.
+fn connection_failure(api: &Api, error: &io::Error) -> String {
+    let request = api.name;
+    let what = match error.kind() {
+        io::ErrorKind::UnexpectedEof => {
+            format!("closed the connection without answering {request}")
+        }
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+            format!("has not answered {request} within {} s", TIMEOUT.as_secs())
+        }
+        _ => return format!("the connection broke: {error}"),
+    };
+    match *api {
+        api::api_versions::API => format!("it {what}"),
+        _ => format!("the broker {what}; check its log, and that its controllers are running"),
     }
 }
 

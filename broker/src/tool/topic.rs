@@ -24,8 +24,9 @@ use super::client::{Client, refusal};
 use super::settings::{self, setting};
 use super::table;
 
-/// How long the broker may take over a change, milliseconds.
-const TIMEOUT_MS: i32 = 30_000;
+/// How long the broker may take over a change, in milliseconds. The connection waits longer, so
+/// that the broker's explanation of a timeout arrives.
+const TIMEOUT_MS: i32 = 15_000;
 
 /// Which broker, and what to do.
 #[derive(Args, Clone, Debug)]

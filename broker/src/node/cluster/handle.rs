@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use ringlog_machines::cluster::throttle::Throttle;
 use ringlog_machines::metadata::request::ControlAsk;
@@ -24,6 +25,8 @@ pub struct Forward {
     pub shard: usize,
     pub to: ReplyTo,
     pub envelope: EnvelopeRequest,
+    /// How long the client waits for the controller.
+    pub wait: Duration,
 }
 
 /// A message for the control thread.

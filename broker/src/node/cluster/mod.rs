@@ -229,7 +229,11 @@ impl ControlThread {
         if let Some(epoch) = self.membership.epoch() {
             self.requests.poll(core, &cluster.resolver, self.start.node_id, epoch);
         }
-        self.forwarding.poll(core, &cluster.resolver, &shards.remote);
+        let has_controller = self.start.status.lock().controller_outage.is_none();
+        if is_tick {
+            self.forwarding.expire(core, &shards.remote, has_controller);
+        }
+        self.forwarding.poll(core, &cluster.resolver, has_controller);
     }
 
     /// Whether the broker is to stop now.
