@@ -14,6 +14,7 @@ mod clocks;
 pub mod config;
 pub mod connections;
 pub mod http;
+pub mod loggers;
 pub mod metrics;
 pub mod node;
 pub mod offline;

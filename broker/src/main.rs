@@ -17,10 +17,12 @@ use ringlog_broker::config::{
 };
 use ringlog_broker::tool::log::{self, LogArgs};
 use ringlog_broker::tool::topic::{self, TopicArgs};
-use ringlog_broker::{check, serve};
+use ringlog_broker::{check, loggers, serve};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, reload};
 
 /// "File size limit exceeded": a write past RLIMIT_FSIZE must be an error of that write, not our
 /// death.
@@ -229,23 +231,28 @@ fn begin_logging(format: LogFormat, filter: Option<&str>) -> Result<(), String> 
     let rust_log = std::env::var("RUST_LOG").ok();
     let origin = if filter.is_some() { "--log" } else { "RUST_LOG" };
     let filter = filter.or(rust_log.as_deref()).unwrap_or("info");
-    let filter = EnvFilter::try_new(filter).map_err(|error| {
+    let parsed = EnvFilter::try_new(filter).map_err(|error| {
         format!(
             "{origin}: expected a filter as info,ringlog_broker=debug, found {filter:?}: {error}"
         )
     })?;
     // Do not report a failed log write on the same stream: that would end the process.
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .log_internal_errors(false);
+    let lines =
+        tracing_subscriber::fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
+    let (parsed, handle) = reload::Layer::new(parsed);
+    let filtered = tracing_subscriber::registry().with(parsed);
     let colours = format == LogFormat::Auto
         && std::io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     match format {
-        LogFormat::Auto | LogFormat::Text => builder.with_target(false).with_ansi(colours).init(),
-        LogFormat::Json => builder.json().init(),
+        LogFormat::Auto | LogFormat::Text => {
+            filtered.with(lines.with_target(false).with_ansi(colours)).init()
+        }
+        LogFormat::Json => filtered.with(lines.json()).init(),
     }
+    loggers::install(filter, move |filter| {
+        handle.reload(EnvFilter::new(filter)).expect("the log lasts as long as the process");
+    });
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::config_results::{Resource, reply};
 use super::outcome::{ControllerCall, error_of};
-use super::{Outcome, Request, World, forward};
+use super::{Outcome, Request, World, broker_loggers, forward};
 
 /// Passes an AlterConfigs request to the controller.
 pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
@@ -80,6 +80,13 @@ fn pass_on(
     bytes: usize,
 ) -> Outcome {
     let to = request.reply_to();
+    if let [resource] = &ask.resources[..]
+        && resource.kind == RESOURCE_BROKER_LOGGER
+        && !ask.replace
+    {
+        let result = broker_loggers::alter(resource, ask.validate_only);
+        return Outcome::Reply(reply(to, named.into_iter().zip([result])));
+    }
     if world.config.cluster.is_some() {
         let results: Vec<_> = ask.resources.iter().map(check_before_forwarding).collect();
         if results.iter().all(Result::is_ok) {

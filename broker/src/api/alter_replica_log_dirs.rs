@@ -1,11 +1,13 @@
 //! AlterReplicaLogDirs · key 34 · v1–2.
 //!
 //! There is one log directory; any other path is LOG_DIR_NOT_FOUND. As in Kafka, if a partition is
-//! listed under two directories, the last one counts.
+//! listed under two directories, the last one counts, and a partition that has no replica on this
+//! broker is REPLICA_NOT_AVAILABLE.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use ringlog_machines::partition::Role;
 use ringlog_wire::api::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
@@ -40,13 +42,16 @@ fn answer(world: &World, view: &AlterReplicaLogDirsRequest) -> AlterReplicaLogDi
         }
     }
     let results = found.into_iter().map(|(name, partitions)| {
-        let topic = world.image.topic_named(name);
         let one = |(partition_index, is_own): (i32, bool)| AlterReplicaLogDirPartitionResult {
             partition_index,
-            error_code: match topic.is_some_and(|t| t.partitions.contains_key(&partition_index)) {
+            error_code: match world.placed(name, partition_index) {
                 _ if !is_own => ErrorCode::LogDirNotFound,
-                true => ErrorCode::None,
-                false => ErrorCode::UnknownTopicOrPartition,
+                Err(code) => code,
+                Ok((of, _)) if world.role(of) == Role::Elsewhere => ErrorCode::ReplicaNotAvailable,
+                Ok((of, _)) if world.offline.cause(of.topic, of.index).is_some() => {
+                    ErrorCode::KafkaStorageError
+                }
+                Ok(_) => ErrorCode::None,
             },
         };
         let partitions = partitions.into_iter().map(one).collect();

@@ -1,8 +1,7 @@
 //! DescribeConfigs · key 32 · v1–4.  v1: sources and synonyms.  v3: types and documentation.
 //!
-//! Any shard answers, from its image and the configuration. Broker loggers: `root` is what
-//! `RINGLOG_LOG` chose at the start. There are no client metrics subscriptions, so these have no
-//! settings.
+//! Any shard answers, from its image and the configuration. Broker loggers are those of
+//! [`crate::loggers`]. There are no client metrics subscriptions, so these have no settings.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -129,7 +128,9 @@ fn entries_of(
                 format!("Unexpected broker id, expected {own} but received {id}")
             })
             .map_err(invalid)?;
-            Ok(wanted.has("root").then(root_logger).into_iter().collect())
+            let loggers = crate::loggers::lock();
+            let all = loggers.iter().flat_map(|loggers| loggers.all());
+            Ok(all.filter(|(name, _)| wanted.has(name)).map(logger).collect())
         }
         RESOURCE_CLIENT_METRICS if name.is_empty() => {
             Err(invalid("Client metrics subscription name must not be empty".into()))
@@ -180,13 +181,12 @@ fn told(
     }
 }
 
-/// The level of this process's log, as Kafka's root logger.
-fn root_logger() -> Entry {
-    let level = tracing::level_filters::LevelFilter::current().into_level();
+/// A logger and its level, as a setting.
+fn logger((name, level): (&str, &str)) -> Entry {
     Entry {
-        name: "root".into(),
-        value: Some(level.map_or("FATAL", |level| level.as_str()).into()),
-        read_only: true,
+        name: name.into(),
+        value: Some(level.into()),
+        read_only: false,
         source: Source::Static,
         is_sensitive: false,
         synonyms: Vec::new(),

@@ -1,12 +1,17 @@
 //! Follows the controllers' metadata log as an observer (`broker/KRAFT.md` C3).
 //!
-//! Invariants: only committed records reach the image, and the image never goes back.
+//! Invariants: only committed records reach the image, and the image never goes back. Fetches
+//! carry this broker's id only after the leader was asked whether a voter has it, because the leader
+//! would count them as that voter's acknowledgements.
 //!
 //! Absent on purpose: a copy of the log on disk. A broker cannot start without a controller anyway,
 //! and a start fetches only the newest snapshot and the records behind it.
 
 use std::collections::VecDeque;
 
+use ringlog_wire::api::describe_quorum::{
+    DescribeQuorumRequest, DescribeQuorumResponse, PartitionAsked, TopicAsked,
+};
 use ringlog_wire::api::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use ringlog_wire::api::fetch_snapshot::{
     FetchSnapshotRequest, FetchSnapshotResponse, PartitionRequest, SnapshotId, TopicRequest,
@@ -38,9 +43,24 @@ pub enum Observed {
     Refused(ErrorCode),
 }
 
+/// The replica id of a fetch that does not say who sends it.
+const ANONYMOUS: i32 = -1;
+
+/// How far the observer is with checking that no controller has this broker's id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum IdCheck {
+    /// Only the leader describes the quorum, and a fetch has to find it first.
+    FindingLeader,
+    /// The next request asks the leader for the voters.
+    AskingLeader,
+    /// The broker may use its id.
+    Passed,
+}
+
 /// The metadata log as far as this broker has fetched it.
 pub struct Observer {
     node_id: i32,
+    id_check: IdCheck,
     directory: Uuid,
     fold: Fold,
     /// The newest epoch of the quorum that any controller has named.
@@ -57,6 +77,7 @@ impl Observer {
     pub fn new(cluster_id: &str, node_id: i32, directory: Uuid) -> Observer {
         Observer {
             node_id,
+            id_check: IdCheck::FindingLeader,
             directory,
             fold: Fold::new(Image::new(cluster_id)).with_deltas(),
             epoch: 0,
@@ -66,10 +87,12 @@ impl Observer {
         }
     }
 
-    /// Whether the image has everything that the leader last reported as committed.
+    /// Whether the image has everything that the leader last reported as committed, and the
+    /// broker may use its id.
     pub fn is_caught_up(&self) -> bool {
         let image = self.fold.published();
-        image.metadata_version().is_some()
+        self.id_check == IdCheck::Passed
+            && image.metadata_version().is_some()
             && (0..=image.applied.offset + 1).contains(&self.high_watermark)
     }
 
@@ -79,6 +102,53 @@ impl Observer {
 
     fn cluster_id(&self) -> String {
         self.fold.staged().cluster_id.to_string()
+    }
+
+    fn replica_id(&self) -> i32 {
+        if self.id_check == IdCheck::Passed { self.node_id } else { ANONYMOUS }
+    }
+
+    /// The request for the quorum's voters, if it is the next one. It comes before all others.
+    pub fn voters_request(&mut self) -> Option<DescribeQuorumRequest> {
+        if self.id_check != IdCheck::AskingLeader {
+            return None;
+        }
+        // If no answer comes, another controller may lead by then.
+        self.id_check = IdCheck::FindingLeader;
+        let partitions = vec![PartitionAsked { partition_index: 0 }];
+        let topics = vec![TopicAsked { topic_name: METADATA_TOPIC.into(), partitions }];
+        Some(DescribeQuorumRequest { topics })
+    }
+
+    /// Takes the response to [`Observer::voters_request`].
+    ///
+    /// # Errors
+    /// A controller has this broker's id.
+    pub fn voters_described(
+        &mut self,
+        response: &DescribeQuorumResponse,
+    ) -> Result<Observed, String> {
+        let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
+        let voters = quorum.into_iter().flat_map(|it| &it.current_voters);
+        self.check_id(voters.map(|voter| voter.replica_id))?;
+        match quorum.map_or(response.error_code, |it| it.error_code) {
+            code @ ErrorCode::NotLeaderOrFollower => Ok(Observed::Refused(code)),
+            // A broker may lack the permission to describe the quorum, and has to work without it.
+            _ => {
+                self.id_check = IdCheck::Passed;
+                Ok(Observed::Again)
+            }
+        }
+    }
+
+    fn check_id(&self, controllers: impl IntoIterator<Item = i32>) -> Result<(), String> {
+        match controllers.into_iter().find(|id| *id == self.node_id) {
+            Some(id) => Err(format!(
+                "node id {id} belongs to a controller: give this broker an id that no controller \
+                 and no other broker has (--node-id)"
+            )),
+            None => Ok(()),
+        }
     }
 
     /// The next Fetch request, unless [`Observer::snapshot_request`] has one.
@@ -98,7 +168,7 @@ impl Observer {
             max_wait_ms: FETCH_WAIT_MS,
             max_bytes: BATCH_BYTES_MAX as i32,
             topics: vec![FetchTopic { topic, topic_id: METADATA_TOPIC_ID, partitions }],
-            ..FetchRequest::of_replica(version, self.node_id, -1)
+            ..FetchRequest::of_replica(version, self.replica_id(), -1)
         }
     }
 
@@ -113,7 +183,7 @@ impl Observer {
         }];
         Some(FetchSnapshotRequest {
             cluster_id: Some(self.cluster_id()),
-            replica_id: self.node_id,
+            replica_id: self.replica_id(),
             max_bytes: BATCH_BYTES_MAX as i32,
             topics: vec![TopicRequest { name: METADATA_TOPIC.into(), partitions }],
         })
@@ -138,6 +208,7 @@ impl Observer {
         if (0..self.epoch).contains(&leader.leader_epoch) {
             return Ok(Observed::Refused(ErrorCode::UnknownLeaderEpoch));
         }
+        self.check_id([leader.leader_id])?;
         let is_news = leader.leader_epoch > self.epoch;
         self.epoch = self.epoch.max(leader.leader_epoch);
         if !data.error_code.is_none() {
@@ -147,6 +218,9 @@ impl Observer {
                 Some((endpoint, port)) => Observed::Redirect(endpoint.host.clone(), port),
                 None => Observed::Refused(data.error_code),
             });
+        }
+        if self.id_check == IdCheck::FindingLeader {
+            self.id_check = IdCheck::AskingLeader;
         }
         if data.diverging_epoch.end_offset >= 0 {
             return self.diverged();

@@ -93,50 +93,44 @@ impl Groups {
     ) -> OffsetDeleteResponse {
         let group_id = request.group_id.as_str();
         let failed = |error_code| OffsetDeleteResponse { error_code, ..Default::default() };
-        let (known, unknown): (Vec<_>, Vec<_>) =
-            request.topics.into_iter().partition(|topic| topics.named(&topic.name).is_some());
+        if group_id.is_empty() {
+            return failed(ErrorCode::InvalidGroupId);
+        }
+        let Some(group) = self.groups.get(group_id) else {
+            return failed(ErrorCode::GroupIdNotFound);
+        };
+        if let Err(error) = group.any().check_delete_offsets() {
+            return failed(error);
+        }
+        let mut asked = request.topics;
+        // Kafka reports unknown topics first.
+        asked.sort_by_key(|topic| topics.named(&topic.name).is_some());
         let (mut told, mut ends) = (Vec::new(), Vec::new());
         let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let mut bytes = 0;
-        let mut tell = |name: String, codes: Vec<(i32, ErrorCode)>| {
-            let partitions = codes.into_iter().map(|(partition_index, error_code)| {
-                OffsetDeleteResponsePartition { partition_index, error_code }
-            });
-            told.push(OffsetDeleteResponseTopic { name, partitions: partitions.collect() });
-        };
-        for topic in unknown {
-            let code = ErrorCode::UnknownTopicOrPartition;
-            let codes = topic.partitions.iter().map(|asked| (asked.partition_index, code));
-            tell(topic.name, codes.collect());
-        }
-        if !known.is_empty() {
-            if group_id.is_empty() {
-                return failed(ErrorCode::InvalidGroupId);
-            }
-            let Some(group) = self.groups.get(group_id) else {
-                return failed(ErrorCode::GroupIdNotFound);
-            };
-            if let Err(error) = group.any().check_delete_offsets() {
-                return failed(error);
-            }
-            for topic in known {
-                let read = group.any().reads(&topic.name);
-                let code = if read { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
-                for at in topic.partitions.iter().map(|asked| asked.partition_index) {
-                    let there = self.offsets.get(group_id, &topic.name, at).is_some()
-                        || self.offsets.is_open(group_id, &topic.name, at);
-                    if there && !read {
-                        let end = records::offset(group_id, &topic.name, at, None);
-                        bytes += records::bytes(&end);
-                        if bytes > room {
-                            return failed(ErrorCode::UnknownServerError);
-                        }
-                        ends.push(end);
+        for topic in asked {
+            let count = topics.named(&topic.name).map_or(0, |(_, count)| count);
+            let is_subscribed = group.any().reads(&topic.name);
+            let mut partitions = Vec::new();
+            for at in topic.partitions.iter().map(|asked| asked.partition_index) {
+                let error_code = match (0..count).contains(&at) {
+                    false => ErrorCode::UnknownTopicOrPartition,
+                    true if is_subscribed => ErrorCode::GroupSubscribedToTopic,
+                    true => ErrorCode::None,
+                };
+                let has_offset = self.offsets.get(group_id, &topic.name, at).is_some()
+                    || self.offsets.is_open(group_id, &topic.name, at);
+                if error_code.is_none() && has_offset {
+                    let end = records::offset(group_id, &topic.name, at, None);
+                    bytes += records::bytes(&end);
+                    if bytes > room {
+                        return failed(ErrorCode::UnknownServerError);
                     }
+                    ends.push(end);
                 }
-                let codes = topic.partitions.iter().map(|asked| (asked.partition_index, code));
-                tell(topic.name, codes.collect());
+                partitions.push(OffsetDeleteResponsePartition { partition_index: at, error_code });
             }
+            told.push(OffsetDeleteResponseTopic { name: topic.name, partitions });
         }
         self.decide(ends, out);
         OffsetDeleteResponse { topics: told, ..Default::default() }

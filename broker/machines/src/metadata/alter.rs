@@ -25,6 +25,10 @@ pub const RESOURCE_BROKER_LOGGER: i8 = 8;
 /// The resource type of client metrics subscriptions.
 pub const RESOURCE_CLIENT_METRICS: i8 = 16;
 
+/// The broker changes its loggers by itself, so they cannot be part of a request to the controller.
+const LOGGERS_ALONE: &str =
+    "Change loggers with an IncrementalAlterConfigs request that names no other resource.";
+
 /// An operation on one config (KIP-339).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
@@ -148,8 +152,7 @@ impl Controller {
                 next
             }
             RESOURCE_BROKER_LOGGER if !replace => {
-                let text = "The levels of the log are set at the start, with RINGLOG_LOG.";
-                return refuse(ErrorCode::InvalidRequest, text);
+                return refuse(ErrorCode::InvalidRequest, LOGGERS_ALONE);
             }
             RESOURCE_CLIENT_METRICS => {
                 let text = "Clients' metrics are not taken here: there are no subscriptions.";
@@ -315,7 +318,7 @@ fn check_room_for_group(id: &str, group_count: usize) -> Result<(), Refusal> {
 /// value.
 pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Refusal> {
     if resource.kind == RESOURCE_BROKER_LOGGER {
-        return Err((ErrorCode::InvalidRequest, "This broker has no loggers to configure.".into()));
+        return refuse(ErrorCode::InvalidRequest, LOGGERS_ALONE);
     }
     if resource.kind != RESOURCE_BROKER {
         return Ok(());
@@ -330,7 +333,10 @@ pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Refusal>
 }
 
 /// The checks that apply to every resource type.
-fn check_form(resource: &ResourceChange) -> Result<(), Refusal> {
+///
+/// # Errors
+/// INVALID_REQUEST for a name that appears twice, or for a missing value.
+pub fn check_form(resource: &ResourceChange) -> Result<(), Refusal> {
     let mut seen = BTreeSet::new();
     if !resource.changes.iter().all(|(name, _, _)| seen.insert(name)) {
         return refuse(ErrorCode::InvalidRequest, "Error due to duplicate config keys");

@@ -9,7 +9,7 @@ use ringlog_shard::CloseReason;
 use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterRequest, DescribeClusterResponse, ENDPOINTS_CONTROLLERS,
 };
-use ringlog_wire::api::{broker_heartbeat, fetch, fetch_snapshot};
+use ringlog_wire::api::{broker_heartbeat, describe_quorum, fetch, fetch_snapshot};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::config::cluster::Address;
@@ -100,13 +100,16 @@ impl Quorum {
                 None,
             );
         }
-        let Some(observer) = &self.observer else {
+        let Some(observer) = &mut self.observer else {
             let request = DescribeClusterRequest {
                 endpoint_type: ENDPOINTS_CONTROLLERS,
                 ..Default::default()
             };
             return self.link.send(core, &describe_cluster::API, TIMEOUT, |_| request);
         };
+        if let Some(request) = observer.voters_request() {
+            return self.link.send(core, &describe_quorum::API, TIMEOUT, |_| request);
+        }
         match observer.snapshot_request() {
             Some(request) => self.link.send(core, &fetch_snapshot::API, TIMEOUT, |_| request),
             None => self.link.send(core, &fetch::API, TIMEOUT, |it| observer.fetch_request(it)),
@@ -175,6 +178,9 @@ impl Quorum {
         Some(match &mut self.observer {
             Some(it) if response.api.key == fetch::API.key => {
                 it.fetched(&self.link.decode(core, response)?)
+            }
+            Some(it) if response.api.key == describe_quorum::API.key => {
+                it.voters_described(&self.link.decode(core, response)?)
             }
             Some(it) => it.snapshot_fetched(&self.link.decode(core, response)?),
             None => {

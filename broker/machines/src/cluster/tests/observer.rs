@@ -1,5 +1,6 @@
 //! Fetching the metadata log from sound, stale and broken controllers.
 
+use ringlog_wire::api::describe_quorum::{self, DescribeQuorumResponse, ReplicaState, TopicData};
 use ringlog_wire::api::fetch::{
     EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, PartitionData,
     SnapshotId,
@@ -10,10 +11,11 @@ use super::*;
 use crate::cluster::observer::{Observed, Observer};
 
 const EPOCH: i32 = 3;
+const LEADER: i32 = 100;
 const NOTHING_NEW: Result<Observed, String> = Ok(Observed::Leader(None));
 
 fn response(leader_epoch: i32, data: PartitionData) -> FetchResponse {
-    let current_leader = LeaderIdAndEpoch { leader_id: 1, leader_epoch };
+    let current_leader = LeaderIdAndEpoch { leader_id: LEADER, leader_epoch };
     let partitions = vec![PartitionData { current_leader, ..data }];
     FetchResponse {
         responses: vec![FetchableTopicResponse { partitions, ..Default::default() }],
@@ -27,11 +29,22 @@ fn committed(offset: i64, level: i16) -> PartitionData {
     PartitionData { records, high_watermark: offset + 1, ..Default::default() }
 }
 
+fn quorum_of(voters: &[i32], error_code: ErrorCode) -> DescribeQuorumResponse {
+    let voter = |&replica_id| ReplicaState { replica_id, ..Default::default() };
+    let current_voters = voters.iter().map(voter).collect();
+    let partitions =
+        vec![describe_quorum::PartitionData { current_voters, error_code, ..Default::default() }];
+    let topics = vec![TopicData { partitions, ..Default::default() }];
+    DescribeQuorumResponse { topics, ..Default::default() }
+}
+
 /// It has applied offset 0.
 fn observer() -> Observer {
     let mut observer = Observer::new(CLUSTER, NODE, DIRECTORY);
     assert!(!observer.is_caught_up());
     observer.fetched(&response(EPOCH, committed(0, 27))).unwrap();
+    observer.voters_request().unwrap();
+    observer.voters_described(&quorum_of(&[LEADER], ErrorCode::None)).unwrap();
     assert!(observer.is_caught_up());
     observer
 }
@@ -122,4 +135,20 @@ fn a_bad_part_ends_the_download_of_a_snapshot() {
     );
     assert_fails(download(of_size(i64::MAX)), "over 1 GiB");
     assert_fails(download(of_size(100)), "the controller's snapshot");
+}
+
+#[test]
+fn a_broker_fetches_without_its_id_until_it_knows_that_no_voter_has_it() {
+    let replica_id = |observer: &Observer| observer.fetch_request(18).replica_state.replica_id;
+    let mut unchecked = Observer::new(CLUSTER, NODE, DIRECTORY);
+    unchecked.fetched(&response(EPOCH, committed(0, 27))).unwrap();
+    unchecked.voters_request().unwrap();
+    let deposed = quorum_of(&[], ErrorCode::NotLeaderOrFollower);
+    unchecked.voters_described(&deposed).unwrap();
+    assert_eq!((replica_id(&unchecked), unchecked.is_caught_up()), (-1, false));
+    assert_eq!(unchecked.voters_request(), None, "it has to find the leader again");
+
+    let with_own_id = quorum_of(&[LEADER, NODE], ErrorCode::None);
+    assert_fails(unchecked.voters_described(&with_own_id), "belongs to a controller");
+    assert_eq!(replica_id(&observer()), NODE);
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ringlog_shard::sim::{self, Signal};
 use ringlog_wire::ErrorCode;
+use ringlog_wire::api::describe_quorum::{self, DescribeQuorumResponse, ReplicaState, TopicData};
 use ringlog_wire::api::fetch::{
     EpochEndOffset, FetchPartition, LeaderIdAndEpoch, PartitionData, SnapshotId,
 };
@@ -205,6 +206,19 @@ impl Quorum {
             return (data, !rest.is_empty() || asked.high_watermark < log.high_watermark);
         }
         (data, true)
+    }
+
+    /// The answer to DescribeQuorum, as far as brokers read it.
+    pub(super) fn describe(&self, voter: i32) -> DescribeQuorumResponse {
+        let log = self.log_of(voter);
+        let error_code = log.check_leader(voter, log.epoch);
+        let known = VOTERS.into_iter().filter(|_| error_code.is_none());
+        let state = |replica_id| ReplicaState { replica_id, ..Default::default() };
+        let current_voters = known.map(state).collect();
+        let quorum =
+            describe_quorum::PartitionData { error_code, current_voters, ..Default::default() };
+        let topics = vec![TopicData { partitions: vec![quorum], ..Default::default() }];
+        DescribeQuorumResponse { topics, ..Default::default() }
     }
 
     pub(super) fn fetch_snapshot(&self, voter: i32, asked: &PartitionRequest) -> PartitionResponse {

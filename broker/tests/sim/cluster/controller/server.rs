@@ -25,11 +25,12 @@ use crate::cluster::Cluster;
 const FOREVER: Duration = Duration::from_secs(3600);
 
 /// The APIs, each with its newest version in Kafka 3.3 if that has it.
-const APIS: [(Api, Option<i16>); 13] = [
+const APIS: [(Api, Option<i16>); 14] = [
     (api::fetch::API, Some(13)),
     (api::broker_heartbeat::API, Some(0)),
     (api::api_versions::API, Some(3)),
     (api::describe_cluster::API, None),
+    (api::describe_quorum::API, Some(1)),
     (api::fetch_snapshot::API, Some(0)),
     (api::broker_registration::API, Some(0)),
     (api::alter_partition::API, Some(2)),
@@ -151,6 +152,7 @@ impl Voter {
                 endpoint_type: ENDPOINTS_CONTROLLERS,
                 ..Default::default()
             }),
+            "DescribeQuorum" => request.reply(controller.borrow().quorum.describe(self.id)),
             "Fetch" => request.reply(self.fetch(request.read(), request.header.version).await),
             "FetchSnapshot" => {
                 let asked = request.read::<FetchSnapshotRequest>().topics.remove(0);

@@ -1,0 +1,136 @@
+//! The levels of the log, which `kafka-configs --entity-type broker-loggers` shows and changes.
+//!
+//! A logger is a module path such as `ringlog_broker::node::cluster`, or `root`. A logger without a
+//! level of its own has the level of the nearest logger above it. Changes last until the process
+//! ends, as in Kafka.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use tracing::level_filters::LevelFilter;
+
+/// The logger above all others.
+pub const ROOT: &str = "root";
+
+/// The loggers that always exist. `--log` may name more.
+const BUILT_IN: [&str; 12] = [
+    ROOT,
+    "ringlog_broker",
+    "ringlog_broker::node::change_log",
+    "ringlog_broker::node::clients",
+    "ringlog_broker::node::cluster",
+    "ringlog_broker::node::controller",
+    "ringlog_broker::node::coordinators",
+    "ringlog_broker::node::data",
+    "ringlog_broker::node::disk",
+    "ringlog_broker::node::logs",
+    "ringlog_broker::node::peers",
+    "ringlog_broker::serve",
+];
+
+/// Kafka's names of the levels. Ringlog logs nothing as FATAL, so that level turns a logger off.
+pub const LEVELS: [(&str, LevelFilter); 6] = [
+    ("FATAL", LevelFilter::OFF),
+    ("ERROR", LevelFilter::ERROR),
+    ("WARN", LevelFilter::WARN),
+    ("INFO", LevelFilter::INFO),
+    ("DEBUG", LevelFilter::DEBUG),
+    ("TRACE", LevelFilter::TRACE),
+];
+
+/// Replaces the filter of the process's log. The filter has the syntax of `--log`.
+type SetFilter = Box<dyn Fn(&str) + Send>;
+
+static LOGGERS: OnceLock<Mutex<Loggers>> = OnceLock::new();
+
+/// The loggers of the process.
+pub struct Loggers {
+    names: BTreeSet<String>,
+    /// The loggers that have a level of their own.
+    levels: BTreeMap<String, LevelFilter>,
+    /// The parts of `--log` that select by span or field. They stay as they are.
+    other_directives: Vec<String>,
+    set_filter: SetFilter,
+}
+
+/// Makes the levels of the process's log changeable. `filter` is the filter that it has now.
+pub fn install(filter: &str, set_filter: impl Fn(&str) + Send + 'static) {
+    LOGGERS.get_or_init(|| Mutex::new(Loggers::new(filter, Box::new(set_filter))));
+}
+
+/// Locks the loggers. There are none if the program that embeds the broker has not installed them.
+pub fn lock() -> Option<MutexGuard<'static, Loggers>> {
+    Some(LOGGERS.get()?.lock().unwrap_or_else(PoisonError::into_inner))
+}
+
+impl Loggers {
+    fn new(filter: &str, set_filter: SetFilter) -> Loggers {
+        let (mut levels, mut other_directives) = (BTreeMap::new(), Vec::new());
+        for directive in filter.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+            let (name, level) = match directive.split_once('=') {
+                Some(both) => both,
+                None if directive.parse::<LevelFilter>().is_ok() => (ROOT, directive),
+                None => (directive, "trace"),
+            };
+            match level.parse() {
+                Ok(level) if !name.contains('[') => _ = levels.insert(name.to_string(), level),
+                _ => other_directives.push(directive.to_string()),
+            }
+        }
+        let names = BUILT_IN.into_iter().map(String::from).chain(levels.keys().cloned()).collect();
+        Loggers { names, levels, other_directives, set_filter }
+    }
+
+    /// Whether there is a logger of this name.
+    pub fn contains(&self, name: &str) -> bool {
+        self.names.contains(name)
+    }
+
+    /// Every logger with the name of the level that applies to it.
+    pub fn all(&self) -> impl Iterator<Item = (&str, &'static str)> {
+        self.names.iter().map(|name| {
+            // Of the names that `name` begins with, the longest sorts last.
+            let nearest = self.levels.iter().rfind(|(above, _)| name.starts_with(*above));
+            let level = nearest.map(|(_, level)| level).or(self.levels.get(ROOT));
+            let known = LEVELS.iter().find(|(_, known)| Some(known) == level);
+            (name.as_str(), known.unwrap_or(&LEVELS[0]).0)
+        })
+    }
+
+    /// Gives a logger a level of its own, or with `None` takes that away.
+    pub fn set(&mut self, name: &str, level: Option<LevelFilter>) {
+        match level {
+            Some(level) => self.levels.insert(name.to_string(), level),
+            None => self.levels.remove(name),
+        };
+        let directives = self.levels.iter().map(|(name, level)| match name.as_str() {
+            ROOT => level.to_string(),
+            _ => format!("{name}={level}"),
+        });
+        let directives: Vec<_> = directives.chain(self.other_directives.clone()).collect();
+        (self.set_filter)(&directives.join(","));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::*;
+
+    #[test]
+    fn a_change_keeps_the_rest_of_the_filter_and_reaches_the_loggers_below() {
+        let (sender, filters) = channel();
+        let set_filter = Box::new(move |filter: &str| sender.send(filter.to_string()).unwrap());
+        let mut loggers = Loggers::new("warn,mio,[span]=info,ringlog_broker=debug", set_filter);
+        let level = |loggers: &Loggers, name| loggers.all().find(|it| it.0 == name).unwrap().1;
+        assert_eq!(level(&loggers, "ringlog_broker::serve"), "DEBUG");
+        assert_eq!((level(&loggers, "mio"), level(&loggers, ROOT)), ("TRACE", "WARN"));
+
+        loggers.set(ROOT, Some(LevelFilter::OFF));
+        assert_eq!(filters.try_recv().unwrap(), "mio=trace,ringlog_broker=debug,off,[span]=info");
+        loggers.set("ringlog_broker", None);
+        assert_eq!(filters.try_recv().unwrap(), "mio=trace,off,[span]=info");
+        assert_eq!(level(&loggers, "ringlog_broker::serve"), "FATAL");
+    }
+}
