@@ -4,6 +4,7 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use crate::common::client::Topic;
+use crate::common::process::Launch;
 use crate::common::records::{batch, batch_of_size, read};
 use crate::common::{Broker, Client, Options, eventually};
 use ringlog_wire::ErrorCode;
@@ -149,7 +150,6 @@ fn rule_63_what_is_not_there_is_not_described() {
         assert!(result.configs.is_empty());
     }
     for (kind, name, count) in [
-        (BROKER_LOGGER, "1", 1),
         (CLIENT_METRICS, "x", 0),
         (GROUP, "x", 17),
         (BROKER, "01", ringlog_machines::metadata::broker_config::SETTINGS.len()),
@@ -165,7 +165,6 @@ fn rule_63_what_is_not_there_is_not_described() {
         (BROKER, "7", &["log.roll.ms=1"], InvalidRequest, "expected 1, but received 7"),
         (BROKER, "x", &["log.roll.ms=1"], InvalidRequest, "Node id must be an integer"),
         (BROKER_LOGGER, "2", &["root=INFO"], InvalidRequest, "Expected 1, but received 2"),
-        (BROKER_LOGGER, "1", &["root=INFO"], InvalidRequest, "RINGLOG_LOG"),
         (CLIENT_METRICS, "x", &["interval.ms=1000"], InvalidRequest, "no subscriptions"),
         (GROUP, "", &["consumer.session.timeout.ms=50000"], InvalidRequest, "Default group"),
         (TOPIC, "no", &["retention.ms=1"], UnknownTopicOrPartition, "does not exist"),
@@ -175,6 +174,32 @@ fn rule_63_what_is_not_there_is_not_described() {
         assert_eq!(found, *code, "{kind} {name}");
         assert!(message.is_some_and(|message| message.contains(text)), "{kind} {name}");
     }
+}
+
+#[test]
+fn the_level_of_a_logger_changes_what_is_logged() {
+    use ErrorCode::{InvalidConfig, InvalidRequest};
+    const SERVE: &str = "ringlog_broker::serve";
+    let flags = "--shards 1 --memory 64M --log info";
+    let mut broker = Launch { flags, ..Launch::default() }.start();
+    let mut client = broker.client();
+    for (changes, code) in [
+        (&["root=ERROR", "kafka.controller=DEBUG"][..], InvalidConfig),
+        (&["root=debug"], InvalidConfig),
+        (&["-root"], InvalidRequest),
+    ] {
+        assert_eq!(alter(&mut client, BROKER_LOGGER, "1", changes).0, code, "{changes:?}");
+    }
+    assert_eq!(value(&mut client, BROKER_LOGGER, "1", "root"), ("INFO".into(), 6));
+
+    set(&mut client, BROKER_LOGGER, "1", &["root=ERROR", "ringlog_broker=TRACE"]);
+    assert_eq!(value(&mut client, BROKER_LOGGER, "1", SERVE).0, "TRACE");
+    set(&mut client, BROKER_LOGGER, "1", &["-ringlog_broker"]);
+    assert_eq!(value(&mut client, BROKER_LOGGER, "1", SERVE).0, "ERROR");
+    set(&mut client, BROKER_LOGGER, "1", &[&format!("{SERVE}=INFO")]);
+    broker.stop("TERM");
+    assert_eq!(broker.lines_with("stopped cleanly").len(), 1);
+    assert_eq!(broker.lines_with("stopping"), Vec::<String>::new(), "that line is root's");
 }
 
 #[test]

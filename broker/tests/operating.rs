@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::client::Client;
 use crate::common::exposition::{Page, exchange, get, scrape, scrape_fresh};
+use crate::common::process::Launch;
 use crate::common::records::{batch, batch_of_size};
 use crate::common::{Broker, Options, TIMEOUT, eventually};
 use ringlog_wire::ErrorCode;
@@ -284,4 +285,29 @@ fn a_silent_connection_is_closed_after_connections_max_idle_ms() {
     let killed = "kafka_server_socketservermetrics_expired_connections_killed_total";
     assert_eq!(page.sum(killed, &[]), 1.0);
     assert_eq!(page.sum("kafka_server_socketservermetrics_connections", &[]), 0.0);
+}
+
+#[test]
+fn a_recovery_is_logged_only_after_a_crash() {
+    let flags = "--shards 1 --memory 64M";
+    let mut broker = Launch { flags, ..Launch::default() }.start();
+    broker.client().create("orders", 3);
+    assert_eq!(broker.lines_with("recover"), Vec::<String>::new());
+    broker.restart("KILL");
+    assert!(broker.lines_with("recovering the logs")[0].contains("logs=3"));
+    assert!(broker.lines_with("the recovery has ended")[0].contains("logs=3"));
+    let remaining = "kafka_log_logmanager_remaininglogstorecover";
+    assert_eq!(broker.metrics().sum(remaining, &[]), 0.0);
+    broker.restart("TERM");
+    assert_eq!(broker.lines_with("recover"), Vec::<String>::new());
+}
+
+#[test]
+fn a_broker_that_waits_for_a_controller_says_so_in_its_health_and_metrics() {
+    let flags = "--shards 1 --memory 64M --node-id 1 --join 127.0.0.1:1";
+    let broker = Launch { flags, ..Launch::default() }.start_unready();
+    let unhealthy = || Some(broker.get("/health")).filter(|(status, _)| *status == 503);
+    let (_, body) = eventually("bad health", unhealthy);
+    assert!(body.contains("No active controller can be reached (last tried 127.0.0.1:1"), "{body}");
+    assert_eq!(broker.metrics().sum("ringlog_cluster_controller_missing", &[]), 1.0);
 }

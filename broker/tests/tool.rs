@@ -270,3 +270,19 @@ fn help_says_what_the_program_does_and_lists_only_flags_that_apply() {
         assert!(["--data-dir", "--shards", "--log"].iter().all(|flag| !text.contains(flag)));
     }
 }
+
+#[test]
+fn a_broker_that_hangs_up_is_reported_in_plain_words() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let bootstrap = listener.local_addr().expect("an address").to_string();
+    let peer = std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().expect("the tool connects");
+        stream.shutdown(std::net::Shutdown::Write).expect("it is connected");
+        let _ = stream.read_to_end(&mut Vec::new());
+    });
+    let create = ["topic", "create", "--topic", "orders", "--bootstrap-server", &bootstrap];
+    let (code, _, err) = told(Command::new(RINGLOG).args(create));
+    assert_eq!(code, 1);
+    assert!(err.contains("closed the connection without answering"), "{err}");
+    peer.join().expect("it does not panic");
+}

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use ringlog_machines::cluster::availability::PartitionList;
 use ringlog_machines::cluster::changes::{Change, summarize};
+use ringlog_machines::metadata::Delta;
 use ringlog_machines::metadata::topic_config::ConfigSources;
-use ringlog_machines::metadata::{Delta, Image};
 
 /// The most lines about partitions in one second. The death of one broker of ten needs about 12.
 const LINES_PER_TICK_MAX: usize = 20;
@@ -22,9 +22,8 @@ pub struct ChangeLog {
 }
 
 impl ChangeLog {
-    /// Logs what `delta` changes. `sources` has the delta's new image.
+    /// Logs what `delta` does to partitions. `sources` has the delta's new image.
     pub fn write(&mut self, delta: &Delta, sources: ConfigSources<'_>) {
-        log_brokers(&delta.old, &delta.new, sources.node_id);
         for (change, partitions) in summarize(delta, sources) {
             if self.written < LINES_PER_TICK_MAX {
                 self.written += 1;
@@ -46,23 +45,21 @@ impl ChangeLog {
     }
 }
 
-fn log_brokers(old: &Image, new: &Image, node_id: i32) {
-    for (&broker, now) in &new.brokers {
-        let was_fenced = old.brokers.get(&broker).is_none_or(|before| before.fenced);
-        match (was_fenced, now.fenced, broker == node_id) {
-            (true, false, true) => {
-                tracing::info!("this broker is unfenced and may lead partitions")
-            }
-            (true, false, false) => tracing::info!(broker, "a broker has joined the cluster"),
-            (false, true, true) if now.in_controlled_shutdown => {}
-            (false, true, true) => tracing::warn!(
+/// Logs which brokers `delta` fences and unfences. `is_stopping` says whether this broker has asked
+/// to shut down.
+pub fn log_brokers(delta: &Delta, node_id: i32, is_stopping: bool) {
+    for (&broker, now) in &delta.new.brokers {
+        let was_fenced = delta.old.brokers.get(&broker).is_none_or(|before| before.fenced);
+        match (now.fenced, broker == node_id) {
+            _ if now.fenced == was_fenced => {}
+            (false, true) => tracing::info!("this broker is unfenced and may lead partitions"),
+            (false, false) => tracing::info!(broker, "a broker has joined the cluster"),
+            (true, true) if is_stopping => {}
+            (true, true) => tracing::warn!(
                 "this broker is fenced, because the controller has missed its heartbeats"
             ),
-            (false, true, false) if now.in_controlled_shutdown => {
-                tracing::info!(broker, "a broker has shut down")
-            }
-            (false, true, false) => tracing::warn!(broker, "the controller has fenced a broker"),
-            (true, true, _) | (false, false, _) => {}
+            // The metadata does not tell a death from the shutdown of a broker that led nothing.
+            (true, false) => tracing::info!(broker, "a broker has left the cluster"),
         }
     }
 }

@@ -119,3 +119,40 @@ impl Disk for CountingDisk<'_> {
         sync_dir(dir: &Path) -> ();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::sync::LazyLock;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::*;
+
+    /// A clock that is one second later each time it is read.
+    #[allow(clippy::disallowed_methods, reason = "any origin will do")]
+    fn racing_clock() -> Instant {
+        static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+        static SECONDS: AtomicU64 = AtomicU64::new(0);
+        *ORIGIN + Duration::from_secs(SECONDS.fetch_add(1, Ordering::Relaxed))
+    }
+
+    #[test]
+    fn the_progress_within_one_large_log_is_reported() {
+        let status = SharedStatus::default();
+        let progress = Progress::new(&status, Clocks { wall_ms: || 0, now: racing_clock });
+        let data = DataDir::create("/dev").unwrap();
+        let mut disk = CountingDisk { disk: BlockingDisk(data), progress: &progress };
+        let (mut reader, writer) = std::io::pipe().unwrap();
+        let lines = tracing_subscriber::fmt().with_ansi(false).with_writer(Mutex::new(writer));
+        tracing::subscriber::with_default(lines.finish(), || {
+            for _ in 0..5 {
+                disk.read_at(Path::new("zero"), 0, &mut vec![0; 1 << 20]).unwrap();
+            }
+        });
+        assert_eq!(status.lock().opening.bytes_read, 5 << 20);
+        let mut log = String::new();
+        reader.read_to_string(&mut log).unwrap();
+        let figures: Vec<_> = log.lines().filter_map(|it| it.split("logs=0 ").nth(1)).collect();
+        assert_eq!(figures, ["read_mib=2 elapsed_s=2", "read_mib=4 elapsed_s=4"]);
+    }
+}

@@ -36,11 +36,18 @@ fn http_of(address: SocketAddr) -> SocketAddr {
 
 impl Launch {
     pub fn start(self) -> Process {
+        let process = self.start_unready();
+        process.await_ready();
+        process
+    }
+
+    /// Starts it, and waits only until it answers over HTTP.
+    pub fn start_unready(self) -> Process {
         let (scratch, address) = (Dir::fresh(), free_ports(2));
         fs::create_dir_all(scratch.path()).expect("a directory");
         let process =
             Process { child: self.spawn(&scratch, address), launch: self, scratch, address };
-        process.await_ready();
+        eventually("the HTTP port", || TcpStream::connect(http_of(address)).ok());
         process
     }
 

@@ -1,8 +1,9 @@
 //! Follows the controllers' metadata log as an observer (`broker/KRAFT.md` C3).
 //!
-//! Invariants: only committed records reach the image, and the image never goes back. Fetches
-//! carry this broker's id only after the leader was asked whether a voter has it, because the leader
-//! would count them as that voter's acknowledgements.
+//! Invariants:
+//! - Only committed records reach the image, and the image never goes back.
+//! - Fetches carry this broker's id only after the leader was asked whether a voter has that id.
+//!   The leader would count them as that voter's acknowledgements.
 //!
 //! Absent on purpose: a copy of the log on disk. A broker cannot start without a controller anyway,
 //! and a start fetches only the newest snapshot and the records behind it.

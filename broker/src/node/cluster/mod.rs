@@ -29,6 +29,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use self::forwarding::Forwarding;
 use self::quorum::Quorum;
 use self::requests::Requests;
+use crate::node::change_log::log_brokers;
 use crate::node::cluster::handle::{Cluster, Control, ControlCore};
 use crate::node::context::{TICK, random_uuid};
 use crate::node::message::Message;
@@ -137,6 +138,10 @@ impl ControlThread {
         self.links().into_iter().for_each(|link| link.set_address(core, active.clone()));
         let Some(delta) = delta else { return Ok(()) };
         self.image = Arc::clone(&delta.new);
+        // The history that a starting broker catches up with is no news.
+        if self.deltas.is_some() {
+            log_brokers(&delta, self.start.node_id, self.stop_at.is_some());
+        }
         if Bug::SkipNewMetadata.is_planted() && self.image.metadata_version() > Some(30) {
             return Ok(());
         }

@@ -50,6 +50,7 @@ impl Broker {
             ("replica.fetch.wait.max.ms", random.pick(&[500, 1000, 1000])),
             ("replica.socket.timeout.ms", random.pick(&[2000, 5000])),
             ("replica.fetch.max.bytes", random.pick(&[500, 1 << 20])),
+            ("offsets.commit.timeout.ms", random.pick(&[500, 5000])),
             ("offsets.topic.num.partitions", random.pick(&[1, 1, 2])),
             ("transaction.state.log.num.partitions", random.pick(&[1, 1, 2])),
             ("transaction.abort.timed.out.transaction.cleanup.interval.ms", 1000),

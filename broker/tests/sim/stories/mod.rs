@@ -13,7 +13,9 @@
 
 mod compaction;
 mod files;
+mod health;
 mod listeners;
+mod outages;
 mod records;
 mod replication;
 mod restarts;
@@ -136,6 +138,15 @@ impl Story {
     /// Ends a broker's process as `kill -9` does.
     pub fn kill(&self, id: i32) {
         self.broker(id).crash(Crash::Kill);
+    }
+
+    /// Keeps every broker from reaching any controller for `span`.
+    pub fn cut_off_controllers(&self, span: Duration) {
+        for broker in &self.cluster.brokers {
+            for controller in server::addresses() {
+                sim::partition(broker.machine.ip(), controller.ip(), span);
+            }
+        }
     }
 
     /// Waits until `condition` holds, and returns how long that took. `what` describes it.

@@ -278,11 +278,7 @@ fn offsets_of_topics_that_nobody_reads_are_deleted_one_by_one() {
     use ErrorCode::*;
     let mut bench = Bench::new();
     assert_eq!(delete_offset(&mut bench, "a", 0).error_code, GroupIdNotFound);
-    let told = delete_offset(&mut bench, "nowhere", 0);
-    assert_eq!(
-        (told.error_code, told.topics[0].partitions[0].error_code),
-        (None, UnknownTopicOrPartition)
-    );
+    assert_eq!(delete_offset(&mut bench, "nowhere", 0).error_code, GroupIdNotFound);
     let members = bench.stable(1);
     let member = |request| OffsetCommitRequest {
         generation_id_or_member_epoch: 1,
@@ -292,6 +288,11 @@ fn offsets_of_topics_that_nobody_reads_are_deleted_one_by_one() {
     bench.commit(8, member(commits("a", &[(0, 1)])));
     bench.commit(8, member(commits("b", &[(0, 1)])));
     let records = bench.log.len();
+    for (topic, at) in [("nowhere", 0), ("a", 1000), ("b", -1)] {
+        let told = delete_offset(&mut bench, topic, at);
+        let codes = (told.error_code, told.topics[0].partitions[0].error_code);
+        assert_eq!(codes, (None, UnknownTopicOrPartition), "{topic}-{at}");
+    }
     let told = delete_offset(&mut bench, "a", 0);
     assert_eq!(told.topics[0].partitions[0].error_code, GroupSubscribedToTopic);
     let told = delete_offset(&mut bench, "b", 0);

@@ -17,7 +17,7 @@ use ringlog_wire::header::{self, RequestHeader};
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid, frame};
 
-use super::quorum::VOTERS;
+pub use super::quorum::VOTERS;
 use super::{CLUSTER_ID, Controller, VERSION_DESCRIBING};
 use crate::cluster::Cluster;
 

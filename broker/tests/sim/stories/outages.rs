@@ -1,0 +1,406 @@
+//! What requests get while replicas or the controllers are missing: the committed state where that
+//! is safe, and otherwise a retriable error in bounded time.
+
+use std::fmt::Debug;
+
+use ringlog_machines::coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ringlog_shard::sim;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::{
+    Api, alter_configs, alter_partition_reassignments, alter_replica_log_dirs, create_partitions,
+    create_topics, delete_records, delete_topics, describe_groups, describe_quorum,
+    describe_transactions, elect_leaders, find_coordinator, heartbeat, incremental_alter_configs,
+    init_producer_id, list_groups, list_partition_reassignments, list_transactions, metadata,
+    offset_commit, offset_fetch, update_features, write_txn_markers,
+};
+use ringlog_wire::message::Message;
+
+use super::{Setup, Story, seconds, tell};
+
+/// Groups or transactional ids of the coordinators' partition 0, which has replicas on brokers 1
+/// and 2.
+const OLD: &str = "b";
+const NEW: &str = "d";
+/// A group or transactional id of partition 1, which has replicas on brokers 1 and 3.
+const UNAFFECTED: &str = "a";
+
+/// Creates `orders` and the coordinators' topics, and has broker 1 lead all of them.
+async fn prepare(story: &Story) {
+    story.create_topic("orders", 1, &[1, 2], &[]);
+    story.cluster.decide(|controller| {
+        for name in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC] {
+            let topic = controller.add_topic(name);
+            controller.add_partition(topic, vec![1, 2]);
+            controller.add_partition(topic, vec![1, 3]);
+        }
+    });
+    sim::sleep(seconds(2)).await;
+}
+
+/// Sends a request in its newest version. Returns the response, which has to come within `limit`
+/// seconds.
+async fn ask<R: Message + Debug>(
+    story: &Story,
+    (broker, limit): (i32, u64),
+    api: &Api,
+    request: impl Message + Debug,
+) -> R {
+    let began = sim::elapsed();
+    let response = story.call(broker, api, api.max, &request).await;
+    let took = sim::elapsed() - began;
+    assert!(took <= seconds(limit), "{} takes {took:?}", api.name);
+    response.unwrap_or_else(|_| panic!("{} gets no response", api.name))
+}
+
+/// The first error anywhere in a response.
+fn error_of(response: &impl Message) -> ErrorCode {
+    response.errors().into_iter().find(|it| !it.is_none()).unwrap_or(ErrorCode::None)
+}
+
+async fn commit(story: &Story, group: &str, committed_offset: i64) -> ErrorCode {
+    use offset_commit::*;
+    let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
+    let topic_id = story.topic_id("orders");
+    let topics = vec![OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() }];
+    let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
+    error_of(&ask::<OffsetCommitResponse>(story, (1, 7), &API, request).await)
+}
+
+async fn fetch_offset(story: &Story, broker: i32, group: &str) -> Result<i64, ErrorCode> {
+    use offset_fetch::*;
+    let group =
+        OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
+    let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
+    let response: OffsetFetchResponse = ask(story, (broker, 1), &API, request).await;
+    match error_of(&response) {
+        ErrorCode::None => Ok(response.groups[0].topics[0].partitions[0].committed_offset),
+        code => Err(code),
+    }
+}
+
+async fn groups(story: &Story, to: (i32, u64)) -> Vec<String> {
+    use list_groups::*;
+    let response: ListGroupsResponse = ask(story, to, &API, ListGroupsRequest::default()).await;
+    assert_eq!(response.error_code, ErrorCode::None);
+    response.groups.into_iter().map(|group| group.group_id).collect()
+}
+
+async fn describe_group(story: &Story, group: &str) -> ErrorCode {
+    use describe_groups::*;
+    let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
+    error_of(&ask::<DescribeGroupsResponse>(story, (1, 1), &API, request).await)
+}
+
+async fn send_heartbeat(story: &Story, group: &str) -> ErrorCode {
+    use heartbeat::*;
+    let request = HeartbeatRequest { group_id: group.into(), ..Default::default() };
+    ask::<HeartbeatResponse>(story, (1, 1), &API, request).await.error_code
+}
+
+async fn init_producer(story: &Story, to: (i32, u64), id: Option<&str>) -> ErrorCode {
+    use init_producer_id::*;
+    let request = InitProducerIdRequest {
+        transactional_id: id.map(String::from),
+        transaction_timeout_ms: 60_000,
+        ..Default::default()
+    };
+    ask::<InitProducerIdResponse>(story, to, &API, request).await.error_code
+}
+
+async fn transactions(story: &Story) -> Vec<String> {
+    use list_transactions::*;
+    let request = ListTransactionsRequest::default();
+    let response: ListTransactionsResponse = ask(story, (1, 1), &API, request).await;
+    assert_eq!(response.error_code, ErrorCode::None);
+    response.transaction_states.into_iter().map(|it| it.transactional_id).collect()
+}
+
+async fn producer_epoch(story: &Story, id: &str) -> Result<i16, ErrorCode> {
+    use describe_transactions::*;
+    let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
+    let response: DescribeTransactionsResponse = ask(story, (1, 1), &API, request).await;
+    match error_of(&response) {
+        ErrorCode::None => Ok(response.transaction_states[0].producer_epoch),
+        code => Err(code),
+    }
+}
+
+#[test]
+fn groups_below_min_isr_are_served_as_far_as_they_are_committed() {
+    tell(Setup::default(), async |story| {
+        prepare(&story).await;
+        for group in [OLD, UNAFFECTED] {
+            assert_eq!(commit(&story, group, 1).await, ErrorCode::None);
+        }
+        story.kill(2);
+        let other = story.clone();
+        sim::spawn(async move { _ = commit(&other, NEW, 2).await });
+        assert_eq!(commit(&story, OLD, 2).await, ErrorCode::CoordinatorNotAvailable);
+        story.wait_for_isr("orders", &[1]).await;
+        sim::sleep(seconds(2)).await;
+
+        assert_eq!(groups(&story, (1, 1)).await, [OLD, UNAFFECTED]);
+        assert_eq!(fetch_offset(&story, 1, OLD).await, Ok(1));
+        assert_eq!(describe_group(&story, OLD).await, ErrorCode::None);
+        assert_eq!(describe_group(&story, NEW).await, ErrorCode::GroupIdNotFound);
+        assert_eq!(send_heartbeat(&story, OLD).await, ErrorCode::None);
+        assert_eq!(commit(&story, OLD, 3).await, ErrorCode::CoordinatorNotAvailable);
+        assert_eq!(commit(&story, UNAFFECTED, 3).await, ErrorCode::None);
+
+        story.start(2).await;
+        sim::sleep(seconds(3)).await;
+        assert_eq!(groups(&story, (1, 1)).await, [OLD, NEW, UNAFFECTED]);
+        assert_eq!(fetch_offset(&story, 1, OLD).await, Ok(2));
+        assert_eq!(commit(&story, OLD, 4).await, ErrorCode::None);
+    });
+}
+
+#[test]
+fn transactions_below_min_isr_are_served_as_far_as_they_are_committed() {
+    tell(Setup::default(), async |story| {
+        prepare(&story).await;
+        for id in [OLD, UNAFFECTED] {
+            assert_eq!(init_producer(&story, (1, 1), Some(id)).await, ErrorCode::None);
+        }
+        story.kill(2);
+        let unavailable = ErrorCode::CoordinatorNotAvailable;
+        assert_eq!(init_producer(&story, (1, 11), Some(OLD)).await, unavailable);
+        assert_eq!(init_producer(&story, (1, 1), Some(NEW)).await, unavailable);
+
+        assert_eq!(transactions(&story).await, [OLD, UNAFFECTED]);
+        assert_eq!(producer_epoch(&story, OLD).await, Ok(0));
+        assert_eq!(init_producer(&story, (1, 1), Some(UNAFFECTED)).await, ErrorCode::None);
+
+        story.start(2).await;
+        sim::sleep(seconds(3)).await;
+        assert_eq!(producer_epoch(&story, OLD).await, Ok(1));
+    });
+}
+
+#[test]
+fn a_new_leader_that_cannot_tell_what_is_committed_returns_no_offset() {
+    tell(Setup::default(), async |story| {
+        prepare(&story).await;
+        assert_eq!(commit(&story, OLD, 1).await, ErrorCode::None);
+        sim::sleep(seconds(2)).await;
+        // Broker 2 gets the next commit, but never learns whether the client was told of it.
+        let ip = |id| story.broker(id).machine.ip();
+        sim::cut(ip(2), ip(1), seconds(20));
+        commit(&story, OLD, 2).await;
+        story.kill(1);
+        story.wait_until("broker 2 leads", || story.leader(OFFSETS_TOPIC) == 2).await;
+        sim::sleep(seconds(2)).await;
+
+        assert_eq!(fetch_offset(&story, 2, OLD).await, Err(ErrorCode::CoordinatorNotAvailable));
+        assert_eq!(groups(&story, (2, 1)).await, [OLD]);
+
+        story.start(1).await;
+        sim::sleep(seconds(20)).await;
+        assert_eq!(fetch_offset(&story, 2, OLD).await, Ok(2));
+    });
+}
+
+#[test]
+fn coordinators_time_out_when_no_controller_takes_a_dead_follower_from_the_isr() {
+    tell(Setup::default(), async |story| {
+        prepare(&story).await;
+        assert_eq!(commit(&story, OLD, 1).await, ErrorCode::None);
+        assert_eq!(init_producer(&story, (1, 1), Some(OLD)).await, ErrorCode::None);
+        story.cut_off_controllers(seconds(300));
+        story.kill(2);
+
+        let other = story.clone();
+        sim::spawn(async move { _ = commit(&other, NEW, 2).await });
+        sim::sleep(seconds(1)).await;
+        assert_eq!(groups(&story, (1, 6)).await, [OLD], "the list was queued behind the commit");
+        assert_eq!(fetch_offset(&story, 1, OLD).await, Ok(1));
+        let unavailable = ErrorCode::CoordinatorNotAvailable;
+        assert_eq!(send_heartbeat(&story, OLD).await, unavailable);
+        assert_eq!(init_producer(&story, (1, 17), Some(OLD)).await, unavailable);
+        assert_eq!(transactions(&story).await, [OLD]);
+        assert_eq!(producer_epoch(&story, OLD).await, Ok(0));
+    });
+}
+
+#[test]
+fn markers_and_deletions_time_out_when_a_dead_follower_stays_in_the_isr() {
+    tell(Setup::default(), async |story| {
+        prepare(&story).await;
+        story.produce("orders", "first").await;
+        story.cut_off_controllers(seconds(300));
+        story.kill(2);
+        {
+            use write_txn_markers::*;
+            let topic =
+                WritableTxnMarkerTopic { name: "orders".into(), partition_indexes: vec![0] };
+            let markers = vec![WritableTxnMarker { topics: vec![topic], ..Default::default() }];
+            let response: WriteTxnMarkersResponse =
+                ask(&story, (1, 22), &API, WriteTxnMarkersRequest { markers }).await;
+            assert_eq!(error_of(&response), ErrorCode::RequestTimedOut);
+        }
+        use delete_records::*;
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 1 }];
+        let topics = vec![DeleteRecordsTopic { name: "orders".into(), partitions }];
+        let request = DeleteRecordsRequest { topics, timeout_ms: 3000 };
+        let response: DeleteRecordsResponse = ask(&story, (1, 5), &API, request).await;
+        assert_eq!(error_of(&response), ErrorCode::RequestTimedOut);
+    });
+}
+
+#[test]
+fn clients_that_need_a_new_topic_or_a_producer_id_are_told_to_retry_without_a_controller() {
+    tell(Setup::default(), async |story| {
+        story.cut_off_controllers(seconds(20));
+        let name = Some("new".to_string());
+        let topics = Some(vec![metadata::MetadataRequestTopic { name, ..Default::default() }]);
+        let request = metadata::MetadataRequest { topics, ..Default::default() };
+        let found: metadata::MetadataResponse = ask(&story, (1, 1), &metadata::API, request).await;
+        assert_eq!(error_of(&found), ErrorCode::UnknownTopicOrPartition);
+
+        use find_coordinator::*;
+        let coordinator_keys = vec![OLD.into()];
+        let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
+        let found: FindCoordinatorResponse = ask(&story, (1, 1), &API, request).await;
+        assert_eq!(error_of(&found), ErrorCode::CoordinatorNotAvailable);
+
+        let code = init_producer(&story, (1, 5), None).await;
+        assert_eq!(code, ErrorCode::CoordinatorLoadInProgress);
+        sim::sleep(seconds(30)).await;
+        assert_eq!(init_producer(&story, (1, 1), None).await, ErrorCode::None);
+    });
+}
+
+/// Sends a request of a forwarded API with these fields, and expects the broker to say within so
+/// many seconds that it has no controller.
+macro_rules! assert_refused {
+    ($story:expr, $limit:expr, $api:ident, $request:ident { $($field:ident: $value:expr),* },
+     $response:ty) => {{
+        #[allow(clippy::needless_update, reason = "some requests have no other fields")]
+        let request = $api::$request { $($field: $value,)* ..Default::default() };
+        let response: $response = ask(&$story, (1, $limit), &$api::API, request).await;
+        assert_eq!(error_of(&response), ErrorCode::RequestTimedOut, "{response:?}");
+        let text = format!("{response:?}");
+        assert!(text.contains("cannot reach an active controller"), "{text}");
+    }};
+}
+
+fn one<T: Default>() -> Vec<T> {
+    vec![T::default()]
+}
+
+#[test]
+fn changes_of_topics_and_settings_fail_with_a_reason_without_a_controller() {
+    tell(Setup::default(), async |story| {
+        story.cut_off_controllers(seconds(600));
+        sim::sleep(seconds(10)).await;
+        assert_refused!(
+            story,
+            10,
+            create_topics,
+            CreateTopicsRequest { topics: one(), timeout_ms: 8000 },
+            create_topics::CreateTopicsResponse
+        );
+        assert_refused!(
+            story,
+            7,
+            create_partitions,
+            CreatePartitionsRequest { topics: one() },
+            create_partitions::CreatePartitionsResponse
+        );
+        assert_refused!(
+            story,
+            7,
+            delete_topics,
+            DeleteTopicsRequest { topics: one() },
+            delete_topics::DeleteTopicsResponse
+        );
+        assert_refused!(
+            story,
+            27,
+            alter_configs,
+            AlterConfigsRequest { resources: one() },
+            alter_configs::AlterConfigsResponse
+        );
+        assert_refused!(
+            story,
+            27,
+            incremental_alter_configs,
+            IncrementalAlterConfigsRequest { resources: one() },
+            incremental_alter_configs::IncrementalAlterConfigsResponse
+        );
+    });
+}
+
+#[test]
+fn other_forwarded_requests_fail_with_a_reason_without_a_controller() {
+    tell(Setup::default(), async |story| {
+        story.cut_off_controllers(seconds(600));
+        sim::sleep(seconds(10)).await;
+        assert_refused!(
+            story,
+            27,
+            alter_partition_reassignments,
+            AlterPartitionReassignmentsRequest {},
+            alter_partition_reassignments::AlterPartitionReassignmentsResponse
+        );
+        assert_refused!(
+            story,
+            27,
+            list_partition_reassignments,
+            ListPartitionReassignmentsRequest {},
+            list_partition_reassignments::ListPartitionReassignmentsResponse
+        );
+        assert_refused!(
+            story,
+            27,
+            update_features,
+            UpdateFeaturesRequest {},
+            update_features::UpdateFeaturesResponse
+        );
+        assert_refused!(
+            story,
+            27,
+            describe_quorum,
+            DescribeQuorumRequest {},
+            describe_quorum::DescribeQuorumResponse
+        );
+        let asked = elect_leaders::TopicPartitions { topic: "orders".into(), partitions: vec![0] };
+        assert_refused!(
+            story,
+            27,
+            elect_leaders,
+            ElectLeadersRequest { topic_partitions: Some(vec![asked]) },
+            elect_leaders::ElectLeadersResponse
+        );
+    });
+}
+
+#[test]
+fn a_forwarded_request_outlasts_a_short_outage_of_the_controllers() {
+    tell(Setup::default(), async |story| {
+        use create_topics::*;
+        story.cut_off_controllers(seconds(6));
+        sim::sleep(seconds(4)).await;
+        let topic =
+            CreatableTopic { name: "new".into(), replication_factor: 3, ..Default::default() };
+        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let response: CreateTopicsResponse = ask(&story, (1, 10), &API, request).await;
+        assert_eq!(error_of(&response), ErrorCode::None);
+    });
+}
+
+#[test]
+fn only_a_broker_that_has_the_replica_confirms_its_directory() {
+    tell(Setup::default(), async |story| {
+        use alter_replica_log_dirs::*;
+        prepare(&story).await;
+        for (broker, code) in [(2, ErrorCode::None), (3, ErrorCode::ReplicaNotAvailable)] {
+            let topics =
+                vec![AlterReplicaLogDirTopic { name: "orders".into(), partitions: vec![0] }];
+            let dirs = vec![AlterReplicaLogDir { path: "/data".into(), topics }];
+            let response: AlterReplicaLogDirsResponse =
+                ask(&story, (broker, 1), &API, AlterReplicaLogDirsRequest { dirs }).await;
+            assert_eq!(error_of(&response), code, "broker {broker}");
+        }
+    });
+}
