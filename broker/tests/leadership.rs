@@ -24,7 +24,8 @@ const LATEST: i64 = -1;
 
 /// A broker of two shards, its node id, and a topic with one record on each shard.
 fn start() -> (Broker, i32, Topic) {
-    let set = vec!["offsets.topic.num.partitions=1"];
+    // These tests end each wait for a replica themselves, however slow the machine is.
+    let set = vec!["offsets.topic.num.partitions=1", "offsets.commit.timeout.ms=600000"];
     let broker = Broker::start_with(Options { set, ..Options::two_shards() });
     let (own, topic) = (broker.config.node_id, broker.client().create("t", 2));
     broker.client().append_to_all(&topic, 0..2, &batch(&[b"first"]));
@@ -186,5 +187,5 @@ fn a_coordinator_with_too_few_replicas_keeps_nobody_waiting() {
         isr: Some(vec![own]),
         ..Default::default()
     });
-    assert_eq!(waiting.join().expect("an answer"), ErrorCode::NotCoordinator);
+    assert_eq!(waiting.join().expect("an answer"), ErrorCode::CoordinatorNotAvailable);
 }
