@@ -1,20 +1,27 @@
-//! `ringlog check`: what the kernel, the limits, the file system and the disk will do to
-//! performance, and how to mend it. The findings are `shard`'s; this file prints them.
+//! `ringlog check`: whether the broker would start, what the kernel, the limits, the file system
+//! and the disk will do to performance, and how to mend it. The findings come from `serve` and from
+//! `shard`; this file prints them.
 
 use std::path::Path;
 use std::process::ExitCode;
 
 use ringlog_shard::probe::{self, Level};
 
+use crate::clocks::Clocks;
 use crate::config::Config;
+use crate::serve::{self, Rehearsal};
 
 /// Prints every finding; fails if one of them would keep the broker from starting.
-pub fn run(config: &Config) -> ExitCode {
+pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
     // The broker raises its soft limit too, so only the hard one matters.
     probe::raise_open_files();
     let mut findings = probe::kernel();
-    findings.extend(probe::directory(&config.data_dir));
-    let mut worst = Level::Ok;
+    let Rehearsal { refusals, warnings } = serve::rehearse(config, clocks);
+    // The probe writes a file, so it stays out of a directory that is not this broker's to use.
+    if refusals.is_empty() {
+        findings.extend(probe::directory(&config.data_dir));
+    }
+    let mut worst = if refusals.is_empty() { Level::Ok } else { Level::Fatal };
     for finding in findings {
         let mark = match finding.level {
             Level::Ok => "ok   ",
@@ -23,6 +30,12 @@ pub fn run(config: &Config) -> ExitCode {
         };
         println!("{mark} {finding}");
         worst = worst.max(finding.level);
+    }
+    for warning in warnings {
+        println!("warn  {warning}");
+    }
+    for refusal in refusals {
+        println!("FATAL {}", with_remedy(refusal, &config.data_dir));
     }
     let (shards, mib) = (config.shards, config.memory_per_shard >> 20);
     println!(

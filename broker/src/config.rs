@@ -286,6 +286,12 @@ impl Config {
         })
     }
 
+    /// Whether the operator has declared that the cluster runs without an authorizer. The setting
+    /// is accepted only with an empty value.
+    pub fn ignores_acls(&self) -> bool {
+        self.statics.contains_key("authorizer.class.name")
+    }
+
     /// The settings of a log of `topic`.
     pub fn log_config(&self, around: ConfigSources<'_>, topic: &str) -> LogConfig {
         let mut config = rules::log_config(around, &self.defaults, topic);

@@ -31,6 +31,9 @@ const SIGXFSZ: i32 = 25;
 /// The exit code of a process that left something undone because it was told to.
 const ENDED_BY_SIGNAL: i32 = 130;
 
+/// The clocks of the process.
+const CLOCKS: serve::Clocks = serve::Clocks { wall_ms, now };
+
 /// Ringlog stores streams of events and serves them to Kafka clients.
 ///
 /// Without a command it runs the broker, until Ctrl-C or SIGTERM. An option is taken from its flag,
@@ -58,8 +61,8 @@ struct BrokerArgs {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Say what the kernel, the limits, the file system and the disk will do to performance, and
-    /// how to mend it
+    /// Say what would keep the broker from starting, and what the kernel, the limits, the file
+    /// system and the disk will do to performance
     Check(Box<BrokerArgs>),
     /// Make, list, describe, alter and delete topics, on this or any other Kafka broker
     Topic(TopicArgs),
@@ -73,7 +76,9 @@ fn main() -> ExitCode {
     let matches = matches.subcommand().map_or(&matches, |(_, matches)| matches);
     let outcome = match cli.command {
         None => with_config(cli.broker, matches, serve_until_signal),
-        Some(Command::Check(args)) => with_config(*args, matches, |config| Ok(check::run(&config))),
+        Some(Command::Check(args)) => {
+            with_config(*args, matches, |config| Ok(check::run(&config, CLOCKS)))
+        }
         Some(Command::Topic(args)) => run_topic(&args),
         Some(Command::Log(args)) => Ok(log::run(&args)),
     };
@@ -192,8 +197,8 @@ fn serve_until_signal(config: Config) -> Result<ExitCode, String> {
         }
     });
     let data_dir = config.data_dir.clone();
-    let server = serve::start(config, serve::Clocks { wall_ms, now })
-        .map_err(|error| check::with_remedy(error, &data_dir))?;
+    let server =
+        serve::start(config, CLOCKS).map_err(|error| check::with_remedy(error, &data_dir))?;
     let _ = started.set(server.stopper());
     server.wait()?;
     Ok(ExitCode::SUCCESS)

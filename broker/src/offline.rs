@@ -25,6 +25,8 @@ pub enum Cause {
     RecordsLost,
     /// The directory holds something else than this partition's log.
     BadDirectory,
+    /// A part of the log is, or may come to be, in Apache Kafka's tiered storage.
+    Tiered,
 }
 
 impl Cause {
@@ -71,6 +73,11 @@ impl Cause {
             Cause::FlushFailed => "a flush failed: check the disk (dmesg), then restart the broker",
             Cause::RecordsLost => "records are gone: check the disk, then restart the broker",
             Cause::BadDirectory => "unusable directory: see the log, mend it, restart the broker",
+            Cause::Tiered => {
+                "the topic uses tiered storage, which Ringlog does not support, so this replica \
+                 stays offline and untouched: move it to an Apache broker, or give the remote \
+                 segments up with remote.storage.enable=false and remote.log.delete.on.disable=true"
+            }
         }
     }
 }

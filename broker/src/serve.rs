@@ -6,8 +6,10 @@
 //! at a time → run. The stop is Kafka's (`broker/KRAFT.md` A5): logs closed, the controller's last
 //! records, checkpoints, the marker last.
 
+mod inspect;
 mod join;
 mod progress;
+mod rehearse;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -18,9 +20,8 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use ringlog_machines::datadir::{
-    self, Kind, OwnedFiles, PRODUCER_HISTORIES, PartitionEnd, Root, Step,
-};
+use ringlog_machines::cluster::admission;
+use ringlog_machines::datadir::{self, PRODUCER_HISTORIES, PartitionEnd, Root, Step};
 use ringlog_machines::metadata::topic_config::ConfigSources;
 use ringlog_machines::metadata::{Command, Controller, Endpoint, Image, Node, Settings, placement};
 use ringlog_machines::partition::TopicPartition;
@@ -34,8 +35,10 @@ use ringlog_storage::{Log, LookBack, RecoveryHint};
 use ringlog_wire::Uuid;
 use ringlog_wire::records::PartitionChangeRecord;
 
+use self::inspect::{Contents, inspect, list, read_root};
 pub use self::join::{Joining, join};
 use self::progress::{CountingDisk, Progress};
+pub use self::rehearse::{Rehearsal, rehearse};
 use crate::api::topology;
 pub use crate::clocks::Clocks;
 use crate::config::{Config, Executor, FetchPath, Io, Listener};
@@ -92,15 +95,16 @@ pub fn start(config: Config, clocks: Clocks) -> Result<Server, String> {
     if config.cluster.is_some() {
         return join(config, clocks)?.wait();
     }
-    let starting = Starting::new(config, clocks)?;
+    let (starting, contents) = Starting::new(config, clocks)?;
     let Starting { config, data, .. } = &starting;
-    if starting.is_blank {
-        format(config, data, clocks).map_err(in_dir(config))?;
-    }
-    let root = read_root(data, config).map_err(in_dir(config))?;
-    run_steps(data, &root.steps).map_err(in_dir(config))?;
+    let root = match contents {
+        Some(contents) => Ok(contents.root),
+        None => format(config, data, clocks).and_then(|()| read_root(data, config)),
+    };
+    let root = root.map_err(in_dir(config))?;
     let (controller, image) =
         start_controller(config, data, &root, clocks).map_err(in_dir(config))?;
+    run_steps(data, &root.steps).map_err(in_dir(config))?;
     starting.serve(root, &image, Some(controller), None)
 }
 
@@ -126,23 +130,20 @@ struct Starting {
     volume: Arc<Volume>,
     space: Arc<DiskSpace>,
     lock: Lock,
-    /// The directory has to be formatted.
-    is_blank: bool,
 }
 
 impl Starting {
-    fn new(config: Config, clocks: Clocks) -> Result<Starting, String> {
+    /// Also returns the contents of the directory, or `None` if it has to be formatted.
+    fn new(config: Config, clocks: Clocks) -> Result<(Starting, Option<Contents>), String> {
         let begun = (clocks.now)();
         let status = Arc::<SharedStatus>::default();
         let http = http::start(&config, clocks, &status)?;
-        let data = DataDir::create(&config.data_dir)
-            .map_err(|error| format!("cannot be created: {error}"))
-            .map_err(in_dir(&config))?;
+        let data = create_directory(&config)?;
         let volume = data.volume().map(Arc::new).map_err(in_dir(&config))?;
-        let (lock, is_blank) = take_directory(&data, &config)?;
+        let (lock, contents) = take_directory(&data, &config)?;
         let space = Arc::new(DiskSpace::new(data.clone()));
         space.release_if_short();
-        Ok(Starting { config, clocks, begun, http, status, data, volume, space, lock, is_blank })
+        Ok((Starting { config, clocks, begun, http, status, data, volume, space, lock }, contents))
     }
 
     /// Opens the logs that `image` gives this node and runs the shards, with a `controller` of
@@ -154,8 +155,8 @@ impl Starting {
         controller: Option<ControllerStart>,
         cluster: Option<Arc<Cluster>>,
     ) -> Result<Server, String> {
-        let Starting { mut config, clocks, begun, http, status, data, volume, space, lock, .. } =
-            self;
+        let Starting { mut config, clocks, begun, http, status, data, volume, space, lock } = self;
+        admission::warnings(image, config.node_id).iter().for_each(|line| tracing::warn!("{line}"));
         let progress = Progress::new(&status, clocks);
         let deleted_dirs = Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space)));
         let (logs, is_intact) =
@@ -231,36 +232,29 @@ fn probe_volume(config: &mut Config, data: &DataDir) -> bool {
     findings.iter().all(|finding| finding.name != "fallocate" || finding.level == Level::Ok)
 }
 
-/// Locks the directory if it may be ours; says whether it is to be formatted. A directory that is
-/// refused is left as it was.
-fn take_directory(data: &DataDir, config: &Config) -> Result<(Lock, bool), String> {
-    let path = config.data_dir.display();
-    let told = |error: std::io::Error| format!("--data-dir {path}: {error}");
-    let classify = || {
-        let entries = list(data).map_err(told)?;
-        let ours = read_if_there(data, datadir::RINGLOG_PROPERTIES).map_err(told)?;
-        datadir::classify(&entries, ours.as_deref(), config.cluster.is_some())
-            .map_err(|refusal| format!("--data-dir {path}: {refusal}"))
-    };
-    classify()?;
-    let lock = data.lock(datadir::LOCK).map_err(told)?.ok_or_else(|| {
-        format!("--data-dir {path}: another broker has it locked; stop it or use another directory")
-    })?;
+fn create_directory(config: &Config) -> Result<DataDir, String> {
+    DataDir::create(&config.data_dir)
+        .map_err(|error| format!("cannot be created: {error}"))
+        .map_err(in_dir(config))
+}
+
+fn lock_directory(data: &DataDir, config: &Config) -> Result<Lock, String> {
+    let lock = data.lock(datadir::LOCK).map_err(in_dir(config))?;
+    lock.ok_or("another broker has it locked; stop it or use another directory")
+        .map_err(in_dir(config))
+}
+
+/// Locks the directory if this broker may use it. Returns its contents, or `None` if it has to be
+/// formatted. A directory that is refused is left as it was.
+fn take_directory(data: &DataDir, config: &Config) -> Result<(Lock, Option<Contents>), String> {
+    inspect(data, config).map_err(in_dir(config))?;
+    let lock = lock_directory(data, config)?;
     // Again, under the lock: someone may have been faster.
-    Ok((lock, classify()? == Kind::Blank))
-}
-
-fn list(data: &DataDir) -> std::io::Result<Vec<datadir::Entry>> {
-    let entries = data.list("")?;
-    Ok(entries.into_iter().map(|e| datadir::Entry { name: e.name, is_dir: e.is_dir }).collect())
-}
-
-fn read_if_there(data: &DataDir, path: &str) -> std::io::Result<Option<Vec<u8>>> {
-    match data.read_file(path) {
-        Ok(bytes) => Ok(Some(bytes)),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
+    let contents = inspect(data, config).map_err(in_dir(config))?;
+    for warning in contents.iter().flat_map(|it| &it.root.warnings) {
+        tracing::warn!(warning, "a checkpoint is of no use");
     }
+    Ok((lock, contents))
 }
 
 fn node(config: &Config, directory: Uuid) -> Node {
@@ -287,32 +281,6 @@ fn format(config: &Config, data: &DataDir, clocks: Clocks) -> Result<(), String>
     Ok(())
 }
 
-/// Reads the files at the root. Its steps are to be run before any log is touched.
-fn read_root(data: &DataDir, config: &Config) -> Result<Root, String> {
-    use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
-    let read = |path: &str| {
-        read_if_there(data, path).map_err(|error| format!("{path} cannot be read: {error}"))
-    };
-    let quorum_state = format!("{}/{}", datadir::METADATA_DIR, quorum::QUORUM_STATE);
-    let files = OwnedFiles {
-        meta: read(meta::META_PROPERTIES)?,
-        marker: read(clean_shutdown::CLEAN_SHUTDOWN)?,
-        recovery_points: read(offsets::RECOVERY_POINT)?,
-        log_starts: read(offsets::LOG_START)?,
-        cleaner_offsets: read(offsets::CLEANER_OFFSET)?,
-        high_watermarks: read(offsets::HIGH_WATERMARK)?,
-        quorum_state: read(&quorum_state)?,
-    };
-    let root = datadir::open(config.node_id, &files).map_err(|refusal| refusal.to_string())?;
-    if let Some(given) = config.cluster_id.as_ref().filter(|given| **given != root.cluster_id) {
-        return Err(format!("it belongs to cluster {}, not to {given}", root.cluster_id));
-    }
-    for warning in &root.warnings {
-        tracing::warn!(warning, "a checkpoint is of no use");
-    }
-    Ok(root)
-}
-
 /// Folds the metadata log and leads it in a new epoch; what that writes is durable when this
 /// returns.
 fn start_controller(
@@ -322,6 +290,9 @@ fn start_controller(
     clocks: Clocks,
 ) -> Result<(ControllerStart, Arc<Image>), String> {
     let (mut log, fold, mut snapshots) = load_metadata(config, data, &root.cluster_id)?;
+    if let Some(refusal) = admission::unenforced_acls(fold.staged(), config.ignores_acls()) {
+        return Err(refusal);
+    }
     let loaded_bytes = log.size_bytes();
     let epoch = datadir::next_epoch(root.quorum_state.as_ref(), fold.staged().applied.epoch);
     let step = datadir::quorum_state_step(config.node_id, epoch);
@@ -423,22 +394,24 @@ fn open_logs(
         carry_out(data, step)
             .map_err(|error| format!("an offset-checkpoint file cannot be rewritten: {error}"))?;
     }
-    let histories = read_if_there(data, PRODUCER_HISTORIES)
-        .map_err(|error| format!("{PRODUCER_HISTORIES} cannot be read: {error}"))?
+    let histories = inspect::read(data, PRODUCER_HISTORIES)?
         .map_or_else(Histories::new, |bytes| history::decode(&bytes));
     let bytes_max = LOOK_BACK_BYTES_MAX / placed.live.len().max(1) as u64;
     let one = LookBack::default();
     let look_back = LookBack { bytes_max: one.bytes_max.min(bytes_max), ..one };
     let known = (&histories, look_back);
-    let open =
-        |disk: &mut CountingDisk<'_>, live| open_log(config, disk, root, image, known, &live);
+    let tiered = inspect::tiered_replicas(data, image, &placed.live)?;
+    let open = |disk: &mut CountingDisk<'_>, live: datadir::LivePartition| {
+        open_log(config, disk, root, image, known, &live, tiered.contains(&live.dir))
+    };
     let threads = config.shards.max(OPENING_THREADS_MIN);
     let opened = progress.open_all(data, threads, root.clean.is_some(), placed.live, open);
     let mut homes: Vec<Vec<OpenedLog>> = (0..config.shards).map(|_| Vec::new()).collect();
     for log in opened {
-        is_intact &= !log.opened.as_ref().is_ok_and(|(opened, report)| {
-            report.lost_below_recovery_point || opened.end_offset() < log.hint.high_watermark
-        });
+        if let Some(Ok((opened, report))) = &log.opened {
+            is_intact &=
+                !report.lost_below_recovery_point && opened.end_offset() >= log.hint.high_watermark;
+        }
         homes[placement::shard_of(log.of.topic, log.of.index, config.shards)].push(log);
     }
     Ok((homes, is_intact))
@@ -454,7 +427,7 @@ fn write_recovery_points(
 ) -> Result<Vec<(TopicPartition, PartitionEnd)>, String> {
     let end = |opened: &OpenedLog| {
         let topic = &image.topic(opened.of.topic)?.name;
-        let Ok((log, _)) = &opened.opened else {
+        let Some(Ok((log, _))) = &opened.opened else {
             let end = PartitionEnd::unopened(topic, opened.of.index, opened.hint);
             return Some((opened.of, end));
         };
@@ -506,11 +479,12 @@ fn open_log(
     image: &Image,
     (histories, look_back): (&Histories, LookBack<'_>),
     live: &datadir::LivePartition,
+    is_tiered: bool,
 ) -> OpenedLog {
     let around = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
     let key = (live.topic.clone(), live.partition);
     let hint = RecoveryHint {
-        clean: root.clean.is_some(),
+        clean: root.clean.is_some() || (is_tiered && !live.exists),
         recovery_point: root.recovery_points.offsets.get(&key).copied().unwrap_or(0),
         high_watermark: root.high_watermarks.offsets.get(&key).copied().unwrap_or(0),
         cleaner_offset: root.cleaner_offsets.offsets.get(&key).copied().unwrap_or(0),
@@ -520,11 +494,9 @@ fn open_log(
     let history = histories.get(&(live.topic_id, live.partition));
     let look_back = LookBack { history, ..look_back };
     let id = live.topic_id;
-    OpenedLog {
-        of: TopicPartition { topic: id, index: live.partition },
-        hint,
-        opened: Log::open_with(disk, &live.dir, log_config, hint, id, look_back),
-    }
+    let open = || Log::open_with(disk, &live.dir, log_config, hint, id, look_back);
+    let of = TopicPartition { topic: id, index: live.partition };
+    OpenedLog { of, hint, opened: (!is_tiered).then(open) }
 }
 
 /// Connections that all shards together may have: as configured, but never so many that the logs

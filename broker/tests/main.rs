@@ -32,6 +32,7 @@ mod protocol;
 mod records;
 mod retention;
 mod security;
+mod switching;
 mod tool;
 mod transactional_log;
 mod transactions;

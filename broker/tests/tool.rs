@@ -226,7 +226,9 @@ fn every_commented_line_of_the_sample_configuration_is_valid() {
     let text = lines.map(|line| line.trim_start_matches('#')).collect::<Vec<_>>().join("\n");
     let args = ["check", "--data-dir", "data", "--cpus", "none"];
     let (code, out, err) = told(&mut with_file(&Dir::fresh(), &text, &args));
-    assert_eq!((code, &*err), (0, ""));
+    assert_eq!(code, 0);
+    assert!(err.lines().all(|line| line.contains("no active controller")), "{err}");
+    assert!(out.contains("the cluster was NOT checked"), "{out}");
     assert!(out.contains("4 shards with 1024 MiB each"), "{out}");
 }
 

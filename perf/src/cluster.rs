@@ -15,6 +15,7 @@ mod migrate;
 mod replicas;
 mod sandbox;
 mod stalls;
+mod takeover;
 mod tools;
 mod versions;
 mod workload;
@@ -47,7 +48,7 @@ pub enum Experiment {
     Stalls(stalls::Arguments),
     /// Raise metadata.version and transaction.version under load
     Versions,
-    /// Wrong ids, foreign directories, absent controllers, unsupported features, a wiped disk
+    /// Wrong ids, foreign directories, absent controllers, unsupported features, takeovers
     BadInput,
 }
 

@@ -8,6 +8,7 @@
 //!                         state=formatting | ready       first and last write of formatting
 //! ringlog.producers       what a clean stop knew of idempotent producers beyond Kafka's snapshots
 //! ringlog.reserve         no content: disk space to give up when the volume is full
+//! ringlog.survey          in a cluster: the retention settings that other brokers have told
 //! ```
 //!
 //! Invariants:
@@ -22,6 +23,7 @@
 mod member;
 mod start;
 mod stop;
+pub mod takeover;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -118,6 +120,17 @@ pub enum Refusal {
     SingleNode,
     /// Apache Kafka formatted it.
     Kafka,
+    /// A broker that ran with ZooKeeper formatted it.
+    ZooKeeper,
+    /// It holds the metadata log of one of Apache Kafka's controllers.
+    Controller,
+    /// It is an Apache broker's, and nothing says for how long that broker kept records.
+    UnknownRetention,
+    /// Apache Kafka was moving a replica between two log directories.
+    UnfinishedMove {
+        /// The name of the replica's new directory.
+        name: String,
+    },
     /// It holds what is neither ours nor Kafka's.
     Foreign {
         /// A few of the names in it.
@@ -156,53 +169,64 @@ pub enum Refusal {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}. Nothing was touched.", self.reason())
+    }
+}
+
+impl Refusal {
+    /// What is wrong, and what the operator can do.
+    fn reason(&self) -> String {
         match self {
-            Refusal::Member => f.write_str(
-                "the data directory belongs to a broker in a cluster: start with --join, or choose \
-                 another --data-dir. Nothing was touched.",
+            Refusal::Member => "the data directory belongs to a broker in a cluster: start with \
+                --join, or choose another --data-dir"
+                .into(),
+            Refusal::SingleNode => "the data directory belongs to a single node, which is a \
+                cluster of its own: start without --join, or choose another --data-dir"
+                .into(),
+            Refusal::Kafka => "Apache Kafka wrote this data directory (it has a meta.properties \
+                and no ringlog.properties). A broker's is taken over with --join; a controller's \
+                is not supported yet: choose another --data-dir"
+                .into(),
+            Refusal::ZooKeeper => "the data directory belongs to a broker that ran with \
+                ZooKeeper (its meta.properties has version 0). Migrate the cluster to KRaft first"
+                .into(),
+            Refusal::Controller => "the data directory belongs to a node that is also a \
+                controller, and Ringlog can only replace its broker. Add Ringlog under a new node \
+                id, and reassign the partitions to it"
+                .into(),
+            Refusal::UnknownRetention => "the data directory belongs to an Apache broker, which \
+                may have kept records for longer than the 7 days that Ringlog keeps by default. \
+                Give Ringlog that broker's settings with --config server.properties, or state the \
+                retention, for example with --set log.retention.hours=168"
+                .into(),
+            Refusal::UnfinishedMove { name } => format!(
+                "the directory {name} is a replica that Apache Kafka was moving between two \
+                 log.dirs. Start Apache Kafka again, and let it finish the move"
             ),
-            Refusal::SingleNode => f.write_str(
-                "the data directory belongs to a single node, which is a cluster of its own: start \
-                 without --join, or choose another --data-dir. Nothing was touched.",
-            ),
-            Refusal::Kafka => f.write_str(
-                "Apache Kafka wrote this data directory (it has a meta.properties and no \
-                 ringlog.properties). A broker's is taken over with --join; a controller's is not \
-                 supported yet: choose another --data-dir. Nothing was touched.",
-            ),
-            Refusal::Foreign { names } => write!(
-                f,
+            Refusal::Foreign { names } => format!(
                 "the data directory is neither empty nor Ringlog's (it has {}): choose another \
-                 --data-dir. Nothing was touched.",
+                 --data-dir",
                 names.join(", ")
             ),
-            Refusal::Unfinished { names } => write!(
-                f,
+            Refusal::Unfinished { names } => format!(
                 "formatting of the data directory was interrupted, and since then {} came into \
-                 it: remove what is not Ringlog's, or choose another --data-dir. Nothing was \
-                 touched.",
+                 it: remove what is not Ringlog's, or choose another --data-dir",
                 names.join(", ")
             ),
-            Refusal::Version { found } => write!(
-                f,
+            Refusal::Version { found } => format!(
                 "the data directory has format.version {found} (in {RINGLOG_PROPERTIES}), this \
-                 version of Ringlog reads {FORMAT_VERSION}: start the version that wrote it. \
-                 Nothing was touched."
+                 version of Ringlog reads {FORMAT_VERSION}: start the version that wrote it"
             ),
-            Refusal::Damaged { file, why } => write!(
-                f,
-                "{file} in the data directory is damaged: {why}. Restore it from a backup. \
-                 Nothing was touched."
-            ),
-            Refusal::NodeId { found, expected } => write!(
-                f,
+            Refusal::Damaged { file, why } => {
+                format!("{file} in the data directory is damaged: {why}. Restore it from a backup")
+            }
+            Refusal::NodeId { found, expected } => format!(
                 "the data directory belongs to node.id {found}, this node is {expected}: start \
-                 with --node-id {found} or choose another --data-dir. Nothing was touched."
+                 with --node-id {found} or choose another --data-dir"
             ),
-            Refusal::UnexpectedDirectory { name } => write!(
-                f,
+            Refusal::UnexpectedDirectory { name } => format!(
                 "the directory {name} in the data directory is no partition (topic-number): move \
-                 it away. Nothing was touched."
+                 it away"
             ),
         }
     }

@@ -115,7 +115,13 @@ fn entries_of(
                 format!("Unexpected broker id, expected {own} or empty string, but received {id}")
             })
             .map_err(invalid)?;
-            let statics = statics.get_or_insert_with(|| topology::statics(&world.config));
+            let statics = statics.get_or_insert_with(|| {
+                // A broker that joins after the last Apache broker has left learns from this one.
+                let mut statics = topology::statics(&world.config);
+                let learned = world.holds.unresolved(world.config_sources());
+                statics.extend(learned.map(|(_, it)| (it.name.to_string(), it.value.clone())));
+                statics
+            });
             let around = ConfigSources { statics, ..world.config_sources() };
             Ok(around.describe_broker(&wanted))
         }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use ringlog_machines::cluster::admission;
 use ringlog_machines::cluster::directories::DIRECTORY_LOST;
+use ringlog_machines::cluster::holds::Holds;
 use ringlog_machines::coordinator::{Kind, partition_of};
 use ringlog_machines::metadata::topic_config::ConfigSources;
 use ringlog_machines::metadata::{BrokerImage, Image, PartitionImage};
@@ -29,6 +31,8 @@ pub struct World {
     pub topics: Topics,
     /// The partitions of all shards that take no writes.
     pub offline: Arc<Offline>,
+    /// The deletions that are held back, because other brokers may keep more.
+    pub holds: Arc<Holds>,
     /// The broker is stopping: nothing new is begun.
     pub stopping: bool,
 }
@@ -84,7 +88,16 @@ impl World {
     /// The rules of a topic's partitions, and the settings of their logs.
     pub fn settings_of(&self, topic: &str) -> (TopicRules, LogConfig) {
         let around = self.config_sources();
-        (TopicRules::of(around, topic), self.config.log_config(around, topic))
+        let mut log_config = self.config.log_config(around, topic);
+        self.holds.restrain(around, topic, &mut log_config);
+        (TopicRules::of(around, topic), log_config)
+    }
+
+    /// Where this broker's configuration falls short of its cluster's, for the log and `/health`.
+    pub fn configuration_problems(&self) -> Vec<String> {
+        let mut problems = self.holds.problems(self.config_sources());
+        problems.extend(admission::unenforced_acls(&self.image, self.config.ignores_acls()));
+        problems
     }
 
     /// Where this broker reaches another, unless that is fenced or lacks the inter-broker listener.

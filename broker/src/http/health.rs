@@ -49,6 +49,7 @@ const HEALTH_CHECKS: &[Check] = &[
     fenced,
     offline_replicas,
     full_disk,
+    configuration_problems,
     leaderless_partitions,
     partitions_under_min_isr,
 ];
@@ -172,6 +173,10 @@ fn offline_replicas(survey: &Survey) -> Vec<String> {
     by_cause.into_iter().map(problem).collect()
 }
 
+fn configuration_problems(survey: &Survey) -> Vec<String> {
+    survey.snapshots.first().map(|shard| shard.configuration_problems.clone()).unwrap_or_default()
+}
+
 fn full_disk(survey: &Survey) -> Vec<String> {
     let text = format!("producers are refused: {}", Cause::DiskFull.advice());
     problem_if(survey.any_shard(|shard| shard.space.is_full), &text)
@@ -260,6 +265,7 @@ mod tests {
             logs_open: 3,
             offline: Vec::new(),
             unavailable: Default::default(),
+            configuration_problems: Vec::new(),
             space: Default::default(),
             controller,
             figures: None,

@@ -91,6 +91,11 @@ fn standing(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
             u64::from(snapshots.iter().any(|shard| shard.is_fenced)),
         ),
         (
+            "ringlog_configuration_problems",
+            "Problems in /health about missing retention settings or unenforced ACLs.",
+            snapshots.first().map_or(0, |shard| shard.configuration_problems.len() as u64),
+        ),
+        (
             "kafka_log_logmanager_remaininglogstorecover",
             "Logs that the starting broker has not opened yet.",
             (status.opening.logs - status.opening.logs_done) as u64,

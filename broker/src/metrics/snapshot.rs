@@ -156,6 +156,8 @@ pub struct Snapshot {
     pub offline: Vec<(crate::offline::Cause, String)>,
     /// The partitions that lack replicas. Only shard 0 looks for them.
     pub unavailable: Unavailable,
+    /// Where the broker's configuration falls short of its cluster's. All shards say the same.
+    pub configuration_problems: Vec<String>,
     /// The same for all shards.
     pub space: SpaceFigures,
     /// On shard 0.

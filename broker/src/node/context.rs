@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringlog_machines::cluster::holds::Holds;
 use ringlog_machines::coordinator::{Ask, Kind};
 use ringlog_machines::metadata::Image;
 use ringlog_machines::metadata::request::ControlAsk;
@@ -50,6 +51,7 @@ impl Common {
     /// The state of a shard that knows `image` and has no log yet.
     pub fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>) -> Common {
         let (config, offline) = (shared.config.clone(), Arc::clone(&shared.offline));
+        let holds = config.cluster.as_ref().map(|_| Holds::before_survey()).unwrap_or_default();
         Common {
             outbox: Outbox::new(config.shards),
             world: World {
@@ -58,6 +60,7 @@ impl Common {
                 image,
                 topics: Topics::default(),
                 offline,
+                holds: Arc::new(holds),
                 stopping: false,
             },
             shared,

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Weak};
 
+use ringlog_machines::cluster::holds::Holds;
 use ringlog_machines::coordinator;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::Delta;
@@ -251,6 +252,8 @@ pub enum Message {
     Delta(Arc<Delta>),
     /// The sender has applied the last [`Message::Delta`].
     DeltaApplied,
+    /// The survey of the other brokers' settings has changed which deletions are held back.
+    Holds(Arc<Holds>),
     /// Recovery points have moved.
     RecoveryPoints(Vec<(TopicPartition, PartitionEnd)>),
     /// Write the offsets that were just reported, and answer then.
@@ -296,6 +299,8 @@ pub enum Completion {
     FilesRemoved(Vec<PathBuf>, io::Result<()>),
     /// A deleted partition's directory is on its way out.
     LogRemoved,
+    /// An attempt to close the log of a replica that has become tiered.
+    LogClosed(TopicPartition, Result<(), DiskError>),
     /// The free space has been measured.
     SpaceMeasured,
     /// An attempt to write the checkpoint files.

@@ -278,6 +278,7 @@ impl Parts {
                     controller.delta_applied(cx);
                 }
             }
+            Message::Holds(holds) => Publisher::apply_holds(cx, holds),
             Message::RecoveryPoints(ends) => self.checkpoints.reported(ends),
             Message::SaveCheckpoints(of) => self.checkpoints.save(cx, from, of),
             Message::Completed(completion) => self.completed(cx, *completion),
@@ -329,6 +330,7 @@ impl Parts {
             Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
             Completion::FilesRemoved(paths, result) => self.retention.removed(cx, paths, result),
             Completion::LogRemoved => self.lifecycle.log_removed(),
+            Completion::LogClosed(of, result) => self.lifecycle.log_closed(of, result.is_ok()),
             Completion::SpaceMeasured => self.space.measured(),
             Completion::CheckpointsWritten(result) => self.checkpoints.written(cx, result),
             Completion::SnapshotWritten(result) => {

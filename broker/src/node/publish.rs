@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use ringlog_machines::cluster::holds::Holds;
 use ringlog_machines::coordinator::Kind;
 use ringlog_machines::metadata::{Delta, TopicImage, no_effect, placement};
 use ringlog_machines::partition::{TopicName, TopicPartition};
@@ -49,7 +50,9 @@ impl Publisher {
     ) {
         assert!(!self.is_applying, "one delta is in flight at a time");
         assert!(Arc::ptr_eq(&cx.world.image, &delta.old), "deltas arrive in order");
+        let problems = problems_to_log(cx);
         cx.world.image = Arc::clone(&delta.new);
+        log_new_problems(cx, &problems);
         let gone: Vec<_> = delta.deleted_topics().map(|topic| topic.id).collect();
         let named = |id: &Uuid| cx.world.topics.with_id(*id).map(|topic| Arc::clone(&topic.name));
         let names: Vec<_> = gone.iter().filter_map(named).collect();
@@ -68,6 +71,7 @@ impl Publisher {
                 lifecycle.apply_role(cx, TopicPartition { topic: topic.id, index });
             }
         }
+        lifecycle.apply_tiering(cx, delta);
         // These concern the whole process, so one shard does them.
         if cx.world.shard == 0 {
             if !names.is_empty() || delta.removes_replica_from(cx.shared.config.node_id) {
@@ -80,6 +84,16 @@ impl Publisher {
             }
         }
         self.is_applying = true;
+    }
+
+    /// Reconfigures all logs for new holds.
+    pub fn apply_holds(cx: &mut Context<'_>, holds: Arc<Holds>) {
+        let problems = problems_to_log(cx);
+        cx.world.holds = holds;
+        log_new_problems(cx, &problems);
+        for id in Arc::clone(&cx.world.image).topics.keys() {
+            refresh_topic(cx, *id);
+        }
     }
 
     /// Tells the controller once the latest delta is applied.
@@ -101,6 +115,17 @@ impl Publisher {
     /// Whether the latest delta is not applied yet.
     pub fn is_applying(&self) -> bool {
         self.is_applying
+    }
+}
+
+/// The problems concern the whole process, so only shard 0 logs them.
+fn problems_to_log(cx: &Context<'_>) -> Vec<String> {
+    if cx.world.shard == 0 { cx.world.configuration_problems() } else { Vec::new() }
+}
+
+fn log_new_problems(cx: &Context<'_>, before: &[String]) {
+    for problem in problems_to_log(cx).iter().filter(|it| !before.contains(it)) {
+        tracing::error!("{problem}");
     }
 }
 

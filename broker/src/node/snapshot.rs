@@ -75,6 +75,7 @@ pub fn snapshot(
         logs_open,
         offline: parts.lifecycle.outages.offline_partitions(cx),
         unavailable,
+        configuration_problems: cx.world.configuration_problems(),
         space: cx.shared.space.figures(),
         controller,
         figures,

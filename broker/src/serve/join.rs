@@ -1,23 +1,30 @@
 //! The start of a broker in a cluster: the control thread registers it and fetches the metadata,
 //! and only then is the data directory formatted or opened. One that is refused stays as it was.
 
-use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ringlog_machines::cluster::admission::{self, Applicant};
 use ringlog_machines::cluster::membership::Membership;
 use ringlog_machines::datadir::{self, Identity, Root};
 use ringlog_machines::metadata::{Image, features, ids};
+use ringlog_shard::fs::DataDir;
 use ringlog_shard::{Handle, Host, ShardConfig};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 
-use super::{Clocks, Server, Starting, in_dir, read_root, run_steps};
+use super::inspect::{Contents, read_root};
+use super::{Clocks, Server, Starting, in_dir, run_steps};
 use crate::api::topology;
 use crate::config::Config;
 use crate::node::{Cluster, Control, ControlStart, ControlThread, random_uuid};
+use crate::status::{ControllerOutage, SharedStatus};
 
 const ENDED: &str = "the control thread has ended";
+
+/// How long `ringlog check` tries to reach a controller. It waits on while metadata arrives.
+const REHEARSAL_WAIT: Duration = Duration::from_secs(5);
 
 type Reports = Receiver<Result<Arc<Image>, String>>;
 
@@ -64,18 +71,70 @@ pub struct Joining {
 /// # Errors
 /// One sentence: what is in the way, and what to do about it.
 pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
+    let (starting, contents) = Starting::new(config, clocks)?;
+    let (control, cluster, directory) = start_control(
+        &starting.config,
+        &starting.data,
+        contents.as_ref(),
+        &starting.status,
+        false,
+    )?;
+    let root = contents.map(|it| it.root);
+    Ok(Joining { waiting: Some((starting, control)), root, directory, cluster })
+}
+
+/// Fetches the cluster's metadata and decides whether the broker may join, without registering it.
+/// Returns the warnings. A lack of controllers is one of them, because a start would wait.
+///
+/// # Errors
+/// Why the broker may not join.
+pub(super) fn rehearse(
+    config: &Config,
+    data: &DataDir,
+    contents: Option<&Contents>,
+) -> Result<Vec<String>, String> {
+    let status = Arc::<SharedStatus>::default();
+    let (mut control, ..) = start_control(config, data, contents, &status, true)?;
+    loop {
+        match control.reports().recv_timeout(REHEARSAL_WAIT) {
+            Ok(image) => return Ok(admission::warnings(&image?, config.node_id)),
+            Err(RecvTimeoutError::Disconnected) => return Err(ENDED.into()),
+            Err(RecvTimeoutError::Timeout) => {}
+        }
+        if let Some(ControllerOutage { last_tried, why }) = &status.lock().controller_outage {
+            return Ok(vec![format!(
+                "the cluster was NOT checked, because no active controller can be reached (last \
+                 tried {last_tried}: {why}). A start would wait for one"
+            )]);
+        }
+    }
+}
+
+/// Starts the control thread. Also returns the id of the data directory, which is new for a blank
+/// one.
+fn start_control(
+    config: &Config,
+    data: &DataDir,
+    contents: Option<&Contents>,
+    status: &Arc<SharedStatus>,
+    is_rehearsal: bool,
+) -> Result<(ControlHandle, Arc<Cluster>, Uuid), String> {
     let settings = config.cluster.clone().ok_or("--join: it is missing")?;
-    let starting = Starting::new(config, clocks)?;
-    let Starting { config, data, .. } = &starting;
-    let root = (!starting.is_blank).then(|| read_root(data, config));
-    let root = root.transpose().map_err(in_dir(config))?;
-    let found = root.as_ref().map(|root| &root.cluster_id);
-    let cluster_id = found.or(config.cluster_id.as_ref()).cloned();
-    let directory =
-        root.as_ref().map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
+    let root = contents.map(|it| &it.root);
+    let cluster_id = root.map(|root| &root.cluster_id).or(config.cluster_id.as_ref()).cloned();
+    let directory = root.map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
+    let partitions = contents.iter().flat_map(|it| &it.found.partitions);
+    let applicant = Applicant {
+        node_id: config.node_id,
+        directory,
+        listener: settings.listener.clone(),
+        ignores_acls: config.ignores_acls(),
+        is_takeover: contents.is_some_and(|it| it.is_takeover),
+        partitions: partitions.map(|(_, topic, number)| (topic.clone(), *number)).collect(),
+    };
 
     // Only the marker of a clean stop names a broker epoch.
-    let previous_epoch = root.as_ref().and_then(|root| root.clean);
+    let previous_epoch = root.and_then(|root| root.clean);
     let registration = BrokerRegistrationRequest {
         previous_broker_epoch: previous_epoch.unwrap_or(-1),
         ..registration(config, directory)
@@ -89,7 +148,11 @@ pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
         shards: config.shards,
         directory,
         cluster_id,
-        status: Arc::clone(&starting.status),
+        status: Arc::clone(status),
+        data: data.clone(),
+        applicant: Some(Arc::new(applicant)),
+        is_rehearsal,
+        answers: contents.map(|it| it.answers.clone()).unwrap_or_default(),
         reports: report,
     };
     let make = move |_| {
@@ -98,10 +161,10 @@ pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
     let thread = ringlog_shard::run(thread_config(), make).map_err(|error| error.to_string())?;
     cluster.attach(thread.remote());
     let control = ControlHandle { thread: Some(thread), reports: Mutex::new(reports) };
-    Ok(Joining { waiting: Some((starting, control)), root, directory, cluster })
+    Ok((control, cluster, directory))
 }
 
-/// The control thread has four connections and no logs, and never spins.
+/// The control thread has five connections and no logs, and never spins.
 fn thread_config() -> ShardConfig {
     ShardConfig {
         host: Host::Bare,

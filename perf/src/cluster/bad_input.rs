@@ -9,8 +9,7 @@ use ringlog_loadgen::options::Isolation;
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Topology, require, words};
-use super::replicas;
-use super::tools;
+use super::{replicas, takeover, tools};
 use crate::Failure;
 use crate::connection::{Connection, now_ms};
 use crate::kafka::CLUSTER_ID;
@@ -93,7 +92,9 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     let options = Options { release: Some("4.3"), ..Options::default() };
     let mut cluster = Cluster::start(place, &Topology::of(&[]), options)?;
     let mistake = Mistake { name: "unsupported feature", message: "share.version", ..none() };
-    expect_refusal(&mut cluster, &mistake, promises)
+    expect_refusal(&mut cluster, &mistake, promises)?;
+    drop(cluster);
+    takeover::run(place, promises)
 }
 
 fn expect_refusal(

@@ -28,8 +28,11 @@ const HTTP_PORT: u16 = 9644;
 /// How long any awaited condition may take, on a machine that is busy with other runs.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Kafka's default retention. Ringlog takes over an Apache broker's directory only if it is stated.
+pub const RETENTION: &str = "log.retention.hours=168";
 /// Settings of all nodes.
-const SETTINGS: [&str; 4] = [
+const SETTINGS: [&str; 5] = [
+    RETENTION,
     "default.replication.factor=3",
     "min.insync.replicas=2",
     "offsets.topic.num.partitions=3",
@@ -85,6 +88,8 @@ pub struct Options {
     pub apache_settings: Vec<&'static str>,
     /// The release to format the cluster for, as `3.3-IV3`; `None`: the newest.
     pub release: Option<&'static str>,
+    /// Each Apache broker has a second log directory beside its data directory.
+    pub has_two_log_dirs: bool,
     /// Each broker has a network namespace and a file system of its own.
     pub is_sandboxed: bool,
     /// Brokers are set up for speed and not for a small footprint.
@@ -217,13 +222,17 @@ impl<'a> Cluster<'a> {
         let (role, listener) =
             if is_broker { ("broker", "PLAINTEXT") } else { ("controller", "CONTROLLER") };
         let voters = self.controller_ids.iter().map(|id| format!("{id}@{}", self.address(*id)));
+        let mut log_dirs = vec![self.data(id)];
+        if is_broker && self.options.has_two_log_dirs {
+            log_dirs.push(self.disk(id).join("second"));
+        }
         let mut settings = self.settings(id);
         settings.extend([
             format!("process.roles={role}"),
             format!("node.id={id}"),
             format!("listeners={listener}://{}", self.address(id)),
             format!("controller.quorum.voters={}", comma_separated(voters)),
-            format!("log.dirs={}", self.data(id).display()),
+            format!("log.dirs={}", comma_separated(log_dirs.iter().map(|it| it.display()))),
         ]);
         settings.extend(
             APACHE_SETTINGS.iter().chain(&self.options.apache_settings).map(ToString::to_string),
@@ -382,14 +391,18 @@ impl Cluster<'_> {
 
     /// Whether a Ringlog broker answers `/ready` with 200.
     pub fn is_ready(&self, id: u8) -> bool {
-        let mut status = [0; 12];
-        let asked =
-            TcpStream::connect((self.address(id).ip(), HTTP_PORT)).and_then(|mut socket| {
-                socket.set_read_timeout(Some(Duration::from_secs(2)))?;
-                socket.write_all(b"GET /ready HTTP/1.1\r\nHost: ringlog\r\n\r\n")?;
-                socket.read_exact(&mut status)
-            });
-        asked.is_ok() && status.ends_with(b" 200")
+        self.http_get(id, "/ready").is_ok_and(|response| response.starts_with("HTTP/1.1 200"))
+    }
+
+    /// A Ringlog broker's whole response to a request for `path`.
+    pub fn http_get(&self, id: u8, path: &str) -> Result<String, Failure> {
+        let mut socket = TcpStream::connect((self.address(id).ip(), HTTP_PORT))?;
+        socket.set_read_timeout(Some(Duration::from_secs(2)))?;
+        let request = format!("GET {path} HTTP/1.1\r\nHost: ringlog\r\nConnection: close\r\n\r\n");
+        socket.write_all(request.as_bytes())?;
+        let mut response = String::new();
+        socket.read_to_string(&mut response)?;
+        Ok(response)
     }
 
     fn metadata(&self, id: u8) -> Result<Value, Failure> {

@@ -13,9 +13,9 @@ const FIELDS_MAX: usize = 20;
 /// The broker's top-level modules, highest first, and the modules that each may use. All may use
 /// `machines`, which is a crate of its own and cannot use them.
 const LAYERS: &[(&str, &[&str])] = &[
+    ("check", &["serve", "config", "clocks"]),
     ("serve", &["planted", "http", "node", "api", "connections", "config", "status", "clocks"]),
     ("tool", &[]),
-    ("check", &["config"]),
     ("http", &["node", "metrics", "config", "offline", "status", "clocks"]),
     ("node", &["api", "connections", "metrics", "config", "offline", "status", "planted"]),
     ("api", &["planted", "loggers", "config", "offline"]),

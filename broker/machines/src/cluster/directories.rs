@@ -11,8 +11,8 @@ use ringlog_wire::Uuid;
 use ringlog_wire::api::assign_replicas_to_dirs::{Directory, Partition, Topic};
 
 use super::by_topic;
-use crate::metadata::Image;
 use crate::metadata::image::NO_LEADER;
+use crate::metadata::{Image, tiering};
 use crate::partition::TopicPartition;
 
 /// Kafka's id for the directory of a replica that cannot be used.
@@ -69,7 +69,16 @@ impl Directories {
             let Some(partition) = image.partition(of.topic, of.index) else { return false };
             let replica = partition.replicas.iter().position(|id| *id == self.node_id);
             let Some(recorded) = replica.map(|at| partition.directories[at]) else { return false };
+            let is_tiered =
+                || image.topic(of.topic).is_some_and(|it| tiering::is_enabled(image, &it.name));
             match (is_offline(of), *watch) {
+                // It will not come back, so it must not be elected from outside the ISR either. The
+                // last eligible replica stays, or nobody would be elected when it is usable again.
+                (true, _) if is_tiered() => {
+                    let mut eligible = partition.isr.iter().chain(&partition.elr);
+                    let has_successor = eligible.any(|id| *id != self.node_id);
+                    lost.extend((has_successor && recorded != DIRECTORY_LOST).then_some(of));
+                }
                 (true, Watch::OfflineSince(since_ms)) => {
                     let can_leave =
                         partition.isr.contains(&self.node_id) && partition.isr.len() > 1;

@@ -185,7 +185,8 @@ impl Membership {
                 return Ok(());
             }
             ErrorCode::DuplicateBrokerRegistration => return self.duplicate(now_ms, image),
-            ErrorCode::UnsupportedVersion => &features::unsupported(image),
+            ErrorCode::UnsupportedVersion => &features::unsupported(image)
+                .unwrap_or("it does not support the cluster's feature levels".into()),
             ErrorCode::InconsistentClusterId => "it belongs to another cluster",
             ErrorCode::InvalidRegistration => "its data directory is a copy of another broker's",
             ErrorCode::ClusterAuthorizationFailed => "User:ANONYMOUS lacks ClusterAction",

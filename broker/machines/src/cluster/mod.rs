@@ -1,13 +1,16 @@
 //! A broker's side of a KRaft cluster (`broker/KRAFT.md` C and D). Each machine makes requests and
 //! takes responses; the node carries them. The rules of replication are in [`crate::partition`].
 
+pub mod admission;
 pub mod availability;
 pub mod changes;
 pub mod directories;
 pub mod follower_session;
+pub mod holds;
 pub mod isr_changes;
 pub mod membership;
 pub mod observer;
+pub mod survey;
 #[cfg(test)]
 mod tests;
 pub mod throttle;

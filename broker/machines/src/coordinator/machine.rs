@@ -1,8 +1,8 @@
 //! One interface over the group and transaction coordinators, so that one runtime drives both.
 
-use ringlog_wire::Uuid;
 use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::records::txn::TransactionRecord;
+use ringlog_wire::{ErrorCode, Uuid};
 
 use super::replay::{Read, Replayed};
 use super::{Clock, ImageView, Kind, Ticket, group_config, transaction_config};
@@ -202,6 +202,22 @@ impl Machine {
         match &mut self.state {
             State::Groups(groups) => groups.limit_bytes(bytes_max),
             State::Transactions(transactions) => transactions.limit_bytes(bytes_max),
+        }
+    }
+
+    /// Suspends or resumes the expiration of committed offsets or of transactional ids.
+    pub fn suspend_expiration(&mut self, is_suspended: bool) {
+        match &mut self.state {
+            State::Groups(groups) => groups.suspend_expiration(is_suspended),
+            State::Transactions(transactions) => transactions.suspend_expiration(is_suspended),
+        }
+    }
+
+    /// The group id and the error, if `event` is refused by [`Groups::foreign_refusal`].
+    pub fn foreign_refusal<'a>(&self, event: &'a Event) -> Option<(&'a str, ErrorCode)> {
+        match (&self.state, event) {
+            (State::Groups(groups), Event::Group(event)) => groups.foreign_refusal(event),
+            _ => None,
         }
     }
 

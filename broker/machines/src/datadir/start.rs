@@ -24,12 +24,12 @@ use ringlog_wire::batch::Batch;
 use ringlog_wire::records::MetadataRecord;
 
 use super::stop::{DELETE_SUFFIX, STRAY_SUFFIX, stray_dir};
-use super::{Entry, LOST_AND_FOUND, METADATA_DIR, Refusal, Step, damaged};
+use super::{Entry, LOST_AND_FOUND, METADATA_DIR, Refusal, Step, damaged, properties};
 use crate::metadata::image::Image;
 use crate::metadata::names::check_topic_name;
 
-/// A replica on its way between two directories of one broker: Ringlog has one directory, so it
-/// leaves them alone.
+/// The end of the name of a replica that is on its way between two directories of one broker. It
+/// may be the broker's only copy.
 const FUTURE_SUFFIX: &str = "-future";
 /// Kafka's tiered storage keeps indexes here, beside the partitions.
 const REMOTE_INDEX_DIR: &str = "remote-log-index-cache";
@@ -104,17 +104,27 @@ impl Root {
     }
 }
 
-/// Reads the root of a directory that is ours.
+/// Reads the root of a directory that is ours. Kafka before 3.7 gave directories no id. Such a
+/// directory gets `spare_id`, if there is one, as it would get a new id from a newer Kafka.
 ///
 /// # Errors
 /// When it is another node's, or its identity cannot be read.
-pub fn open(node_id: i32, files: &OwnedFiles) -> Result<Root, Refusal> {
+pub fn open(node_id: i32, files: &OwnedFiles, spare_id: Option<Uuid>) -> Result<Root, Refusal> {
     let meta = files.meta.as_deref();
     let meta = meta.ok_or_else(|| damaged(META_PROPERTIES, "it is missing".into()))?;
-    let meta =
+    let keys = properties(meta);
+    if keys.contains_key("broker.id") && keys.get("version").is_none_or(|it| it == "0") {
+        return Err(Refusal::ZooKeeper);
+    }
+    let mut meta =
         MetaProperties::parse(meta).map_err(|error| damaged(META_PROPERTIES, error.to_string()))?;
     if meta.node_id != node_id {
         return Err(Refusal::NodeId { found: meta.node_id, expected: node_id });
+    }
+    let mut steps = vec![Step::Remove(CLEAN_SHUTDOWN.into())];
+    if let (None, Some(id)) = (&meta.directory_id, spare_id) {
+        meta.directory_id = Some(id.to_string());
+        steps.push(Step::Replace(META_PROPERTIES.into(), meta.render().into_bytes()));
     }
     let directory = meta.directory_id.as_deref().and_then(|id| id.parse().ok());
     let directory =
@@ -137,7 +147,7 @@ pub fn open(node_id: i32, files: &OwnedFiles) -> Result<Root, Refusal> {
         high_watermarks,
         cleaner_offsets,
         quorum_state,
-        steps: vec![Step::Remove(CLEAN_SHUTDOWN.into())],
+        steps,
         warnings,
     })
 }
@@ -191,16 +201,19 @@ impl Found {
     /// Sorts the directories of a listing.
     ///
     /// # Errors
-    /// When one is no partition's: Kafka would not start on it either.
+    /// When one is no partition's: Kafka would not start on it either. Also when a replica was
+    /// being moved between directories.
     pub fn sort(entries: &[Entry]) -> Result<Found, Refusal> {
         let mut found = Found::default();
         for entry in entries.iter().filter(|entry| entry.is_dir && entry.name != METADATA_DIR) {
             let name = entry.name.clone();
             if name == REMOTE_INDEX_DIR || name == LOST_AND_FOUND {
                 continue;
-            } else if name.ends_with(DELETE_SUFFIX) {
+            } else if is_deleted_partition(&name) {
                 found.deleted.push(name);
-            } else if name.ends_with(STRAY_SUFFIX) || name.ends_with(FUTURE_SUFFIX) {
+            } else if name.ends_with(FUTURE_SUFFIX) {
+                return Err(Refusal::UnfinishedMove { name });
+            } else if name.ends_with(STRAY_SUFFIX) {
                 found.set_aside.push(name);
             } else if let Some((topic, number)) = topic_and_number(&name) {
                 found.partitions.push((name.clone(), topic.to_string(), number));
@@ -210,6 +223,17 @@ impl Found {
         }
         Ok(found)
     }
+}
+
+/// Whether a broker has given a directory this name: `topic-number.<32 hex digits>-delete`. The
+/// suffix alone does not prove it, as an operator's `do-not-delete` shows.
+fn is_deleted_partition(name: &str) -> bool {
+    let parts = name.strip_suffix(DELETE_SUFFIX).and_then(|rest| rest.rsplit_once('.'));
+    parts.is_some_and(|(partition, id)| {
+        topic_and_number(partition).is_some()
+            && id.len() == 32
+            && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
 }
 
 /// `topic-number`, the number in its shortest form.

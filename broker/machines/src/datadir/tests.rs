@@ -176,10 +176,10 @@ fn the_files_of_formatting() {
     assert_eq!(size("__cluster_metadata-0/00000000000000000000-0000000000.checkpoint"), 241);
     assert_eq!(size("bootstrap.checkpoint"), 411 - 27 - 29);
     let files = OwnedFiles { meta: dir.file("meta.properties"), ..Default::default() };
-    let root = open(1, &files).expect("ours");
+    let root = open(1, &files, None).expect("ours");
     assert_eq!((root.cluster_id.as_str(), root.directory), ("lLfJmTdgQ3Gd5eBVDUgyIw", id(0xd1)));
     assert_eq!((root.clean, root.warnings.len()), (None, 0));
-    assert_eq!(open(2, &files), Err(Refusal::NodeId { found: 1, expected: 2 }));
+    assert_eq!(open(2, &files, None), Err(Refusal::NodeId { found: 1, expected: 2 }));
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn a_root_after_a_clean_stop() {
         quorum_state: Some(QUORUM_STATE.into()),
         ..files()
     };
-    let root = open(1, &files).expect("ours");
+    let root = open(1, &files, None).expect("ours");
     let one = |offset| OffsetCheckpoint { offsets: [(("t".to_string(), 0), offset)].into() };
     assert_eq!(root.clean, Some(17));
     assert_eq!((root.recovery_points, root.log_starts), (one(9), one(4)));
@@ -229,11 +229,11 @@ fn malformed_hints_are_told_and_absent() {
         high_watermarks: garbage(),
         quorum_state: garbage(),
     };
-    let root = open(1, &files).expect("ours");
+    let root = open(1, &files, None).expect("ours");
     assert_eq!((root.clean, root.warnings.len()), (None, 6));
     assert_eq!(root.recovery_points, OffsetCheckpoint::default());
     for meta in [None, garbage(), Some(b"version=1\nnode.id=1\ncluster.id=c\n".to_vec())] {
-        let refused = open(1, &OwnedFiles { meta, ..Default::default() });
+        let refused = open(1, &OwnedFiles { meta, ..Default::default() }, None);
         assert!(matches!(refused, Err(Refusal::Damaged { file: "meta.properties", .. })));
     }
 }
@@ -256,13 +256,12 @@ fn directories_are_sorted_by_name() {
         "remote-log-index-cache/",
         "t-1.0123456789abcdef0123456789abcdef-delete/",
         "u-0.00-stray/",
-        "u-1.00-future/",
     ]);
     let found = Found::sort(&dir.entries()).expect("all are known");
     let partition = |dir: &str, topic: &str, number| (dir.to_string(), topic.to_string(), number);
     assert_eq!(found.partitions, [partition("a-b-12", "a-b", 12), partition("t-0", "t", 0)]);
     assert_eq!(found.deleted, ["t-1.0123456789abcdef0123456789abcdef-delete"]);
-    assert_eq!(found.set_aside, ["u-0.00-stray", "u-1.00-future"]);
+    assert_eq!(found.set_aside, ["u-0.00-stray"]);
     for name in ["ringlog", "t-", "-0", "t-x", "t-01", "t-+1", "a b-0", "t-4294967296"] {
         let entries = Dir::of(&[&format!("{name}/")]).entries();
         assert_eq!(Found::sort(&entries), Err(Refusal::UnexpectedDirectory { name: name.into() }));

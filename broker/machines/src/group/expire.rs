@@ -114,7 +114,8 @@ impl Groups {
 
     /// The tombstones of a group's expired offsets, followed by the group's own if nothing remains.
     fn expired_records(&self, now_ms: i64, id: &Arc<str>) -> Vec<GroupRecord> {
-        let Some(group) = self.groups.get(id) else { return Vec::new() };
+        let own = self.groups.get(id).filter(|_| !self.foreign.contains(&**id));
+        let Some(group) = own else { return Vec::new() };
         let group = group.any();
         let retention = group.retention();
         let (mut ends, mut left) = (Vec::new(), 0);
@@ -151,7 +152,8 @@ impl Groups {
             Retention::SinceCommit => committed.commit_ms,
             Retention::Since(since_ms) => since_ms,
         };
-        now_ms.saturating_sub(since_ms) >= self.config.offsets_retention_ms
+        !self.is_expiration_suspended
+            && now_ms.saturating_sub(since_ms) >= self.config.offsets_retention_ms
     }
 
     /// Whether all pending transactional offsets of a partition belong to deleted topics. A

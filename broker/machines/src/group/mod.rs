@@ -31,6 +31,7 @@ mod consumers;
 mod event;
 mod expire;
 mod fetch;
+mod foreign;
 mod kind;
 mod members;
 mod offsets;
@@ -40,7 +41,7 @@ mod timers;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
@@ -76,6 +77,10 @@ pub struct Groups {
     offsets: Offsets,
     timers: Timers,
     sweep: expire::Sweep,
+    /// The ids of the share groups and streams groups in the log.
+    foreign: BTreeSet<Box<str>>,
+    /// Whether offsets stay beyond [`GroupConfig::offsets_retention_ms`].
+    is_expiration_suspended: bool,
     /// The log position of the last applied record.
     position: i64,
 }
@@ -90,6 +95,8 @@ impl Groups {
             offsets: Offsets::default(),
             timers: Timers::default(),
             sweep: expire::Sweep::default(),
+            foreign: BTreeSet::new(),
+            is_expiration_suspended: false,
             position: -1,
         }
     }
@@ -274,6 +281,11 @@ impl Groups {
         self.config.memory_bytes_max = bytes_max;
     }
 
+    /// Suspends or resumes the expiration of offsets by the broker's retention.
+    pub fn suspend_expiration(&mut self, is_suspended: bool) {
+        self.is_expiration_suspended = is_suspended;
+    }
+
     /// Applies new records to the state and adds them to the output.
     fn decide(&mut self, records: Vec<GroupRecord>, out: &mut Output) {
         let producer_id = out.transactional.map(|(producer_id, _)| producer_id);
@@ -302,6 +314,7 @@ impl Groups {
                 self.insert(id.clone(), Group::Classic(Box::new(ClassicGroup::read(id, value))));
             }
             GroupRecord::GroupMetadata { key, value: None } => self.remove_group(&key.group),
+            GroupRecord::Unknown { key, value } => self.apply_foreign(&key, value.is_some()),
             record => self.apply_consumer(&record),
         }
     }

@@ -69,14 +69,16 @@ pub fn knows_metadata_version(level: i16) -> bool {
     supports_as_broker(METADATA_VERSION, level)
 }
 
-/// Tells the operator which of a cluster's features keep this broker out.
-pub fn unsupported(image: &Image) -> String {
+/// Tells the operator which of a cluster's features keep this broker out, if any do.
+pub fn unsupported(image: &Image) -> Option<String> {
     let lacking = image.features.iter().filter(|(name, level)| !supports_as_broker(name, **level));
     let (levels, flags): (String, String) = lacking
         .map(|(name, level)| (format!(" {name}={level}"), format!(" --feature {name}")))
         .unzip();
-    format!(
-        "the cluster has features that this version of Ringlog does not support:{levels}. If \
+    (!levels.is_empty()).then(|| {
+        format!(
+            "the cluster has features that this version of Ringlog does not support:{levels}. If \
          nothing uses them, run: kafka-features.sh --bootstrap-controller HOST:PORT disable{flags}"
-    )
+        )
+    })
 }

@@ -45,6 +45,7 @@ pub mod request;
 pub mod security;
 pub mod snapshot;
 pub mod snapshot_schedule;
+pub mod tiering;
 pub mod topic_config;
 pub mod unused_config;
 mod upgrade;

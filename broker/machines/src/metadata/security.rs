@@ -27,6 +27,21 @@ impl SecurityImage {
         self.0.values()
     }
 
+    /// Whether there is any ACL.
+    pub fn has_acls(&self) -> bool {
+        matches!(self.0.range(Key::Acl(Uuid::ZERO)..).next(), Some((Key::Acl(_), _)))
+    }
+
+    /// Whether there is any client quota.
+    pub fn has_quotas(&self) -> bool {
+        self.0.keys().any(|key| matches!(key, Key::Quota(..)))
+    }
+
+    /// Whether there is any SCRAM credential or delegation token.
+    pub fn has_credentials(&self) -> bool {
+        self.0.keys().any(|key| matches!(key, Key::Scram(..) | Key::Token(_)))
+    }
+
     pub(super) fn apply(&mut self, record: &MetadataRecord) {
         use MetadataRecord::*;
         let (key, removes) = match record {

@@ -33,6 +33,8 @@ pub struct Transactions {
     bytes: usize,
     /// The part of `bytes` that the partitions of open transactions take.
     pub(super) open_bytes: usize,
+    /// Whether idle ids stay beyond [`TxnConfig::transactional_id_expiration_ms`].
+    is_expiration_suspended: bool,
 }
 
 /// One transactional id.
@@ -55,6 +57,7 @@ impl Transactions {
             deadlines: BTreeSet::new(),
             bytes: 0,
             open_bytes: 0,
+            is_expiration_suspended: false,
         }
     }
 
@@ -145,6 +148,10 @@ impl Transactions {
                 }
             }
             State::PrepareCommit | State::PrepareAbort => self.markers_due(now_ms, id, out),
+            _ if self.is_expiration_suspended => {
+                let pass = self.config.transaction_remove_expired_transaction_cleanup_interval_ms;
+                self.move_deadline(id, Some(next_pass(now_ms.saturating_add(1), pass)));
+            }
             _ => {
                 out.records.push(tombstone(id));
                 self.forget(id);
@@ -189,6 +196,11 @@ impl Transactions {
     /// Sets [`TxnConfig::state_bytes_max`].
     pub fn limit_bytes(&mut self, bytes_max: usize) {
         self.config.state_bytes_max = bytes_max;
+    }
+
+    /// Suspends or resumes the expiration of idle transactional ids.
+    pub fn suspend_expiration(&mut self, is_suspended: bool) {
+        self.is_expiration_suspended = is_suspended;
     }
 
     /// Takes [`TxnConfig::transaction_version`] from the metadata. At level 0, Apache Kafka could

@@ -1,5 +1,6 @@
 //! What the shards of a broker in a cluster share with its control thread.
 
+use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -41,6 +42,8 @@ pub enum Control {
     Ask(usize, ControlAsk),
     /// A client's request for the controller.
     Forward(Forward),
+    /// The helper thread has written the file of the survey.
+    SurveySaved(io::Result<()>),
     /// Stop the shards at once, and exit with this reason.
     Fail(String),
     /// Hand the leaderships over, then stop the shards.

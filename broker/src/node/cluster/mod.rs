@@ -8,6 +8,7 @@ mod forwarding;
 pub mod handle;
 mod quorum;
 mod requests;
+mod surveyor;
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,12 +16,15 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::cluster::admission::{self, Applicant};
 use ringlog_machines::cluster::directories::Directories;
 use ringlog_machines::cluster::membership::{Membership, Phase, Request};
+use ringlog_machines::cluster::survey::Answers;
 use ringlog_machines::metadata::request::ControlAsk;
 use ringlog_machines::metadata::{Delta, DeltaQueue, Image};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::ReadBuf;
+use ringlog_shard::fs::DataDir;
 use ringlog_shard::{CloseReason, ConnId, Remote, Service, ShardId};
 use ringlog_wire::api::broker_registration::BrokerRegistrationResponse;
 use ringlog_wire::api::{broker_heartbeat, broker_registration};
@@ -29,6 +33,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use self::forwarding::Forwarding;
 use self::quorum::Quorum;
 use self::requests::Requests;
+use self::surveyor::Surveyor;
 use crate::node::change_log::log_brokers;
 use crate::node::cluster::handle::{Cluster, Control, ControlCore};
 use crate::node::context::{TICK, random_uuid};
@@ -57,6 +62,13 @@ pub struct ControlStart {
     pub cluster_id: Option<String>,
     /// Is told whether a controller can be reached.
     pub status: Arc<SharedStatus>,
+    pub data: DataDir,
+    /// What decides whether the broker may register. `None` once that has been decided.
+    pub applicant: Option<Arc<Applicant>>,
+    /// Whether the thread only reports that decision, with the image, and never registers.
+    pub is_rehearsal: bool,
+    /// What other brokers have told about their settings in earlier runs.
+    pub answers: Answers,
     /// Gets the image by which the logs are to be opened, and why the broker has to stop.
     pub reports: Sender<Result<Arc<Image>, String>>,
 }
@@ -84,6 +96,7 @@ pub struct ControlThread {
     requests: Requests,
     forwarding: Forwarding,
     directories: Directories,
+    surveyor: Surveyor,
     /// The newest committed metadata.
     image: Arc<Image>,
     /// The deltas since the image by which the logs were opened.
@@ -105,6 +118,7 @@ impl ControlThread {
         let (cluster_id, status) = (start.cluster_id.as_deref(), Arc::clone(&start.status));
         ControlThread {
             quorum: Quorum::new(controllers, cluster_id, node_id, directory, status),
+            surveyor: Surveyor::new(node_id, start.data.clone(), start.answers.clone()),
             start,
             membership,
             heartbeats: Link::new("heartbeats", node_id),
@@ -156,6 +170,18 @@ impl ControlThread {
         Ok(())
     }
 
+    /// Decides whether the broker may register, as soon as it has the current metadata.
+    fn check_admission(&mut self) -> Result<(), String> {
+        let Some(applicant) = self.start.applicant.take_if(|_| self.quorum.is_caught_up()) else {
+            return Ok(());
+        };
+        admission::check(&self.image, &applicant)?;
+        if self.start.is_rehearsal {
+            let _ = self.start.reports.send(Ok(Arc::clone(&self.image)));
+        }
+        Ok(())
+    }
+
     fn heartbeat_received(&mut self, core: &mut ControlCore, bytes: &[u8]) -> Result<(), String> {
         let Some(response) = self.heartbeats.received(core, bytes) else { return Ok(()) };
         if *response.api == broker_heartbeat::API {
@@ -200,6 +226,7 @@ impl ControlThread {
         let wait_ms = (self.membership.due_ms(&self.image, applied) - now_ms).max(0);
         // A registration is decided by the current metadata.
         let is_informed = self.membership.epoch().is_some() || self.quorum.is_caught_up();
+        let is_informed = is_informed && !self.start.is_rehearsal;
         let (link, timeout) = (&mut self.heartbeats, HEARTBEAT_TIMEOUT);
         if link.poll(core, &self.start.cluster.resolver, wait_ms == 0 && is_informed) {
             match self.membership.request(now_ms, &self.image, applied) {
@@ -239,6 +266,9 @@ impl ControlThread {
             self.forwarding.expire(core, &shards.remote, has_controller);
         }
         self.forwarding.poll(core, &cluster.resolver, has_controller);
+        if let Some(holds) = self.surveyor.poll(core, cluster, &self.image, is_tick) {
+            shards.broadcast(|| Message::Holds(Arc::clone(&holds)));
+        }
     }
 
     /// Whether the broker is to stop now.
@@ -272,6 +302,7 @@ impl Service for ControlThread {
             _ if self.heartbeats.owns(conn) => {
                 self.failure = self.heartbeat_received(core, bytes).err()
             }
+            _ if self.surveyor.link.owns(conn) => self.surveyor.received(core, bytes),
             Some(shards) if self.requests.link.owns(conn) => {
                 self.requests.received(core, &shards.remote, bytes)
             }
@@ -283,6 +314,9 @@ impl Service for ControlThread {
     fn drained(&mut self, _: &mut ControlCore, _: ConnId) {}
 
     fn closed(&mut self, core: &mut ControlCore, conn: ConnId, why: CloseReason) {
+        if self.surveyor.link.owns(conn) {
+            return drop(self.surveyor.link.closed(core.now(), why));
+        }
         // What was in flight on the other links is still queued, and is sent again.
         let link = self.links().into_iter().find(|link| link.owns(conn));
         match link {
@@ -322,6 +356,7 @@ impl Service for ControlThread {
             (Control::Forward(request), Some(shards)) => {
                 self.forwarding.push(core.now(), &shards.remote, request)
             }
+            (Control::SurveySaved(result), _) => self.surveyor.saved(result),
             (Control::Fail(why), _) => _ = self.failure.get_or_insert(why),
             (Control::Stop, _) => {
                 self.membership.shut_down();
@@ -335,7 +370,9 @@ impl Service for ControlThread {
     fn turn_end(&mut self, core: &mut ControlCore) {
         let now = core.now();
         if self.failure.is_none() {
-            self.failure = self.membership.observe(&self.image, random_uuid).err();
+            let admitted = self.check_admission();
+            self.failure =
+                admitted.and_then(|()| self.membership.observe(&self.image, random_uuid)).err();
         }
         if self.failure.is_some() || self.is_over(now) {
             // Shards that are being started have to be stopped too.
@@ -360,6 +397,7 @@ impl Service for ControlThread {
         self.quorum.poll(core, &self.start.cluster.resolver);
         self.poll_serving(core, is_tick);
         let own = [Some(self.poll_membership(core)), self.quorum.deadline(), self.next_tick];
+        let own = own.into_iter().chain([self.surveyor.link.deadline()]);
         let deadlines = self.links().map(|link| link.deadline()).into_iter().chain(own);
         core.wake_at(deadlines.flatten().filter(|at| *at > now).min());
     }

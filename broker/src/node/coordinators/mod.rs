@@ -214,6 +214,17 @@ impl Coordinators {
         }
         self.keep_query(cx, ticket, &event);
         let is_under_min_isr = cx.logs.get(slot).is_some_and(|it| it.partition.is_under_min_isr());
+        let foreign = self.by_log.get(&slot).and_then(|it| it.machine.foreign_refusal(&event));
+        if let Some((group, code)) = foreign {
+            if cx.lines.allow() {
+                tracing::warn!(
+                    group,
+                    "a request is refused, because its id belongs to a share or streams group: \
+                     delete that group while an Apache broker coordinates it"
+                );
+            }
+            return self.answer_asker(cx, ticket, Err(code));
+        }
         match event {
             // Their records would stall the log, and with it the heartbeats of all its groups.
             Event::Group(group::Event::Commit { .. } | group::Event::TxnCommit { .. })
@@ -273,6 +284,8 @@ impl Coordinators {
         let others = self.bytes - coordinator.bytes;
         let bytes_max = cx.shared.config.coordinator_memory_per_shard().saturating_sub(others);
         coordinator.machine.limit_bytes(bytes_max);
+        let (sources, kind) = (cx.world.config_sources(), coordinator.machine.kind());
+        coordinator.machine.suspend_expiration(cx.world.holds.suspends_expiration(sources, kind));
         let decision = event(&mut coordinator.machine, around);
         let deadline = coordinator.machine.next_deadline_ms();
         // An overdue timer runs again in a later turn, not in this one.

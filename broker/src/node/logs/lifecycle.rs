@@ -3,6 +3,8 @@
 //! Invariant: a failed or deleted log is left alone until all its operations have ended; other
 //! logs never notice.
 
+mod tiered;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -45,8 +47,8 @@ pub struct OpenedLog {
     pub of: TopicPartition,
     /// The checkpointed offsets, kept for a retry if opening failed.
     pub hint: RecoveryHint,
-    /// The log, or why there is none.
-    pub opened: Opened,
+    /// The log, or why there is none. `None`: it was not opened, because it is tiered.
+    pub opened: Option<Opened>,
 }
 
 /// A log that is being opened on a helper thread, or is to be once more.
@@ -61,6 +63,8 @@ struct OpeningLog {
     failed_ms: Option<i64>,
     /// Whether the hint has been reported to shard 0.
     told: bool,
+    /// Whether it stays closed because it is tiered.
+    is_withheld: bool,
     /// The state of a leader whose log has failed.
     leader: Option<Leader>,
     /// A follower's log, which is truncated instead of being opened from its files alone.
@@ -86,6 +90,7 @@ pub struct Lifecycle {
 impl Lifecycle {
     /// Takes in a log that was opened before the shard started.
     pub fn adopt(&mut self, cx: &mut Context<'_>, OpenedLog { of, hint, opened }: OpenedLog) {
+        let Some(opened) = opened else { return self.withhold(cx, of, hint) };
         if let Err(error) = &opened {
             let failed_ms = Some(tried_again_from(error, cx.core.steady_ms()));
             let promised_offset = hint.high_watermark.max(hint.recovery_point);
@@ -193,6 +198,12 @@ impl Lifecycle {
                 continue;
             };
             let Some(opening) = self.opening.get_mut(&of) else { continue };
+            if tiered::is_tiered(cx, of) {
+                // A new replica has no files that would need recovery.
+                let hint = RecoveryHint { clean: opening.of_image, ..opening.hint };
+                self.withhold(cx, of, hint);
+                continue;
+            }
             let (hint, truncating) = (opening.hint, opening.truncating.take());
             let is_alone = self.in_flight.insert(of, None).is_none();
             assert!(is_alone, "only one helper thread works on a log at a time");
@@ -227,6 +238,9 @@ impl Lifecycle {
         // The replica may have been taken from this node meanwhile.
         let Some(opening) = self.opening.get_mut(&of) else { return };
         let hint = opening.hint;
+        if tiered::is_tiered(cx, of) {
+            return self.withhold(cx, of, RecoveryHint { clean: false, ..hint });
+        }
         let failed_ms =
             opened.as_ref().err().map(|error| tried_again_from(error, cx.core.steady_ms()));
         self.place_opened(cx, of, hint, opened);
@@ -473,7 +487,10 @@ impl Lifecycle {
 
         cx.disk.handles.close_readers(slot);
         cx.counters.gone.add(&hosted.counts);
-        self.remove_dir(cx, &hosted.partition.topic, hosted.of.index);
+        match self.is_withheld(hosted.of) {
+            true => Lifecycle::close_withheld(cx, hosted),
+            false => self.remove_dir(cx, &hosted.partition.topic, hosted.of.index),
+        }
     }
 
     fn remove_dir(&self, cx: &mut Context<'_>, topic: &TopicName, index: i32) {
@@ -491,7 +508,8 @@ impl Lifecycle {
         self.changing -= 1;
     }
 
-    /// Partitions of this shard without an open log: the directory is not clean with them.
+    /// Partitions of this shard without an open log: the directory is not clean with them, unless
+    /// they were left closed in a clean state.
     pub fn unopened_logs(&self, cx: &Context<'_>) -> Vec<ClosedLog> {
         let topics = cx.world.topics.ids().filter_map(|id| cx.world.topics.with_id(id));
         let unopened = topics.flat_map(|topic| {
@@ -503,7 +521,7 @@ impl Lifecycle {
                 let hint = self.opening.get(&of).map(|opening| opening.hint);
                 let hint = hint.unwrap_or_default();
                 let end = PartitionEnd::unopened(&topic.name.name, index, hint);
-                ClosedLog { end, clean: false, history: None }
+                ClosedLog { end, clean: hint.clean && self.is_withheld(of), history: None }
             })
         });
         unopened.collect()

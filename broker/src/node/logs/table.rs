@@ -33,7 +33,8 @@ pub struct Hosted {
     pub read_at: Option<Instant>,
     /// Whether its commit is queued in the disk scheduler.
     pub waits_to_write: bool,
-    /// Its topic was deleted: its directory goes when nothing is in flight.
+    /// It leaves the table when nothing is in flight. Its directory goes too, unless it leaves
+    /// because its topic has become tiered.
     pub deleted: bool,
     /// When it failed, on the shard's clock, milliseconds.
     pub failed_ms: Option<i64>,

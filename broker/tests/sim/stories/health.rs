@@ -51,7 +51,7 @@ fn assert_logged(lines: &[String], words: &[&str]) {
     assert!(lines.iter().any(is_match), "no line has {words:?}:\n{}", lines.concat());
 }
 
-async fn survey(story: &Story, id: i32) -> Survey {
+pub async fn survey(story: &Story, id: i32) -> Survey {
     let finish = story.broker(id).with_server(|server| server.begin_survey());
     sim::sleep(POLL).await;
     finish()

@@ -19,6 +19,8 @@ mod outages;
 mod records;
 mod replication;
 mod restarts;
+mod switching;
+mod tiering;
 
 use std::fmt::Debug;
 use std::rc::Rc;

@@ -3,6 +3,7 @@
 mod membership;
 mod observer;
 mod replication;
+mod switching;
 
 use ringlog_wire::records::{FeatureLevelRecord, MetadataRecord};
 use ringlog_wire::{ErrorCode, Uuid};

@@ -97,6 +97,24 @@ fn a_failed_follower_is_reported_while_it_is_in_sync() {
 }
 
 #[test]
+fn a_tiered_replica_is_reported_at_once_if_another_one_is_eligible() {
+    for (isr, elr, expected) in [
+        (vec![5], vec![], Some(DIRECTORY_LOST)),
+        (vec![NODE], vec![5], Some(DIRECTORY_LOST)),
+        (vec![NODE], vec![], None),
+    ] {
+        let mut image = leading(DIRECTORY, &isr);
+        image.set_config(RESOURCE_TOPIC, "t", "remote.storage.enable", Some("true"));
+        let topic =
+            std::sync::Arc::make_mut(image.topics.get_mut(&FIRST.topic).expect("it is there"));
+        topic.partitions.get_mut(&0).expect("it is there").elr = elr;
+        let mut directories = Directories::new(NODE, DIRECTORY);
+        directories.watch(FIRST);
+        assert_eq!(directories.missing(0, &image, |_| true).first().map(|it| it.id), expected);
+    }
+}
+
+#[test]
 fn a_throttle_applies_to_the_listed_replicas_and_side() {
     let config = |resource_type, resource: &str, name: &str, value: &str| {
         let name = format!("leader.replication.throttled.{name}");

@@ -125,3 +125,12 @@ fn a_pass_is_bounded_and_the_next_one_follows_at_once() {
     }
     assert_eq!(aborted, 3000);
 }
+
+#[test]
+fn an_idle_id_stays_while_expiration_is_suspended() {
+    let mut fixture = Fixture::of(at(State::CompleteCommit));
+    fixture.machine.suspend_expiration(true);
+    assert_eq!([fixture.ring(), fixture.ring()], ["", ""]);
+    fixture.machine.suspend_expiration(false);
+    assert_eq!(fixture.ring(), "t: gone");
+}

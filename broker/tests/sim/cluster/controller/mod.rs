@@ -62,6 +62,8 @@ pub struct Controller {
     next_producer_id: i64,
     /// The records of the decision that is being made.
     pending: Vec<MetadataRecord>,
+    /// Records that the model does not interpret, but keeps in its snapshots.
+    lasting: Vec<MetadataRecord>,
     random: Random,
 }
 
@@ -88,6 +90,7 @@ impl Controller {
             quorum: quorum::Quorum::new(),
             next_producer_id: 0,
             pending: Vec::new(),
+            lasting: Vec::new(),
             random: sim::random(),
         };
         controller.pending = controller.all_records();
@@ -132,7 +135,14 @@ impl Controller {
                 ProducerIdsRecord { broker_id: -1, broker_epoch: -1, next_producer_id }.into(),
             );
         }
+        records.extend(self.lasting.iter().cloned());
         records
+    }
+
+    /// Writes a record that the model does not interpret, such as an ACL.
+    pub fn write_lasting(&mut self, record: impl Into<MetadataRecord> + Clone) {
+        self.lasting.push(record.clone().into());
+        self.write(record);
     }
 
     /// The offset that the next record gets.

@@ -1,0 +1,170 @@
+//! Decides from a cluster's metadata whether this broker may join it with its data directory.
+//!
+//! The broker decides this before it registers and before it changes its directory. A registration
+//! would replace the record of the directories that the previous broker had. `ringlog check` runs
+//! the same rules. `broker/docs/migrating-from-kafka.md` explains them to operators.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ringlog_wire::Uuid;
+
+use crate::metadata::{BrokerImage, Delta, Image, features, no_effect, tiering};
+
+/// How many partitions or topics a message names.
+const NAMED_MAX: usize = 5;
+
+/// Kafka's number for the security protocol PLAINTEXT.
+const PLAINTEXT: i16 = 0;
+
+/// What the rules need to know about the broker that wants to join.
+#[derive(Clone, Debug, Default)]
+pub struct Applicant {
+    /// The broker's `node.id`.
+    pub node_id: i32,
+    /// The id of its data directory.
+    pub directory: Uuid,
+    /// The name of the listener through which brokers reach each other.
+    pub listener: String,
+    /// Whether the operator has set `authorizer.class.name` to the empty string.
+    pub ignores_acls: bool,
+    /// Whether an Apache broker has run on the data directory and Ringlog never has.
+    pub is_takeover: bool,
+    /// The partitions that have a directory in the data directory, by topic and number.
+    pub partitions: BTreeSet<(String, i32)>,
+}
+
+/// Checks whether the broker may join.
+///
+/// # Errors
+/// Every reason why it may not, each with its remedy.
+pub fn check(image: &Image, applicant: &Applicant) -> Result<(), String> {
+    let reasons = [
+        features::unsupported(image),
+        zookeeper_migration(image),
+        unenforced_acls(image, applicant.ignores_acls),
+        no_common_listener(image, applicant),
+        copied_directory(image, applicant),
+        replicas_in_other_directories(image, applicant),
+    ];
+    let reasons: Vec<String> = reasons.into_iter().flatten().collect();
+    match reasons.is_empty() {
+        true => Ok(()),
+        false => Err(format!("{}. Nothing was touched.", reasons.join(". Also, "))),
+    }
+}
+
+/// Describes the ACLs that this broker would not enforce, if there are any and the operator has not
+/// declared that the cluster runs without an authorizer.
+pub fn unenforced_acls(image: &Image, ignores_acls: bool) -> Option<String> {
+    (image.security.has_acls() && !ignores_acls).then(|| {
+        "the cluster has ACLs, and Ringlog does not enforce them: every client that reaches it \
+         may read and change everything. Delete the ACLs with kafka-acls.sh. If no broker has an \
+         authorizer any more, say so with --set authorizer.class.name= (an empty value)"
+            .to_string()
+    })
+}
+
+fn zookeeper_migration(image: &Image) -> Option<String> {
+    let broker = image.brokers.values().find(|it| it.is_migrating_zk_broker && !it.fenced)?;
+    Some(format!(
+        "broker {} still runs with ZooKeeper. Finish the migration to KRaft first",
+        broker.id
+    ))
+}
+
+/// Brokers look each other up by the name of their listener, so without a common one nothing is
+/// replicated.
+fn no_common_listener(image: &Image, applicant: &Applicant) -> Option<String> {
+    let is_peer = |broker: &&BrokerImage| broker.id != applicant.node_id && !broker.fenced;
+    let mut endpoints = image.brokers.values().filter(is_peer).flat_map(|it| &it.endpoints);
+    let names: BTreeSet<&str> = endpoints.clone().map(|it| it.name.as_str()).collect();
+    let is_shared = endpoints.any(|it| {
+        it.name.eq_ignore_ascii_case(&applicant.listener) && it.security_protocol == PLAINTEXT
+    });
+    (!is_shared && !names.is_empty()).then(|| {
+        format!(
+            "no other broker has a listener named {} that works without TLS and SASL; their \
+             listeners are {}. Set inter.broker.listener.name to the one that they use for \
+             replication",
+            applicant.listener,
+            Vec::from_iter(names).join(", ")
+        )
+    })
+}
+
+fn copied_directory(image: &Image, applicant: &Applicant) -> Option<String> {
+    let mut others = image.brokers.values().filter(|it| it.id != applicant.node_id);
+    let owner = others.find(|it| it.directories.contains(&applicant.directory))?;
+    Some(format!(
+        "the data directory is a copy of a directory of broker {}. Use an empty one",
+        owner.id
+    ))
+}
+
+/// Ringlog would create an empty copy of each replica that the directory lacks, and Apache Kafka
+/// does not start with two copies of a partition.
+///
+/// A missing replica is harmless if the controller has recorded it in this directory: its topic was
+/// created while the broker was down. A directory that no broker has used is a new disk.
+fn replicas_in_other_directories(image: &Image, applicant: &Applicant) -> Option<String> {
+    let Applicant { node_id, directory, .. } = *applicant;
+    let registered = image.brokers.get(&node_id).map_or(&[][..], |it| &it.directories);
+    let is_one_of_several = registered.len() > 1 && registered.contains(&directory);
+    if !applicant.is_takeover && !is_one_of_several {
+        return None;
+    }
+    let mut missing = Vec::new();
+    for topic in image.topics_by_name() {
+        for (number, partition) in &topic.partitions {
+            let replica = partition.replicas.iter().position(|id| *id == node_id);
+            if replica.is_some_and(|at| partition.directories[at] != directory)
+                && !applicant.partitions.contains(&(topic.name.to_string(), *number))
+            {
+                missing.push(format!("{}-{number}", topic.name));
+            }
+        }
+    }
+    (!missing.is_empty()).then(|| {
+        format!(
+            "broker {node_id} has replicas that are not in this data directory: {}. It is only \
+             one of several log.dirs, or it is the metadata.log.dir, and Ringlog uses a single \
+             directory. Start Apache Kafka again and move all replicas into one directory, or add \
+             Ringlog under a new node id and reassign the partitions to it",
+            some_of(&missing)
+        )
+    })
+}
+
+/// What the cluster has that does not keep broker `node_id` out, but does not work on it either.
+pub fn warnings(image: &Arc<Image>, node_id: i32) -> Vec<String> {
+    let mut lines = no_effect::warnings(&Delta::between(Arc::new(Image::new("")), image.clone()));
+    let tiered = image.topics_by_name().filter(|topic| {
+        tiering::is_enabled(image, &topic.name)
+            && topic.partitions.values().any(|it| it.replicas.contains(&node_id))
+    });
+    let tiered: Vec<String> = tiered.map(|topic| topic.name.to_string()).collect();
+    if !tiered.is_empty() {
+        lines.push(format!(
+            "this broker's replicas of these topics stay offline, because the topics use tiered \
+             storage: {}",
+            some_of(&tiered)
+        ));
+    }
+    if image.security.has_quotas() {
+        lines.push("the cluster has client quotas, and this broker does not enforce them".into());
+    }
+    if image.security.has_credentials() {
+        let line = "the cluster has SCRAM credentials or delegation tokens, and clients cannot \
+                    use them with this broker";
+        lines.push(line.into());
+    }
+    lines
+}
+
+fn some_of(names: &[String]) -> String {
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names[..NAMED_MAX].join(", ")),
+    }
+}

@@ -1,0 +1,50 @@
+//! The rules for a data directory on which an Apache broker has run, as far as they need no
+//! metadata. The others are in [`crate::cluster::admission`].
+
+use std::collections::BTreeMap;
+
+use ringlog_storage::checkpoint::offsets::RECOVERY_POINT;
+
+use super::{Entry, METADATA_DIR, RINGLOG_PROPERTIES, Refusal, Root, has};
+use crate::metadata::broker_config;
+
+/// How the names of Ringlog's own files begin.
+const OWN_FILE_PREFIX: &str = "ringlog.";
+
+/// Checks the directory of a broker that joins a cluster. `knows_retention` says whether the broker
+/// was given a configuration of Kafka's or an explicit retention.
+///
+/// # Errors
+/// When the directory is a controller's, or when Ringlog's defaults could delete records that the
+/// Apache broker kept.
+pub fn check(
+    entries: &[Entry],
+    root: &Root,
+    node_id: i32,
+    knows_retention: bool,
+) -> Result<(), Refusal> {
+    let is_voter = root.quorum_state.as_ref().is_some_and(|state| {
+        // An observer never leads and never votes.
+        state.leader_id == node_id
+            || state.voted_id >= 0
+            || state.voters.as_ref().is_some_and(|voters| voters.contains(&node_id))
+    });
+    if is_voter {
+        return Err(Refusal::Controller);
+    }
+    // Only Apache brokers keep the metadata log on their disks.
+    let is_apache = !has(entries, RINGLOG_PROPERTIES) || has(entries, METADATA_DIR);
+    if is_apache && !knows_retention { Err(Refusal::UnknownRetention) } else { Ok(()) }
+}
+
+/// Whether the static settings say for how long records are kept.
+pub fn has_explicit_retention(statics: &BTreeMap<String, String>) -> bool {
+    broker_config::synonyms_of("log.retention.ms").iter().any(|name| statics.contains_key(*name))
+}
+
+/// Whether an Apache broker has run on the directory and Ringlog never has. A directory that
+/// `kafka-storage format` has only just made has not been run on.
+pub fn is_first_start(entries: &[Entry]) -> bool {
+    let was_used = has(entries, RECOVERY_POINT) || has(entries, METADATA_DIR);
+    was_used && !entries.iter().any(|entry| entry.name.starts_with(OWN_FILE_PREFIX))
+}

@@ -1,0 +1,40 @@
+//! Recognises the partitions that Apache Kafka's tiered storage (KIP-405) has a part of.
+//!
+//! Ringlog cannot read the remote store. If it opened such a replica, it would take the first local
+//! segment for the start of the log. Once it had led, the other replicas would adopt that start,
+//! and the next Apache leader would delete the remote segments. So the replica stays closed.
+
+use ringlog_storage::epochs::EpochCache;
+
+use super::config_value::is_true;
+use super::image::Image;
+
+/// The topic in which Apache Kafka records its remote segments.
+const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
+
+/// Whether the topic has tiered storage switched on. That includes a topic whose uploads are
+/// paused with `remote.log.copy.disable`.
+pub fn is_enabled(image: &Image, topic: &str) -> bool {
+    image.topic_config(topic, "remote.storage.enable").is_some_and(is_true)
+}
+
+/// Whether the operator has switched tiered storage off and has asked Kafka to delete the remote
+/// segments. The log then starts with its first local segment on an Apache broker too.
+pub fn is_given_up(image: &Image, topic: &str) -> bool {
+    let deletes = image.topic_config(topic, "remote.log.delete.on.disable");
+    !is_enabled(image, topic) && deletes.is_some_and(is_true)
+}
+
+/// Whether the topic may have remote segments from an earlier time. Kafka before 3.9 allowed to
+/// switch tiered storage off and keep them. [`starts_remotely`] decides for each replica.
+pub fn may_have_remains(image: &Image, topic: &str) -> bool {
+    image.topic_named(REMOTE_LOG_METADATA).is_some() && !is_given_up(image, topic)
+}
+
+/// Whether a replica's log starts before its first local segment, which has the base offset
+/// `first_segment`. `epochs` is the content of its `leader-epoch-checkpoint`, from which brokers
+/// remove everything below the start of the log.
+pub fn starts_remotely(epochs: &[u8], first_segment: i64) -> bool {
+    let first_epoch = EpochCache::parse(epochs).ok().and_then(|it| it.entries().first().copied());
+    first_epoch.is_some_and(|epoch| epoch.start_offset < first_segment)
+}

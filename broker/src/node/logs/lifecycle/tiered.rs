@@ -1,0 +1,107 @@
+//! Keeps the replicas of tiered topics closed, for the reasons that [`tiering`] gives.
+//!
+//! Invariant: the files of such a replica and its lines in the checkpoint files stay as they are.
+//! Its directory is removed only when its topic is deleted or it is reassigned to another broker.
+
+use std::sync::Arc;
+
+use ringlog_machines::metadata::image::RESOURCE_TOPIC;
+use ringlog_machines::metadata::{Delta, tiering};
+use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::topics::Place;
+use ringlog_storage::RecoveryHint;
+use ringlog_wire::ErrorCode;
+
+use super::{Lifecycle, NEVER_MS, OpeningLog};
+use crate::node::context::Context;
+use crate::node::disk::blocking::BlockingDisk;
+use crate::node::logs::table::Hosted;
+use crate::node::message::Completion;
+use crate::offline::Cause;
+
+/// Whether the partition's topic has tiered storage switched on.
+pub(super) fn is_tiered(cx: &Context<'_>, of: TopicPartition) -> bool {
+    let image = &cx.world.image;
+    image.topic(of.topic).is_some_and(|topic| tiering::is_enabled(image, &topic.name))
+}
+
+impl Lifecycle {
+    /// Takes a replica offline without opening its log. `hint` describes its files.
+    pub(super) fn withhold(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        hint: RecoveryHint,
+    ) {
+        let opening = OpeningLog {
+            hint,
+            promised_offset: hint.high_watermark.max(hint.recovery_point),
+            failed_ms: Some(NEVER_MS),
+            is_withheld: true,
+            ..OpeningLog::default()
+        };
+        if self.opening.insert(of, opening).is_some_and(|before| before.of_image) {
+            self.changing -= 1;
+        }
+        self.outages.went_offline(cx, of, Cause::Tiered, &"Ringlog cannot read remote segments");
+        cx.world.set_place(of, Place::Failed);
+    }
+
+    pub(super) fn is_withheld(&self, of: TopicPartition) -> bool {
+        self.opening.get(&of).is_some_and(|opening| opening.is_withheld)
+    }
+
+    /// Closes the logs of topics for which `delta` switches tiered storage on, and opens those of
+    /// topics that have given their remote segments up.
+    pub fn apply_tiering(&mut self, cx: &mut Context<'_>, delta: &Delta) {
+        for (_, name) in delta.changed_configs().iter().filter(|(kind, _)| *kind == RESOURCE_TOPIC)
+        {
+            let Some(topic) = cx.world.topics.named(name).map(Arc::clone) else { continue };
+            let is_enabled = tiering::is_enabled(&delta.new, name);
+            let is_given_up = tiering::is_given_up(&delta.new, name);
+            for (index, &place) in (0..).zip(&topic.places) {
+                let of = TopicPartition { topic: topic.name.id, index };
+                match place {
+                    Place::Open(slot) | Place::Follower(slot) if is_enabled => {
+                        let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+                        let hint = hosted.report_offsets().1.lower_to(i64::MAX);
+                        self.drop_log(
+                            cx,
+                            &topic.name,
+                            index,
+                            place,
+                            ErrorCode::NotLeaderOrFollower,
+                        );
+                        self.withhold(cx, of, hint);
+                    }
+                    Place::Failed if is_given_up => self.release(cx, of),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    fn release(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
+        let Some(opening) = self.opening.get_mut(&of).filter(|it| it.is_withheld) else { return };
+        opening.is_withheld = false;
+        let hint = opening.hint;
+        cx.world.set_place(of, Place::Opening);
+        self.open_log(cx, of, hint, false);
+    }
+
+    /// Closes the log of a withheld replica as a clean stop does. Nothing of it is in flight.
+    pub(super) fn close_withheld(cx: &mut Context<'_>, hosted: Hosted) {
+        let (of, log) = (hosted.of, hosted.partition.log);
+        let mut disk = BlockingDisk(cx.shared.data.clone());
+        cx.spawn(move || Completion::LogClosed(of, log.close(&mut disk)));
+    }
+
+    /// The log of a withheld replica is closed. If that was not clean, it is recovered when it is
+    /// opened again.
+    pub fn log_closed(&mut self, of: TopicPartition, is_clean: bool) {
+        self.changing -= 1;
+        if let Some(opening) = self.opening.get_mut(&of) {
+            opening.hint.clean = is_clean;
+        }
+    }
+}

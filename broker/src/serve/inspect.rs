@@ -1,0 +1,113 @@
+//! Reads a data directory without changing it, and refuses one that this broker must not use. A
+//! start and `ringlog check` both call [`inspect`], so they come to the same verdict.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+use ringlog_machines::cluster::survey::{Answers, SURVEY_FILE};
+use ringlog_machines::datadir::{self, Found, Kind, OwnedFiles, Refusal, Root, takeover};
+use ringlog_machines::metadata::{Image, ids, tiering};
+use ringlog_shard::fs::DataDir;
+use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
+
+use crate::config::Config;
+use crate::node::random_uuid;
+
+/// What a data directory holds that has been formatted.
+pub(super) struct Contents {
+    /// The files at its root. Their steps have to be run before any log is touched.
+    pub root: Root,
+    pub found: Found,
+    /// Whether an Apache broker has run on it and Ringlog never has.
+    pub is_takeover: bool,
+    /// What the other brokers have told in earlier runs.
+    pub answers: Answers,
+}
+
+/// Returns what the directory holds, or `None` if it has to be formatted.
+///
+/// # Errors
+/// Why the broker must not use the directory.
+pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents>, String> {
+    let told = |refusal: Refusal| refusal.to_string();
+    let entries = list(data).map_err(|error| error.to_string())?;
+    let ours = read(data, datadir::RINGLOG_PROPERTIES)?;
+    let kind = datadir::classify(&entries, ours.as_deref(), config.cluster.is_some());
+    if kind.map_err(told)? == Kind::Blank {
+        return Ok(None);
+    }
+    let root = read_root(data, config)?;
+    let found = Found::sort(&entries).map_err(told)?;
+    if let Some(given) = config.cluster_id.as_ref().filter(|it| **it != root.cluster_id) {
+        return Err(format!("it belongs to cluster {}, not to {given}", root.cluster_id));
+    }
+    if config.cluster.is_some() {
+        let knows_retention =
+            config.has_kafka_configuration || takeover::has_explicit_retention(&config.statics);
+        takeover::check(&entries, &root, config.node_id, knows_retention).map_err(told)?;
+    }
+    let answers = Answers::parse(&read(data, SURVEY_FILE)?.unwrap_or_default())
+        .map_err(|why| told(Refusal::Damaged { file: SURVEY_FILE, why }))?;
+    Ok(Some(Contents { root, found, is_takeover: takeover::is_first_start(&entries), answers }))
+}
+
+/// Reads the files at the root of a formatted directory.
+pub(super) fn read_root(data: &DataDir, config: &Config) -> Result<Root, String> {
+    let files = OwnedFiles {
+        meta: read(data, meta::META_PROPERTIES)?,
+        marker: read(data, clean_shutdown::CLEAN_SHUTDOWN)?,
+        recovery_points: read(data, offsets::RECOVERY_POINT)?,
+        log_starts: read(data, offsets::LOG_START)?,
+        cleaner_offsets: read(data, offsets::CLEANER_OFFSET)?,
+        high_watermarks: read(data, offsets::HIGH_WATERMARK)?,
+        quorum_state: read(data, &format!("{}/{}", datadir::METADATA_DIR, quorum::QUORUM_STATE))?,
+    };
+    let spare_id = config.cluster.as_ref().map(|_| ids::draw(&mut random_uuid, |_| false));
+    datadir::open(config.node_id, &files, spare_id).map_err(|refusal| refusal.to_string())
+}
+
+/// The directories of the replicas that have to stay closed, because a part of their log is or may
+/// be in Apache Kafka's remote store.
+pub(super) fn tiered_replicas(
+    data: &DataDir,
+    image: &Image,
+    replicas: &[datadir::LivePartition],
+) -> Result<BTreeSet<String>, String> {
+    let mut tiered = BTreeSet::new();
+    for replica in replicas {
+        if is_tiered(data, image, replica)? {
+            tiered.insert(replica.dir.clone());
+        }
+    }
+    Ok(tiered)
+}
+
+fn is_tiered(data: &DataDir, image: &Image, live: &datadir::LivePartition) -> Result<bool, String> {
+    if tiering::is_enabled(image, &live.topic) {
+        return Ok(true);
+    }
+    if !live.exists || !tiering::may_have_remains(image, &live.topic) {
+        return Ok(false);
+    }
+    let files = data.list(&live.dir).map_err(|error| format!("{}: {error}", live.dir))?;
+    let base_offsets = files.iter().filter_map(|it| it.name.strip_suffix(".log")?.parse().ok());
+    let epochs = read(data, &format!("{}/leader-epoch-checkpoint", live.dir))?;
+    let evidence = epochs.zip(base_offsets.min());
+    Ok(evidence.is_some_and(|(epochs, first)| tiering::starts_remotely(&epochs, first)))
+}
+
+/// The entries at the root of the directory.
+pub(super) fn list(data: &DataDir) -> io::Result<Vec<datadir::Entry>> {
+    let entries = data.list("")?;
+    Ok(entries.into_iter().map(|e| datadir::Entry { name: e.name, is_dir: e.is_dir }).collect())
+}
+
+/// The content of a file, or `None` if there is no such file.
+pub(super) fn read(data: &DataDir, path: &str) -> Result<Option<Vec<u8>>, String> {
+    match data.read_file(Path::new(path)) {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("{path} cannot be read: {error}")),
+    }
+}

@@ -1,0 +1,107 @@
+//! Directories of Apache Kafka that a broker has to refuse. A start and `ringlog check` run as
+//! processes, and must give the same verdict without changing anything.
+#![allow(clippy::disallowed_methods, reason = "a test looks at files from outside")]
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::process::Command;
+
+use crate::common::{Broker, Dir};
+
+const META: (&str, &str) = (
+    "meta.properties",
+    "version=1\ncluster.id=4L6g3nShT-eMCtK--X86sw\nnode.id=1\n\
+     directory.id=c29tZS1kaXJlY3RvcnktMQ\n",
+);
+const MARKER: (&str, &str) = (".kafka_cleanshutdown", r#"{"version":0,"brokerEpoch":17}"#);
+const SEGMENT: (&str, &str) = ("orders-0/00000000000000000000.log", "records");
+/// No controller listens there: these directories are refused before one is needed.
+const JOIN: &str = "--join 127.0.0.1:1";
+const JOIN_WITH_RETENTION: &str = "--join 127.0.0.1:1 --set log.retention.ms=-1";
+
+fn write(dir: &Dir, files: &[(&str, &str)]) {
+    for (name, content) in files {
+        let path = dir.path().join(name);
+        fs::create_dir_all(path.parent().expect("it is in a directory")).expect("a directory");
+        fs::write(path, content).expect("a file");
+    }
+}
+
+fn contents(dir: &Dir) -> BTreeMap<String, Vec<u8>> {
+    let read = |name: &String| fs::read(dir.path().join(name)).expect("a file");
+    dir.files().iter().map(|(name, _)| (name.clone(), read(name))).collect()
+}
+
+/// Runs `ringlog`, and returns whether it has succeeded and all that it has printed.
+fn run(command: Option<&str>, dir: &Dir, flags: &str) -> (bool, String) {
+    let mut ringlog = Command::new("timeout");
+    ringlog.args(["60", env!("CARGO_BIN_EXE_ringlog")]).args(command);
+    ringlog.arg("--data-dir").arg(dir.path());
+    ringlog.args("--listen 127.0.0.1:0 --http-listen none --shards 1 --memory 64M".split(' '));
+    let output = ringlog.args(flags.split_whitespace()).output().expect("it runs");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+    (output.status.success(), text)
+}
+
+#[track_caller]
+fn assert_refused_untouched(dir: &Dir, flags: &str, words: &str) {
+    let before = contents(dir);
+    for command in [Some("check"), None] {
+        let (has_succeeded, text) = run(command, dir, flags);
+        assert!(!has_succeeded && text.contains(words), "{command:?}: {words:?} is not in {text}");
+        assert!(contents(dir) == before, "{command:?} has changed the directory ({words})");
+    }
+}
+
+#[test]
+fn what_a_broker_cannot_take_over_is_refused_untouched() {
+    let zookeeper = ("meta.properties", "version=0\nbroker.id=1\ncluster.id=4L6g3nShT\n");
+    let leader = (
+        "__cluster_metadata-0/quorum-state",
+        r#"{"leaderId":1,"leaderEpoch":3,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","#
+            .to_string() + r#""data_version":1}"#,
+    );
+    let future = ("orders-1.0123456789abcdef0123456789abcdef-future/partition.metadata", "");
+    for (further_file, flags, words) in [
+        (SEGMENT, "", "Apache Kafka wrote this data directory"),
+        (SEGMENT, JOIN, "--config server.properties"),
+        (SEGMENT, "--join 127.0.0.1:1 --set log.retention.bytes=9", "--config server.properties"),
+        (SEGMENT, "--join 127.0.0.1:1 --node-id 2", "belongs to node.id 1"),
+        (SEGMENT, "--join 127.0.0.1:1 --cluster-id other", "belongs to cluster 4L6g"),
+        (zookeeper, JOIN_WITH_RETENTION, "ZooKeeper"),
+        ((leader.0, &leader.1), JOIN_WITH_RETENTION, "also a controller"),
+        (future, JOIN_WITH_RETENTION, "moving between two log.dirs"),
+        (("backup/notes", ""), JOIN_WITH_RETENTION, "backup in the data directory is no partition"),
+        (("ringlog.survey", "?"), JOIN_WITH_RETENTION, "ringlog.survey in the data directory is"),
+    ] {
+        let dir = Dir::fresh();
+        write(&dir, &[META, MARKER, further_file]);
+        assert_refused_untouched(&dir, flags, words);
+    }
+}
+
+#[test]
+fn a_directory_whose_name_only_ends_like_a_deleted_partition_is_not_deleted() {
+    let dir = Broker::start().stop();
+    write(&dir, &[("do-not-delete/backup.log", "precious")]);
+    assert_refused_untouched(&dir, "", "do-not-delete in the data directory is no partition");
+}
+
+#[test]
+fn check_reads_a_single_nodes_metadata_without_changing_it() {
+    let broker = Broker::start();
+    broker.client().create("orders", 1);
+    let (has_succeeded, text) = run(Some("check"), broker.dir(), "");
+    assert!(!has_succeeded && text.contains("another broker has it locked"), "{text}");
+
+    let dir = broker.stop();
+    let before = contents(&dir);
+    let (has_succeeded, text) = run(Some("check"), &dir, "");
+    assert!(has_succeeded && contents(&dir) == before, "{text}");
+
+    let log = "__cluster_metadata-0/00000000000000000000.log";
+    let mut damaged = before[log].clone();
+    damaged[100] ^= 1;
+    fs::write(dir.path().join(log), damaged).expect("a file");
+    assert_refused_untouched(&dir, "", "__cluster_metadata-0 is damaged");
+}
