@@ -4,9 +4,7 @@
 //! build them as a producer does). The workloads are [`produce::run`], [`consume::run`],
 //! [`end_to_end::run`], [`mix::run`] and [`sweep::run`]; their options are those of the command
 //! line ([`options`]), their result is a [`report::Report`] or a [`sweep::Sweep`]. What a producer
-//! stamped into its messages ([`payload`]) a consumer checks ([`checker`]). [`sink`] is a server
-//! that only takes in, to measure the client itself; [`bare_broker`] is the least that a Kafka
-//! client can talk to.
+//! stamped into its messages ([`payload`]) a consumer checks ([`checker`]).
 #![forbid(unsafe_code)]
 // This program measures from outside: time, sockets and files are its business.
 #![allow(clippy::disallowed_methods)]
@@ -15,7 +13,6 @@ use ringlog_wire::ErrorCode;
 
 pub mod ack_log;
 pub mod arrivals;
-pub mod bare_broker;
 pub mod checker;
 pub mod client;
 pub mod cluster;
@@ -38,7 +35,6 @@ pub mod produce;
 pub mod rate;
 pub mod raw;
 pub mod report;
-pub mod sink;
 pub mod sweep;
 pub mod tally;
 

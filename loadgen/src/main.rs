@@ -3,9 +3,7 @@
 // This program measures from outside: time, sockets and files are its business.
 #![allow(clippy::disallowed_methods)]
 
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use ringlog_loadgen::machine::VERSION;
@@ -13,8 +11,7 @@ use ringlog_loadgen::options::{
     Common, ConsumeOptions, EndToEndOptions, MixOptions, ProduceOptions, SweepOptions,
 };
 use ringlog_loadgen::report::Report;
-use ringlog_loadgen::sink::Sink;
-use ringlog_loadgen::{Error, bare_broker, consume, end_to_end, mix, produce, sweep};
+use ringlog_loadgen::{Error, consume, end_to_end, mix, produce, sweep};
 use serde::Serialize;
 
 /// Makes load for a Kafka-compatible broker, measures latency, and checks what it reads.
@@ -40,27 +37,6 @@ enum Workload {
     Mix(MixOptions),
     /// Write at rising rates until one is not held, or its latency passes a bound
     Sweep(SweepOptions),
-    /// Take in what `produce --bare` sends, to measure the client alone
-    Sink {
-        /// Where to listen
-        #[arg(long, default_value = "127.0.0.1:9192", value_parser = look_up)]
-        listen: SocketAddr,
-        /// Run on this processor only
-        #[arg(long, value_name = "N")]
-        cpu: Option<usize>,
-    },
-    /// Answer Kafka clients at once, from one partition in memory: what a client itself takes
-    BareBroker {
-        /// Where to listen
-        #[arg(long, default_value = "127.0.0.1:9192", value_parser = look_up)]
-        listen: SocketAddr,
-    },
-}
-
-/// The address of a `HOST:PORT`, IPv4 if the host has both kinds.
-fn look_up(text: &str) -> Result<SocketAddr, String> {
-    let addresses = text.to_socket_addrs().map_err(|error| error.to_string())?;
-    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| "the host has no address".into())
 }
 
 fn main() -> ExitCode {
@@ -70,8 +46,6 @@ fn main() -> ExitCode {
         Workload::Mix(options) => run(&options.common, || mix::run(&options)),
         Workload::EndToEnd(options) => run(&options.common, || end_to_end::run(&options)),
         Workload::Sweep(options) => find_knee(&options),
-        Workload::Sink { listen, cpu } => take_in(listen, cpu),
-        Workload::BareBroker { listen } => answer_at_once(listen),
     }
 }
 
@@ -114,23 +88,4 @@ fn pin(common: &Common) -> Result<(), Error> {
 fn refuse(error: &Error) -> ExitCode {
     eprintln!("ringlog-loadgen: {error}");
     ExitCode::from(if matches!(error, Error::Usage(_)) { 2 } else { 1 })
-}
-
-fn take_in(listen: SocketAddr, cpu: Option<usize>) -> ExitCode {
-    match Sink::start(listen, cpu) {
-        Ok(sink) => {
-            println!("listening at {}", sink.address());
-            loop {
-                std::thread::sleep(Duration::from_secs(3600));
-            }
-        }
-        Err(error) => refuse(&error),
-    }
-}
-
-fn answer_at_once(listen: SocketAddr) -> ExitCode {
-    match bare_broker::serve(listen, |address| println!("listening at {address}")) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => refuse(&Error::io(format!("listen at {listen}"), error)),
-    }
 }

@@ -3,13 +3,15 @@
 // This test is a client of a socket.
 #![allow(clippy::disallowed_methods)]
 
+mod sink;
+
 use std::time::Instant;
 
 use clap::Parser;
 use ringlog_loadgen::options::ProduceOptions;
 use ringlog_loadgen::produce;
 use ringlog_loadgen::report::Report;
-use ringlog_loadgen::sink::Sink;
+use sink::Sink;
 
 #[derive(Parser)]
 struct Line {
@@ -23,13 +25,9 @@ fn produce(sink: &Sink, line: &str) -> Report<ProduceOptions> {
     produce::run(&Line::parse_from(words).options).unwrap()
 }
 
-fn sink() -> Sink {
-    Sink::start("127.0.0.1:0".parse().unwrap(), None).unwrap()
-}
-
 #[test]
 fn every_message_is_sent_and_acknowledged_once() {
-    let sink = sink();
+    let sink = Sink::start();
     let line = "--messages 100000 --batch-messages 50 --partitions-per-request 4 --inflight 3";
     let report = produce(&sink, line);
     assert!(report.is_success(), "{}", report.text());
@@ -41,7 +39,7 @@ fn every_message_is_sent_and_acknowledged_once() {
 
 #[test]
 fn large_requests_pass_in_pieces() {
-    let sink = sink();
+    let sink = Sink::start();
     let line = "--messages 200 --batch-messages 10 --message-bytes 1000000 --inflight 2";
     let report = produce(&sink, line);
     assert!(report.is_success(), "{}", report.text());
@@ -51,7 +49,7 @@ fn large_requests_pass_in_pieces() {
 
 #[test]
 fn an_open_loop_keeps_its_rate() {
-    let sink = sink();
+    let sink = Sink::start();
     let began = Instant::now();
     let report =
         produce(&sink, "--rate 20000 --batch-messages 10 --messages 10000 --connections 3");
@@ -64,7 +62,7 @@ fn an_open_loop_keeps_its_rate() {
 
 #[test]
 fn a_sink_that_goes_away_is_an_error_after_the_timeout() {
-    let sink = sink();
+    let sink = Sink::start();
     let address = sink.address().to_string();
     let stopper = std::thread::spawn(move || {
         std::thread::sleep(std::time::Duration::from_millis(200));

@@ -3,11 +3,13 @@
 // This test starts processes and reads files.
 #![allow(clippy::disallowed_methods)]
 
+mod sink;
+
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use ringlog_loadgen::sink::Sink;
 use serde_json::Value;
+use sink::Sink;
 
 fn loadgen(words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog-loadgen"));
@@ -17,7 +19,7 @@ fn loadgen(words: &[&str]) -> Command {
 
 /// Starts it against a sink, and sends it a signal after so long.
 fn signalled(words: &[&str], signal: &str, after: Duration) -> Output {
-    let sink = Sink::start("127.0.0.1:0".parse().unwrap(), None).unwrap();
+    let sink = Sink::start();
     let address = sink.address().to_string();
     let child = loadgen(&[&["produce", "--bare", "--bootstrap", &address], words].concat())
         .spawn()
@@ -25,7 +27,9 @@ fn signalled(words: &[&str], signal: &str, after: Duration) -> Output {
     std::thread::sleep(after);
     let kill = Command::new("kill").args([signal, &child.id().to_string()]).status().unwrap();
     assert!(kill.success());
-    child.wait_with_output().unwrap()
+    let output = child.wait_with_output().unwrap();
+    assert!(sink.stop() > 0, "the load arrived");
+    output
 }
 
 #[test]

@@ -4,7 +4,6 @@
 //! |--|--|
 //! | `run NAME…` | the experiments of those files, as one |
 //! | `first` | `run first`: one table against Apache Kafka and the ceiling |
-//! | `goals` | every row of the goals, each saying whether it was met |
 //! | `matrix` | every option of the broker, in slices |
 //! | `quick` | the shortest answer to "how fast is it here?" |
 //! | `report FOLDER` | the reports once more, from the rows |
@@ -18,7 +17,6 @@ pub mod counters;
 pub mod disk;
 pub mod figures;
 pub mod fleet;
-pub mod goals;
 pub mod plot;
 pub mod report;
 pub mod results;
@@ -114,16 +112,6 @@ pub struct RunArguments {
     options: Options,
 }
 
-/// `cargo perf goals`.
-#[derive(clap::Args)]
-pub struct GoalArguments {
-    /// Only these rows: perf/experiments/goal-ROW.toml
-    #[arg(long, value_delimiter = ',', value_name = "ROW")]
-    rows: Vec<String>,
-    #[command(flatten)]
-    options: Options,
-}
-
 /// `cargo perf matrix`.
 #[derive(clap::Args)]
 pub struct MatrixArguments {
@@ -154,17 +142,19 @@ pub fn run_named(place: &Place, name: &str, options: &Options) -> Result<(), Fai
     carry_out(place, Experiment::read(place.root(), name)?, options)
 }
 
-/// Runs the rows of the goals.
-pub fn run_goals(place: &Place, arguments: &GoalArguments) -> Result<(), Failure> {
-    let about = "The goals, each with what was measured of it.";
-    let experiment = family(place, "goal", "goals", about, &arguments.rows)?;
-    carry_out(place, experiment, &arguments.options)
-}
-
 /// Runs the slices of the matrix.
 pub fn run_matrix(place: &Place, arguments: &MatrixArguments) -> Result<(), Failure> {
-    let about = "Every option of the broker, one at a time.";
-    let experiment = family(place, "matrix", "matrix", about, &arguments.slices)?;
+    let names: Vec<String> = if arguments.slices.is_empty() {
+        let known = spec::names(&place.root().join("perf/experiments"));
+        known.into_iter().filter(|name| name.starts_with("matrix-")).collect()
+    } else {
+        arguments.slices.iter().map(|slice| format!("matrix-{slice}")).collect()
+    };
+    let name = match &arguments.slices[..] {
+        [single] => format!("matrix-{single}"),
+        _ => "matrix".to_string(),
+    };
+    let experiment = all_of(place, &name, "Every option of the broker, one at a time.", &names)?;
     carry_out(place, experiment, &arguments.options)
 }
 
@@ -195,29 +185,8 @@ pub fn run_quick(place: &Place, options: &Options) -> Result<(), Failure> {
 pub fn run_report(arguments: &ReportArguments) -> Result<(), Failure> {
     let results = Results::read(&arguments.folder)?;
     report::write(&arguments.folder, &results)?;
-    println!("{}", arguments.folder.join("report.html").display());
+    println!("{}", arguments.folder.join("README.md").display());
     Ok(())
-}
-
-fn family(
-    place: &Place,
-    prefix: &str,
-    name: &str,
-    about: &str,
-    wanted: &[String],
-) -> Result<Experiment, Failure> {
-    let known = spec::names(&place.root().join("perf/experiments"));
-    let start = format!("{prefix}-");
-    let names: Vec<String> = if wanted.is_empty() {
-        known.into_iter().filter(|name| name.starts_with(&start)).collect()
-    } else {
-        wanted.iter().map(|row| format!("{start}{row}")).collect()
-    };
-    let name = match wanted {
-        [single] => format!("{name}-{single}"),
-        _ => name.to_string(),
-    };
-    all_of(place, &name, about, &names)
 }
 
 fn all_of(place: &Place, name: &str, about: &str, names: &[String]) -> Result<Experiment, Failure> {
@@ -292,7 +261,7 @@ fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result
         programs.push("ceiling");
     }
     place.build(&programs)?;
-    let kafka = if needs_kafka(&experiment) { Kafka::fetch(place)? } else { Kafka::absent() };
+    let kafka = if has(Kind::Kafka) { Kafka::fetch(place)? } else { Kafka::absent() };
     let folder = match &options.into {
         Some(folder) => folder.clone(),
         None => results::folder(place, &machine, options.quick, &experiment.name)?,
@@ -318,7 +287,7 @@ fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result
     };
     let _fair = WithoutAutogroups::begin();
     let fleet = Fleet::new(place, &kafka)?;
-    let clients = Clients { place, kafka: &kafka };
+    let clients = Clients { place };
     let results = Results { head, rows: Vec::new() };
     let mut runner = Runner::new(fleet, clients, run_policy, &folder, results);
     let outcome = runner.run();
@@ -332,31 +301,22 @@ fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result
     }
     if is_short && !place.is_built() {
         let is_cold = warm < KAFKA_WARM && kafka.is_there();
-        println!("{}", in_haste(is_cold.then_some(warm)));
+        println!("{}", quick_caveat(is_cold.then_some(warm)));
     }
-    println!("\n{}\n{}", report::summary(&results), folder.join("report.html").display());
+    println!("\n{}\n{}", report::summary(&results), folder.join("README.md").display());
     outcome
 }
 
-/// What `cargo perf quick` says of its own answer. `kafka_warm` is how long Apache Kafka had, where
-/// that was too short.
-fn in_haste(kafka_warm: Option<Duration>) -> String {
-    let mut text = "In haste: Ringlog was built mostly unoptimised".to_string();
+/// Explains why the result of `cargo perf quick` is imprecise. `kafka_warm` is the length of Apache
+/// Kafka's warm-up, if that was too short.
+fn quick_caveat(kafka_warm: Option<Duration>) -> String {
+    let mut text = "To save time, Ringlog was built mostly without optimisation.".to_string();
     if let Some(warm) = kafka_warm {
         let (had, needs) = (warm.as_secs(), KAFKA_WARM.as_secs());
-        text += &format!(", and Apache Kafka had {had} of {needs} s to warm up, ");
-        text += "which makes Ringlog's lead larger than it is";
+        text += &format!(" Apache Kafka warmed up for only {had} s instead of {needs} s, ");
+        text += "which makes Ringlog's lead look larger than it is.";
     }
-    text + ". `cargo perf first` takes its time."
-}
-
-fn needs_kafka(experiment: &Experiment) -> bool {
-    use spec::Command::{JavaConsumer, JavaEndToEnd, JavaProducer};
-    let is_java = |workload: &spec::Workload| {
-        matches!(workload.command, JavaProducer | JavaConsumer | JavaEndToEnd)
-    };
-    experiment.brokers.iter().any(|broker| broker.kind == Kind::Kafka)
-        || experiment.workloads.iter().any(is_java)
+    text + " For a more precise result, run `cargo perf first`."
 }
 
 #[cfg(test)]

@@ -132,16 +132,6 @@ impl Kafka {
         command
     }
 
-    /// The arguments of `java` for one of Kafka's performance tools, with the flags that
-    /// `kafka-run-class.sh` gives them.
-    pub fn performance_tool(&self, class: &str) -> Vec<String> {
-        let mut words = vec!["-Xmx512M".to_string()];
-        words.extend(JVM_FLAGS.map(String::from));
-        words.push("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn".into());
-        words.extend(["-cp".into(), self.class_path(), class.into()]);
-        words
-    }
-
     /// How a broker is started, without what differs from one folder to another.
     pub fn command_text(&self) -> Result<String, Failure> {
         Ok(format!("{} kafka.Kafka server.properties", broker_words(1)?.join(" ")))

@@ -2,7 +2,7 @@
 //!
 //! | command | what it does |
 //! |--|--|
-//! | `run`, `first`, `goals`, `matrix`, `quick` | experiments from files, with Apache Kafka |
+//! | `run`, `first`, `matrix`, `quick` | experiments from files, with Apache Kafka |
 //! | `report`, `compare` | their results once more, and what changed between two |
 //! | `crash` | `kill -9` at random moments under producers; nothing acknowledged may miss |
 //! | `hostile` | clients that mean harm, or too much, with well-behaved ones beside them |
@@ -74,8 +74,6 @@ enum Experiment {
     Run(bench::RunArguments),
     /// Ringlog, Apache Kafka and the ceiling of this machine in one table
     First(bench::Options),
-    /// Every goal, each with what was measured of it
-    Goals(bench::GoalArguments),
     /// Every option of the broker, in slices
     Matrix(bench::MatrixArguments),
     /// Within three minutes: how many messages a second, at which p99.9, against Apache Kafka
@@ -113,7 +111,6 @@ pub fn main() -> ExitCode {
     let outcome = place.and_then(|place| match arguments.experiment {
         Experiment::Run(arguments) => bench::run(&place, &arguments),
         Experiment::First(options) => bench::run_named(&place, "first", &options),
-        Experiment::Goals(arguments) => bench::run_goals(&place, &arguments),
         Experiment::Matrix(arguments) => bench::run_matrix(&place, &arguments),
         Experiment::Quick(options) => bench::run_quick(&place, &options),
         Experiment::Report(arguments) => bench::run_report(&arguments),

@@ -446,14 +446,12 @@ impl Flow {
         let expected = self.slots[at].correlation_id;
         match setup.framing {
             Framing::Bare => {
-                let Some(more) = content.strip_prefix(&expected.to_be_bytes()) else {
+                if content != expected.to_be_bytes() {
                     let found = &content[..content.len().min(size_of::<i32>())];
                     return Err(Error::protocol(format!(
                         "expected the correlation id {expected}, found {found:?}"
                     )));
-                };
-                // A ceiling with `--fetch` sends bytes behind it, which count as moved.
-                self.slots[at].bytes += more.len() as u64;
+                }
                 self.slots[at].parts.iter_mut().for_each(|part| part.done = true);
                 self.complete(at, outcome);
                 Ok(())

@@ -1,12 +1,12 @@
 //! Background load during a workload: a second client load, or disk I/O outside the broker.
 
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::Path;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use super::clients::{Clients, Pace, Target};
-use super::disk;
-use super::figures::Figures;
+use super::disk::DiskLoad;
 use super::fleet::settle;
 use super::spec::{DiskWork, Workload};
 use crate::Failure;
@@ -18,7 +18,7 @@ const LONGER: Duration = Duration::from_millis(500);
 /// Both kinds, each if the workload has it.
 pub struct Beside {
     load: Option<Running>,
-    disk: Option<JoinHandle<Result<Figures, String>>>,
+    disk: Option<JoinHandle<io::Result<f64>>>,
 }
 
 impl Beside {
@@ -53,8 +53,7 @@ impl Beside {
             rate = Some(report.megabytes_per_second);
         }
         if let Some(disk) = self.disk {
-            let figures = disk.join().map_err(|_| "the thread that keeps the disk busy died")??;
-            let of_disk = figures.get("megabytes_per_second").copied().unwrap_or(0.0);
+            let of_disk = disk.join().map_err(|_| "the thread that keeps the disk busy died")??;
             rate = Some(rate.unwrap_or(0.0) + of_disk);
         }
         Ok(rate)
@@ -65,13 +64,9 @@ fn disk_beside(
     folder: &Path,
     work: DiskWork,
     pace: Pace,
-) -> Result<JoinHandle<Result<Figures, String>>, Failure> {
-    // Its file is written before anything is measured.
-    disk::run(folder, work, Duration::ZERO)?;
+) -> Result<JoinHandle<io::Result<f64>>, Failure> {
+    let load = DiskLoad::prepare(folder, work)?;
     settle()?;
-    let folder = PathBuf::from(folder);
     let duration = Duration::from_secs_f64(pace.warmup + pace.seconds) + LONGER;
-    Ok(thread::spawn(move || {
-        disk::run(&folder, work, duration).map_err(|failure| failure.to_string())
-    }))
+    Ok(thread::spawn(move || load.run(duration)))
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::figures::{self, Better};
-use super::plot::{self, Bar, Plot, Ratio, Scale, Series};
+use super::plot::{self, Plot, Ratio, Scale, Series};
 use super::results::{Results, Row};
 use super::spec::{Kind, Workload};
 use crate::table::{Spread, significant};
@@ -16,24 +16,15 @@ const SAME: f64 = 1e-9;
 
 /// A picture and the end of its file's name.
 pub struct Chart {
-    /// `latency`, `rate` …
+    /// For example `latency` or `throughput`.
     pub kind: String,
-    /// For a page.
-    pub inline: String,
-    /// For a file.
-    pub alone: String,
+    /// The content of the file.
+    pub svg: String,
 }
 
 /// All pictures of a workload.
 pub fn charts(results: &Results, workload: &Workload) -> Vec<Chart> {
     let mut charts = Vec::new();
-    let figure = if workload.is_open_loop() { "p99_us" } else { main_figure(results, workload) };
-    let bars = bars_of(results, workload, figure);
-    let title = format!("{} · {}", workload.title, title_of(figure));
-    let draw = |is_alone| plot::bars(&title, &bars, is_alone);
-    if let (Some(inline), Some(alone)) = (draw(false), draw(true)) {
-        charts.push(Chart { kind: "bars".into(), inline, alone });
-    }
     for (part, name) in
         [("", "latency"), ("/fetch", "fetch latency"), ("/end_to_end", "end-to-end latency")]
     {
@@ -41,9 +32,6 @@ pub fn charts(results: &Results, workload: &Workload) -> Vec<Chart> {
     }
     push(&mut charts, "end-to-end latency", &end_to_end(results, workload));
     push(&mut charts, "throughput", &sweep(results, workload));
-    for (field, name) in [("messages", "messages a second"), ("p99_us", "p99 each second")] {
-        push(&mut charts, name, &series(results, workload, field, name));
-    }
     charts
 }
 
@@ -53,7 +41,7 @@ pub fn main_figure(results: &Results, workload: &Workload) -> &'static str {
         workload.brokers.iter().any(|b| results.spread(&workload.name, b, figure).is_some())
     };
     let figures = ["knee_messages_per_second", "messages_per_second", "megabytes_per_second"];
-    if workload.command == super::spec::Command::Consume || workload.disk.is_some() {
+    if workload.command == super::spec::Command::Consume {
         return "megabytes_per_second";
     }
     let all = [&figures[..], &["mean_us", "start_ms"]].concat();
@@ -61,18 +49,14 @@ pub fn main_figure(results: &Results, workload: &Workload) -> &'static str {
     found.unwrap_or("messages_per_second")
 }
 
-fn title_of(figure: &str) -> &str {
-    figures::find(figure).map_or(figure, |figure| figure.title)
-}
-
-/// One broker keeps its colour all through: Kafka the second, what has no broker the third, and
+/// One broker keeps its colour all through: Kafka the second, the ceiling the third, and
 /// the others those that are left, in the order of the experiment.
 fn colour_of(results: &Results, broker: &str) -> usize {
     let kind_of = |name: &str| results.head.experiment.broker(name).ok().map(|b| b.kind);
     let is_ringlog = |kind: Kind| matches!(kind, Kind::Ringlog | Kind::Address);
     match kind_of(broker) {
         Some(Kind::Kafka) => 1,
-        Some(Kind::Ceiling | Kind::BareBroker | Kind::Disk) => 2,
+        Some(Kind::Ceiling) => 2,
         _ => {
             let brokers = results.head.experiment.brokers.iter();
             let mut ours = brokers.filter(|known| is_ringlog(known.kind));
@@ -83,21 +67,9 @@ fn colour_of(results: &Results, broker: &str) -> usize {
 }
 
 fn push(charts: &mut Vec<Chart>, kind: &str, plot: &Plot) {
-    if let (Some(inline), Some(alone)) = (plot.svg(false), plot.svg(true)) {
-        charts.push(Chart { kind: kind.replace(' ', "-"), inline, alone });
+    if let Some(svg) = plot.svg() {
+        charts.push(Chart { kind: kind.replace(' ', "-"), svg });
     }
-}
-
-fn bars_of(results: &Results, workload: &Workload, figure: &str) -> Vec<Bar> {
-    let scale = figures::find(figure).map_or(1.0, |figure| figure.scale);
-    let mut bars = Vec::new();
-    for broker in &workload.brokers {
-        let Some(spread) = results.spread(&workload.name, broker, figure) else { continue };
-        let spread = spread.scaled(scale);
-        let (name, colour) = (results.title_of(broker), colour_of(results, broker));
-        bars.push(Bar { name, colour, spread, text: spread.text() });
-    }
-    bars
 }
 
 fn measured<'a>(
@@ -230,52 +202,12 @@ fn middle<'a>(rows: impl Iterator<Item = &'a Row>, figure: &str) -> Option<&'a R
     rows.get(rows.len().saturating_sub(1) / 2).copied()
 }
 
-/// What each second of the middle round was like.
-fn series(results: &Results, workload: &Workload, field: &str, name: &str) -> Plot {
-    let mut all = Vec::new();
-    for broker in &workload.brokers {
-        let figure = if workload.is_open_loop() { "p99_us" } else { "messages_per_second" };
-        let Some(row) = middle(measured(results, workload, broker), figure) else { continue };
-        let points = seconds_of(&row.report, field);
-        if points.len() > 1 {
-            let (colour, range) = (colour_of(results, broker), Vec::new());
-            let name = results.title_of(broker);
-            all.push(Series { name, colour, dash: colour, points, range, has_dots: true });
-        }
-    }
-    let is_latency = field.ends_with("_us");
-    Plot {
-        title: format!("{} · {name}", workload.title),
-        x_label: "seconds".into(),
-        y_label: if is_latency { "ms" } else { "messages/s" }.into(),
-        x: Scale::Linear,
-        y: if is_latency { Scale::Log } else { Scale::Linear },
-        series: all,
-    }
-}
-
-/// Milliseconds of a latency; of a count, how many a second: the last stretch may be shorter.
-fn seconds_of(report: &Value, field: &str) -> Vec<(f64, f64)> {
-    let seconds = report.get("series").and_then(Value::as_array);
-    let mut last = 0.0;
-    let points = seconds.into_iter().flatten().filter_map(|second| {
-        let number = |name: &str| second.get(name).and_then(Value::as_f64);
-        let (at, value) = (number("t")?, number(field)?);
-        let stretch = at - std::mem::replace(&mut last, at);
-        if field.ends_with("_us") {
-            return Some((at, value / 1e3));
-        }
-        (stretch > 0.0).then_some((at, value / stretch))
-    });
-    points.collect()
-}
-
 /// Each workload's main figure, Ringlog's against Kafka's: one picture for all.
-pub fn overview(results: &Results, ours: &str, theirs: &str) -> Option<(String, String)> {
+pub fn overview(results: &Results, ours: &str, theirs: &str) -> Option<String> {
     let rows = results.workloads().filter_map(|workload| compared(results, workload, ours, theirs));
     let rows: Vec<Ratio> = rows.collect();
     let title = format!("{} against {}", results.title_of(ours), results.title_of(theirs));
-    Some((plot::ratios(&title, &rows, false)?, plot::ratios(&title, &rows, true)?))
+    plot::ratios(&title, &rows)
 }
 
 /// One row of the overview; `None` unless both brokers were measured.

@@ -58,25 +58,11 @@ fn sweeps_are_drawn_by_the_rate_that_was_reached() {
 }
 
 #[test]
-fn seconds_are_drawn_as_they_were() {
-    let mut made = results(TWO, "messages_per_second", &[("kafka", &[5.0])]);
-    made.rows[0].report = json!({"series": [
-        {"t": 1.0, "messages": 10, "p99_us": 2000.0}, {"t": 1.5, "messages": 30, "p99_us": 4000.0},
-    ]});
-    let workload = &made.head.experiment.workloads[0];
-    let rate = series(&made, workload, "messages", "rate");
-    assert_eq!(rate.series[0].points, [(1.0, 10.0), (1.5, 60.0)]);
-    let latency = series(&made, workload, "p99_us", "p99");
-    assert_eq!(latency.series[0].points, [(1.0, 2.0), (1.5, 4.0)]);
-    assert_eq!((rate.y, latency.y), (Scale::Linear, Scale::Log));
-}
-
-#[test]
 fn the_overview_turns_latencies_around() {
     let open = TWO.replace("'produce'", "'produce'\noptions = '--rate 5'");
     let values: [(&str, &[f64]); 2] = [("ringlog", &[10.0, 10.0]), ("kafka", &[200.0, 400.0])];
     let made = results(&open, "p99_us", &values);
-    let (svg, _) = overview(&made, "ringlog", "kafka").unwrap();
+    let svg = overview(&made, "ringlog", "kafka").unwrap();
     assert!(svg.contains(">30.0 × better<") && svg.contains("ms at p99"), "{svg}");
     assert!(overview(&made, "ringlog", "ceiling").is_none());
 }
@@ -84,7 +70,7 @@ fn the_overview_turns_latencies_around() {
 fn overview_of_rates(ours: f64, theirs: f64) -> String {
     let titled = TWO.replace("'produce'", "'produce'\ntitle = 'Small messages'");
     let values: [(&str, &[f64]); 2] = [("ringlog", &[ours]), ("kafka", &[theirs])];
-    overview(&results(&titled, "knee_messages_per_second", &values), "ringlog", "kafka").unwrap().0
+    overview(&results(&titled, "knee_messages_per_second", &values), "ringlog", "kafka").unwrap()
 }
 
 #[test]

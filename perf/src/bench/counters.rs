@@ -39,17 +39,10 @@ impl Counters {
     }
 
     /// What was counted since `before`, for what was moved meanwhile. `produces`: records were
-    /// written, so that bytes on the disk mean something. `busy`: the seconds in which there was
-    /// load, where a slow start of the client would dilute the whole.
-    pub fn since(
-        &self,
-        before: &Self,
-        moved: Option<Moved>,
-        produces: bool,
-        busy: Option<f64>,
-    ) -> Figures {
+    /// written, so that bytes on the disk mean something.
+    pub fn since(&self, before: &Self, moved: Option<Moved>, produces: bool) -> Figures {
         let cpu = self.cpu.saturating_sub(before.cpu).as_secs_f64();
-        let elapsed = busy.unwrap_or(self.at.duration_since(before.at).as_secs_f64());
+        let elapsed = self.at.duration_since(before.at).as_secs_f64();
         let mut found = Figures::new();
         let mut keep = |name: &str, value: f64| {
             if value.is_finite() {
@@ -59,8 +52,7 @@ impl Counters {
         keep("cpu_percent", cpu / elapsed * 100.0);
         if let (Some(old), Some(new)) = (before.stolen, self.stolen) {
             let stolen = new.saturating_sub(old).as_secs_f64();
-            let all = self.at.duration_since(before.at).as_secs_f64();
-            keep("stolen_percent", stolen / all * 100.0);
+            keep("stolen_percent", stolen / elapsed * 100.0);
         }
         let Some(moved) = moved else { return found };
         let switches = self.switches.saturating_sub(before.switches) as f64;
@@ -228,7 +220,7 @@ mod tests {
             stolen: Some(ms(600)),
         };
         let moved = Moved { messages: 10_000.0, bytes: 1e9, written: 1e9, requests: 100.0 };
-        let found = after.since(&before, Some(moved), true, None);
+        let found = after.since(&before, Some(moved), true);
         let expected = [
             ("cpu_percent", 50.0),
             ("cpu_seconds_per_gb", 1.0),
@@ -238,10 +230,7 @@ mod tests {
             ("switches_per_thousand", 20.0),
         ];
         assert_eq!(found, expected.map(|(name, value)| (name.to_string(), value)).into());
-        assert!(
-            !after.since(&before, Some(moved), false, None).contains_key("disk_bytes_per_byte")
-        );
-        assert_eq!(after.since(&before, Some(moved), false, None)["disk_read_percent"], 25.0);
-        assert_eq!(after.since(&before, None, true, Some(1.0))["cpu_percent"], 100.0);
+        assert!(!after.since(&before, Some(moved), false).contains_key("disk_bytes_per_byte"));
+        assert_eq!(after.since(&before, Some(moved), false)["disk_read_percent"], 25.0);
     }
 }

@@ -1,4 +1,4 @@
-//! The figures that a run may yield: their names in rows and goals, and how people read them.
+//! The figures that a run may yield: their names in rows, and how people read them.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ pub enum Better {
 /// A figure.
 #[derive(Clone, Copy, Debug)]
 pub struct Figure {
-    /// In `rows.jsonl` and in goals.
+    /// In `rows.jsonl`.
     pub name: &'static str,
     /// In tables, with its unit.
     pub title: &'static str,
@@ -90,11 +90,6 @@ pub type Figures = BTreeMap<String, f64>;
 /// The figure of that name.
 pub fn find(name: &str) -> Option<&'static Figure> {
     FIGURES.iter().find(|figure| figure.name == name)
-}
-
-/// Whether there is a figure of that name.
-pub fn is_known(name: &str) -> bool {
-    find(name).is_some()
 }
 
 /// What a report of the load generator yields. Fields that are absent yield nothing.
@@ -217,6 +212,6 @@ mod tests {
         });
         let found = of_loadgen(&report);
         assert_eq!(found.len(), 26);
-        assert!(found.keys().all(|name| is_known(name)), "{found:?}");
+        assert!(found.keys().all(|name| find(name).is_some()), "{found:?}");
     }
 }

@@ -120,7 +120,7 @@ impl<'a> Fleet<'a> {
                 let command = format!("{} · {}", self.kafka.command_text()?, settings.join(" "));
                 Ok(served(Some(server), command))
             }
-            Kind::Ringlog | Kind::Ceiling | Kind::BareBroker => {
+            Kind::Ringlog | Kind::Ceiling => {
                 let words = self.words(broker, cpus, &folder, address);
                 let command = words.join(" ");
                 let name = &broker.name;
@@ -133,7 +133,6 @@ impl<'a> Fleet<'a> {
                 let command = format!("(whatever listens at {address})");
                 Ok(Served { server: None, address, command, folder })
             }
-            Kind::Disk => Err("the disk is no server".into()),
         }
     }
 
@@ -144,10 +143,6 @@ impl<'a> Fleet<'a> {
         folder: &Path,
         address: SocketAddr,
     ) -> Vec<String> {
-        if broker.kind == Kind::BareBroker {
-            let program = self.place.binaries().join("ringlog-loadgen").display().to_string();
-            return vec![program, "bare-broker".into(), "--listen".into(), address.to_string()];
-        }
         let (name, directory, pin) = match broker.kind {
             Kind::Ceiling => ("ceiling", "--dir", "--cpu"),
             _ => ("ringlog", "--data-dir", "--cpus"),

@@ -5,8 +5,8 @@
 
 use std::fmt::Write;
 
-/// What stands in a page once, or in each picture that stands alone.
-pub const STYLE: &str = "\
+/// The style sheet of every picture.
+const STYLE: &str = "\
 :root{--ink:#1c1e21;--soft:#6b7280;--line:#e3e5e8;--ground:#fff;--c0:#d9480f;--c1:#1c6dd0;\
 --c2:#6b7280;--c3:#2b8a3e;--c4:#9c36b5;--c5:#0b7285;--c6:#b08900;--c7:#c2255c}\
 @media(prefers-color-scheme:dark){:root{--ink:#e8eaed;--soft:#9aa2ad;--line:#343a42;\
@@ -36,8 +36,6 @@ const TAIL_MIN: f64 = 1e-5;
 /// How an axis is divided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scale {
-    /// From zero.
-    Linear,
     /// By decades.
     Log,
     /// Percentiles, by the decades of what lies above them: 0, 90, 99, 99.9 …
@@ -81,7 +79,6 @@ pub struct Plot {
 /// Where a value stands on an axis, before it is stretched to the picture.
 fn place(scale: Scale, value: f64) -> f64 {
     match scale {
-        Scale::Linear => value,
         Scale::Log => value.max(LEAST).log10(),
         Scale::Percentile => -(1.0 - value / 100.0).max(TAIL_MIN).log10(),
     }
@@ -94,7 +91,6 @@ fn ends(scale: Scale, values: impl Iterator<Item = f64>) -> Option<(f64, f64)> {
     let low = places.iter().copied().reduce(f64::min)?;
     let high = places.iter().copied().reduce(f64::max)?;
     Some(match scale {
-        Scale::Linear => (low.min(0.0), if high > 0.0 { high * 1.05 } else { 1.0 }),
         Scale::Percentile => (0.0, high.max(1.0)),
         Scale::Log if high - low < 0.5 => (low - 0.25, high + 0.25),
         Scale::Log => (low - 0.05, high + 0.05),
@@ -121,16 +117,6 @@ fn ticks(scale: Scale, low: f64, high: f64) -> Vec<(f64, String)> {
             let is_inside = |value: &f64| (low..=high).contains(&value.log10());
             all.filter(is_inside).map(|value| (value, short(value))).collect()
         }
-        Scale::Linear => {
-            let rough = (high - low) / 5.0;
-            let unit = 10f64.powf(rough.log10().floor());
-            let factors = [1.0, 2.0, 5.0, 10.0];
-            let step = factors.iter().map(|f| f * unit).find(|step| *step >= rough);
-            let step = step.unwrap_or(rough);
-            let first = (low / step).ceil() as i64;
-            let last = (high / step).floor() as i64;
-            (first..=last).map(|n| (n as f64 * step, short(n as f64 * step))).collect()
-        }
     }
 }
 
@@ -147,8 +133,8 @@ pub fn short(value: f64) -> String {
     format!("{text}{unit}")
 }
 
-/// Text that may stand in SVG and HTML.
-pub fn escaped(text: &str) -> String {
+/// Escapes text for SVG.
+fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
@@ -174,9 +160,8 @@ impl Frame {
 }
 
 impl Plot {
-    /// The picture; `None` when there is nothing to draw. `is_alone`: it is to be a file of its
-    /// own, with style and ground.
-    pub fn svg(&self, is_alone: bool) -> Option<String> {
+    /// The picture; `None` when there is nothing to draw.
+    pub fn svg(&self) -> Option<String> {
         let points = || self.series.iter().flat_map(|series| &series.points);
         let ranges = self.series.iter().flat_map(|series| &series.range);
         let y_values = points().map(|point| point.1).chain(ranges.flat_map(|r| [r.0, r.1]));
@@ -187,7 +172,7 @@ impl Plot {
         let lines = legend.iter().map(|place| place.1 + 1).max().unwrap_or_default();
         let head = TOP + LEGEND_STEP * lines.saturating_sub(1) as f64;
         let frame = Frame { x: (self.x, left, right), y: (self.y, low, high), head };
-        let mut svg = opened(WIDTH, HEIGHT, &self.title, is_alone);
+        let mut svg = opened(WIDTH, HEIGHT, &self.title);
         self.draw_axes(&mut svg, &frame);
         for series in &self.series {
             draw_series(&mut svg, &frame, series);
@@ -306,64 +291,13 @@ fn draw_series(svg: &mut String, frame: &Frame, series: &Series) {
 }
 
 /// The beginning of a picture.
-pub fn opened(width: f64, height: f64, title: &str, is_alone: bool) -> String {
+fn opened(width: f64, height: f64, title: &str) -> String {
     let title = escaped(title);
-    let style = if is_alone { format!("<style>{STYLE}</style>") } else { String::new() };
-    let harness =
-        if is_alone { "<rect class=\"ground\" width=\"100%\" height=\"100%\"/>" } else { "" };
     format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" \
-         width=\"{width}\" height=\"{height}\" role=\"img\" aria-label=\"{title}\">{style}{harness}"
+         width=\"{width}\" height=\"{height}\" role=\"img\" aria-label=\"{title}\">\
+         <style>{STYLE}</style><rect class=\"ground\" width=\"100%\" height=\"100%\"/>"
     )
-}
-
-/// A bar with the range of what it stands for.
-#[derive(Clone, Debug)]
-pub struct Bar {
-    /// Beside it.
-    pub name: String,
-    /// Which colour.
-    pub colour: usize,
-    /// How long it is, and between what it lies.
-    pub spread: crate::table::Spread,
-    /// At its end.
-    pub text: String,
-}
-
-/// Horizontal bars from zero; `None` without any.
-pub fn bars(title: &str, bars: &[Bar], is_alone: bool) -> Option<String> {
-    const NAMES: f64 = 190.0;
-    const TEXTS: f64 = 210.0;
-    const STEP: f64 = 26.0;
-    let most =
-        bars.iter().map(|bar| bar.spread.high).reduce(f64::max).filter(|most| *most > 0.0)?;
-    let height = 30.0 + STEP * bars.len() as f64 + 6.0;
-    let mut svg = opened(WIDTH, height, title, is_alone);
-    let _ = write!(svg, "<text x=\"8\" y=\"18\" font-weight=\"600\">{}</text>", escaped(title));
-    for (index, bar) in bars.iter().enumerate() {
-        let y = 30.0 + STEP * index as f64;
-        let long = |value: f64| value.max(0.0) / most * (WIDTH - NAMES - TEXTS);
-        let colour = bar.colour % COLOURS;
-        let _ = write!(
-            svg,
-            "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{}</text><rect x=\"{NAMES}\" \
-             y=\"{y:.1}\" width=\"{:.1}\" height=\"18\" rx=\"2\" style=\"fill:var(--c{colour})\"/>\
-             <path class=\"whisker\" style=\"stroke:var(--ink)\" d=\"M{:.1} {:.1}H{:.1}\"/>\
-             <text class=\"soft\" x=\"{:.1}\" y=\"{:.1}\">{}</text>",
-            NAMES - 8.0,
-            y + 13.0,
-            escaped(&bar.name),
-            long(bar.spread.median).max(1.0),
-            NAMES + long(bar.spread.low),
-            y + 9.0,
-            NAMES + long(bar.spread.high),
-            NAMES + long(bar.spread.high) + 8.0,
-            y + 13.0,
-            escaped(&bar.text)
-        );
-    }
-    svg.push_str("</svg>\n");
-    Some(svg)
 }
 
 /// One row of [`ratios`].
@@ -381,7 +315,7 @@ pub struct Ratio {
 
 /// Bars on a logarithmic scale from a line that means "the same": green to the right for better,
 /// red to the left for worse. A ratio of zero or infinity reaches the edge. `None` without rows.
-pub fn ratios(title: &str, rows: &[Ratio], is_alone: bool) -> Option<String> {
+pub fn ratios(title: &str, rows: &[Ratio]) -> Option<String> {
     const FULL_WIDTH: f64 = 820.0;
     const AXIS: f64 = 570.0;
     const REACH: f64 = 140.0;
@@ -392,7 +326,7 @@ pub fn ratios(title: &str, rows: &[Ratio], is_alone: bool) -> Option<String> {
     let ends = rows.iter().flat_map(|row| [row.spread.low, row.spread.median, row.spread.high]);
     let most = ends.map(|end| end.log2().abs()).filter(|end| end.is_finite()).fold(1.0, f64::max);
     let x = |ratio: f64| AXIS + (ratio.log2() / most).clamp(-1.0, 1.0) * REACH;
-    let mut svg = opened(FULL_WIDTH, 34.0 + STEP * rows.len() as f64, title, is_alone);
+    let mut svg = opened(FULL_WIDTH, 34.0 + STEP * rows.len() as f64, title);
     let _ = write!(
         svg,
         "<text x=\"8\" y=\"18\" font-weight=\"600\">{}</text><text class=\"soft\" x=\"{AXIS}\" \

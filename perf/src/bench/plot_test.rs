@@ -1,7 +1,6 @@
 //! Tests of plot layout.
 
 use super::*;
-use crate::table::Spread;
 
 fn plot(x: Scale, y: Scale, points: &[(f64, f64)]) -> Plot {
     let series = Series {
@@ -28,8 +27,6 @@ fn texts(ticks: &[(f64, String)]) -> Vec<&str> {
 
 #[test]
 fn axes_are_divided_as_people_count() {
-    assert_eq!(texts(&ticks(Scale::Linear, 0.0, 10.0)), ["0", "2", "4", "6", "8", "10"]);
-    assert_eq!(texts(&ticks(Scale::Linear, 0.0, 1.7e6))[1], "500 k");
     assert_eq!(texts(&ticks(Scale::Log, -1.0, 2.0)), ["0.1", "1", "10", "100"]);
     assert_eq!(texts(&ticks(Scale::Log, 0.0, 1.0)), ["1", "2", "5", "10"]);
     assert_eq!(texts(&ticks(Scale::Log, 3.0, 3.5)), ["1 k", "1.5 k", "2 k", "3 k"]);
@@ -49,7 +46,7 @@ fn percentiles_stand_by_what_lies_above_them() {
 #[test]
 fn a_picture_holds_its_lines_and_its_words() {
     let points = [(0.0, 1.0), (90.0, 10.0), (99.9, 100.0)];
-    let svg = plot(Scale::Percentile, Scale::Log, &points).svg(true).unwrap();
+    let svg = plot(Scale::Percentile, Scale::Log, &points).svg().unwrap();
     assert!(svg.contains("A &amp; B") && svg.contains("&lt;one&gt;") && !svg.contains("<one>"));
     assert!(svg.starts_with("<svg ") && svg.ends_with("</svg>\n"));
     assert!(svg.contains("prefers-color-scheme:dark"), "it stands alone");
@@ -60,48 +57,31 @@ fn a_picture_holds_its_lines_and_its_words() {
     // The first point is at the left end of the axis, the last one at the right end.
     assert!(svg.contains(&format!("cx=\"{LEFT:.1}\"")), "{svg}");
     assert!(svg.contains(&format!("cx=\"{:.1}\"", WIDTH - RIGHT)), "{svg}");
-    let within = plot(Scale::Linear, Scale::Linear, &points).svg(false).unwrap();
-    assert!(!within.contains("<style>"), "a page has the style once");
 }
 
 #[test]
 fn a_long_legend_takes_several_lines() {
-    let mut long = plot(Scale::Linear, Scale::Linear, &[(0.0, 1.0), (1.0, 2.0)]);
+    let mut long = plot(Scale::Percentile, Scale::Log, &[(0.0, 1.0), (1.0, 2.0)]);
     assert_eq!(long.legend(), [(LEFT, 0)]);
     long.series[0].name = "x".repeat(40);
     long.series = vec![long.series[0].clone(); 3];
     let lines: Vec<usize> = long.legend().iter().map(|place| place.1).collect();
     assert_eq!(lines, [0, 1, 2]);
     // The plot makes room for them.
-    let svg = long.svg(false).unwrap();
+    let svg = long.svg().unwrap();
     assert!(svg.contains(&format!(" {}V", TOP + 2.0 * LEGEND_STEP)), "{svg}");
 }
 
 #[test]
 fn nothing_that_is_drawn_is_no_number() {
     for points in [&[(1.0, 5.0), (1.0, 5.0)][..], &[(0.0, 0.0), (1.0, 0.0)], &[(2.0, 3.0)]] {
-        for scale in [Scale::Linear, Scale::Log] {
-            let svg = plot(Scale::Linear, scale, points).svg(true).unwrap_or_default();
+        for scale in [Scale::Percentile, Scale::Log] {
+            let svg = plot(scale, Scale::Log, points).svg().unwrap_or_default();
             assert!(!svg.contains("NaN") && !svg.contains("inf"), "{points:?} {svg}");
         }
     }
-    assert!(plot(Scale::Linear, Scale::Linear, &[]).svg(true).is_none());
-    assert!(plot(Scale::Linear, Scale::Log, &[(1.0, 0.0)]).svg(true).is_none());
-}
-
-#[test]
-fn bars_are_as_long_as_their_medians() {
-    let bar = |median: f64, high| Bar {
-        name: "a".into(),
-        colour: 0,
-        spread: Spread { median, low: median, high },
-        text: "t".into(),
-    };
-    let svg = bars("rates", &[bar(50.0, 100.0), bar(25.0, 30.0)], false).unwrap();
-    // 240 units are left for the longest.
-    assert!(svg.contains("width=\"120.0\"") && svg.contains("width=\"60.0\""), "{svg}");
-    assert!(bars("rates", &[], false).is_none());
-    assert!(bars("rates", &[bar(0.0, 0.0)], false).is_none());
+    assert!(plot(Scale::Log, Scale::Log, &[]).svg().is_none());
+    assert!(plot(Scale::Log, Scale::Log, &[(1.0, 0.0)]).svg().is_none());
 }
 
 #[test]

@@ -74,7 +74,9 @@ impl Results {
             fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))
         };
         let in_folder = |error: serde_json::Error| format!("{}: {error}", folder.display());
-        let head = serde_json::from_str(&read(HEAD_FILE)?).map_err(in_folder)?;
+        let mut head = serde_json::from_str(&read(HEAD_FILE)?).map_err(in_folder)?;
+        remove_retired_keys(&mut head);
+        let head = serde_json::from_value(head).map_err(in_folder)?;
         let text = read(ROWS_FILE)?;
         let rows = text.lines().map(serde_json::from_str).collect::<Result<_, _>>();
         Ok(Self { head, rows: rows.map_err(in_folder)? })
@@ -147,6 +149,18 @@ impl Results {
         match (&self.head.kafka, title) {
             (Some(version), "Apache Kafka") => format!("{title} {version}"),
             _ => title.to_string(),
+        }
+    }
+}
+
+/// Removes the keys that earlier versions wrote into every workload, so that their results can
+/// still be compared with new ones.
+fn remove_retired_keys(head: &mut Value) {
+    let workloads = head.pointer_mut("/experiment/workloads").and_then(Value::as_array_mut);
+    for workload in workloads.into_iter().flatten().filter_map(Value::as_object_mut) {
+        workload.retain(|key, _| !matches!(key.as_str(), "stall-ms" | "disk"));
+        if let Some(Value::Object(work)) = workload.get_mut("beside-disk") {
+            work.retain(|key, _| !matches!(key.as_str(), "operation" | "rate"));
         }
     }
 }
@@ -245,6 +259,17 @@ pub mod tests {
         assert_eq!(read.ratio("p50_us", ours, theirs), None);
         assert_eq!(read.title_of("kafka"), "Apache Kafka 4.3.1");
         assert_eq!(read.workloads().count(), 1);
+    }
+
+    #[test]
+    fn the_results_in_the_repository_can_be_read() {
+        let folders = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/results")).unwrap();
+        let folders = folders.map(|entry| entry.unwrap().path());
+        let benchmarks: Vec<_> = folders.filter(|folder| folder.join(HEAD_FILE).exists()).collect();
+        assert!(!benchmarks.is_empty());
+        for folder in benchmarks {
+            assert!(Results::read(&folder).unwrap().workloads().count() > 0, "{folder:?}");
+        }
     }
 
     #[test]

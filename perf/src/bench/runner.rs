@@ -12,13 +12,11 @@ use std::time::{Duration, Instant};
 use super::beside::Beside;
 use super::clients::{Clients, Outcome, Pace, Target};
 use super::counters::{self, Counters, SyscallCount};
-use super::disk;
 use super::figures::Figures;
 use super::fleet::{Fleet, Served, drop_page_cache, settle};
 use super::results::{Results, Row};
 use super::spec::{Broker, Command, Kind, Workload};
 use crate::Failure;
-use crate::process;
 
 /// A score that is at most this much above the best so far is no rise.
 const RISE_MAX: f64 = 1.03;
@@ -155,7 +153,7 @@ impl<'a> Runner<'a> {
     fn warm_up(&mut self, workload: &Workload, broker: &Broker) -> Result<(), Failure> {
         let windows_max = match workload.command {
             Command::Rest => 0,
-            Command::JavaEndToEnd | Command::JavaConsumer | Command::Sweep => 1,
+            Command::Sweep => 1,
             _ if self.run_policy.first_window.is_some() => 1,
             _ => self.run_policy.windows_max,
         };
@@ -195,14 +193,8 @@ impl<'a> Runner<'a> {
             return Ok(()); // while it warmed up
         }
         let pace = Pace { warmup: workload.warmup, seconds: workload.seconds };
-        let (figures, outcome) = match (broker.kind, workload.disk, workload.command) {
-            (Kind::Disk, Some(work), _) => {
-                let duration = Duration::from_secs_f64(pace.seconds);
-                let figures = disk::run(self.fleet.folder(), work, duration)?;
-                settle()?;
-                (figures, Outcome::default())
-            }
-            (_, _, Command::Rest) => (self.rest(workload, broker, pace)?, Outcome::default()),
+        let (figures, outcome) = match workload.command {
+            Command::Rest => (self.rest(workload, broker, pace)?, Outcome::default()),
             _ => self.sample(workload, broker, pace, false)?,
         };
         eprintln!("  {round} {}: {}", broker.title, line(&figures));
@@ -270,22 +262,18 @@ impl<'a> Runner<'a> {
         };
         let beside = Beside::start(workload, &self.clients, &target, pace, self.fleet.folder())?;
         let before = served.server.as_ref().map(Counters::read).transpose()?;
-        let stall = stalled(workload, &served, pace);
         let outcome = self.clients.run(broker, workload, &target, pace);
-        if let Some(stall) = stall {
-            stall.join().map_err(|_| "the thread that stalls the broker died")??;
-        }
         if let (Err(_), Some(server)) = (&outcome, &mut served.server) {
             server.check_alive()?;
         }
         let mut outcome = outcome?;
         let mut figures = std::mem::take(&mut outcome.figures);
         if let (Some(server), Some(before)) = (&served.server, before) {
-            let produces = !matches!(workload.command, Command::Consume | Command::JavaConsumer);
+            let produces = workload.command != Command::Consume;
             let after = Counters::read(server)?;
             // What another load moved is not in this one's report: nothing is divided by it.
             let moved = outcome.moved.filter(|_| workload.beside.is_empty());
-            figures.extend(after.since(&before, moved, produces, outcome.busy));
+            figures.extend(after.since(&before, moved, produces));
             figures.insert("resident_mib".into(), counters::resident_mib(server)?);
         }
         if let (Some(count), Some(moved)) = (counting.and_then(SyscallCount::finish), outcome.moved)
@@ -386,26 +374,6 @@ fn line(figures: &Figures) -> String {
         }
     }
     words.join(", ")
-}
-
-/// Stops the broker's process for a while in the middle of the measured part.
-fn stalled(
-    workload: &Workload,
-    served: &Served,
-    pace: Pace,
-) -> Option<thread::JoinHandle<Result<(), String>>> {
-    let server = served.server.as_ref().filter(|_| workload.stall_ms > 0)?;
-    let process = server.id().to_string();
-    let wait = Duration::from_secs_f64(pace.warmup + pace.seconds / 2.0);
-    let stall = Duration::from_millis(workload.stall_ms);
-    Some(thread::spawn(move || {
-        let signal = |name: &str| process::run("kill", [name, &process]);
-        thread::sleep(wait);
-        let stopped = signal("-STOP");
-        thread::sleep(stall);
-        // Whatever happened to the first one.
-        signal("-CONT").and(stopped).map(|_| ()).map_err(|failure| failure.to_string())
-    }))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@
 //!
 //! [[broker]]
 //! name = "ringlog-synced"
-//! kind = "ringlog"                # ringlog, kafka, ceiling, bare-broker, disk, address
+//! kind = "ringlog"                # ringlog, kafka, ceiling or address
 //! flags = ["--shards", "1", "--durability", "synced"]
 //!
 //! [[workload]]
@@ -19,17 +19,10 @@
 //! command = "produce"             # of ringlog-loadgen, or one of `Command`
 //! options = "--message-bytes {bytes}"
 //! each = [{ bytes = 10 }, { bytes = 100 }]
-//!
-//! [[goal]]
-//! text = "≥ 12 × Kafka"
-//! workloads = ["produce-100"]
-//! figure = "messages_per_second"
-//! against = "kafka"
-//! at-least = 12.0
 //! ```
 //!
 //! Invariant: an [`Experiment`] is complete. Names are unique, every workload names brokers that
-//! are there, every goal names workloads and figures that are there.
+//! are there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -38,7 +31,6 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::figures;
 use crate::Failure;
 
 /// The brokers that every experiment may name.
@@ -57,10 +49,6 @@ pub enum Kind {
     Kafka,
     /// The bare server; it takes `produce` only.
     Ceiling,
-    /// The least that Kafka clients can talk to: one partition in memory, answered at once.
-    BareBroker,
-    /// No server: bare direct reads or durable writes of the same disk.
-    Disk,
     /// Whatever listens at an address.
     Address,
 }
@@ -69,7 +57,7 @@ pub enum Kind {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Broker {
-    /// What workloads and goals call it.
+    /// What workloads call it.
     pub name: String,
     /// What reports call it; empty: its name.
     #[serde(default)]
@@ -112,14 +100,6 @@ pub enum Command {
     Sweep,
     /// A clean stop, a start and rest: no load.
     Rest,
-    /// Kafka's `kafka-producer-perf-test`.
-    JavaProducer,
-    /// Kafka's `kafka-consumer-perf-test`.
-    JavaConsumer,
-    /// Kafka's EndToEndLatency.
-    JavaEndToEnd,
-    /// librdkafka's producer, through the client of `perf/clients/rdkafka`.
-    RdkafkaProducer,
 }
 
 impl Command {
@@ -131,49 +111,26 @@ impl Command {
             Command::EndToEnd => Some("end-to-end"),
             Command::Mix => Some("mix"),
             Command::Sweep => Some("sweep"),
-            _ => None,
+            Command::Rest => None,
         }
     }
 }
 
-/// What the disk alone is asked to do.
+/// Disk load from outside the broker: direct writes to a new file, each followed by a flush.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct DiskWork {
-    /// Reads, durable writes, or writes with one flush behind each `depth` of them.
-    pub operation: DiskOperation,
-    /// Bytes of each, a multiple of 4096.
+    /// The size of a block, a multiple of 4096.
     pub block_bytes: usize,
-    /// How many at a time; 1 for paced writes.
+    /// How many blocks are written before each flush.
     pub depth: usize,
-    /// Paced writes a second.
-    #[serde(default)]
-    pub rate: f64,
-}
-
-/// One kind of disk work, always O_DIRECT.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum DiskOperation {
-    /// Sequential reads.
-    Read,
-    /// Writes that are durable when they complete (O_DSYNC), into written space.
-    WriteThrough,
-    /// Writes, `depth` at a time, then fdatasync.
-    WriteFlush,
-    /// Writes and fdatasync into preallocated, unwritten space, as a log does. The file system must
-    /// also update its extent metadata.
-    AppendFlush,
-    /// Single writes into written space at a fixed rate, each with its latency from the time that
-    /// it was meant to begin: what any broker on this disk adds to.
-    WritePaced,
 }
 
 /// Something that is done to each of its brokers, again in each round.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Workload {
-    /// What goals and rows call it.
+    /// What rows call it.
     pub name: String,
     /// What reports call it; empty: its name.
     #[serde(default)]
@@ -208,12 +165,6 @@ pub struct Workload {
     /// After `prepare`: the broker is started again and the page cache dropped.
     #[serde(default)]
     pub cold: bool,
-    /// The broker is stopped by SIGSTOP for this long in the middle of the measured part; 0: not.
-    #[serde(default)]
-    pub stall_ms: u64,
-    /// What a broker of kind `disk` does instead.
-    #[serde(default)]
-    pub disk: Option<DiskWork>,
     /// Names; empty: the experiment's.
     #[serde(default)]
     pub brokers: Vec<String>,
@@ -258,9 +209,9 @@ impl Workload {
         load_only(self) == load_only(other)
     }
 
-    /// This workload without background load and without stopping the broker.
+    /// This workload without background load.
     pub fn alone(&self) -> Self {
-        Self { stall_ms: 0, beside: String::new(), beside_disk: None, ..self.clone() }
+        Self { beside: String::new(), beside_disk: None, ..self.clone() }
     }
 }
 
@@ -268,46 +219,8 @@ fn words(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// What was promised of some workloads.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub struct Goal {
-    /// As people say it.
-    pub text: String,
-    /// The heading it stands under; filled in from the file.
-    #[serde(default)]
-    pub section: String,
-    /// Names of workloads, each of which must meet it.
-    pub workloads: Vec<String>,
-    /// Which figure.
-    pub figure: String,
-    /// Whose.
-    #[serde(default = "ringlog")]
-    pub broker: String,
-    /// Divided by this broker's; absent, with no `against-workload` either: taken as it is.
-    #[serde(default)]
-    pub against: Option<String>,
-    /// Divided by the figure of this workload; absent: of the same one.
-    #[serde(default)]
-    pub against_workload: Option<String>,
-    /// A workload of a bare server or of the disk alone, which shows what this machine allows;
-    /// absent: the bare server on the same workload, if there is one.
-    #[serde(default)]
-    pub limit: Option<String>,
-    /// The least that meets it.
-    #[serde(default)]
-    pub at_least: Option<f64>,
-    /// The most that meets it.
-    #[serde(default)]
-    pub at_most: Option<f64>,
-}
-
-/// The broker that goals are about unless they name another.
+/// The broker that the headline and the overview compare with Apache Kafka.
 pub const OURS: &str = "ringlog";
-
-fn ringlog() -> String {
-    OURS.to_string()
-}
 
 /// A file as it is written.
 #[derive(Deserialize)]
@@ -331,8 +244,6 @@ struct File {
     broker: Vec<Broker>,
     #[serde(default)]
     workload: Vec<Workload>,
-    #[serde(default)]
-    goal: Vec<Goal>,
 }
 
 fn first_core() -> String {
@@ -354,8 +265,6 @@ pub struct Experiment {
     pub brokers: Vec<Broker>,
     /// In the order in which they run.
     pub workloads: Vec<Workload>,
-    /// What was promised of them.
-    pub goals: Vec<Goal>,
 }
 
 impl Experiment {
@@ -408,12 +317,8 @@ impl Experiment {
             workload.section.clone_from(&file.about);
             workloads.extend(expanded(&workload)?);
         }
-        let mut goals = file.goal;
-        for goal in &mut goals {
-            goal.section.clone_from(&file.about);
-        }
         let about = file.about;
-        let mut experiment = Self { name: name.to_string(), about, brokers, workloads, goals };
+        let mut experiment = Self { name: name.to_string(), about, brokers, workloads };
         experiment.drop_unused_brokers();
         experiment.check()?;
         Ok(experiment)
@@ -422,8 +327,8 @@ impl Experiment {
     /// Several experiments as one: a broker that stays warm stays so for all of them.
     pub fn merged(name: &str, about: &str, parts: Vec<Self>) -> Result<Self, Failure> {
         let (name, about) = (name.to_string(), about.to_string());
-        let (brokers, workloads, goals) = (Vec::new(), Vec::new(), Vec::new());
-        let mut all = Self { name, about, brokers, workloads, goals };
+        let (brokers, workloads) = (Vec::new(), Vec::new());
+        let mut all = Self { name, about, brokers, workloads };
         for part in parts {
             for broker in part.brokers {
                 match all.brokers.iter().find(|known| known.name == broker.name) {
@@ -436,7 +341,6 @@ impl Experiment {
                 }
             }
             all.workloads.extend(part.workloads);
-            all.goals.extend(part.goals);
         }
         all.check()?;
         Ok(all)
@@ -456,13 +360,6 @@ impl Experiment {
             keeps_workload(&workload.name) && !workload.brokers.is_empty()
         });
         self.drop_unused_brokers();
-        let names: BTreeSet<&str> = self.workloads.iter().map(|w| w.name.as_str()).collect();
-        self.goals.retain_mut(|goal| {
-            goal.workloads.retain(|name| names.contains(name.as_str()));
-            let is_there = |name: &String| names.contains(name.as_str());
-            goal.limit = goal.limit.take().filter(is_there);
-            !goal.workloads.is_empty() && goal.against_workload.as_ref().is_none_or(is_there)
-        });
     }
 
     /// The broker of that name.
@@ -490,29 +387,16 @@ impl Experiment {
                 self.check_fit(workload, self.broker(broker)?)?;
             }
         }
-        for goal in &self.goals {
-            let named = goal.workloads.iter().chain(&goal.against_workload).chain(&goal.limit);
-            if let Some(missing) = named.into_iter().find(|name| !seen.contains(name)) {
-                return Err(format!("goal {:?}: no workload {missing}", goal.text).into());
-            }
-            if !figures::is_known(&goal.figure) {
-                return Err(format!("goal {:?}: no figure {}", goal.text, goal.figure).into());
-            }
-            if goal.at_least.is_some() == goal.at_most.is_some() {
-                return Err(format!("goal {:?}: expected at-least or at-most", goal.text).into());
-            }
-        }
         Ok(())
     }
 
     fn check_fit(&self, workload: &Workload, broker: &Broker) -> Result<(), Failure> {
         let name = &workload.name;
         let misfit = match broker.kind {
-            Kind::Disk if workload.disk.is_none() => "says nothing of `disk`",
             Kind::Ceiling if workload.command != Command::Produce => "is no `produce`",
             Kind::Address if broker.address.is_none() => "needs the broker's `address`",
             Kind::Address if workload.command == Command::Rest => "cannot stop that broker",
-            Kind::Address if workload.stall_ms > 0 || workload.cold => "cannot stop that broker",
+            Kind::Address if workload.cold => "cannot stop that broker",
             _ => return Ok(()),
         };
         Err(format!("workload {name} on broker {}: it {misfit}", broker.name).into())

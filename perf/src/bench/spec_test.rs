@@ -26,13 +26,6 @@ name = 'reads'
 command = 'consume'
 brokers = ['kafka']
 options = '--rate 5'
-
-[[goal]]
-text = 'faster'
-workloads = ['produce-10']
-figure = 'messages_per_second'
-against = 'mine'
-at-least = 2.0
 ";
 
 #[test]
@@ -50,8 +43,6 @@ fn a_file_is_completed() {
     let brokers: Vec<_> =
         experiment.brokers.iter().map(|b| (b.name.as_str(), b.cpus.as_deref())).collect();
     assert_eq!(brokers, [("mine", Some("0,1")), ("ringlog", Some("0")), ("kafka", Some("0"))]);
-    assert_eq!(experiment.goals[0].broker, "ringlog");
-    assert_eq!(experiment.goals[0].section, "A trial.");
 }
 
 #[test]
@@ -62,12 +53,7 @@ fn what_makes_no_sense_is_refused() {
         ("brokers = ['kafka']", "brokers = ['kavka']", "kavka"),
         ("name = 'reads'", "name = 'produce-10'", "two workloads"),
         ("{batch}", "{lot}", "{lot}"),
-        ("workloads = ['produce-10']", "workloads = ['produce-11']", "produce-11"),
-        ("'messages_per_second'", "'smiles'", "smiles"),
-        ("at-least = 2.0", "", "at-least or at-most"),
-        ("at-least = 2.0", "at-least = 2.0\nat-most = 3.0", "at-least or at-most"),
         ("brokers = ['kafka']", "brokers = ['ceiling']", "ceiling"),
-        ("brokers = ['kafka']", "brokers = ['disk']", "disk"),
         ("kind = 'ringlog'", "kind = 'address'", "address"),
     ] {
         let text = TRIAL.replace(from, to);
@@ -84,7 +70,7 @@ fn files_merge_unless_they_call_two_things_alike() {
     let text = TRIAL.replace("produce-", "write-").replace("'reads'", "'more'");
     let other = Experiment::parse("other", &text).unwrap();
     let both = Experiment::merged("both", "Both.", vec![one(), other]).unwrap();
-    assert_eq!((both.brokers.len(), both.workloads.len(), both.goals.len()), (3, 6, 2));
+    assert_eq!((both.brokers.len(), both.workloads.len()), (3, 6));
     assert_eq!(both.workloads[5].section, "A trial.");
     let twice = Experiment::merged("twice", "", vec![one(), one()]);
     assert!(twice.err().unwrap().to_string().contains("two workloads"));
@@ -95,12 +81,13 @@ fn files_merge_unless_they_call_two_things_alike() {
 }
 
 #[test]
-fn what_is_not_kept_takes_its_goals_along() {
+fn a_workload_without_brokers_and_a_broker_without_workloads_are_dropped() {
     let mut experiment = Experiment::parse("trial", TRIAL).unwrap();
     experiment.keep(|_| true, |broker| broker.kind != Kind::Kafka);
-    assert_eq!((experiment.workloads.len(), experiment.goals.len()), (2, 1));
-    experiment.keep(|name| name == "produce-1000", |_| true);
-    assert_eq!((experiment.workloads.len(), experiment.goals.len()), (1, 0));
+    assert_eq!((experiment.workloads.len(), experiment.brokers.len()), (2, 2));
+    let mut experiment = Experiment::parse("trial", TRIAL).unwrap();
+    experiment.keep(|name| name == "reads", |_| true);
+    assert_eq!((experiment.workloads.len(), experiment.brokers.len()), (1, 1));
 }
 
 #[test]
@@ -110,27 +97,15 @@ fn every_file_in_the_repository_is_right() {
     for name in &names {
         let experiment = Experiment::read(root, name).unwrap_or_else(|error| panic!("{error}"));
         assert!(!experiment.about.is_empty(), "{name} says nothing of itself");
-        assert_eq!(name.starts_with("goal-"), !experiment.goals.is_empty(), "{name}");
-        for goal in &experiment.goals {
-            let named = std::iter::once(&goal.broker).chain(&goal.against);
-            for broker in named {
-                assert!(experiment.broker(broker).is_ok(), "{name}: {broker}");
-            }
-        }
         // It is kept in a folder of results, and read from there.
         let text = serde_json::to_string(&experiment).unwrap();
         assert_eq!(serde_json::from_str::<Experiment>(&text).unwrap(), experiment);
         assert!(toml::to_string(&experiment).is_ok(), "{name}");
     }
-    for prefix in ["goal-", "matrix-"] {
-        let family = names.iter().filter(|name| name.starts_with(prefix));
-        let parts: Vec<Experiment> =
-            family.map(|name| Experiment::read(root, name).unwrap()).collect();
-        assert!(parts.len() > 5, "{prefix}");
-        if let Err(error) = Experiment::merged("all", "All.", parts) {
-            panic!("{prefix}: {error}");
-        }
-    }
+    let slices = names.iter().filter(|name| name.starts_with("matrix-"));
+    let slices: Vec<_> = slices.map(|name| Experiment::read(root, name).unwrap()).collect();
+    assert!(slices.len() > 5);
+    Experiment::merged("matrix", "All slices.", slices).unwrap();
     let nowhere = Experiment::read(root, "nowhere").err().unwrap().to_string();
     assert!(nowhere.contains("there are ab, first"), "{nowhere}");
 }

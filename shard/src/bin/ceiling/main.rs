@@ -3,8 +3,7 @@
 //! It speaks the bare protocol (`ringlog-loadgen produce --bare`): a request is `size i32`,
 //! `correlation id i32` and record batches; each batch is checked, walked, copied once into an
 //! aligned chunk and written with O_DIRECT; the answer (`size i32`, `correlation id i32`) leaves
-//! when all its batches are written. With `--fetch BYTES` it answers each request at once with
-//! that many bytes instead, taken in turn from all its memory.
+//! when all its batches are written.
 
 #![forbid(unsafe_code)]
 #![allow(clippy::disallowed_methods)]
@@ -18,13 +17,12 @@ use std::net::TcpListener;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-use ringlog_shard::buf::{AppendChunk, CHUNK_BYTES_MAX, Pool, Slice};
+use ringlog_shard::buf::Pool;
 use ringlog_shard::uring::{Completion, Group, OutPiece, Ring, RingConfig, SendBatch, Wait};
 
 use store::{Store, Waiter};
 
-const USAGE: &str = "usage: ceiling --listen ADDR:PORT --cpu N --dir PATH [--fetch BYTES] \
-                     [--memory BYTES] [--registered BYTES] [--buffers N] [--spin-us N]";
+const USAGE: &str = "usage: ceiling --listen ADDR:PORT --cpu N --dir PATH";
 
 /// Bytes before a request's batches.
 const HEAD_BYTES: usize = 8;
@@ -32,28 +30,24 @@ const HEAD_BYTES: usize = 8;
 /// A frame larger than this is a mistake of the client.
 const FRAME_BYTES_MAX: usize = 64 << 20;
 
+/// Bytes of memory for batches that wait for the disk. All of it is registered with the ring.
+const MEMORY_BYTES: usize = 64 << 20;
+
+/// The number of receive buffers, and the bytes of each.
+const RECEIVE_BUFFERS: (u16, usize) = (16, 256 << 10);
+
+/// How long the idle server polls for work before it sleeps. The broker's default is the same.
+const SPIN: Duration = Duration::from_micros(30);
+
 struct Options {
     listen: String,
     cpu: Option<usize>,
     dir: String,
-    fetch: Option<usize>,
-    memory: usize,
-    registered: usize,
-    buffers: u16,
-    spin: Duration,
 }
 
 fn options() -> Option<Options> {
-    let mut options = Options {
-        listen: "127.0.0.1:9100".into(),
-        cpu: None,
-        dir: "ceiling-data".into(),
-        fetch: None,
-        memory: 64 << 20,
-        registered: 64 << 20,
-        buffers: 16,
-        spin: Duration::from_micros(30),
-    };
+    let mut options =
+        Options { listen: "127.0.0.1:9100".into(), cpu: None, dir: "ceiling-data".into() };
     let mut words = std::env::args().skip(1);
     while let Some(word) = words.next() {
         let value = words.next()?;
@@ -61,11 +55,6 @@ fn options() -> Option<Options> {
             "--listen" => options.listen = value,
             "--cpu" => options.cpu = Some(value.parse().ok()?),
             "--dir" => options.dir = value,
-            "--fetch" => options.fetch = Some(value.parse().ok()?),
-            "--memory" => options.memory = value.parse().ok()?,
-            "--registered" => options.registered = value.parse().ok()?,
-            "--buffers" => options.buffers = value.parse().ok()?,
-            "--spin-us" => options.spin = Duration::from_micros(value.parse().ok()?),
             _ => return None,
         }
     }
@@ -96,39 +85,6 @@ struct Server {
     store: Store,
     conns: Vec<Conn>,
     done: VecDeque<Waiter>,
-    hot: Option<Hot>,
-}
-
-/// What `--fetch` answers with.
-struct Hot {
-    chunks: Vec<Slice>,
-    bytes: usize,
-    /// Where the next answer begins, of all chunks together.
-    next: usize,
-}
-
-impl Hot {
-    fn new(pool: &mut Pool, bytes: usize) -> Hot {
-        let fill = |mut chunk: AppendChunk| {
-            chunk.append(&vec![b'x'; CHUNK_BYTES_MAX]);
-            chunk.slice(0..CHUNK_BYTES_MAX)
-        };
-        let chunks = std::iter::from_fn(|| pool.take(CHUNK_BYTES_MAX)).map(fill).collect();
-        Hot { chunks, bytes, next: 0 }
-    }
-
-    fn answer(&mut self) -> Vec<Slice> {
-        let (mut slices, mut left) = (Vec::new(), self.bytes);
-        while left > 0 {
-            let chunk = &self.chunks[self.next / CHUNK_BYTES_MAX % self.chunks.len()];
-            let from = self.next % CHUNK_BYTES_MAX;
-            let step = left.min(CHUNK_BYTES_MAX - from);
-            slices.push(chunk.slice(from..from + step));
-            self.next += step;
-            left -= step;
-        }
-        slices
-    }
 }
 
 impl Server {
@@ -158,13 +114,6 @@ impl Server {
     fn frame(&mut self, conn: u64, frame: &[u8]) -> Option<()> {
         let correlation_id: [u8; 4] = frame.get(4..HEAD_BYTES)?.try_into().ok()?;
         let entry = &mut self.conns[conn as usize];
-        if let Some(hot) = &mut self.hot {
-            let mut head = ((hot.bytes + 4) as i32).to_be_bytes().to_vec();
-            head.extend_from_slice(&correlation_id);
-            entry.out.push(OutPiece::Bytes(head));
-            entry.out.extend(hot.answer().into_iter().map(OutPiece::Slice));
-            return Some(());
-        }
         let number = entry.first_request + entry.requests.len() as u64;
         let mut rest = &frame[HEAD_BYTES..];
         let mut writes_left = 0;
@@ -281,21 +230,20 @@ fn serve(options: &Options) -> io::Result<()> {
         core_affinity::set_for_current(core_affinity::CoreId { id });
     }
     let listener = TcpListener::bind(&options.listen)?;
-    let large = (options.buffers, 256 << 10);
-    let mut ring = Ring::new(RingConfig { entries: 1024, large, small: (1, 4096) })?;
-    let mut pool = Pool::new("chunks", options.memory)?;
+    let mut ring =
+        Ring::new(RingConfig { entries: 1024, large: RECEIVE_BUFFERS, small: (1, 4096) })?;
+    let mut pool = Pool::new("chunks", MEMORY_BYTES)?;
     pool.touch_ahead()?;
-    ring.register_pool(&pool, options.registered);
+    ring.register_pool(&pool, MEMORY_BYTES);
     ring.accept(0, listener.as_raw_fd());
-    let hot = options.fetch.map(|bytes| Hot::new(&mut pool, bytes));
     let store = Store::open(&options.dir)?;
     let (conns, done) = (Vec::new(), VecDeque::new());
-    let mut server = Server { ring, pool, store, conns, done, hot };
+    let mut server = Server { ring, pool, store, conns, done };
     println!("listening on {}", listener.local_addr()?);
     let mut raw = Vec::new();
     loop {
         server.ring.reap(&mut raw);
-        if raw.is_empty() && !spin(&mut server.ring, options.spin) {
+        if raw.is_empty() && !spin(&mut server.ring, SPIN) {
             server.ring.submit(Wait::Forever)?;
             continue;
         }

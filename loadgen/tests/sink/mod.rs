@@ -1,7 +1,6 @@
 //! A server for the bare protocol that discards each frame and acknowledges it at once.
 //!
-//! It shows how much the client can send when nothing behind the socket costs anything, and it is
-//! the other end in tests. One thread serves all connections.
+//! One thread serves all connections.
 
 use std::collections::HashMap;
 use std::io::{ErrorKind, Read, Write};
@@ -14,8 +13,6 @@ use std::time::Duration;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 use ringlog_wire::frame;
-
-use crate::error::Error;
 
 const LISTENER: Token = Token(usize::MAX);
 const READ_BYTES: usize = 256 * 1024;
@@ -31,20 +28,16 @@ pub struct Sink {
 }
 
 impl Sink {
-    /// Listens at `address` and serves on a thread of its own, on one processor if that is given.
-    pub fn start(address: SocketAddr, cpu: Option<usize>) -> Result<Sink, Error> {
-        let what = || format!("listen at {address}");
-        let listener = TcpListener::bind(address).map_err(|error| Error::io(what(), error))?;
-        let address = listener.local_addr().map_err(|error| Error::io(what(), error))?;
+    /// Listens on a free port of the loopback interface, and serves on a thread of its own.
+    pub fn start() -> Sink {
+        let listener = TcpListener::bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = listener.local_addr().unwrap();
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
-            if let Some(cpu) = cpu {
-                core_affinity::set_for_current(core_affinity::CoreId { id: cpu });
-            }
             serve(listener, &stopped).expect("polling a loopback socket does not fail")
         });
-        Ok(Sink { address, stop, thread: Some(thread) })
+        Sink { address, stop, thread: Some(thread) }
     }
 
     /// Where it listens.
