@@ -2,8 +2,9 @@
 //!
 //! `{"version":0,"brokerEpoch":17}`, no newline.
 
-use super::CheckpointError;
-use super::json::Json;
+use serde::Deserialize;
+
+use super::{CheckpointError, json_object};
 
 /// The file's name at the root of the data directory.
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
@@ -15,6 +16,14 @@ pub struct CleanShutdown {
     pub broker_epoch: i64,
 }
 
+/// The keys of the JSON object.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Fields {
+    version: i64,
+    broker_epoch: i64,
+}
+
 impl CleanShutdown {
     /// The file's bytes.
     pub fn render(&self) -> String {
@@ -23,11 +32,10 @@ impl CleanShutdown {
 
     /// Reads a file's bytes.
     pub fn parse(bytes: &[u8]) -> Result<Self, CheckpointError> {
-        let json = Json::parse(bytes)?;
-        let version = json.number::<i64>("version")?;
+        let Fields { version, broker_epoch } = json_object(bytes)?;
         if version != 0 {
             return Err(CheckpointError::at(0, "the version must be 0", &version.to_string()));
         }
-        Ok(Self { broker_epoch: json.number("brokerEpoch")? })
+        Ok(Self { broker_epoch })
     }
 }

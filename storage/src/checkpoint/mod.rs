@@ -6,7 +6,6 @@
 //! whole (tmp, fsync, rename, fsync of the directory).
 
 pub mod clean_shutdown;
-pub mod json;
 pub mod meta;
 pub mod offsets;
 pub mod partition;
@@ -25,7 +24,7 @@ pub const CHECKPOINT_BYTES_MAX: usize = 64 << 20;
 /// What a small file should have held and what was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckpointError {
-    /// The line, from 1; of a JSON file the byte, from 0.
+    /// The line, from 1.
     pub at: usize,
     /// What was expected, or is wrong.
     pub what: &'static str,
@@ -56,6 +55,18 @@ pub(crate) fn utf8(bytes: &[u8]) -> Result<&str, CheckpointError> {
     }
     std::str::from_utf8(bytes)
         .map_err(|error| CheckpointError::at(error.valid_up_to(), "the file is not UTF-8", ""))
+}
+
+/// Reads a file that holds one JSON object. Keys that `T` does not have are ignored.
+fn json_object<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, CheckpointError> {
+    let text = utf8(bytes)?;
+    // serde would also fill a struct from an array of its values.
+    if !text.trim_start().starts_with('{') {
+        return Err(CheckpointError::at(1, "the file must hold a JSON object", text));
+    }
+    serde_json::from_str(text).map_err(|error| {
+        CheckpointError::at(error.line(), "the JSON object is not valid", &error.to_string())
+    })
 }
 
 #[cfg(test)]

@@ -4,8 +4,9 @@
 //! Two versions exist. A node of a dynamic quorum writes version 0 until it has read that version
 //! from its log, so both are read; version 1 is written.
 
-use super::CheckpointError;
-use super::json::{Json, quote};
+use serde::Deserialize;
+
+use super::{CheckpointError, json_object};
 
 /// The file's name in the metadata log's directory.
 pub const QUORUM_STATE: &str = "quorum-state";
@@ -27,6 +28,27 @@ pub struct QuorumState {
     pub voters: Option<Vec<i32>>,
 }
 
+/// The keys of the JSON object, in both versions.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Fields {
+    #[serde(rename = "data_version")]
+    version: i64,
+    leader_id: i32,
+    leader_epoch: i32,
+    voted_id: i32,
+    /// Only version 1 has this key.
+    voted_directory_id: Option<String>,
+    /// Only version 0 has this key.
+    current_voters: Option<Vec<Voter>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Voter {
+    voter_id: i32,
+}
+
 impl QuorumState {
     /// The bytes of version 1; `voters` has no place there.
     pub fn render(&self) -> String {
@@ -36,18 +58,21 @@ impl QuorumState {
             self.leader_id,
             self.leader_epoch,
             self.voted_id,
-            quote(&self.voted_directory_id)
+            serde_json::Value::from(self.voted_directory_id.as_str())
         )
     }
 
     /// Reads a file's bytes, version 0 or 1.
     pub fn parse(bytes: &[u8]) -> Result<Self, CheckpointError> {
-        let json = Json::parse(bytes)?;
-        let version = json.number::<i64>("data_version")?;
-        let (voted_directory_id, voters) = match version {
-            0 => (NO_DIRECTORY.to_owned(), Some(voters(&json)?)),
-            1 => (json.string("votedDirectoryId")?.to_owned(), None),
-            _ => {
+        let fields: Fields = json_object(bytes)?;
+        let missing = |key| CheckpointError::at(0, "a key is missing", key);
+        let (voted_directory_id, voters) = match fields.version {
+            0 => {
+                let voters = fields.current_voters.ok_or_else(|| missing("currentVoters"))?;
+                (NO_DIRECTORY.to_owned(), Some(voters.iter().map(|it| it.voter_id).collect()))
+            }
+            1 => (fields.voted_directory_id.ok_or_else(|| missing("votedDirectoryId"))?, None),
+            version => {
                 let found = version.to_string();
                 return Err(CheckpointError::at(0, "the version must be 0 or 1", &found));
             }
@@ -57,9 +82,9 @@ impl QuorumState {
             return Err(CheckpointError::at(0, what, &voted_directory_id));
         }
         let state = Self {
-            leader_id: json.number("leaderId")?,
-            leader_epoch: json.number("leaderEpoch")?,
-            voted_id: json.number("votedId")?,
+            leader_id: fields.leader_id,
+            leader_epoch: fields.leader_epoch,
+            voted_id: fields.voted_id,
             voted_directory_id,
             voters,
         };
@@ -67,12 +92,5 @@ impl QuorumState {
             return Err(CheckpointError::at(0, "ids are at least -1, epochs at least 0", ""));
         }
         Ok(state)
-    }
-}
-
-fn voters(json: &Json) -> Result<Vec<i32>, CheckpointError> {
-    match json.get("currentVoters") {
-        Some(Json::Array(items)) => items.iter().map(|item| item.number("voterId")).collect(),
-        _ => Err(CheckpointError::at(0, "an array must be there", "currentVoters")),
     }
 }

@@ -1,4 +1,3 @@
-use super::json::Json;
 use super::*;
 
 const ID: &str = "pVEjKjV1QPuQGFpSpVmqrA";
@@ -122,47 +121,27 @@ fn quorum_state_of_both_versions() {
         ("\"votedId\":-1", "\"votedId\":null"),
         ("AAAAAAAAAAAAAAAAAAAAAA", "A"),
         ("\"votedId\":-1,", ""),
+        ("\"data_version\":1", "\"data_version\":0"),
+        ("votedDirectoryId", "anotherKey"),
     ] {
         assert!(QuorumState::parse(v1.replace(from, to).as_bytes()).is_err(), "{to}");
     }
 }
 
 #[test]
-fn json_is_strict() {
-    let parse = |text: &str| Json::parse(text.as_bytes());
-    assert_eq!(parse(r#""a\u0041\n\"\\/é""#).unwrap(), Json::String("aA\n\"\\/é".to_owned()));
-    assert_eq!(
-        parse("[ -9223372036854775808 ]").unwrap(),
-        Json::Array(vec![Json::Number(i64::MIN)])
-    );
-    assert_eq!(json::quote("a\"\\\u{1}"), r#""a\"\\\u0001""#);
-    for text in [
-        "",
-        " ",
-        "01",
-        "-",
-        "1.5",
-        "1e3",
-        "true",
-        "{",
-        "{\"a\"}",
-        "{\"a\":1,}",
-        "{\"a\":1 \"b\":2}",
-        "{\"a\":1,\"a\":2}",
-        "[1,]",
-        "[1 2]",
-        "\"",
-        "\"\\x\"",
-        "\"\\u12\"",
-        "\"\\ud800\"",
-        "\"\\u00é0\"",
-        "1 1",
-        "9223372036854775808",
-        "[[[[[[[[[1]]]]]]]]]",
-    ] {
-        assert!(parse(text).is_err(), "{text:?}");
+fn malformed_json_is_an_error() {
+    let parse = |text: &str| CleanShutdown::parse(text.as_bytes());
+    let with_epoch = |epoch: &str| parse(&format!(r#"{{"version":0,"brokerEpoch":{epoch}}}"#));
+    assert_eq!(with_epoch(r#"17,"unknown":[{"a":"b"}]"#), Ok(CleanShutdown { broker_epoch: 17 }));
+    let deep = format!(r#"1,"unknown":{}"#, "[".repeat(1 << 20));
+    let (twice, too_large) = (r#"1,"brokerEpoch":2"#, "9223372036854775808");
+    for epoch in ["", "01", "-", "1.5", "1e3", "true", "null", "\"1\"", "1,", "1}"] {
+        assert!(with_epoch(epoch).is_err(), "{epoch:?}");
     }
-    assert!(parse(&"[".repeat(1 << 20)).is_err());
+    assert!([twice, too_large, &deep].into_iter().all(|epoch| with_epoch(epoch).is_err()));
+    assert!(parse("[0,17]").is_err());
+    let error = parse("{\n\"version\":0}").unwrap_err();
+    assert!(error.at == 2 && error.found.contains("brokerEpoch"), "{error}");
 }
 
 /// Every parser on every cut and on many mutations of good files: an error or a value, never a

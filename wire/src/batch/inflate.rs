@@ -17,7 +17,6 @@ use super::{BatchError, Compression};
 
 mod lz4;
 mod snappy;
-mod xxh32;
 
 pub(super) use lz4::Lz4;
 pub(super) use snappy::{Snappy, XERIAL_HEAD};

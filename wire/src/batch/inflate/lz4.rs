@@ -12,7 +12,8 @@
 //! versions, reserved bits. The content's checksum is passed over, as Java does: the batch's CRC
 //! covers it.
 
-use super::xxh32::xxh32;
+use twox_hash::XxHash32;
+
 use super::{BatchError, Opened};
 
 const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
@@ -48,7 +49,7 @@ impl<'a> Lz4<'a> {
             && flags & VERSION_MASK == VERSION
             && flags & INDEPENDENT != 0
             && flags & RESERVED == 0
-            && checksum == (xxh32(head) >> 8) as u8;
+            && checksum == (XxHash32::oneshot(0, head) >> 8) as u8;
         let block_bytes_max = match size {
             0x40 => 64 << 10,
             0x50 => 256 << 10,
@@ -86,7 +87,7 @@ impl<'a> Lz4<'a> {
         }
         let (block, rest) = self.rest.split_at_checked(bytes).ok_or(CORRUPT)?;
         self.rest = rest;
-        if self.flags & BLOCK_CHECKSUM != 0 && self.word()? != xxh32(block) {
+        if self.flags & BLOCK_CHECKSUM != 0 && self.word()? != XxHash32::oneshot(0, block) {
             return Err(CORRUPT);
         }
         let room = self.opened.room(self.block_bytes_max);
