@@ -11,7 +11,6 @@ use serde::Serialize;
 use crate::error::Error;
 use crate::keys::Keys;
 use crate::payload::STAMP_BYTES;
-use crate::produce::flow::Making;
 
 /// More requests than this on one connection only measure the queue.
 pub const INFLIGHT_MAX: usize = 1024;
@@ -26,6 +25,17 @@ pub const REQUEST_BYTES_MAX: usize = 100_000_000;
 pub const LINGER_MS_MAX: f64 = 60_000.0;
 
 const _: () = assert!(CONNECTIONS_MAX < 1 << 16);
+
+/// How requests differ from the prebuilt ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Making {
+    /// Not at all.
+    Prebuilt,
+    /// They are copies with other headers, or other stamps.
+    Stamped,
+    /// Their batches are made anew.
+    Fresh,
+}
 
 /// Which replicas must have a batch before the broker acknowledges it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]

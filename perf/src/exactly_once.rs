@@ -18,6 +18,7 @@ pub mod client;
 mod connect;
 mod connectors;
 pub mod follower;
+mod harness;
 pub mod ledger;
 pub mod programs;
 mod rebalance;
@@ -34,10 +35,10 @@ use crate::clients::install::Python;
 use crate::kafka::Kafka;
 use crate::machine::Machine;
 use crate::place::Place;
-use crate::process::TemporaryFolder;
 use crate::promises::Promises;
 use crate::random::Random;
 
+use harness::{Harness, Pace};
 use programs::Programs;
 
 /// Which parts, on what, and how hard.
@@ -68,31 +69,6 @@ pub struct Arguments {
 enum ServerName {
     Ringlog,
     Kafka,
-}
-
-/// The counts of one kind of run.
-#[derive(Clone, Copy, Debug)]
-struct Pace {
-    is_quick: bool,
-    /// Kills of the broker under transfers, each tenth with a processor.
-    transfer_kills: u32,
-    /// Kills under Kafka Streams: of an instance, and each third of the broker.
-    streams_kills: u32,
-    /// Kills under Kafka Connect: of a worker, and each third of the broker.
-    connect_kills: u32,
-    members: u32,
-    partitions: u32,
-}
-
-/// What the parts share.
-struct Harness<'a> {
-    place: &'a Place,
-    brokers: &'a Brokers<'a>,
-    kind: Kind,
-    programs: Programs,
-    pace: Pace,
-    random: Random,
-    promises: Promises,
 }
 
 type Part = fn(&mut Harness<'_>) -> Result<(), Failure>;
@@ -151,16 +127,5 @@ fn pace(arguments: &Arguments) -> Pace {
         connect_kills: if is_short { 3 } else { 9 },
         members: 100,
         partitions: 1000,
-    }
-}
-
-impl Harness<'_> {
-    fn folder(&self) -> Result<TemporaryFolder, Failure> {
-        let name = format!("exactly-once-{}", self.promises.part);
-        TemporaryFolder::new(self.place.work(), &name)
-    }
-
-    fn chance(&mut self, milliseconds: u64) -> std::time::Duration {
-        std::time::Duration::from_millis(self.random.below(milliseconds))
     }
 }

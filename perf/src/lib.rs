@@ -32,6 +32,7 @@ mod data_dir;
 mod dump;
 mod equality;
 mod exactly_once;
+mod failure;
 mod hostile;
 mod kafka;
 mod kcat;
@@ -51,8 +52,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// What stops an experiment: always a sentence for a person.
-pub type Failure = Box<dyn std::error::Error>;
+pub use failure::Failure;
 
 /// Experiments with Ringlog and its peers.
 #[derive(Parser)]

@@ -19,11 +19,11 @@
 //! that its CRC and its records are right is known only after [`Batch::verify_crc`] and
 //! [`Batch::walk`].
 
-use std::fmt;
-
 mod builder;
 mod compact;
+mod compression;
 mod deflate;
+mod error;
 mod inflate;
 pub mod legacy;
 mod marker;
@@ -31,6 +31,8 @@ mod record;
 mod stream;
 
 pub use builder::{BatchBuilder, BatchOptions};
+pub use compression::Compression;
+pub use error::BatchError;
 pub use inflate::{Codecs, INFLATED_BYTES_MAX};
 pub use marker::TransactionEnd;
 pub use record::{Record, RecordHeaderIter, RecordIter, WalkSummary};
@@ -72,102 +74,6 @@ const LOG_APPEND_TIME: i16 = 0x08;
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
 const DELETE_HORIZON: i16 = 0x40;
-
-/// Why bytes are not a good batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BatchError {
-    /// The bytes end before the batch does.
-    Truncated {
-        /// Bytes that the batch has, as far as is known.
-        need: usize,
-        /// Bytes that are there.
-        have: usize,
-    },
-    /// Not format 2.
-    Magic(i8),
-    /// A batch length that cannot hold a header.
-    Length(i32),
-    /// The bytes are not those that were sent.
-    Crc {
-        /// In the header.
-        stored: u32,
-        /// The CRC computed from the bytes.
-        computed: u32,
-    },
-    /// A compression number that is not Kafka's.
-    Compression(u8),
-    /// The records are compressed, so they cannot be looked at.
-    Compressed,
-    /// A record is not framed as the format says; the number is its index in the batch.
-    Record(u32),
-    /// A record's offset delta is not its index.
-    OffsetDelta(u32),
-    /// A negative count of records.
-    RecordsCount(i32),
-    /// Bytes follow the last record.
-    Trailing(usize),
-    /// The records cannot be decompressed; the codec's name.
-    Corrupt(&'static str),
-    /// The records open to more than a batch may hold.
-    Inflated {
-        /// [`INFLATED_BYTES_MAX`], of one batch or of those that came before it in its request.
-        bytes_max: u64,
-    },
-    /// The records, compressed anew, are larger than they may be.
-    Deflated {
-        /// The limit that was given.
-        bytes_max: usize,
-    },
-}
-
-impl fmt::Display for BatchError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BatchError::Truncated { need, have } => {
-                write!(f, "the batch needs {need} bytes, {have} are there")
-            }
-            BatchError::Magic(magic) => {
-                write!(f, "batch format {magic}; only format 2 is accepted")
-            }
-            BatchError::Length(length) => write!(f, "batch length {length} is not possible"),
-            BatchError::Crc { stored, computed } => {
-                write!(f, "crc32c is {computed:#010x}, the batch says {stored:#010x}")
-            }
-            BatchError::Compression(kind) => write!(f, "compression {kind} is not known"),
-            BatchError::Compressed => write!(f, "the records are compressed"),
-            BatchError::Record(index) => write!(f, "record {index} is malformed"),
-            BatchError::OffsetDelta(index) => write!(f, "record {index} has another offset delta"),
-            BatchError::RecordsCount(count) => write!(f, "{count} records are not possible"),
-            BatchError::Trailing(bytes) => write!(f, "{bytes} bytes follow the last record"),
-            BatchError::Corrupt(codec) => write!(f, "the records are not {codec}"),
-            BatchError::Inflated { bytes_max } => {
-                write!(f, "the records open to more than {bytes_max} bytes")
-            }
-            BatchError::Deflated { bytes_max } => {
-                write!(f, "the records, compressed anew, are larger than {bytes_max} bytes")
-            }
-        }
-    }
-}
-
-impl std::error::Error for BatchError {}
-
-/// How the records are compressed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[repr(u8)]
-pub enum Compression {
-    /// Not at all.
-    #[default]
-    None = 0,
-    /// gzip
-    Gzip = 1,
-    /// snappy
-    Snappy = 2,
-    /// LZ4 frames
-    Lz4 = 3,
-    /// Zstandard
-    Zstd = 4,
-}
 
 /// Whose clock the timestamps are from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -25,6 +25,7 @@ use crate::ack_log::Acknowledged;
 use crate::client::SLICES_MAX;
 use crate::error::Error;
 use crate::meter::{Intended, WallClock};
+use crate::options::Making;
 use crate::payload::Stamp;
 
 /// What all connections of a run share and nobody changes.
@@ -50,17 +51,6 @@ pub struct Setup {
     pub transactional: bool,
     /// The clock of the stamps.
     pub clock: WallClock,
-}
-
-/// How requests differ from the prebuilt ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Making {
-    /// Not at all.
-    Prebuilt,
-    /// They are copies with other headers, or other stamps.
-    Stamped,
-    /// Their batches are made anew.
-    Fresh,
 }
 
 /// What the engine does with the end of a request.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_loadgen::raw;
 
-use super::Harness;
+use super::harness::Harness;
 use crate::Failure;
 use crate::broker::{Brokers, Kind, Setup};
 use crate::process::{self, Server};

@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use super::Harness;
 use super::broker::Broker;
 use super::connectors::{self, BATCH_LINES, Worker};
 use super::follower::{Follower, values};
+use super::harness::Harness;
 use crate::Failure;
 use crate::process;
 

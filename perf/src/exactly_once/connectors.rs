@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::Harness;
 use super::broker::Broker;
+use super::harness::Harness;
 use super::rest;
 use crate::Failure;
 use crate::process::{self, Plan, Server};

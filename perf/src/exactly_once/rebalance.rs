@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::Harness;
 use super::broker::Broker;
 use super::client::Client;
+use super::harness::Harness;
 use crate::Failure;
 use crate::broker::Kind;
 

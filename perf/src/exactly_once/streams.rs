@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::thread::sleep;
 
-use super::Harness;
 use super::broker::Broker;
 use super::client::Client;
 use super::follower::values;
+use super::harness::Harness;
 use super::words::{self, WORDS_PER_LINE};
 use crate::Failure;
 use crate::process;

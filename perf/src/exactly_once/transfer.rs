@@ -9,10 +9,10 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-use super::Harness;
 use super::broker::Broker;
 use super::client::Client;
 use super::follower::values;
+use super::harness::Harness;
 use super::ledger::{self, ACCOUNTS};
 use crate::Failure;
 use crate::process;

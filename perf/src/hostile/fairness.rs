@@ -1,6 +1,6 @@
 //! Thousands of busy connections, and one that wants everything.
 
-use super::Harness;
+use super::harness::Harness;
 use crate::Failure;
 use crate::bench::stats::median;
 use crate::broker::Setup;

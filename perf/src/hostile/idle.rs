@@ -1,6 +1,7 @@
 //! Thousands of connections that do nothing.
 
-use super::{Harness, MIB, settled_resident, socket};
+use super::harness::{Harness, MIB, settled_resident};
+use super::socket;
 use crate::Failure;
 
 /// Resident memory of the broker for one connection that is idle.

@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use ringlog_loadgen::raw;
 
+use super::harness::{Harness, MIB, settled_resident};
 use super::mutate::{Bad, Random, Seeds, mutate, seeds};
-use super::{Harness, MIB, settled_resident, socket};
+use super::socket;
 use crate::Failure;
 
 const ATTACKERS: u64 = 16;

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::harness::{Harness, MIB, settled_resident};
 use super::probe::{self, Overdue, Sample, p99_us};
-use super::{Harness, MIB, settled_resident};
 use crate::Failure;
 use crate::broker::Setup;
 use crate::load::Running;

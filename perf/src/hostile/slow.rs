@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use ringlog_loadgen::raw;
 
-use super::{Harness, MIB, P99s, settled_resident, socket};
+use super::harness::{Harness, MIB, P99s, settled_resident};
+use super::socket;
 use crate::Failure;
 
 const MEMORY: &str = "128M";

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::imports::{Graph, cycles, graph};
 use crate::source::Source;
 use crate::tokens::{bracketed, elements, production_tokens};
-use crate::{assert_none, sources};
+use crate::{EDGES, assert_none, sources};
 
 const CYCLE_FILES_MAX: usize = 5;
 const FIELDS_MAX: usize = 20;
@@ -47,7 +47,15 @@ fn the_table_points_only_downwards() {
 #[test]
 fn import_cycles_are_small() {
     let sources = sources();
-    let found = ["broker/src/", "broker/machines/src/"].map(|f| large_cycles(&graph(&sources, f)));
+    let found = EDGES.map(|(name, _)| {
+        let mut graph = graph(&sources, &format!("{name}/src/"));
+        if name == "shard" {
+            // `shard::sim` is test code: only tests turn its feature on. It runs whole shards, and
+            // a shard calls it in place of the kernel, so it forms a cycle with most of the crate.
+            remove_folder(&mut graph, "sim/");
+        }
+        large_cycles(&graph)
+    });
     assert_none(
         "import cycles (move what the files share into a file below them)",
         &found.concat(),
@@ -77,6 +85,14 @@ fn layer_violations(graph: &Graph<'_>, layers: &[(&str, &[&str])]) -> Vec<String
         }
     }
     offenders
+}
+
+/// Removes the files in `folder`, and every dependency on them.
+fn remove_folder(graph: &mut Graph<'_>, folder: &str) {
+    graph.retain(|file, targets| {
+        targets.retain(|target, _| !target.starts_with(folder));
+        !file.starts_with(folder)
+    });
 }
 
 /// Each cycle of more than [`CYCLE_FILES_MAX`] files, with the imports that tie it together.
