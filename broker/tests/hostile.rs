@@ -17,6 +17,7 @@ use common::client::{Client, Topic, fetch_request, offsets_request, produce_requ
 use common::exposition::scrape;
 use common::records::{self, batch, batch_of_size, idempotent};
 use common::{Broker, Options, TIMEOUT, eventually};
+use fastrand::Rng;
 use ringlog_wire::api::api_versions::ApiVersionsRequest;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 use ringlog_wire::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
@@ -52,23 +53,6 @@ fn threads() -> usize {
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// splitmix64: one seed, one sequence.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut bits = self.0;
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        bits ^ (bits >> 31)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound.max(1) as u64) as usize
-    }
 }
 
 /// A good client's round trip.
@@ -197,41 +181,42 @@ fn good_frames(topic: &Topic) -> Vec<Vec<u8>> {
 }
 
 /// Makes a frame bad, its size prefix right or wrong.
-fn mutate(frame: &mut Vec<u8>, random: &mut Random) {
-    match random.below(16) {
+fn mutate(frame: &mut Vec<u8>, random: &mut Rng) {
+    match random.usize(..16) {
         // Nothing but noise.
         0 => {
-            let bytes = random.below(200);
-            frame.splice(4.., std::iter::repeat_with(|| random.next() as u8).take(bytes));
+            let bytes = random.usize(..200);
+            frame.splice(4.., std::iter::repeat_with(|| random.u8(..)).take(bytes));
         }
-        1 | 2 => frame.truncate(4 + random.below(frame.len() - 4)),
-        3 => frame.extend(std::iter::repeat_n(random.next() as u8, random.below(100))),
+        1 | 2 => frame.truncate(4 + random.usize(..frame.len() - 4)),
+        3 => frame.extend(std::iter::repeat_n(random.u8(..), random.usize(..100))),
         // Numbers that are counts, lengths or offsets somewhere.
         4..=7 => {
             const NUMBERS: [u32; 8] =
                 [0, 1, u32::MAX, 1 << 31, i32::MAX as u32, 0x7fff_fff0, 0xffff, 0x7fff_0000];
-            let at = 4 + random.below(frame.len() - 8);
-            let number = NUMBERS[random.below(NUMBERS.len())];
+            let at = 4 + random.usize(..frame.len() - 8);
+            let number = NUMBERS[random.usize(..NUMBERS.len())];
             frame[at..at + 4].copy_from_slice(&number.to_be_bytes());
         }
         // A piece twice, or missing.
         8 | 9 => {
-            let (at, to) = (4 + random.below(frame.len() - 4), 4 + random.below(frame.len() - 4));
+            let (at, to) =
+                (4 + random.usize(..frame.len() - 4), 4 + random.usize(..frame.len() - 4));
             let piece = frame[at.min(to)..at.max(to)].to_vec();
-            match random.below(2) {
+            match random.usize(..2) {
                 0 => frame.splice(at..at, piece).for_each(drop),
                 _ => frame.drain(at.min(to)..at.max(to)).for_each(drop),
             }
         }
         _ => {
-            for _ in 0..1 + random.below(4) {
-                let at = 4 + random.below(frame.len() - 4);
-                frame[at] ^= 1 << random.below(8);
+            for _ in 0..1 + random.usize(..4) {
+                let at = 4 + random.usize(..frame.len() - 4);
+                frame[at] ^= 1 << random.usize(..8);
             }
         }
     }
     let size = frame.len() as i32 - 4;
-    let told = match random.below(64) {
+    let told = match random.usize(..64) {
         0 => -1,
         1 => i32::MAX,
         2 => size + 1,
@@ -242,18 +227,18 @@ fn mutate(frame: &mut Vec<u8>, random: &mut Random) {
 }
 
 /// A Produce whose batch is changed anywhere, with a CRC that is right nevertheless.
-fn sealed_frame(topic: &Topic, random: &mut Random) -> Vec<u8> {
+fn sealed_frame(topic: &Topic, random: &mut Rng) -> Vec<u8> {
     let mut bytes = batch(&[b"one", b"two", b"three"]);
-    for _ in 0..1 + random.below(3) {
-        let at = random.below(bytes.len());
-        match random.below(3) {
-            0 => bytes[at] ^= 1 << random.below(8),
-            1 => bytes[at] = random.next() as u8,
+    for _ in 0..1 + random.usize(..3) {
+        let at = random.usize(..bytes.len());
+        match random.usize(..3) {
+            0 => bytes[at] ^= 1 << random.usize(..8),
+            1 => bytes[at] = random.u8(..),
             _ => bytes[at] = 0xff,
         }
     }
     records::seal(&mut bytes);
-    let version = 3 + random.below(11) as i16;
+    let version = 3 + random.usize(..11) as i16;
     frame_of(&produce::API, version, &produce_request(1, topic, 0, bytes))
 }
 
@@ -298,17 +283,17 @@ fn malformed_frames_do_no_harm() {
     let topic = good.create("t", 2);
     check_service(&mut good, &topic);
     let frames = good_frames(&topic);
-    let mut random = Random(20_261_121);
+    let mut random = Rng::with_seed(20_261_121);
     let (mut stream, mut refused, mut read) = (open(&broker), 0, Vec::new());
     let (mut before, mut threads_before) = (0, 0);
     for n in 0..frames_max {
         if n == frames_max / 10 {
             (before, threads_before) = (resident_bytes(), threads());
         }
-        let frame = match random.below(16) {
+        let frame = match random.usize(..16) {
             0 => sealed_frame(&topic, &mut random),
             _ => {
-                let mut frame = frames[random.below(frames.len())].clone();
+                let mut frame = frames[random.usize(..frames.len())].clone();
                 mutate(&mut frame, &mut random);
                 frame
             }

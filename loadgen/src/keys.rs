@@ -6,6 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use fastrand::Rng;
 use serde::{Serialize, Serializer};
 
 /// Most keys that numbers are drawn from: a double counts so far without gaps.
@@ -80,36 +81,6 @@ impl Keys {
     }
 }
 
-/// Random numbers that are the same in every run (xorshift64*).
-#[derive(Clone, Debug)]
-pub struct Random(u64);
-
-impl Default for Random {
-    fn default() -> Random {
-        Random(0x9e37_79b9_7f4a_7c15)
-    }
-}
-
-impl Random {
-    /// 64 random bits.
-    pub fn bits(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
-    }
-
-    /// A number below `count`.
-    pub fn below(&mut self, count: u64) -> u64 {
-        ((u128::from(self.bits()) * u128::from(count)) >> 64) as u64
-    }
-
-    /// From 0, and below 1.
-    pub fn unit(&mut self) -> f64 {
-        (self.bits() >> 11) as f64 / (1_u64 << 53) as f64
-    }
-}
-
 /// Draws keys.
 #[derive(Clone, Debug)]
 pub struct Sampler {
@@ -130,10 +101,10 @@ impl Sampler {
     }
 
     /// The next key; `None` when messages have none.
-    pub fn draw(&mut self, random: &mut Random) -> Option<&[u8]> {
+    pub fn draw(&mut self, random: &mut Rng) -> Option<&[u8]> {
         let mut number = match self.keys {
             Keys::None => return None,
-            Keys::Uniform(count) => random.below(count),
+            Keys::Uniform(count) => random.u64(..count),
             Keys::Zipf(..) => self.zipf.draw(random) - 1,
         };
         self.text.resize(self.digits, 0);
@@ -166,9 +137,9 @@ impl Zipf {
     }
 
     /// 1 to the count.
-    fn draw(&self, random: &mut Random) -> u64 {
+    fn draw(&self, random: &mut Rng) -> u64 {
         loop {
-            let area = self.high + random.unit() * (self.low - self.high);
+            let area = self.high + random.f64() * (self.low - self.high);
             let x = self.inverse(area);
             let k = (x + 0.5).floor().clamp(1.0, self.count);
             if k - x <= self.shortcut || area >= self.integral(k + 0.5) - self.weight(k) {
@@ -222,7 +193,7 @@ mod tests {
     #[test]
     fn keys_have_the_same_length_and_all_are_drawn() {
         let mut seen = std::collections::BTreeMap::new();
-        let (mut sampler, mut random) = (Sampler::new(Keys::Uniform(101)), Random::default());
+        let (mut sampler, mut random) = (Sampler::new(Keys::Uniform(101)), Rng::with_seed(1));
         for _ in 0..101_000 {
             let key = sampler.draw(&mut random).unwrap();
             assert_eq!(key.len(), 3);
@@ -238,7 +209,7 @@ mod tests {
         const DRAWS: usize = 200_000;
         for (count, exponent) in [(1000, 0.5), (1000, 0.99), (1000, 1.0), (1000, 2.0), (2, 1.0)] {
             let zipf = Zipf::new(count, exponent);
-            let mut random = Random::default();
+            let mut random = Rng::with_seed(1);
             let mut seen = vec![0_usize; count as usize];
             (0..DRAWS).for_each(|_| seen[zipf.draw(&mut random) as usize - 1] += 1);
             let sum: f64 = (1..=count).map(|k| (k as f64).powf(-exponent)).sum();
@@ -254,7 +225,7 @@ mod tests {
         }
         // A count that no table would hold.
         let zipf = Zipf::new(KEYS_MAX, 0.99);
-        let mut random = Random::default();
+        let mut random = Rng::with_seed(1);
         assert!((0..1000).all(|_| (1..=KEYS_MAX).contains(&zipf.draw(&mut random))));
     }
 }

@@ -110,14 +110,9 @@ pub fn read(value: &[u8]) -> Result<Stamp, PayloadError> {
 
 /// Bytes to fill messages with: they differ, so that nothing on the way can fold them.
 pub fn fill(bytes: usize) -> Vec<u8> {
-    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
-    let next = || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state as u8
-    };
-    std::iter::repeat_with(next).take(bytes).collect()
+    let mut filling = vec![0; bytes];
+    fastrand::Rng::with_seed(1).fill(&mut filling);
+    filling
 }
 
 /// Text to fill messages with: words of a small vocabulary, which codecs make smaller.

@@ -12,6 +12,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
+use fastrand::Rng;
 use ringlog_loadgen::cluster::Cluster;
 use ringlog_loadgen::options::Common;
 use serde_json::Value;
@@ -22,7 +23,6 @@ use crate::kafka::Kafka;
 use crate::load::{Loadgen, Report, Running};
 use crate::place::Place;
 use crate::process::{self, Server, TemporaryFolder};
-use crate::random::Random;
 use crate::table::{Spread, Table, significant};
 
 const PRODUCERS: usize = 3;
@@ -113,11 +113,11 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
 
 impl Crash<'_> {
     fn kill_and_restart(&mut self, arguments: &Arguments) -> Result<(), Failure> {
-        let mut random = Random::new(arguments.seed);
+        let mut random = Rng::with_seed(arguments.seed);
         let mut server = self.brokers.start(&self.setup)?;
         self.await_serving(&mut server)?;
         for kill in 1..=arguments.kills {
-            let uptime = UPTIME_MS_MIN + random.below(UPTIME_MS_MAX - UPTIME_MS_MIN);
+            let uptime = UPTIME_MS_MIN + random.u64(..UPTIME_MS_MAX - UPTIME_MS_MIN);
             self.keep_producing(Duration::from_millis(uptime))?;
             server.check_alive()?;
             server.kill()?;

@@ -271,8 +271,8 @@ impl Equality {
         let stable = connection.end_offset(name, Isolation::ReadCommitted)?;
         let end = data.segments(name)?.into_iter().rfind(|base| *base <= stable).unwrap_or(0);
         let first = connection.start_offset(name)? + 1;
-        if topic.policy.contains("delete") && first < end && history.random.one_in(2) {
-            let offset = first + history.random.below((end - first) as u64) as i64;
+        if topic.policy.contains("delete") && first < end && history.random.bool() {
+            let offset = first + history.random.u64(..(end - first) as u64) as i64;
             self.on_both(|side| side.connection.delete_records(name, offset))?;
             self.on_both(|side| side.await_deletion(name))?;
             self.count("DeleteRecords requests", 1);

@@ -28,6 +28,7 @@ mod transfer;
 pub mod words;
 
 use clap::ValueEnum;
+use fastrand::Rng;
 
 use crate::Failure;
 use crate::broker::{Brokers, Kind};
@@ -36,7 +37,6 @@ use crate::kafka::Kafka;
 use crate::machine::Machine;
 use crate::place::Place;
 use crate::promises::Promises;
-use crate::random::Random;
 
 use harness::{Harness, Pace};
 use programs::Programs;
@@ -97,7 +97,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         kind,
         programs: Programs::install(place, Python::CURRENT)?,
         pace,
-        random: Random::new(arguments.seed),
+        random: Rng::with_seed(arguments.seed),
         promises: Promises::default(),
     };
     for name in &arguments.parts {

@@ -41,7 +41,6 @@ mod machine;
 mod place;
 mod process;
 mod promises;
-mod random;
 mod record;
 mod soak;
 mod table;

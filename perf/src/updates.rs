@@ -1,11 +1,11 @@
 //! Random updates of a fixed set of keys, and the check that a topic holds their latest values.
 
+use fastrand::Rng;
 use ringlog_loadgen::options::Isolation;
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use crate::Failure;
 use crate::connection::Connection;
-use crate::random::Random;
 
 /// The topic that is updated.
 pub const TOPIC: &str = "updates";
@@ -19,7 +19,7 @@ struct Latest {
 
 /// The only writer of [`TOPIC`].
 pub struct Updates {
-    random: Random,
+    random: Rng,
     /// By key.
     latest: Vec<Option<Latest>>,
 }
@@ -35,7 +35,7 @@ pub struct Checked {
 impl Updates {
     /// A writer that draws from `keys` keys.
     pub fn new(seed: u64, keys: u64) -> Self {
-        Self { random: Random::new(seed), latest: vec![None; keys as usize] }
+        Self { random: Rng::with_seed(seed), latest: vec![None; keys as usize] }
     }
 
     /// Appends a batch of `count` updates and returns its base offset.
@@ -48,8 +48,8 @@ impl Updates {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         let mut sent = Vec::new();
         for _ in 0..count {
-            let key = self.random.below(self.latest.len() as u64);
-            let stamp = self.random.next().to_be_bytes();
+            let key = self.random.u64(..self.latest.len() as u64);
+            let stamp = self.random.u64(..).to_be_bytes();
             let value = [stamp; 4];
             builder.push(timestamp_ms, Some(&key.to_be_bytes()), Some(value.as_flattened()), &[]);
             sent.push((key, stamp));

@@ -407,7 +407,7 @@ macro_rules! messages {
             #[allow(unused_variables)]
             fn arbitrary(
                 form: $crate::message::Form,
-                rng: &mut $crate::tests::arbitrary::Rng,
+                rng: &mut fastrand::Rng,
             ) -> $name {
                 let version = form.version;
                 let none = $name::default();

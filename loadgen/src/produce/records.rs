@@ -5,9 +5,10 @@
 
 use std::time::Instant;
 
+use fastrand::Rng;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, Compression, HEADER_BYTES};
 
-use crate::keys::{Keys, Random, Sampler};
+use crate::keys::{Keys, Sampler};
 use crate::meter::{Intended, WallClock};
 use crate::payload::{self, Stamp};
 
@@ -59,7 +60,7 @@ impl Order {
 /// Makes batches.
 pub struct Maker {
     recipe: Recipe,
-    random: Random,
+    random: Rng,
     sampler: Sampler,
     material: Vec<u8>,
     value: Vec<u8>,
@@ -82,7 +83,7 @@ impl Maker {
         };
         Maker {
             recipe,
-            random: Random::default(),
+            random: Rng::with_seed(1),
             sampler: Sampler::new(recipe.keys),
             material,
             value: Vec::new(),
@@ -107,7 +108,7 @@ impl Maker {
             if order.intended.count > 1 {
                 nanos = self.recipe.clock.nanos(order.intended.of(index as u32));
             }
-            let start = self.random.below(MATERIAL_BYTES as u64) as usize;
+            let start = self.random.usize(..MATERIAL_BYTES);
             let mut value = &self.material[start..start + bytes];
             if let Some(first) = order.stamp {
                 let sequence = first.sequence + index;

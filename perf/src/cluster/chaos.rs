@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use fastrand::Rng;
+
 use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Topology};
 use super::replicas;
 use super::sandbox::{self, host};
@@ -17,7 +19,6 @@ use crate::clients::install;
 use crate::kafka::Kafka;
 use crate::place::Place;
 use crate::promises::Promises;
-use crate::random::Random;
 use crate::table::Spread;
 
 /// Failure detection is faster than by default, so that a fault of ten seconds outlasts it.
@@ -116,7 +117,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
 
 /// Endless rounds, each with every fault once.
 fn schedule(arguments: &Arguments) -> impl Iterator<Item = Step> {
-    let mut random = Random::new(arguments.seed);
+    let mut random = Rng::with_seed(arguments.seed);
     let mut round = Vec::new();
     std::iter::repeat_with(move || {
         if round.is_empty() {
@@ -124,10 +125,10 @@ fn schedule(arguments: &Arguments) -> impl Iterator<Item = Step> {
             round.retain(|it| arguments.faults.is_empty() || arguments.faults.contains(it));
         }
         Step {
-            fault: round.swap_remove(random.below(round.len() as u64) as usize),
-            victim: 1 + random.below(arguments.topology.brokers.len() as u64) as u8,
+            fault: round.swap_remove(random.usize(..round.len())),
+            victim: 1 + random.u64(..arguments.topology.brokers.len() as u64) as u8,
             duration: Duration::from_millis(
-                FAULT_MS_MIN + random.below(FAULT_MS_MAX - FAULT_MS_MIN),
+                FAULT_MS_MIN + random.u64(..FAULT_MS_MAX - FAULT_MS_MIN),
             ),
         }
     })

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use fastrand::Rng;
+
 use super::harness::{Cluster, Options, Topology, require, words};
 use super::workload::{ClientErrors, PROTOCOLS, Workload};
 use super::{admin, replicas};
@@ -16,7 +18,6 @@ use crate::exactly_once::words::{self as word_count, WORDS_PER_LINE};
 use crate::place::Place;
 use crate::process;
 use crate::promises::Promises;
-use crate::random::Random;
 
 const SELECTOR: &str =
     "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -112,7 +113,7 @@ fn coordinators(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<()
     cluster.create_topic("words-out", "--partitions 3")?;
     let (folder, address) = (&cluster.folder().join("streams"), cluster.any_address());
     std::fs::create_dir_all(folder)?;
-    let lines = word_count::lines(&mut Random::new(1), LINES_PER_SECOND * 3600);
+    let lines = word_count::lines(&mut Rng::with_seed(1), LINES_PER_SECOND * 3600);
     let file = folder.join("lines.txt");
     process::write_file(&file, lines.as_bytes())?;
     let arguments = words("--application words --source words-in --target words-out --state");

@@ -7,6 +7,8 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 
+use fastrand::Rng;
+
 use super::harness::{Cluster, comma_separated, require, words};
 use super::history::History;
 use crate::Failure;
@@ -18,7 +20,6 @@ use crate::exactly_once::programs::Programs;
 use crate::load::Running;
 use crate::process;
 use crate::promises::Promises;
-use crate::random::Random;
 
 /// The topics of the workload, with their arguments of `kafka-topics`.
 const TOPICS: [(&str, &str); 4] = [
@@ -88,7 +89,7 @@ impl Workload {
             command.extend(["--transactional-id".into(), name.into()]);
             clients.push(Client::start(name, &command, folder)?);
         }
-        let transfers = ledger::transfers(&mut Random::new(1), TRANSFERS);
+        let transfers = ledger::transfers(&mut Rng::with_seed(1), TRANSFERS);
         let file = folder.join("transfers.txt");
         process::write_file(&file, transfers.as_bytes())?;
         let mut bulk = cluster.loadgen.command("produce", &bootstrap, &words(BULK));

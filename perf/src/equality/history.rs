@@ -3,10 +3,10 @@
 //! Segments roll where the history says, because its timestamps jump by more than `segment.ms`
 //! there. The history plays the transaction coordinator, so markers lie at fixed offsets too.
 
+use fastrand::Rng;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, Compression};
 
 use crate::Failure;
-use crate::random::Random;
 
 /// `segment.ms` of all topics: an hour.
 pub const SEGMENT_MS: i64 = 3_600_000;
@@ -58,7 +58,7 @@ impl Producer {
 
 /// A generator of appends.
 pub struct History {
-    pub random: Random,
+    pub random: Rng,
     contents: Contents,
     keys: u64,
     time_ms: i64,
@@ -69,8 +69,8 @@ impl History {
     /// A history whose timestamps begin at `time_ms`. With transactions that must not be in the
     /// past, or the markers' timestamps would roll segments.
     pub fn new(seed: u64, contents: Contents, time_ms: i64) -> Self {
-        let mut random = Random::new(seed);
-        let keys = 4 << random.below(5);
+        let mut random = Rng::with_seed(seed);
+        let keys = 4 << random.u64(..5);
         let producer = |index: i64| Producer {
             id: index * 1_000_000,
             is_transactional: contents.transactions && index > 2,
@@ -83,11 +83,11 @@ impl History {
     pub fn round(&mut self) -> Result<Vec<Step>, Failure> {
         let mut steps = Vec::new();
         for _ in 0..ROLLS {
-            for _ in 0..4 + self.random.below(12) {
+            for _ in 0..4 + self.random.u64(..12) {
                 steps.push(self.step()?);
             }
             for index in 0..self.producers.len() {
-                if self.producers[index].is_open && !self.random.one_in(3) {
+                if self.producers[index].is_open && self.random.u64(..3) != 0 {
                     steps.push(self.marker(index));
                 }
             }
@@ -98,16 +98,18 @@ impl History {
     }
 
     fn step(&mut self) -> Result<Step, Failure> {
-        let count = 1 + self.random.below(6) as i32;
-        let index = self.random.below(self.producers.len() as u64 + 1) as usize;
+        let count = 1 + self.random.u64(..6) as i32;
+        let index = self.random.usize(..=self.producers.len());
         let Some(producer) = self.producers.get_mut(index) else {
             return self.batch(BatchOptions::default(), count);
         };
         // A transaction may end without having written to this partition.
-        if producer.is_transactional && self.random.one_in(if producer.is_open { 3 } else { 10 }) {
+        if producer.is_transactional
+            && self.random.u64(..if producer.is_open { 3 } else { 10 }) == 0
+        {
             return Ok(self.marker(index));
         }
-        match self.random.below(10) {
+        match self.random.u64(..10) {
             _ if producer.is_open => {}
             0 => producer.bump_epoch(),
             // A new producer takes over, so the old one's last batch has to stay.
@@ -127,10 +129,13 @@ impl History {
         let producer = &mut self.producers[index];
         producer.is_open = false;
         // As version 2 of the transaction protocol does (KIP-890).
-        if self.random.one_in(2) {
+        if self.random.bool() {
             producer.bump_epoch();
         }
-        Step::Marker { producer: (producer.id, producer.epoch), committed: !self.random.one_in(3) }
+        Step::Marker {
+            producer: (producer.id, producer.epoch),
+            committed: self.random.u64(..3) != 0,
+        }
     }
 
     fn batch(&mut self, options: BatchOptions, count: i32) -> Result<Step, Failure> {
@@ -138,20 +143,20 @@ impl History {
         let mut builder = BatchBuilder::new(options);
         for _ in 0..count {
             // The empty key is a key like any other.
-            let key = vec![b'k'; random.below(self.keys) as usize];
-            let has_key = !(contents.keyless && random.one_in(10));
-            let words = random.below(if contents.large_values { 4000 } else { 8 });
-            let value = random.next().to_be_bytes().repeat(words as usize);
+            let key = vec![b'k'; random.u64(..self.keys) as usize];
+            let has_key = !(contents.keyless && random.u64(..10) == 0);
+            let words = random.u64(..if contents.large_values { 4000 } else { 8 });
+            let value = random.u64(..).to_be_bytes().repeat(words as usize);
             let headers = [("null", None), ("key", Some(&key[..])), ("key", Some(&[][..]))];
             builder.push(
-                self.time_ms + random.below(60_000) as i64,
+                self.time_ms + random.u64(..60_000) as i64,
                 has_key.then_some(&key),
-                (!random.one_in(5)).then_some(&value),
-                &headers[..random.below(4) as usize],
+                (random.u64(..5) != 0).then_some(&value),
+                &headers[..random.u64(..4) as usize],
             );
         }
         let plain = builder.finish();
-        let codec = CODECS[random.below(CODECS.len() as u64) as usize];
+        let codec = CODECS[random.usize(..CODECS.len())];
         if codec == Compression::None || contents.large_values {
             return Ok(Step::Batch(plain));
         }

@@ -1,12 +1,13 @@
 //! What the parts of `cargo perf exactly-once` share.
 
+use fastrand::Rng;
+
 use super::programs::Programs;
 use crate::Failure;
 use crate::broker::{Brokers, Kind};
 use crate::place::Place;
 use crate::process::TemporaryFolder;
 use crate::promises::Promises;
-use crate::random::Random;
 
 /// The counts of one kind of run.
 #[derive(Clone, Copy, Debug)]
@@ -29,7 +30,7 @@ pub struct Harness<'a> {
     pub kind: Kind,
     pub programs: Programs,
     pub pace: Pace,
-    pub random: Random,
+    pub random: Rng,
     pub promises: Promises,
 }
 
@@ -40,6 +41,6 @@ impl Harness<'_> {
     }
 
     pub fn chance(&mut self, milliseconds: u64) -> std::time::Duration {
-        std::time::Duration::from_millis(self.random.below(milliseconds))
+        std::time::Duration::from_millis(self.random.u64(..milliseconds))
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use crate::random::Random;
+use fastrand::Rng;
 
 /// How many accounts there are.
 pub const ACCOUNTS: u64 = 50;
@@ -11,12 +11,12 @@ const AMOUNT_MAX: u64 = 1000;
 
 /// Transfers as the producer program takes them: key, tab, `id from to amount`. Nobody pays to
 /// himself.
-pub fn transfers(random: &mut Random, count: u64) -> String {
+pub fn transfers(random: &mut Rng, count: u64) -> String {
     let mut text = String::new();
     for id in 0..count {
-        let from = random.below(ACCOUNTS);
-        let to = (from + 1 + random.below(ACCOUNTS - 1)) % ACCOUNTS;
-        let amount = 1 + random.below(AMOUNT_MAX);
+        let from = random.u64(..ACCOUNTS);
+        let to = (from + 1 + random.u64(..ACCOUNTS - 1)) % ACCOUNTS;
+        let amount = 1 + random.u64(..AMOUNT_MAX);
         let _ = writeln!(text, "{id}\t{id} account{from} account{to} {amount}");
     }
     text
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn transfers_go_to_others_and_give_something() {
-        let text = transfers(&mut Random::new(3), 1000);
+        let text = transfers(&mut Rng::with_seed(3), 1000);
         for line in text.lines() {
             let words: Vec<&str> = line.split([' ', '\t']).collect();
             assert_ne!(words[2], words[3]);

@@ -50,7 +50,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
         if kill % KILLS_PER_BROKER_KILL == 0 {
             broker.kill()?;
         } else {
-            let index = harness.random.below(INSTANCES as u64) as usize;
+            let index = harness.random.usize(..INSTANCES);
             instances.remove(index).kill()?;
             instances.insert(index, instance(harness, &broker, folder, index)?);
         }

@@ -3,21 +3,21 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use crate::random::Random;
+use fastrand::Rng;
 
 const WORDS: u64 = 200;
 /// Words in each line.
 pub const WORDS_PER_LINE: u64 = 5;
 
 /// Lines as the producer program takes them: key, tab, words.
-pub fn lines(random: &mut Random, count: u64) -> String {
+pub fn lines(random: &mut Rng, count: u64) -> String {
     let mut text = String::new();
     for index in 0..count {
         let _ = write!(text, "{index}\t");
         for position in 0..WORDS_PER_LINE {
             let space = if position == 0 { "" } else { " " };
             // The smaller of two: some words are much more frequent than others.
-            let word = random.below(WORDS).min(random.below(WORDS));
+            let word = random.u64(..WORDS).min(random.u64(..WORDS));
             let _ = write!(text, "{space}word{word}");
         }
         text.push('\n');
@@ -86,9 +86,9 @@ mod tests {
 
     #[test]
     fn lines_are_those_of_the_seed() {
-        let text = lines(&mut Random::new(7), 3);
-        assert_eq!(text, lines(&mut Random::new(7), 3));
+        let text = lines(&mut Rng::with_seed(7), 3);
+        assert_eq!(text, lines(&mut Rng::with_seed(7), 3));
         assert_eq!(text.split_whitespace().count(), 3 * (1 + WORDS_PER_LINE as usize));
-        assert_ne!(text, lines(&mut Random::new(8), 3));
+        assert_ne!(text, lines(&mut Rng::with_seed(8), 3));
     }
 }

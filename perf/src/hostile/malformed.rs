@@ -11,10 +11,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use fastrand::Rng;
 use ringlog_loadgen::raw;
 
 use super::harness::{Harness, MIB, settled_resident};
-use super::mutate::{Bad, Random, Seeds, mutate, seeds};
+use super::mutate::{Bad, Seeds, mutate, seeds};
 use super::socket;
 use crate::Failure;
 
@@ -97,7 +98,7 @@ fn attack(
     thread::scope(|scope| {
         let attackers: Vec<_> = (0..ATTACKERS)
             .map(|index| {
-                let (is_over, random) = (&is_over, Random(seed.wrapping_add(index)));
+                let (is_over, random) = (&is_over, Rng::with_seed(seed.wrapping_add(index)));
                 scope.spawn(move || {
                     socket::yield_to_others().map_err(|failure| failure.to_string())?;
                     let mut attacker = Attacker { address, stream: None, outcomes, random };
@@ -123,14 +124,14 @@ struct Attacker<'a> {
     address: SocketAddr,
     stream: Option<TcpStream>,
     outcomes: &'a Outcomes,
-    random: Random,
+    random: Rng,
 }
 
 impl Attacker<'_> {
     /// One frame of each API.
     fn round(&mut self, seeds: &BTreeMap<i16, Vec<Vec<u8>>>) {
         for seeds in seeds.values() {
-            let seed = &seeds[self.random.below(seeds.len())];
+            let seed = &seeds[self.random.usize(..seeds.len())];
             let bad = mutate(seed, &mut self.random);
             let Some(stream) = self.connected() else {
                 self.outcomes.unreachable.fetch_add(1, Ordering::Relaxed);

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use fastrand::Rng;
+
 use crate::Failure;
 
 /// Kafka's numbers of APIs that change the cluster, groups or transactions. Their seeds lose every
@@ -17,26 +19,6 @@ const CHANGING: [i16; 21] =
 const HEADER_BYTES: usize = 8;
 const REPEATS_MAX: usize = 64;
 const RANDOM_BYTES_MAX: usize = 512;
-
-/// splitmix64: small, and the same everywhere.
-#[derive(Clone, Debug)]
-pub struct Random(pub u64);
-
-impl Random {
-    /// The next number.
-    pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    /// A number below `limit`.
-    pub fn below(&mut self, limit: usize) -> usize {
-        (self.next() % limit.max(1) as u64) as usize
-    }
-}
 
 /// Requests of one API, as frame contents.
 pub type Seeds = BTreeMap<i16, Vec<Vec<u8>>>;
@@ -74,52 +56,52 @@ pub struct Bad {
 }
 
 /// Makes a bad frame of a good one's content.
-pub fn mutate(seed: &[u8], random: &mut Random) -> Bad {
+pub fn mutate(seed: &[u8], random: &mut Rng) -> Bad {
     let mut content = seed.to_vec();
-    for _ in 0..=random.below(3) {
+    for _ in 0..=random.usize(..3) {
         corrupt(&mut content, random);
     }
     let honest = content.len() as i32;
-    let announced = match random.below(16) {
-        0 => [-1, i32::MIN, i32::MAX, 100 << 20, honest + 1, 0, 7][random.below(7)],
+    let announced = match random.usize(..16) {
+        0 => [-1, i32::MIN, i32::MAX, 100 << 20, honest + 1, 0, 7][random.usize(..7)],
         _ => honest,
     };
     let bytes = [&announced.to_be_bytes()[..], &content].concat();
     Bad { bytes, whole: announced == honest }
 }
 
-fn corrupt(content: &mut Vec<u8>, random: &mut Random) {
+fn corrupt(content: &mut Vec<u8>, random: &mut Rng) {
     let length = content.len();
     if length <= HEADER_BYTES {
-        return content.extend((0..RANDOM_BYTES_MAX.min(16)).map(|_| random.next() as u8));
+        return content.extend((0..RANDOM_BYTES_MAX.min(16)).map(|_| random.u8(..)));
     }
-    let at = HEADER_BYTES + random.below(length - HEADER_BYTES);
+    let at = HEADER_BYTES + random.usize(..length - HEADER_BYTES);
     let mut put = |bytes: &[u8]| {
         let end = (at + bytes.len()).min(length);
         content[at..end].copy_from_slice(&bytes[..end - at]);
     };
-    match random.below(9) {
+    match random.usize(..9) {
         // Counts and lengths that nobody has.
         0 => put(&[0x7f, 0xff, 0xff, 0xff]),
         1 => put(&[0xff, 0xff, 0xff, 0xff]),
         2 => put(&[0x80, 0, 0, 0]),
         3 => put(&[0xff, 0xff, 0xff, 0xff, 0x0f]),
-        4 => content.truncate(random.below(length + 1)),
+        4 => content.truncate(random.usize(..length + 1)),
         5 => {
-            for _ in 0..=random.below(8) {
-                let bit = random.below(8 * (length - 4)) + 32;
+            for _ in 0..=random.usize(..8) {
+                let bit = random.usize(..8 * (length - 4)) + 32;
                 content[bit / 8] ^= 1 << (bit % 8);
             }
         }
         6 => {
             content.truncate(at);
-            content.extend((0..random.below(RANDOM_BYTES_MAX)).map(|_| random.next() as u8));
+            content.extend((0..random.usize(..RANDOM_BYTES_MAX)).map(|_| random.u8(..)));
         }
         7 => {
-            let piece = content[at..(at + 16).min(length)].repeat(random.below(REPEATS_MAX));
+            let piece = content[at..(at + 16).min(length)].repeat(random.usize(..REPEATS_MAX));
             content.splice(at..at, piece);
         }
-        _ => content[3] = random.next() as u8 % 24,
+        _ => content[3] = random.u8(..24),
     }
 }
 
@@ -129,7 +111,7 @@ mod tests {
 
     #[test]
     fn whole_frames_are_as_long_as_they_say() {
-        let mut random = Random(7);
+        let mut random = Rng::with_seed(7);
         let (mut whole, mut same) = (0, 0);
         for _ in 0..10_000 {
             let seed = [0, 3, 0, 1, 0, 0, 0, 9, 0, 1, b'c', 0, 0, 0, 1, 0, 2, b't', b'o'];

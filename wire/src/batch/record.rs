@@ -495,7 +495,7 @@ impl<'a> Iterator for RecordIter<'a> {
 mod tests {
     use super::*;
     use crate::batch::{Batch, BatchBuilder, BatchOptions};
-    use crate::tests::arbitrary::Rng;
+    use fastrand::Rng;
 
     /// The reference implementation: parses every record independently.
     fn one_by_one(header: &BatchHeader, body: &[u8]) -> Result<WalkSummary, BatchError> {
@@ -519,17 +519,17 @@ mod tests {
     fn records(rng: &mut Rng) -> Vec<u8> {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         let (mut key, mut value) = (None, None);
-        for _ in 0..1 + rng.below(100) {
+        for _ in 0..1 + rng.usize(..100) {
             let bytes = |rng: &mut Rng| {
                 let sizes = [0, 1, 1, 54, 55, 62, 63, 63, 64, 65, 200, 300, 9000];
-                (rng.below(4) > 0).then(|| vec![rng.next() as u8; sizes[rng.below(sizes.len())]])
+                (rng.usize(..4) > 0).then(|| vec![rng.u8(..); sizes[rng.usize(..sizes.len())]])
             };
-            if rng.below(5) == 0 {
+            if rng.usize(..5) == 0 {
                 (key, value) = (bytes(rng), bytes(rng));
             }
             let headers: &[(&str, Option<&[u8]>)] =
-                if rng.below(20) == 0 { &[("a", None), ("b", Some(b"c"))] } else { &[] };
-            let timestamp = 1000 + [0, 0, 1, 63, 64, 9000][rng.below(6)];
+                if rng.usize(..20) == 0 { &[("a", None), ("b", Some(b"c"))] } else { &[] };
+            let timestamp = 1000 + [0, 0, 1, 63, 64, 9000][rng.usize(..6)];
             builder.push(timestamp, key.as_deref(), value.as_deref(), headers);
         }
         builder.finish()
@@ -537,7 +537,7 @@ mod tests {
 
     #[test]
     fn records_like_the_one_before_are_walked_as_all_others() {
-        let mut rng = Rng(7);
+        let mut rng = Rng::with_seed(7);
         let (mut sound, mut damaged) = (0, 0);
         for _ in 0..3000 {
             let bytes = records(&mut rng);
@@ -548,9 +548,9 @@ mod tests {
             assert!(found.is_ok(), "{found:?}");
             let mut body = batch.body().to_vec();
             for _ in 0..20 {
-                let at = rng.below(body.len().min(1000));
+                let at = rng.usize(..body.len().min(1000));
                 let was = body[at];
-                body[at] = if rng.below(2) == 0 { was ^ 1 << rng.below(8) } else { 0 };
+                body[at] = if rng.usize(..2) == 0 { was ^ 1 << rng.usize(..8) } else { 0 };
                 let found = walk_records(header, &body);
                 assert_eq!(found, one_by_one(header, &body), "byte {at} was {was}");
                 *if found.is_ok() { &mut sound } else { &mut damaged } += 1;

@@ -1,15 +1,16 @@
 //! Record batches: what is built can be walked, read, checked and stamped; what is not right is
 //! told apart.
 
-use super::arbitrary::Rng;
+use fastrand::Rng;
+
 use crate::batch::*;
 
 /// A batch of `count` records with values of `value_bytes`, a key and a header here and there.
 pub fn sample(count: usize, value_bytes: usize) -> Vec<u8> {
-    let mut rng = Rng(count as u64);
+    let mut rng = Rng::with_seed(count as u64);
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for index in 0..count {
-        let value: Vec<u8> = (0..value_bytes).map(|_| rng.next() as u8).collect();
+        let value: Vec<u8> = (0..value_bytes).map(|_| rng.u8(..)).collect();
         let key = index.to_be_bytes();
         let key = (index % 2 == 0).then_some(&key[..]);
         let headers: &[(&str, Option<&[u8]>)] =

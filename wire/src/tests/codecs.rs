@@ -3,7 +3,8 @@
 
 use std::io::Write;
 
-use super::arbitrary::Rng;
+use fastrand::Rng;
+
 use super::batches::sample;
 use crate::batch::*;
 
@@ -77,7 +78,7 @@ fn records_are_found_in_compressed_batches() {
 fn what_is_cut_or_changed_is_refused_or_the_same_and_never_a_panic() {
     let plain = sample(200, 30);
     let mut codecs = Codecs::new();
-    let mut rng = Rng(7);
+    let mut rng = Rng::with_seed(7);
     for codec in CODECS {
         let small = compressed(&plain, codec, 3);
         let body = &small[HEADER_BYTES..];
@@ -89,16 +90,16 @@ fn what_is_cut_or_changed_is_refused_or_the_same_and_never_a_panic() {
         assert!(walk(&more, &mut codecs).is_err(), "{codec:?} with more behind it");
         for _ in 0..2000 {
             let mut body = body.to_vec();
-            for _ in 0..1 + rng.next() % 3 {
-                let at = rng.next() as usize % body.len();
-                body[at] = rng.next() as u8;
+            for _ in 0..rng.usize(1..4) {
+                let at = rng.usize(..body.len());
+                body[at] = rng.u8(..);
             }
             let bytes = rebuilt(&plain, codec, &body);
             // A value may have changed unnoticed: framing is all that is promised.
             let _ = walk(&bytes, &mut codecs);
         }
         for _ in 0..500 {
-            let body: Vec<u8> = (0..rng.next() % 100).map(|_| rng.next() as u8).collect();
+            let body: Vec<u8> = (0..rng.usize(..100)).map(|_| rng.u8(..)).collect();
             assert!(walk(&rebuilt(&plain, codec, &body), &mut codecs).is_err());
         }
     }

@@ -4,7 +4,9 @@
 
 use std::fmt::Debug;
 
-use super::arbitrary::{self, Rng};
+use fastrand::Rng;
+
+use super::arbitrary;
 use crate::api::delete_groups::*;
 use crate::api::describe_log_dirs::*;
 use crate::api::list_offsets::*;
@@ -231,7 +233,8 @@ fn every_metadata_record_survives_in_every_version() {
     where
         M: Message + arbitrary::Arbitrary + Into<MetadataRecord>,
     {
-        let record: MetadataRecord = arbitrary::message::<M>(version, &mut Rng(seed)).into();
+        let record: MetadataRecord =
+            arbitrary::message::<M>(version, &mut Rng::with_seed(seed)).into();
         assert_eq!(record.key(), key);
         assert!(record.fits(version) && record.version_lowest() <= version);
         let mut value = Vec::new();

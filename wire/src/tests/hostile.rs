@@ -4,7 +4,9 @@
 //!
 //! `WIRE_HOSTILE_ROUNDS` sets the rounds per API and decoder; by default they are few.
 
-use super::arbitrary::{self, Arbitrary, Rng};
+use fastrand::Rng;
+
+use super::arbitrary::{self, Arbitrary};
 use crate::api::*;
 use crate::batch::{Batch, TransactionEnd};
 use crate::client;
@@ -24,33 +26,33 @@ fn rounds() -> usize {
 
 /// Bytes made from a good message, or from nothing.
 fn corrupt(good: &[u8], rng: &mut Rng) -> Vec<u8> {
-    if good.is_empty() || rng.below(8) == 0 {
-        return (0..rng.below(64)).map(|_| rng.next() as u8).collect();
+    if good.is_empty() || rng.usize(..8) == 0 {
+        return (0..rng.usize(..64)).map(|_| rng.u8(..)).collect();
     }
     let mut bytes = good.to_vec();
-    for _ in 0..rng.below(4) {
-        let at = rng.below(bytes.len());
-        match rng.below(4) {
+    for _ in 0..rng.usize(..4) {
+        let at = rng.usize(..bytes.len());
+        match rng.usize(..4) {
             // Lengths and counts: the largest, the smallest, one off.
-            0 => bytes[at] = [0xff, 0x7f, 0x80, 0][rng.below(4)],
+            0 => bytes[at] = [0xff, 0x7f, 0x80, 0][rng.usize(..4)],
             1 => bytes[at] = bytes[at].wrapping_add(1),
-            2 => bytes[at] = rng.next() as u8,
+            2 => bytes[at] = rng.u8(..),
             _ => bytes[at..].iter_mut().take(4).for_each(|byte| *byte = 0xff),
         }
     }
-    if rng.below(2) == 0 {
-        bytes.truncate(rng.below(bytes.len() + 1));
+    if rng.usize(..2) == 0 {
+        bytes.truncate(rng.usize(..bytes.len() + 1));
     }
     bytes
 }
 
 /// Feeds a decoder of owned messages, and one of borrowed ones.
 fn check<M: Message + Arbitrary>(api: &Api, also: impl Fn(i16, &[u8])) {
-    let mut rng = Rng(api.key as u64);
+    let mut rng = Rng::with_seed(api.key as u64);
     let mut good = Vec::new();
     let mut accepted = 0;
     for round in 0..rounds() {
-        let version = api.min + rng.below((api.max - api.min) as usize + 1) as i16;
+        let version = api.min + rng.usize(..(api.max - api.min) as usize + 1) as i16;
         if round % 4 == 0 {
             good.clear();
             arbitrary::message::<M>(version, &mut rng).write(version, &mut good);
@@ -190,10 +192,10 @@ fn fetch() {
 
 #[test]
 fn request_headers() {
-    let mut rng = Rng(1);
+    let mut rng = Rng::with_seed(1);
     for _ in 0..rounds() {
-        let api = &API_LIST[rng.below(API_LIST.len())];
-        let version = api.min + rng.below((api.max - api.min) as usize + 1) as i16;
+        let api = &API_LIST[rng.usize(..API_LIST.len())];
+        let version = api.min + rng.usize(..(api.max - api.min) as usize + 1) as i16;
         let good = client::encode_request(api, version, 7, Some("client"), |_| {});
         let mut bytes = corrupt(&good[4..], &mut rng);
         if bytes.len() >= 2 {
@@ -206,32 +208,32 @@ fn request_headers() {
 
 #[test]
 fn metadata_log() {
-    let mut rng = Rng(2);
+    let mut rng = Rng::with_seed(2);
     let mut good = Vec::new();
     for round in 0..rounds() {
         if round % 4 == 0 {
             let partition: records::PartitionChangeRecord = arbitrary::message(2, &mut rng);
             let broker: records::RegisterBrokerRecord = arbitrary::message(4, &mut rng);
             let record: MetadataRecord =
-                if rng.below(2) == 0 { partition.into() } else { broker.into() };
+                if rng.usize(..2) == 0 { partition.into() } else { broker.into() };
             good.clear();
             record.encode_value(record.version_max(), &mut good);
         }
         let mut bytes = corrupt(&good, &mut rng);
-        if rng.below(2) == 0 && bytes.len() >= 3 {
+        if rng.usize(..2) == 0 && bytes.len() >= 3 {
             // Any type, read as what it is not.
             let types = MetadataRecord::TYPES;
-            bytes[1] = types[rng.below(types.len())].0 as u8;
-            bytes[2] = rng.below(3) as u8;
+            bytes[1] = types[rng.usize(..types.len())].0 as u8;
+            bytes[2] = rng.usize(..3) as u8;
         }
         let _ = MetadataRecord::decode_value(&bytes);
-        let _ = ControlRecord::decode(&[0, 0, 0, rng.below(8) as u8], &bytes);
+        let _ = ControlRecord::decode(&[0, 0, 0, rng.usize(..8) as u8], &bytes);
     }
 }
 
 #[test]
 fn coordinators_topics() {
-    let mut rng = Rng(4);
+    let mut rng = Rng::with_seed(4);
     let (mut key, mut value) = (Vec::new(), Vec::new());
     let mut accepted = 0;
     for round in 0..rounds() {
@@ -246,14 +248,14 @@ fn coordinators_topics() {
                 key: arbitrary::message(0, &mut rng),
                 value: Some(arbitrary::message(3, &mut rng)),
             };
-            let record = if rng.below(2) == 0 { member } else { group };
+            let record = if rng.usize(..2) == 0 { member } else { group };
             record.encode(&mut key, &mut value);
         }
-        let bad_key = if rng.below(2) == 0 { key.clone() } else { corrupt(&key, &mut rng) };
+        let bad_key = if rng.usize(..2) == 0 { key.clone() } else { corrupt(&key, &mut rng) };
         let mut bad_value = corrupt(&value, &mut rng);
-        if rng.below(2) == 0 && bad_value.len() >= 2 {
+        if rng.usize(..2) == 0 && bad_value.len() >= 2 {
             // Any version, read as what it is not.
-            bad_value[..2].copy_from_slice(&[0, rng.below(6) as u8]);
+            bad_value[..2].copy_from_slice(&[0, rng.usize(..6) as u8]);
         }
         accepted += usize::from(GroupRecord::decode(&bad_key, Some(&bad_value)).is_ok());
         let _ = TransactionRecord::decode(&[0, 0, 0, 1, b'x'], Some(&bad_value));
@@ -265,11 +267,11 @@ fn coordinators_topics() {
 
 #[test]
 fn batches() {
-    let mut rng = Rng(3);
+    let mut rng = Rng::with_seed(3);
     let good = super::batches::sample(20, 40);
     for _ in 0..rounds() {
         let mut bytes = corrupt(&good, &mut rng);
-        if bytes.len() > 16 && rng.below(2) == 0 {
+        if bytes.len() > 16 && rng.usize(..2) == 0 {
             // As long as its header says, so that the records are reached.
             let length = bytes.len() as i32 - 12;
             bytes[8..12].copy_from_slice(&length.to_be_bytes());

@@ -4,7 +4,9 @@
 
 use std::fmt::Debug;
 
-use super::arbitrary::{self, Rng};
+use fastrand::Rng;
+
+use super::arbitrary;
 use super::golden::hex;
 use crate::api::{offset_commit, offset_fetch, write_txn_markers};
 use crate::batch::{Batch, BatchBuilder, BatchOptions, TransactionEnd};
@@ -606,7 +608,7 @@ fn every_group_record_survives_in_every_version() {
                 let found = GroupRecord::TYPES.iter().find(|(kind, ..)| *kind == $kind);
                 let (_, _, max) = *found.expect("a type of the list");
                 for seed in 0..1000u64 {
-                    let mut rng = Rng(seed);
+                    let mut rng = Rng::with_seed(seed);
                     let key: $key = arbitrary::message(0, &mut rng);
                     round::<$value>((seed % (max as u64 + 1)) as i16, &mut rng, |out| {
                         out.put_i16($kind);

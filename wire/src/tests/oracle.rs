@@ -6,10 +6,11 @@
 
 use std::fmt::Debug;
 
+use fastrand::Rng;
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-use super::arbitrary::{self, Arbitrary, Rng};
+use super::arbitrary::{self, Arbitrary};
 use super::tree::{NEWER, UNSPOKEN, tree};
 use crate::api::*;
 use crate::message::Message;
@@ -31,7 +32,8 @@ where
     Theirs: Decodable + Encodable + Debug,
 {
     for seed in 0..ROUNDS {
-        let mut ours: Ours = arbitrary::message(version, &mut Rng(seed << 16 | version as u64));
+        let mut ours: Ours =
+            arbitrary::message(version, &mut Rng::with_seed(seed << 16 | version as u64));
         prepare(&mut ours);
         let mut bytes = Vec::new();
         ours.write(version, &mut bytes);

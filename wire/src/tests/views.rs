@@ -1,6 +1,8 @@
 //! The borrowed forms say what the owned ones say, in every version.
 
-use super::arbitrary::{self, Rng};
+use fastrand::Rng;
+
+use super::arbitrary;
 use crate::api::{fetch, produce};
 use crate::message::Message;
 
@@ -8,7 +10,7 @@ const ROUNDS: u64 = 300;
 
 /// A body of a random message, and the message.
 fn body<M: Message + arbitrary::Arbitrary>(version: i16, seed: u64) -> (M, Vec<u8>) {
-    let message: M = arbitrary::message(version, &mut Rng(seed << 8 | version as u64));
+    let message: M = arbitrary::message(version, &mut Rng::with_seed(seed << 8 | version as u64));
     let mut bytes = Vec::new();
     message.write(version, &mut bytes);
     (message, bytes)
