@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ringlog_machines::cluster::admission;
 use ringlog_machines::datadir::{self, PRODUCER_HISTORIES, PartitionEnd, Root, Step};
@@ -199,17 +199,7 @@ impl Starting {
         if let Some(http) = &http {
             http.serve(handle.remote());
         }
-        let config = &shared.config;
-        tracing::info!(
-            version = VERSION,
-            node_id,
-            shards = config.shards,
-            durability = config.durability.name(),
-            partitions,
-            elapsed_ms = ((clocks.now)() - begun).as_millis() as u64,
-            data_dir = config.data_dir.display().to_string(),
-            "serving"
-        );
+        log_serving(&shared.config, partitions, (clocks.now)() - begun);
         Ok(Server {
             handle,
             shared,
@@ -220,6 +210,20 @@ impl Starting {
             _lock: lock,
         })
     }
+}
+
+/// Writes the log line that ends a start, which took `elapsed`.
+fn log_serving(config: &Config, partitions: usize, elapsed: Duration) {
+    tracing::info!(
+        version = VERSION,
+        node_id = config.node_id,
+        shards = config.shards,
+        durability = config.durability.name(),
+        partitions,
+        elapsed_ms = elapsed.as_millis() as u64,
+        data_dir = config.data_dir.display().to_string(),
+        "serving"
+    );
 }
 
 /// Adapts the way of writing to the file system; says whether that can preallocate.

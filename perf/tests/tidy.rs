@@ -216,7 +216,7 @@ fn functions(source: &Source) -> Vec<(String, usize, usize)> {
                 b')' | b']' => brackets -= 1,
                 _ => {}
             }
-            brackets < 0 || (brackets == 0 && matches!(byte, b'{' | b';' | b','))
+            brackets < 0 || (brackets == 0 && matches!(byte, b'{' | b';'))
         });
         let Some(body) = body.map(|offset| at + offset).filter(|body| code[*body] == b'{') else {
             continue;
@@ -259,4 +259,14 @@ fn functions_are_measured_with_their_signatures() {
     let source = Source::new("", text);
     let expected = [("a".to_string(), 1, 3), ("c".to_string(), 4, 1)];
     assert_eq!(functions(&source), expected);
+}
+
+#[test]
+fn a_comma_in_a_signature_does_not_hide_a_function() {
+    for signature in ["f() -> Result<u8, E>", "f<A, B>(a: A, b: B)", "f<A>() where A: Copy,"] {
+        let source = Source::new("", &format!("fn {signature} {{\n}}\n"));
+        assert_eq!(functions(&source), [("f".to_string(), 1, 2)], "{signature}");
+    }
+    let pointers = Source::new("", "struct S { a: fn(u8), b: fn() }\nimpl S {\n}\n");
+    assert_eq!(functions(&pointers), []);
 }

@@ -24,6 +24,7 @@ use ringlog_machines::topics::Place;
 use ringlog_machines::validate::{self, Around, Refusal};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Landing;
+use ringlog_storage::Appended;
 use ringlog_storage::producer::Origin;
 use ringlog_wire::api::produce::{RequestView, TopicView};
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs, HEADER_BYTES, INFLATED_BYTES_MAX};
@@ -119,6 +120,26 @@ fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
     }
     let bytes = produce::reply(cx.world, pending.to, &pending.topics, &pending.entries);
     cx.reply(pending.to, bytes.into());
+}
+
+/// Whether a producer sends a batch again after the log refused it with this error.
+fn is_retried_by_producer(error: ErrorCode) -> bool {
+    matches!(
+        error,
+        ErrorCode::RequestTimedOut | ErrorCode::KafkaStorageError | ErrorCode::NotEnoughReplicas
+    )
+}
+
+/// Queues the answer for an appended batch until the partition has what `acks` asks for.
+fn wait_for_acks(
+    partition: &mut Partition<LogMemory>,
+    acks: Acks,
+    appended: &Appended,
+    waiter: Waiter,
+) {
+    let Appended { base_offset, last_offset, log_append_time, .. } = *appended;
+    let end = if Bug::AcknowledgeEarly.is_planted() { base_offset } else { last_offset + 1 };
+    partition.wait(acks, end, Waiter { base_offset, log_append_time, ..waiter });
 }
 
 /// Whether a batch fills its landing as it came, and where its log would have it.
@@ -467,12 +488,7 @@ impl Produces {
             Some(guard) => partition.append_verified((guard, origin), now_ms, memory, &batch),
         };
         let appended = appended.map_err(|error| {
-            if matches!(
-                error,
-                ErrorCode::RequestTimedOut
-                    | ErrorCode::KafkaStorageError
-                    | ErrorCode::NotEnoughReplicas
-            ) {
+            if is_retried_by_producer(error) {
                 self.early.refused(hosted.of, &header, cx.core.steady_ms());
             }
             (error, "The log did not take the batch.")
@@ -480,14 +496,7 @@ impl Produces {
         let records = (appended.last_offset + 1 - appended.base_offset) as u64;
         hosted.counts.appended(records, header.size());
         cx.disk.rates.appended(&mut hosted.write_rate, header.size(), cx.core.now());
-        let waiter = Waiter {
-            base_offset: appended.base_offset,
-            log_append_time: appended.log_append_time,
-            ..waiter
-        };
-        let is_early = Bug::AcknowledgeEarly.is_planted();
-        let end = if is_early { appended.base_offset } else { appended.last_offset + 1 };
-        partition.wait(acks, end, waiter);
+        wait_for_acks(partition, acks, &appended, waiter);
         cx.logs.touch(slot);
         Ok(())
     }
