@@ -127,7 +127,11 @@ impl Results {
             table.push(row);
         }
         let mut text = table.text();
-        text.push_str("\nPassed of asked; a dash: the client has no such feature.\n\n");
+        text.push_str(
+            "\nEach cell shows the checks that passed and the checks that ran. A dash means that \
+             the client lacks the feature.\nThe list names the checks that a client cannot run, \
+             and the results for each of Kafka's command line tools.\n\n",
+        );
         for client in &self.clients {
             for (what, checks) in client.remarks() {
                 text.push_str(&format!("- {}: {what}: {}.\n", client.name, checks.join(", ")));
