@@ -29,7 +29,7 @@ use ringlog_machines::rules;
 use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
-pub use self::flags::{DurabilityFlag, Executor, FetchPath, Flags, Io, LogFormat};
+pub use self::flags::{DurabilityFlag, FetchPath, Flags, Io, LogFormat};
 pub use self::listeners::{Listener, ListenerId};
 pub use self::origin::Origins;
 use self::origin::Report;
@@ -96,8 +96,6 @@ pub struct Config {
     pub is_memory_granted: bool,
     /// Time an idle shard spins before it sleeps.
     pub spin: Duration,
-    /// The loop's host.
-    pub executor: Executor,
     /// Where /metrics, /health and /ready are; `None`: nowhere.
     pub http_listen: Option<HttpListen>,
     /// Broker defaults under Kafka's names.
@@ -276,7 +274,6 @@ impl Config {
             memory_per_shard,
             is_memory_granted: flags.memory.is_some(),
             spin: Duration::from_micros(flags.spin_micros.unwrap_or(SPIN_MICROS)),
-            executor: flags.executor.unwrap_or(Executor::Glommio),
             http_listen,
             defaults,
             statics,

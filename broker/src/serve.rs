@@ -28,7 +28,7 @@ use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::Pool;
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::probe::{self, Level};
-use ringlog_shard::{Host, ShardConfig, ShardId};
+use ringlog_shard::{ShardConfig, ShardId};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{Log, LookBack, RecoveryHint};
@@ -41,7 +41,7 @@ use self::progress::{CountingDisk, Progress};
 pub use self::rehearse::{Rehearsal, rehearse};
 use crate::api::topology;
 pub use crate::clocks::Clocks;
-use crate::config::{Config, Executor, FetchPath, Io, Listener};
+use crate::config::{Config, FetchPath, Io, Listener};
 use crate::connections::{self, Connections};
 use crate::http::health::Survey;
 use crate::http::{self, Http};
@@ -539,10 +539,6 @@ fn run_shards(
         listeners: config.listeners.iter().map(|listener| listener.address).collect(),
         spin: config.spin,
         memory: config.pool_memory_per_shard(),
-        host: match config.executor {
-            Executor::Glommio => Host::Glommio,
-            Executor::Bare => Host::Bare,
-        },
         send_zero_copy: config.fetch_path == FetchPath::Zerocopy,
         // The limit is on all shards together (`Shared::connections`).
         connections_max: usize::MAX,

@@ -32,7 +32,7 @@ fn sizes(response: &FetchResponse) -> Vec<usize> {
 
 // --- Waiting ---------------------------------------------------------------------------------
 
-/// One shard, two with the bus, and both executors' timers are the same to a waiting client.
+/// A waiting client must see no difference between one shard and two.
 fn brokers() -> Vec<Broker> {
     vec![Broker::start(), Broker::start_with(Options::two_shards())]
 }

@@ -4,7 +4,6 @@
 use crate::common::client::{Topic, fetch_request, offsets_request, produce_request};
 use crate::common::records::{self, batch, batch_at, idempotent};
 use crate::common::{Broker, Client, Options};
-use ringlog_broker::config::Executor;
 use ringlog_wire::ErrorCode::{
     CoordinatorNotAvailable, CorruptMessage, InvalidConfig, InvalidPartitions,
     InvalidProducerEpoch, InvalidRecord, InvalidReplicationFactor, InvalidRequest,
@@ -768,21 +767,4 @@ fn rules_27_and_31_sequences_wrap_and_a_pipeline_keeps_its_order() {
         let code = response.responses[0].partition_responses[0].error_code;
         assert_eq!(code, ErrorCode::None);
     }
-}
-
-// --- The other host --------------------------------------------------------------------------
-
-#[test]
-fn the_same_under_glommio() {
-    let options = Options { executor: Executor::Glommio, ..Options::two_shards() };
-    let broker = Broker::start_with(options);
-    let mut client = broker.client();
-    let topic = client.create("t", 4);
-    for index in 0..4 {
-        assert_eq!(client.append(&topic, index, batch(&[b"v"])), 0);
-        let data = client.fetch(&topic, index, 0);
-        assert_eq!(records::values(&data.records.unwrap()), [b"v"]);
-    }
-    let broker = broker.restart();
-    assert_eq!(broker.client().fetch(&topic, 3, 0).high_watermark, 1);
 }

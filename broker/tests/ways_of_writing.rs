@@ -9,7 +9,7 @@ use crate::common::client::{Client, Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_fresh;
 use crate::common::records::{self, batch};
 use crate::common::{Broker, Options};
-use ringlog_broker::config::{Executor, Io};
+use ringlog_broker::config::Io;
 use ringlog_wire::api::produce::{self, PartitionProduceData, ProduceRequest, ProduceResponse};
 
 /// A record of the busy phases: a few of them make a shard fast.
@@ -63,8 +63,8 @@ fn written(broker: &Broker) -> (f64, f64) {
 }
 
 /// A broker with these settings that has taken busy and quiet phases.
-fn mixed(executor: Executor, set: Vec<&'static str>) -> (Broker, Client, Topic) {
-    let options = Options { executor, set, http: "127.0.0.1:0", ..Options::default() };
+fn mixed(set: Vec<&'static str>) -> (Broker, Client, Topic) {
+    let options = Options { set, http: "127.0.0.1:0", ..Options::default() };
     let broker = Broker::start_with(options);
     let mut client = broker.client();
     let topic = client.create("t", 1);
@@ -74,32 +74,28 @@ fn mixed(executor: Executor, set: Vec<&'static str>) -> (Broker, Client, Topic) 
 
 #[test]
 fn small_writes_go_through_the_page_cache_and_large_ones_past_it() {
-    for executor in [Executor::Bare, Executor::Glommio] {
-        // No segment is full: while one is flushed, large writes go through the page cache, too.
-        let (broker, mut client, topic) = mixed(executor, vec![]);
-        let (direct, cached) = written(&broker);
-        assert!(direct > 20e6, "the large ones go past the page cache: {direct}");
-        assert!(cached > 100e3, "small ones go through it: {cached}");
-        assert!(cached < 10e6, "and no large ones: {cached}");
-        check(&mut client, &topic, 130);
-    }
+    // No segment is full: while one is flushed, large writes go through the page cache, too.
+    let (broker, mut client, topic) = mixed(vec![]);
+    let (direct, cached) = written(&broker);
+    assert!(direct > 20e6, "the large ones go past the page cache: {direct}");
+    assert!(cached > 100e3, "small ones go through it: {cached}");
+    assert!(cached < 10e6, "and no large ones: {cached}");
+    check(&mut client, &topic, 130);
 }
 
 #[test]
 fn small_and_large_writes_meet_in_one_file() {
-    for executor in [Executor::Bare, Executor::Glommio] {
-        // Segments of 8 MiB: rolled in all phases.
-        let set = vec!["log.segment.bytes=8388608"];
-        let (mut broker, mut client, topic) = mixed(executor, set);
-        check(&mut client, &topic, 130);
-        for end in [150, 170] {
-            // What was in memory is read from the disk now.
-            broker = broker.restart();
-            client = broker.client();
-            check(&mut client, &topic, end - 20);
-            append(&mut client, &topic, end - 20..end);
-            check(&mut client, &topic, end);
-        }
+    // Segments of 8 MiB: rolled in all phases.
+    let set = vec!["log.segment.bytes=8388608"];
+    let (mut broker, mut client, topic) = mixed(set);
+    check(&mut client, &topic, 130);
+    for end in [150, 170] {
+        // What was in memory is read from the disk now.
+        broker = broker.restart();
+        client = broker.client();
+        check(&mut client, &topic, end - 20);
+        append(&mut client, &topic, end - 20..end);
+        check(&mut client, &topic, end);
     }
 }
 

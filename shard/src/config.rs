@@ -68,7 +68,7 @@ impl Default for ShardConfig {
             receive_small_buffers: 256,
             receive_small_buffer_bytes: 16 << 10,
             ring_entries: 1024,
-            host: Host::Glommio,
+            host: if cfg!(feature = "glommio") { Host::Glommio } else { Host::Bare },
             send_zero_copy: false,
             connections_max: 16_384,
             lane_messages: 1024,

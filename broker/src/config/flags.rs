@@ -74,16 +74,6 @@ pub enum LogFormat {
     Json,
 }
 
-/// What hosts a shard's loop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Executor {
-    /// A pinned glommio executor, the loop one task in it.
-    Glommio,
-    /// A pinned thread that runs the loop and nothing else.
-    Bare,
-}
-
 /// The flags of `ringlog`, each also `RINGLOG_…` and a key of the TOML file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
@@ -133,9 +123,6 @@ pub struct Flags {
     /// Microseconds that an idle shard spins before it sleeps, while that finds work [default: 30]
     #[arg(long, env = "RINGLOG_SPIN_MICROS")]
     pub spin_micros: Option<u64>,
-    /// Run each shard's loop inside a glommio executor or bare [default: glommio]
-    #[arg(long, env = "RINGLOG_EXECUTOR")]
-    pub executor: Option<Executor>,
     /// Log lines for people or as JSON [default: auto]
     #[arg(long, env = "RINGLOG_LOG_FORMAT")]
     pub log_format: Option<LogFormat>,
@@ -174,7 +161,6 @@ impl Flags {
             fetch_path: self.fetch_path.or(weaker.fetch_path),
             memory: self.memory.or(weaker.memory),
             spin_micros: self.spin_micros.or(weaker.spin_micros),
-            executor: self.executor.or(weaker.executor),
             log_format: self.log_format.or(weaker.log_format),
             log: self.log.or(weaker.log),
             http_listen: self.http_listen.or(weaker.http_listen),

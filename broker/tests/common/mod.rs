@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use ringlog_broker::config::{Config, Executor, Flags, Io, Machine};
+use ringlog_broker::config::{Config, Flags, Io, Machine};
 use ringlog_broker::serve::{self, Clocks, Server};
 
 pub use client::Client;
@@ -84,7 +84,6 @@ const NO_RETENTION_CHECK: &str = "log.initial.task.delay.ms=86400000";
 #[derive(Clone, Debug)]
 pub struct Options {
     pub shards: usize,
-    pub executor: Executor,
     pub memory: &'static str,
     pub set: Vec<&'static str>,
     pub http: &'static str,
@@ -93,14 +92,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Options {
-        Options {
-            shards: 1,
-            executor: Executor::Bare,
-            memory: "64M",
-            set: Vec::new(),
-            http: "none",
-            io: Io::Auto,
-        }
+        Options { shards: 1, memory: "64M", set: Vec::new(), http: "none", io: Io::Auto }
     }
 }
 
@@ -224,7 +216,6 @@ fn resolve(path: &Path, options: &Options) -> Config {
         http_listen: Some(options.http.into()),
         memory: Some(options.memory.into()),
         io: Some(options.io),
-        executor: Some(options.executor),
         set: [NO_RETENTION_CHECK].iter().chain(&options.set).map(|line| line.to_string()).collect(),
         ..Flags::default()
     };
