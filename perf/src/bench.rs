@@ -33,6 +33,7 @@ use crate::kafka::{self, Kafka};
 use crate::machine::{Machine, WithoutAutogroups};
 use crate::place::Place;
 use crate::process;
+use crate::results_folder::results_folder;
 use clients::{Clients, Pace};
 use fleet::Fleet;
 use results::{Head, Results};
@@ -264,7 +265,7 @@ fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result
     let kafka = if has(Kind::Kafka) { Kafka::fetch(place)? } else { Kafka::absent() };
     let folder = match &options.into {
         Some(folder) => folder.clone(),
-        None => results::folder(place, &machine, options.quick, &experiment.name)?,
+        None => results_folder(place, &machine, options.quick, &experiment.name)?,
     };
     let head = Head {
         machine,

@@ -21,36 +21,24 @@
 // state machines take as arguments.
 #![allow(clippy::disallowed_methods)]
 
+mod acceptance;
 mod bench;
-mod broker;
-mod clients;
-mod cluster;
-mod compaction;
-mod connection;
-mod crash;
-mod data_dir;
-mod dump;
-mod equality;
-mod exactly_once;
 mod failure;
-mod hostile;
 mod kafka;
-mod kcat;
 mod load;
 mod machine;
 mod place;
 mod process;
-mod promises;
 mod record;
-mod soak;
+mod results_folder;
 mod table;
-mod updates;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+use acceptance::{clients, cluster, compaction, crash, equality, exactly_once, hostile, soak};
 pub use failure::Failure;
 
 /// Experiments with Ringlog and its peers.

@@ -85,6 +85,11 @@ impl Spread {
     }
 }
 
+/// The middle value.
+pub fn median(values: &[f64]) -> Option<f64> {
+    Spread::of(values.iter().copied()).map(|spread| spread.median)
+}
+
 /// A number with three significant digits, thousands separated.
 pub fn significant(value: f64) -> String {
     let magnitude = value.abs();

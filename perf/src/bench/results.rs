@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,7 +13,6 @@ use super::figures::{self, Figure, Figures};
 use super::spec::{Experiment, Workload};
 use crate::Failure;
 use crate::machine::Machine;
-use crate::place::Place;
 use crate::process;
 use crate::table::Spread;
 
@@ -171,27 +170,6 @@ pub fn check_unused(folder: &Path) -> Result<(), Failure> {
         true => Err(format!("{} has results already", folder.display()).into()),
         false => Ok(()),
     }
-}
-
-/// `perf/results/DATE-NAME`, or the next free one; a quick run leaves nothing in the repository.
-pub fn folder(
-    place: &Place,
-    machine: &Machine,
-    is_quick: bool,
-    name: &str,
-) -> Result<PathBuf, Failure> {
-    if is_quick {
-        let folder = place.work().join(format!("quick-{name}"));
-        if folder.exists() {
-            fs::remove_dir_all(&folder)?;
-        }
-        return Ok(folder);
-    }
-    let results = place.root().join("perf/results");
-    let name = format!("{}-{name}", machine.date);
-    let numbered = (2..).map(|number| results.join(format!("{name}-{number}")));
-    let mut all = std::iter::once(results.join(&name)).chain(numbered);
-    all.find(|folder| !folder.exists()).ok_or_else(|| "no name is free for the results".into())
 }
 
 #[cfg(test)]

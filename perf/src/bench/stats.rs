@@ -4,6 +4,8 @@
 //! would spoil a mean and its deviation, counts as one value and no more. It is exact here: all
 //! ways of dealing the values out to the two sides are counted.
 
+use crate::table::median;
+
 /// Below this two-sided probability, chance is no explanation.
 pub const CHANCE_MAX: f64 = 0.05;
 /// Medians closer than this are alike, however surely they differ.
@@ -35,11 +37,6 @@ pub fn verdict(before: &[f64], after: &[f64]) -> Verdict {
         return Verdict::Same;
     }
     if new > old { Verdict::Higher } else { Verdict::Lower }
-}
-
-/// The middle value.
-pub fn median(values: &[f64]) -> Option<f64> {
-    crate::table::Spread::of(values.iter().copied()).map(|spread| spread.median)
 }
 
 /// The least probability that so many values can give: all of one side above the other.

@@ -21,7 +21,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 /**
  * An idempotent producer writes 0, 1, 2, ... to each partition of --topic until the file --until
  * exists. One consumer group for each of --protocols reads them and commits, until the process is
- * killed. The output is the history that perf/src/cluster/history.rs checks.
+ * killed. The output is the history that perf/src/acceptance/cluster/history.rs checks.
  */
 final class Sequences {
     private static final long SEND_INTERVAL_MS = 100;

@@ -1,0 +1,84 @@
+//! `cargo perf cluster`: Ringlog and Apache brokers as processes of one KRaft cluster, whose
+//! controllers are Apache Kafka's.
+//!
+//! Every experiment ends by waiting for full ISRs and comparing the `.log` bytes of all replicas.
+//! With `--brokers kafka,kafka,kafka`, Apache Kafka is the oracle of the experiment itself.
+
+mod admin;
+mod bad_input;
+mod bench;
+mod chaos;
+mod clients;
+mod harness;
+mod history;
+mod migrate;
+mod replicas;
+mod sandbox;
+mod stalls;
+mod takeover;
+mod tools;
+mod versions;
+mod workload;
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use ringlog_loadgen::interrupt;
+
+use crate::Failure;
+use crate::acceptance::promises::Promises;
+use crate::machine::Machine;
+use crate::place::Place;
+use harness::{Cluster, Options, Topology};
+
+/// The subcommands.
+#[derive(clap::Subcommand)]
+pub enum Experiment {
+    /// Start a cluster and leave it running until Ctrl-C
+    Up(Topology),
+    /// Client libraries, Kafka's tools, Kafka Streams, and coordinators that move
+    Clients(clients::Arguments),
+    /// Replace three Apache brokers by Ringlogs under load, and back
+    Migrate,
+    /// Kills, pauses, network faults and slow disks under load (needs root, iproute2 and nftables)
+    Chaos(chaos::Arguments),
+    /// Messages a second and CPU per GB of three Ringlogs and three Apache brokers
+    Bench(bench::Arguments),
+    /// How long writes stand still with thousands of partitions, and beside a failed disk
+    Stalls(stalls::Arguments),
+    /// Raise metadata.version and transaction.version under load
+    Versions,
+    /// Wrong ids, foreign directories, absent controllers, unsupported features, takeovers
+    BadInput,
+}
+
+/// Runs an experiment; an error when a promise was broken.
+pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
+    let mut promises = Promises::default();
+    let (name, outcome) = match experiment {
+        Experiment::Up(topology) => return up(place, topology),
+        Experiment::Clients(it) => ("clients", clients::run(place, it, &mut promises)),
+        Experiment::Migrate => ("migrate", migrate::run(place, &mut promises)),
+        Experiment::Chaos(it) => ("chaos", chaos::run(place, it, &mut promises)),
+        Experiment::Bench(it) => ("bench", bench::run(place, it, &mut promises)),
+        Experiment::Stalls(it) => ("stalls", stalls::run(place, it, &mut promises)),
+        Experiment::Versions => ("versions", versions::run(place, &mut promises)),
+        Experiment::BadInput => ("bad-input", bad_input::run(place, &mut promises)),
+    };
+    outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
+    // Only the benchmark's figures go to perf/results.
+    let is_quick = !matches!(experiment, Experiment::Bench(_));
+    promises.report(place, &Machine::read(place)?, is_quick, &format!("cluster-{name}"))
+}
+
+fn up(place: &Place, topology: &Topology) -> Result<(), Failure> {
+    let cluster = Cluster::start(place, topology, Options::default())?;
+    println!("--bootstrap-server {}", cluster.bootstrap());
+    println!("--join {}", cluster.controller_addresses());
+    println!("logs and data, until Ctrl-C: {}", cluster.folder().display());
+    interrupt::watch()?;
+    while !interrupt::was_asked() {
+        sleep(Duration::from_millis(100));
+    }
+    Ok(())
+}

@@ -1,0 +1,216 @@
+//! Faults under load, one at a time, with acks=all and `min.insync.replicas=2`.
+//!
+//! After each fault the cluster must return to full ISRs and all clients must make progress. The
+//! stall of a fault is the longest time without an acknowledgement for one partition, from the
+//! fault until the preferred leaders are back.
+
+use std::collections::BTreeMap;
+use std::thread::sleep;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use fastrand::Rng;
+
+use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Topology};
+use super::replicas;
+use super::sandbox::{self, host};
+use super::workload::{ClientErrors, PROTOCOLS, Workload};
+use crate::Failure;
+use crate::acceptance::clients::install;
+use crate::acceptance::promises::Promises;
+use crate::kafka::Kafka;
+use crate::place::Place;
+use crate::table::Spread;
+
+/// Failure detection is faster than by default, so that a fault of ten seconds outlasts it.
+const SETTINGS: [&str; 2] = ["broker.heartbeat.interval.ms=1000", "replica.lag.time.max.ms=5000"];
+const SESSION_TIMEOUT: &str = "broker.session.timeout.ms=6000";
+const FAULT_MS_MIN: u64 = 8000;
+const FAULT_MS_MAX: u64 = 12_000;
+/// A slow disk accepts writes only for a moment after each stall of this length.
+const DISK_STALL: Duration = Duration::from_millis(1500);
+/// Stalls that differ by less count as equal: the producer's request timeout, after which it
+/// looks for another leader.
+const RESOLUTION_SECONDS: f64 = 2.0;
+
+/// How long, and on what.
+#[derive(clap::Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    topology: Topology,
+    /// New faults begin for this long
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=600))]
+    minutes: u64,
+    /// Decides the order of the faults, their victims and their lengths
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Only these faults
+    #[arg(long, value_delimiter = ',')]
+    faults: Vec<Fault>,
+    /// Then run the same faults on Apache brokers, and compare the stalls
+    #[arg(long)]
+    compare: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+enum Fault {
+    /// kill -9, and a start after the broker's session has expired
+    Kill,
+    /// kill -9, and a start at once
+    KillAndRestart,
+    /// SIGSTOP
+    Pause,
+    /// No packet reaches or leaves the broker
+    Cut,
+    /// The broker's packets do not reach the next broker
+    OneWayCut,
+    /// The broker's packets do not reach the controllers
+    ControllerCut,
+    /// 20 % of the broker's packets are lost, in both directions
+    Loss,
+    /// Writes to the broker's disk take up to 1.5 s
+    SlowDisk,
+    /// Each broker in turn is stopped and started
+    RollingRestart,
+}
+
+struct Step {
+    fault: Fault,
+    victim: u8,
+    duration: Duration,
+}
+
+/// The stalls of each kind of fault, in seconds.
+type Stalls = BTreeMap<Fault, Vec<f64>>;
+
+/// Runs the experiment.
+pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+    promises.part = "chaos";
+    place.build(&["ringlog", "ringlog-loadgen"])?;
+    Kafka::fetch(place)?;
+    install::exactly_once(place, install::Python::CLUSTER)?;
+    sandbox::enter()?;
+
+    let (mut began, length) = (None, Duration::from_secs(60 * arguments.minutes));
+    let steps = schedule(arguments)
+        .take_while(|_| began.get_or_insert_with(Instant::now).elapsed() < length);
+    let ours = play(place, &arguments.topology, steps, promises)?;
+    if !arguments.compare {
+        return Ok(());
+    }
+    promises.part = "Apache Kafka";
+    let mut topology = arguments.topology.clone();
+    topology.brokers.fill(Kind::Kafka);
+    let steps = schedule(arguments).take(ours.values().map(Vec::len).sum());
+    let theirs = play(place, &topology, steps, promises)?;
+
+    promises.part = "comparison";
+    let median = |stalls: &[f64]| Spread::of(stalls.iter().copied()).map_or(0.0, |it| it.median);
+    for (fault, stalls) in &ours {
+        let what = format!("median stall beyond Apache Kafka's, {fault:?}");
+        let excess = (median(stalls) - median(&theirs[fault])).max(0.0);
+        promises.at_most(&what, excess, RESOLUTION_SECONDS, "s");
+    }
+    let total = |stalls: &Stalls| stalls.values().flatten().sum();
+    promises.at_most("all stalls, against Apache Kafka's", total(&ours), total(&theirs), "s");
+    Ok(())
+}
+
+/// Endless rounds, each with every fault once.
+fn schedule(arguments: &Arguments) -> impl Iterator<Item = Step> {
+    let mut random = Rng::with_seed(arguments.seed);
+    let mut round = Vec::new();
+    std::iter::repeat_with(move || {
+        if round.is_empty() {
+            round = <Fault as clap::ValueEnum>::value_variants().to_vec();
+            round.retain(|it| arguments.faults.is_empty() || arguments.faults.contains(it));
+        }
+        Step {
+            fault: round.swap_remove(random.usize(..round.len())),
+            victim: 1 + random.u64(..arguments.topology.brokers.len() as u64) as u8,
+            duration: Duration::from_millis(
+                FAULT_MS_MIN + random.u64(..FAULT_MS_MAX - FAULT_MS_MIN),
+            ),
+        }
+    })
+}
+
+fn play(
+    place: &Place,
+    topology: &Topology,
+    steps: impl Iterator<Item = Step>,
+    promises: &mut Promises,
+) -> Result<Stalls, Failure> {
+    let options = Options {
+        settings: SETTINGS.into(),
+        apache_settings: vec![SESSION_TIMEOUT],
+        is_sandboxed: true,
+        ..Options::default()
+    };
+    let mut cluster = Cluster::start(place, topology, options)?;
+    let mut workload = Workload::start(&mut cluster, PROTOCOLS)?;
+    let mut stalls = Stalls::new();
+    let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).map(|it| it.as_millis() as u64);
+    for step in steps {
+        let Step { fault, victim, duration } = step;
+        println!("  {fault:?}, {:?} {victim}, {duration:.1?}", cluster.kind(victim));
+        let began = now_ms()?;
+        inject(&mut cluster, &step)?;
+        let healed = Instant::now();
+        cluster.elect_preferred()?;
+        let recovery = healed.elapsed();
+        workload.await_progress(&mut cluster)?;
+        let stall = workload.history.longest_stall_ms(began..now_ms()?) as f64 / 1000.0;
+        println!("    writes stood still for {stall:.1} s; in sync {recovery:.1?} after its end");
+        stalls.entry(fault).or_default().push(stall);
+    }
+    for (fault, seconds) in &stalls {
+        let spread = Spread::of(seconds.iter().copied()).expect("it happened");
+        promises
+            .note(&format!("stall, {} × {fault:?}", seconds.len()), format!("{} s", spread.text()));
+    }
+    workload.finish(&mut cluster, ClientErrors::Allowed, promises)?;
+    replicas::finish(cluster, promises)?;
+    Ok(stalls)
+}
+
+/// Returns when the fault is over.
+fn inject(cluster: &mut Cluster<'_>, step: &Step) -> Result<(), Failure> {
+    let Step { fault, victim, duration } = *step;
+    let [from, to] = ["saddr", "daddr"].map(|field| format!("ip {field} {}", host(victim)));
+    let drop_packets = |matches: &[String]| cluster.sandbox().drop_packets(matches, duration);
+    match fault {
+        Fault::Kill | Fault::KillAndRestart => {
+            let kind = cluster.kind(victim);
+            cluster.kill_broker(victim)?;
+            if fault == Fault::Kill {
+                sleep(duration);
+            }
+            cluster.start_broker(victim, kind).map(drop)
+        }
+        Fault::Pause => {
+            cluster.signal(victim, "-STOP")?;
+            sleep(duration);
+            cluster.signal(victim, "-CONT")
+        }
+        Fault::Cut => drop_packets(&[from, to]),
+        Fault::OneWayCut => {
+            let next = victim % cluster.ids().len() as u8 + 1;
+            drop_packets(&[format!("{from} ip daddr {}", host(next))])
+        }
+        Fault::ControllerCut => {
+            let (first, last) = (host(FIRST_CONTROLLER), host(FIRST_CONTROLLER + 9));
+            drop_packets(&[format!("{from} ip daddr {first}-{last}")])
+        }
+        Fault::Loss => drop_packets(&[from, to].map(|it| it + " numgen random mod 100 < 20")),
+        Fault::SlowDisk => (0..duration.as_millis() / DISK_STALL.as_millis()).try_for_each(|_| {
+            sleep(DISK_STALL / 10);
+            cluster.sandbox().stall_disk(victim, DISK_STALL)
+        }),
+        Fault::RollingRestart => cluster.ids().into_iter().try_for_each(|id| {
+            let kind = cluster.kind(id);
+            cluster.stop_broker(id)?;
+            cluster.start_broker(id, kind)?;
+            cluster.await_full_isrs().map(drop)
+        }),
+    }
+}

@@ -1,0 +1,99 @@
+//! `cargo perf hostile`: malicious and overloading clients, alongside well-behaved ones.
+//!
+//! The broker has core 0 and all load core 1; attackers run at idle priority, so that what a good
+//! client sees is the broker's doing and not the attackers' CPU use. Each part starts a broker of
+//! its own, prints its rows, and says of each whether the promise was kept; one broken promise
+//! fails the run. Where a good client's latency is compared, its records are acknowledged from
+//! memory: the stalls of a shared disk would hide the effect.
+
+mod fairness;
+mod harness;
+mod idle;
+mod malformed;
+mod mutate;
+mod overload;
+mod probe;
+mod slow;
+mod socket;
+
+use crate::Failure;
+use crate::acceptance::broker::Brokers;
+use crate::acceptance::promises::Promises;
+use crate::kafka::Kafka;
+use crate::load::Loadgen;
+use crate::machine::{Machine, WithoutAutogroups};
+use crate::place::Place;
+use crate::process::{self, LOAD_CPU};
+use harness::{Harness, Pace};
+
+/// Which parts, and how long.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// About a minute in all, for every change; the numbers are not to be quoted
+    #[arg(long)]
+    quick: bool,
+    /// Parts to run
+    #[arg(long, value_delimiter = ',', default_value = "malformed,idle,fairness,overload,slow")]
+    parts: Vec<String>,
+    /// Malformed frames for each API [default: 1,000,000; quick: 3,000]
+    #[arg(long)]
+    frames: Option<u64>,
+    /// Decides what is malformed
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+}
+
+type Part = fn(&mut Harness<'_>) -> Result<(), Failure>;
+
+const PARTS: [(&str, Part); 5] = [
+    ("malformed", malformed::run),
+    ("idle", idle::run),
+    ("fairness", fairness::run),
+    ("overload", overload::run),
+    ("slow", slow::run),
+];
+
+/// Runs the parts; an error when a promise was broken.
+pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+    let pace = pace(arguments);
+    let machine = Machine::read(place)?;
+    if machine.cores < 2 {
+        return Err("expected two cores, one for the broker and one for the load".into());
+    }
+    socket::allow_many()?;
+    process::pin_to(LOAD_CPU)?;
+    place.build(&["ringlog-loadgen", "ringlog"])?;
+    let _fair = WithoutAutogroups::begin();
+    let kafka = Kafka::absent();
+    let mut harness = Harness {
+        place,
+        brokers: Brokers { kafka: &kafka, binaries: place.binaries() },
+        loadgen: Loadgen::new(place.binaries(), Some(LOAD_CPU)),
+        pace,
+        seed: arguments.seed,
+        promises: Promises::default(),
+    };
+    for name in &arguments.parts {
+        let part = PARTS.iter().find(|(known, _)| known == name);
+        let (name, part) = part.ok_or_else(|| format!("--parts: there is no {name:?}"))?;
+        println!("{name}:");
+        harness.promises.part = name;
+        part(&mut harness).map_err(|failure| format!("{name}: {failure}"))?;
+    }
+    harness.promises.report(place, &machine, pace.is_quick, "hostile")
+}
+
+fn pace(arguments: &Arguments) -> Pace {
+    let is_quick = arguments.quick;
+    let or = |quick: f64, full: f64| if is_quick { quick } else { full };
+    Pace {
+        is_quick,
+        frames: arguments.frames.unwrap_or(or(3e3, 1e6) as u64),
+        seconds: or(3.0, 25.0),
+        good_runs: or(3.0, 5.0) as usize,
+        idle_connections: or(2e3, 1e4) as usize,
+        active_connections: or(1e3, 2e3) as usize,
+        slow_connections: or(200.0, 500.0) as usize,
+        overload_seconds: or(6.0, 30.0),
+    }
+}

@@ -1,0 +1,141 @@
+//! What the parts of `cargo perf hostile` share: a broker's setup, and the well-behaved client.
+
+use std::fmt;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use super::probe::{self, Overdue};
+use crate::Failure;
+use crate::acceptance::broker::{Brokers, Kind, Setup};
+use crate::acceptance::promises::Promises;
+use crate::load::Loadgen;
+use crate::place::Place;
+use crate::process::{self, SERVER_CPU, Server, TemporaryFolder};
+
+pub const MIB: f64 = 1024.0 * 1024.0;
+/// Percentiles below this are told apart by the scheduler only: the good client shares its core
+/// with the load, and a tick is 4,000, microseconds.
+const NOISE_US: f64 = 5_000.0;
+/// In a quick run, which finds what waits for a timeout and no more, microseconds.
+const NOISE_QUICK_US: f64 = 100_000.0;
+/// Between two requests of the good client.
+const GOOD_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The durations and counts of one kind of run.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    pub is_quick: bool,
+    pub frames: u64,
+    pub seconds: f64,
+    pub good_runs: usize,
+    pub idle_connections: usize,
+    pub active_connections: usize,
+    pub slow_connections: usize,
+    pub overload_seconds: f64,
+}
+
+impl Pace {
+    /// The latency below which differences are not the broker's, microseconds.
+    pub fn noise_us(self) -> f64 {
+        if self.is_quick { NOISE_QUICK_US } else { NOISE_US }
+    }
+}
+
+/// What the parts share.
+pub struct Harness<'a> {
+    pub place: &'a Place,
+    pub brokers: Brokers<'a>,
+    pub loadgen: Loadgen,
+    pub pace: Pace,
+    pub seed: u64,
+    pub promises: Promises,
+}
+
+/// 99th percentiles of several runs, microseconds, in order.
+pub struct P99s(Vec<f64>);
+
+impl P99s {
+    /// # Errors
+    /// There is none.
+    pub fn new(mut runs: Vec<f64>) -> Result<Self, Failure> {
+        runs.sort_by(f64::total_cmp);
+        if runs.is_empty() { Err("no run".into()) } else { Ok(Self(runs)) }
+    }
+
+    pub fn least(&self) -> f64 {
+        self.0[0]
+    }
+
+    pub fn median(&self) -> f64 {
+        self.0[self.0.len() / 2]
+    }
+}
+
+impl fmt::Display for P99s {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (least, most) = (self.least(), self.0[self.0.len() - 1]);
+        write!(out, "{:.0} µs ({least:.0} to {most:.0})", self.median())
+    }
+}
+
+impl<'a> Harness<'a> {
+    pub fn folder(&self) -> Result<TemporaryFolder, Failure> {
+        TemporaryFolder::new(self.place.work(), &format!("hostile-{}", self.promises.part))
+    }
+
+    pub fn setup<'s>(
+        &self,
+        folder: &'s TemporaryFolder,
+        arguments: &'s [&'s str],
+        settings: &'s [&'s str],
+    ) -> Result<Setup<'s>, Failure> {
+        Ok(Setup {
+            kind: Kind::Ringlog { shards: 1 },
+            folder: folder.path(),
+            port: process::free_ports(2)?,
+            cpus: SERVER_CPU,
+            settings,
+            arguments,
+        })
+    }
+
+    pub fn create_probe_topic(&self, setup: &Setup<'_>) -> Result<(), Failure> {
+        let arguments = ["--topic", probe::TOPIC, "--partitions", "1", "--messages", "1"];
+        self.loadgen.run("produce", setup.address(), &arguments).map(drop)
+    }
+
+    /// A well-behaved producer's latency, in several runs with a connection each.
+    pub fn good_client(&self, setup: &Setup<'_>) -> Result<P99s, Failure> {
+        self.create_probe_topic(setup)?;
+        let span = Duration::from_secs_f64(self.pace.seconds / self.pace.good_runs as f64);
+        let runs = (0..self.pace.good_runs).map(|_| {
+            let end = Instant::now() + span;
+            let is_over = |due| due >= end || Instant::now() >= end + span;
+            let samples = probe::run(setup.address(), GOOD_INTERVAL, Overdue::Send, is_over);
+            match samples.iter().all(|sample| sample.latency.is_some()) {
+                true => Ok(probe::p99_us(&samples)),
+                false => Err("a request of the good client failed".into()),
+            }
+        });
+        P99s::new(runs.collect::<Result<_, Failure>>()?)
+    }
+
+    /// The 99th percentile of a good client's latency under attack, which may be at most twice what
+    /// it is alone. The median run counts. In a quick run the best one does: its machine may stand
+    /// still for a tenth of a second now and then, and a wait for a timeout shows in every run.
+    pub fn compare_p99(&mut self, what: &str, alone: &P99s, beside: &P99s) {
+        let limit = (2.0 * alone.median()).max(self.pace.noise_us());
+        let (judged, promise) = match self.pace.is_quick {
+            true => (beside.least(), format!("≤ {limit:.0} µs in the best run")),
+            false => (beside.median(), format!("≤ {limit:.0} µs")),
+        };
+        self.promises.row(what, beside.to_string(), promise, judged <= limit);
+        self.promises.note(&format!("{what}, alone"), alone.to_string());
+    }
+}
+
+/// Resident memory, once what is being taken down is gone.
+pub fn settled_resident(server: &Server) -> Result<f64, Failure> {
+    sleep(Duration::from_millis(500));
+    Ok(server.resident_bytes()? as f64)
+}
