@@ -1,4 +1,4 @@
-//! The simulation's only source of randomness (SplitMix64).
+//! The simulation's only source of randomness.
 
 use std::ops::Range;
 
@@ -6,38 +6,32 @@ use super::{Micros, with};
 
 /// A stream of pseudo-random numbers.
 #[derive(Debug)]
-pub struct Random(u64);
+pub struct Random(fastrand::Rng);
 
 /// A new stream, seeded from the running simulation.
 pub fn random() -> Random {
-    Random(with(|world| world.random.bits()))
+    Random::new(with(|world| world.random.bits()))
 }
 
 /// The items in a random order.
 pub fn shuffled<T>(mut items: Vec<T>) -> Vec<T> {
-    let mut random = random();
-    for last in (1..items.len()).rev() {
-        items.swap(last, random.index(last + 1));
-    }
+    random().0.shuffle(&mut items);
     items
 }
 
 impl Random {
     pub(super) fn new(seed: u64) -> Random {
-        Random(seed)
+        Random(fastrand::Rng::with_seed(seed))
     }
 
     /// 64 random bits.
     pub fn bits(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ mixed >> 31
+        self.0.u64(..)
     }
 
     /// A number of `range`, which must not be empty.
     pub fn range(&mut self, range: Range<u64>) -> u64 {
-        range.start + self.bits() % (range.end - range.start)
+        self.0.u64(range)
     }
 
     /// An index below `len`, which must not be 0.
@@ -57,7 +51,7 @@ impl Random {
 
     /// Fills `bytes`; fallible only to look like the kernel's source.
     pub(crate) fn fill(&mut self, bytes: &mut [u8]) -> std::io::Result<()> {
-        bytes.fill_with(|| self.bits() as u8);
+        self.0.fill(bytes);
         Ok(())
     }
 

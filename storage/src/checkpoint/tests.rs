@@ -159,7 +159,7 @@ fn hostile_bytes_never_panic() {
             .to_owned(),
     ];
     const ODD: &[u8] = b"0 \n{}[]\":,\\-=#\xff";
-    let mut random = 0x9e37_79b9_7f4a_7c15u64;
+    let mut random = fastrand::Rng::with_seed(1);
     for file in &files {
         for cut in 0..=file.len() {
             parse_all(&file.as_bytes()[..cut]);
@@ -167,15 +167,12 @@ fn hostile_bytes_never_panic() {
         for _ in 0..4000 {
             let mut bytes = file.clone().into_bytes();
             for _ in 0..3 {
-                random ^= random << 13;
-                random ^= random >> 7;
-                random ^= random << 17;
-                let at = random as usize % bytes.len();
-                match random >> 32 & 3 {
-                    0 => bytes[at] = (random >> 40) as u8,
-                    1 => bytes[at] = ODD[(random >> 40) as usize % ODD.len()],
+                let at = random.usize(..bytes.len());
+                match random.u8(..4) {
+                    0 => bytes[at] = random.u8(..),
+                    1 => bytes[at] = ODD[random.usize(..ODD.len())],
                     2 => drop(bytes.remove(at)),
-                    _ => bytes.insert(at, (random >> 40) as u8),
+                    _ => bytes.insert(at, random.u8(..)),
                 }
             }
             parse_all(&bytes);

@@ -1,41 +1,23 @@
-//! A small, fast random source (xoshiro256**), seeded by one number.
+//! The source of randomness for the simulated disk and for the simulators in tests.
 
-/// See the module.
+/// A seeded generator, with shorthands for the choices that simulators make.
 #[derive(Clone, Debug)]
-pub struct Random {
-    state: [u64; 4],
-}
+pub struct Random(fastrand::Rng);
 
 impl Random {
-    /// The same seed gives the same numbers, for ever.
+    /// The same seed gives the same numbers, as long as the version of `fastrand` is the same.
     pub fn new(seed: u64) -> Self {
-        let mut next = seed;
-        let state = std::array::from_fn(|_| {
-            next = next.wrapping_add(0x9e37_79b9_7f4a_7c15);
-            let mixed = (next ^ next >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-            let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-            mixed ^ mixed >> 31
-        });
-        Self { state }
+        Self(fastrand::Rng::with_seed(seed))
     }
 
     /// 64 random bits.
     pub fn bits(&mut self) -> u64 {
-        let result = self.state[1].wrapping_mul(5).rotate_left(7).wrapping_mul(9);
-        let shifted = self.state[1] << 17;
-        self.state[2] ^= self.state[0];
-        self.state[3] ^= self.state[1];
-        self.state[1] ^= self.state[2];
-        self.state[0] ^= self.state[3];
-        self.state[2] ^= shifted;
-        self.state[3] = self.state[3].rotate_left(45);
-        result
+        self.0.u64(..)
     }
 
     /// A number below `bound`, which is at least 1.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "nothing is below zero");
-        ((u128::from(self.bits()) * u128::from(bound)) >> 64) as u64
+        self.0.u64(..bound)
     }
 
     /// An index into something of `len`.
@@ -45,7 +27,7 @@ impl Random {
 
     /// A number of `range` (its end excluded).
     pub fn range(&mut self, range: std::ops::Range<u64>) -> u64 {
-        range.start + self.below(range.end - range.start)
+        self.0.u64(range)
     }
 
     /// True `of` times in `in_all`.
@@ -60,8 +42,6 @@ impl Random {
 
     /// Random bytes.
     pub fn fill(&mut self, into: &mut [u8]) {
-        for part in into.chunks_mut(8) {
-            part.copy_from_slice(&self.bits().to_le_bytes()[..part.len()]);
-        }
+        self.0.fill(into);
     }
 }

@@ -4,25 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringlog_storage::sim::Random;
 use ringlog_wire::Uuid;
 
 use super::{Assignor, GroupSpec, MemberSpec, Partitions};
 
 fn topic(number: u8) -> Uuid {
     Uuid([number; 16])
-}
-
-/// splitmix64.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % end as u64) as usize
-    }
 }
 
 /// Members with the topics that each is subscribed to.
@@ -51,15 +39,15 @@ fn finish(spec: &mut GroupSpec, topics: impl Iterator<Item = (Uuid, i32)>) {
 
 fn random_group(random: &mut Random) -> GroupSpec {
     let topics: Vec<(Uuid, i32)> =
-        (0..1 + random.below(6)).map(|n| (topic(n as u8), random.below(12) as i32)).collect();
-    let same = random.below(2) == 0;
+        (0..1 + random.index(6)).map(|n| (topic(n as u8), random.index(12) as i32)).collect();
+    let same = random.index(2) == 0;
     let mut spec = GroupSpec::default();
-    for number in 0..1 + random.below(8) {
-        let takes = |random: &mut Random| same || random.below(2) == 0;
+    for number in 0..1 + random.index(8) {
+        let takes = |random: &mut Random| same || random.index(2) == 0;
         let subscribed = topics.iter().map(|(topic, _)| *topic).filter(|_| takes(random)).collect();
-        let instance_id = (random.below(4) == 0).then(|| format!("i{number}"));
+        let instance_id = (random.index(4) == 0).then(|| format!("i{number}"));
         let member = MemberSpec { instance_id, subscribed, ..MemberSpec::default() };
-        spec.members.insert(format!("m{}{number}", random.below(100)), member);
+        spec.members.insert(format!("m{}{number}", random.index(100)), member);
     }
     finish(&mut spec, topics.into_iter());
     spec
@@ -119,7 +107,7 @@ fn moved(spec: &GroupSpec, after: &BTreeMap<String, Partitions>) -> usize {
 #[test]
 fn rule_75_every_partition_has_one_subscriber() {
     for seed in 0..2_000 {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let mut spec = random_group(&mut random);
         for assignor in Assignor::ALL {
             let first = assignor.assign(&spec);
@@ -141,14 +129,14 @@ fn rule_75_every_partition_has_one_subscriber() {
 #[test]
 fn rule_75_uniform_moves_no_more_than_it_must() {
     for seed in 0..2_000 {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let mut spec = random_group(&mut random);
         for (id, partitions) in Assignor::Uniform.assign(&spec) {
             spec.members.get_mut(&id).expect("a member").assigned = partitions;
         }
         // One member goes, or one more comes.
-        if random.below(2) == 0 && spec.members.len() > 1 {
-            let gone = spec.members.keys().nth(random.below(spec.members.len())).cloned();
+        if random.index(2) == 0 && spec.members.len() > 1 {
+            let gone = spec.members.keys().nth(random.index(spec.members.len())).cloned();
             spec.members.remove(&gone.expect("a member"));
         } else {
             let subscribed = spec.topics.keys().copied().collect();

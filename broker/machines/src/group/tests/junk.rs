@@ -18,19 +18,12 @@ use super::*;
 const SEEDS: u64 = 400;
 const RECORDS: usize = 60;
 
-/// splitmix64.
-struct Random(u64);
+/// Makes random records with values at the edges of their types.
+struct Random(ringlog_storage::sim::Random);
 
 impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
     fn of<T: Clone>(&mut self, those: &[T]) -> T {
-        those[self.next() as usize % those.len()].clone()
+        those[self.0.index(those.len())].clone()
     }
 
     fn text(&mut self) -> String {
@@ -38,11 +31,11 @@ impl Random {
     }
 
     fn maybe<T>(&mut self, make: impl FnOnce(&mut Random) -> T) -> Option<T> {
-        (!self.next().is_multiple_of(3)).then(|| make(self))
+        self.0.chance(2, 3).then(|| make(self))
     }
 
     fn some<T>(&mut self, mut make: impl FnMut(&mut Random) -> T) -> Vec<T> {
-        (0..self.next() % 3).map(|_| make(self)).collect()
+        (0..self.0.below(3)).map(|_| make(self)).collect()
     }
 
     fn number(&mut self) -> i32 {
@@ -67,12 +60,12 @@ impl Random {
     }
 
     fn entry(&mut self) -> Entry {
-        if self.next().is_multiple_of(12) {
-            return Entry::Marker((self.next() % 3) as i64, self.next().is_multiple_of(2));
+        if self.0.chance(1, 12) {
+            return Entry::Marker(self.0.below(3) as i64, self.0.chance(1, 2));
         }
-        let producer = self.next().is_multiple_of(6).then(|| ((self.next() % 3) as i64, 0));
+        let producer = self.0.chance(1, 6).then(|| (self.0.below(3) as i64, 0));
         let group = self.of(&["g", "g", "h", ""]).to_owned();
-        let record = match self.next() % 9 {
+        let record = match self.0.below(9) {
             0 => self.commit(group),
             1 => self.classic(group),
             _ => self.consumer(group),
@@ -116,7 +109,7 @@ impl Random {
 
     fn consumer(&mut self, group_id: String) -> GroupRecord {
         let member_id = self.of(&["", "a", "b", "c"]).to_owned();
-        match self.next() % 6 {
+        match self.0.below(6) {
             0 => GroupRecord::ConsumerGroupMetadata {
                 key: ConsumerGroupMetadataKey { group_id },
                 value: self.maybe(|random| ConsumerGroupMetadataValue {
@@ -192,7 +185,7 @@ impl Random {
 #[test]
 fn whatever_a_log_says_nothing_breaks() {
     for seed in 0..SEEDS {
-        let mut random = Random(seed);
+        let mut random = Random(ringlog_storage::sim::Random::new(seed));
         let mut bench = Bench::of_consumers();
         bench.log = (0..RECORDS).map(|_| random.entry()).collect();
         bench.restart();

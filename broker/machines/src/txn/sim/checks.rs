@@ -14,7 +14,7 @@ use crate::txn::{Command, Transactions};
 impl World {
     pub(super) fn crash(&mut self) {
         let unflushed = self.log.len() - self.durable;
-        let lost = self.rng.below(unflushed + 1);
+        let lost = self.rng.index(unflushed + 1);
         self.figures.crashes += 1;
         self.figures.lost_batches += lost;
         self.log.truncate(self.log.len() - lost);

@@ -1,5 +1,6 @@
 //! Producers: instances of transactional ids, which do what Kafka's client does.
 
+use ringlog_storage::sim::Random;
 use ringlog_wire::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use ringlog_wire::api::add_partitions_to_txn::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -8,7 +9,6 @@ use ringlog_wire::api::end_txn::EndTxnRequest;
 use ringlog_wire::api::init_producer_id::InitProducerIdRequest;
 use ringlog_wire::error::ErrorCode;
 
-use super::Random;
 use super::partitions::{OFFSETS, PARTITIONS, Write};
 use crate::coordinator::Ticket;
 use crate::txn::Event;
@@ -89,14 +89,14 @@ impl Producer {
         let txn = self.txn.get_or_insert_with(|| {
             *txns += 1;
             let mut steps = Vec::new();
-            for _ in 0..1 + rng.below(4) {
-                let partition = rng.below(PARTITIONS.len());
+            for _ in 0..1 + rng.index(4) {
+                let partition = rng.index(PARTITIONS.len());
                 if !second {
                     steps.push(Step::Add(partition));
                 }
                 steps.push(Step::Write(partition));
             }
-            Txn { number: *txns, steps, at: 0, committed: !rng.once_in(4) }
+            Txn { number: *txns, steps, at: 0, committed: !rng.chance(1, 4) }
         });
         match txn.steps.get(txn.at) {
             None => What::End { txn: txn.number, committed: txn.committed },
@@ -217,7 +217,7 @@ impl Producer {
             }
             // Fenced, it seems; an instance may ask whether it may go on, once.
             (_, What::Init { .. }) => self.dead = true,
-            _ if rng.once_in(2) => (self.has_identity, self.recovers) = (false, true),
+            _ if rng.chance(1, 2) => (self.has_identity, self.recovers) = (false, true),
             _ => self.dead = true,
         }
     }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ringlog_storage::sim::Random;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::records::TransactionRecord;
 
-use super::Random;
 use super::partitions::{DELETED, Marker, PARTITIONS, Partition, Write};
 use super::producers::{Producer, What, id_name};
 use crate::coordinator::Ticket;
@@ -93,13 +93,13 @@ impl World {
             transactional_id_expiration_ms: 20_000,
             transaction_abort_timed_out_transaction_cleanup_interval_ms: 50,
             transaction_remove_expired_transaction_cleanup_interval_ms: 1000,
-            transaction_version: if rng.once_in(4) { 0 } else { 2 },
+            transaction_version: if rng.chance(1, 4) { 0 } else { 2 },
             ..TxnConfig::default()
         };
         let mut log = Vec::new();
         // Some ids are about to run out of epochs.
-        for id in 0..rng.below(IDS) {
-            let producer_epoch = i16::MAX - 2 - rng.below(8) as i16;
+        for id in 0..rng.index(IDS) {
+            let producer_epoch = i16::MAX - 2 - rng.index(8) as i16;
             let old = Transaction::new(id as i64, 100, 0);
             let old = Transaction { producer_epoch, ..old };
             log.push(vec![record_of(&id_name(id), &old)]);
@@ -142,7 +142,7 @@ impl World {
     }
 
     fn tick(&mut self) {
-        match self.rng.below(100) {
+        match self.rng.index(100) {
             0..30 => self.producer_acts(),
             30..52 => self.request_arrives(),
             52..72 => self.flush(),
@@ -150,21 +150,21 @@ impl World {
             82..92 => self.result_arrives(),
             92..95 => self.time_passes(),
             95 if self.producers.iter().filter(|old| !old.dead).count() < LIVE_MAX => {
-                let id = self.rng.below(IDS);
+                let id = self.rng.index(IDS);
                 self.begin_producer(id);
             }
-            97 if self.rng.once_in(2) => self.crash(),
-            98 if self.rng.once_in(10) => self.delete_topic(),
+            97 if self.rng.chance(1, 2) => self.crash(),
+            98 if self.rng.chance(1, 10) => self.delete_topic(),
             _ => self.compare_replayed(),
         }
     }
 
     fn begin_producer(&mut self, id: usize) {
         // The instance before it is gone, or does not know that it should be.
-        if self.rng.once_in(2) {
+        if self.rng.chance(1, 2) {
             self.producers.iter_mut().filter(|old| old.id == id).for_each(|old| old.dead = true);
         }
-        let second = self.config.transaction_version == 2 && !self.rng.once_in(3);
+        let second = self.config.transaction_version == 2 && !self.rng.chance(1, 3);
         self.producers.push(Producer::new(id, second));
     }
 
@@ -173,13 +173,13 @@ impl World {
         let live: Vec<usize> =
             self.producers.iter().enumerate().filter(live).map(|(who, _)| who).collect();
         if live.len() < 2 {
-            let id = self.rng.below(IDS);
+            let id = self.rng.index(IDS);
             return self.begin_producer(id);
         }
-        let who = live[self.rng.below(live.len())];
+        let who = live[self.rng.index(live.len())];
         let producer = &mut self.producers[who];
         if let Some(ticket) = producer.waits_for {
-            if self.rng.once_in(6) {
+            if self.rng.chance(1, 6) {
                 producer.waits_for = None;
                 // The second version stands a request that comes after its retry; in the first,
                 // the closed connection must have taken it along.
@@ -215,7 +215,7 @@ impl World {
         if self.requests.is_empty() {
             return;
         }
-        let at = self.rng.below(self.requests.len());
+        let at = self.rng.index(self.requests.len());
         let (to, event) = self.requests.swap_remove(at);
         let asked = &mut self.asked[to.0 as usize];
         asked.stepped = true;
@@ -241,7 +241,7 @@ impl World {
     }
 
     pub(super) fn flush(&mut self) {
-        self.durable = self.log.len() - self.rng.below(self.log.len() - self.durable + 1);
+        self.durable = self.log.len() - self.rng.index(self.log.len() - self.durable + 1);
         while self.pending.front().is_some_and(|(needs, _)| *needs <= self.durable) {
             let (_, commands) = self.pending.pop_front().expect("there is one");
             commands.into_iter().for_each(|command| self.carry_out(command));
@@ -318,7 +318,7 @@ impl World {
             }
         }
         let producer = &mut self.producers[who];
-        if producer.waits_for == Some(to) && !producer.dead && !self.rng.once_in(10) {
+        if producer.waits_for == Some(to) && !producer.dead && !self.rng.chance(1, 10) {
             producer.told(&mut self.rng, what, code, identity);
         }
     }
@@ -327,10 +327,10 @@ impl World {
         if self.markers.is_empty() {
             return;
         }
-        let at = self.rng.below(self.markers.len());
+        let at = self.rng.index(self.markers.len());
         let marker = self.markers.swap_remove(at);
-        let failure = self.rng.once_in(5);
-        let written = !failure || self.rng.once_in(2);
+        let failure = self.rng.chance(1, 5);
+        let written = !failure || self.rng.chance(1, 2);
         let mut result = ErrorCode::NotLeaderOrFollower;
         if written {
             result = self.partitions[marker.partition].mark(&marker);
@@ -354,14 +354,14 @@ impl World {
 
     pub(super) fn result_arrives(&mut self) {
         if !self.results.is_empty() {
-            let at = self.rng.below(self.results.len());
+            let at = self.rng.index(self.results.len());
             let event = self.results.swap_remove(at);
             self.step(event);
         }
     }
 
     pub(super) fn time_passes(&mut self) {
-        self.now_ms += 1 + self.rng.below(60) as i64;
+        self.now_ms += 1 + self.rng.index(60) as i64;
         self.ring();
     }
 
@@ -376,14 +376,14 @@ impl World {
     fn delete_topic(&mut self) {
         self.partitions[DELETED].deleted = true;
         // Whoever asks later learns it from the markers' results.
-        if self.rng.once_in(2) {
+        if self.rng.chance(1, 2) {
             self.step(Event::TopicsDeleted { topics: vec!["gone".to_owned()] });
         }
     }
 }
 
 fn producer_id(rng: &mut Random, next_id: &mut i64) -> Option<i64> {
-    (!rng.once_in(10)).then(|| {
+    (!rng.chance(1, 10)).then(|| {
         *next_id += 1;
         *next_id
     })

@@ -8,10 +8,11 @@
 //! `RINGLOG_SEED=n cargo test -p ringlog-machines consumer::tests::sim` replays one history,
 //! `RINGLOG_SEEDS=n` sets how many are tried.
 
+use ringlog_storage::sim::Random;
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
 use ringlog_wire::api::sync_group::SyncGroupRequest;
 
-use super::actor::{Actor, Owned, Random, classic_join, lists, pairs, told_classic};
+use super::actor::{Actor, Owned, classic_join, lists, pairs, told_classic};
 use super::*;
 use crate::group::consumer::{GroupState, MigrationPolicy};
 use crate::group::tests::{Entry, compacted};
@@ -31,7 +32,7 @@ struct Sim {
 impl Sim {
     fn new(seed: u64) -> Sim {
         let mut fixture = Fixture::new();
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         fixture.read_back_steps = 25;
         fixture.config.migration_policy = MigrationPolicy::Upgrade;
         fixture.config.assignment_interval_ms = [0, 1_000][random.below(2) as usize];
@@ -86,8 +87,8 @@ impl Sim {
     fn add_actor(&mut self) {
         self.names += 1;
         let mut actor = Actor { id: format!("m{}", self.names), ..Actor::default() };
-        actor.classic = self.random.one_in(4);
-        if !actor.classic && self.random.one_in(3) {
+        actor.classic = self.random.chance(1, 4);
+        if !actor.classic && self.random.chance(1, 3) {
             actor.instance = Some(format!("i{}", self.names));
         }
         actor.reset();
@@ -96,7 +97,7 @@ impl Sim {
     }
 
     fn subscribe(&mut self, index: usize) {
-        let wanted = ["a", "b", "c"].into_iter().filter(|_| !self.random.one_in(3));
+        let wanted = ["a", "b", "c"].into_iter().filter(|_| !self.random.chance(1, 3));
         let topics = wanted.map(str::to_string).collect();
         let regex = ["", "", "a|c", "[bc].*"][self.random.below(4) as usize];
         let actor = &mut self.actors[index];
@@ -155,7 +156,7 @@ impl Sim {
         if self.actors[index].classic || self.actors[index].epoch == 0 {
             return;
         }
-        let away = self.actors[index].instance.is_some() && self.random.one_in(2);
+        let away = self.actors[index].instance.is_some() && self.random.chance(1, 2);
         let mut request = alive(&self.actors[index].id, if away { -2 } else { -1 });
         request.instance_id = self.actors[index].instance.clone();
         self.actors[index].reset();
@@ -169,13 +170,13 @@ impl Sim {
         if actor.dead || actor.silent_until_ms > self.fixture.now_ms {
             return;
         }
-        if actor.owned.is_subset(&actor.told) || self.quiet || self.random.one_in(2) {
+        if actor.owned.is_subset(&actor.told) || self.quiet || self.random.chance(1, 2) {
             let gives_up = !actor.owned.is_subset(&actor.told);
             actor.owned = &actor.owned & &actor.told;
             actor.rejoin |= gives_up;
             actor.full |= gives_up;
         }
-        let lost = !self.quiet && self.random.one_in(12);
+        let lost = !self.quiet && self.random.chance(1, 12);
         if self.actors[index].classic {
             self.act_classic(index, lost);
         } else {
@@ -184,7 +185,7 @@ impl Sim {
         let group = &self.fixture.group;
         check_owners(group);
         assert!(group.epoch() >= group.target_epoch(), "the target answers to the group's epoch");
-        if lost && self.random.one_in(2) {
+        if lost && self.random.chance(1, 2) {
             self.restart();
         }
         let epochs = (self.fixture.group.epoch(), self.fixture.group.target_epoch());
@@ -207,7 +208,7 @@ impl Sim {
         let written = self.fixture.log.len();
         let response = self.fixture.beat(&request);
         if lost {
-            if self.random.one_in(2) {
+            if self.random.chance(1, 2) {
                 self.fixture.log.truncate(written);
                 self.restart();
             }
