@@ -1,16 +1,16 @@
-//! What a log can be told. Kafka's names where Kafka has the setting.
+//! The settings of a log. A setting that Kafka also has is documented under Kafka's name.
 
 use crate::ops::BLOCK_BYTES;
 
-/// When a batch counts as durable; ascending.
+/// When a batch counts as durable. The variants are ordered from weakest to strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Durability {
-    /// As soon as it is in the log's buffers.
+    /// The batch is durable as soon as it is in the log's buffers.
     Memory,
-    /// When its write completed: survives the death of the process.
+    /// The batch is durable once its write has completed, so it survives a process crash.
     #[default]
     Written,
-    /// When it was flushed as well: survives the loss of power.
+    /// The batch is durable once it is also flushed, so it survives a power loss.
     Synced,
 }
 
@@ -34,7 +34,8 @@ pub struct Retention {
     pub file_delete_delay_ms: i64,
 }
 
-/// When and how far a log is cleaned when its [`CleanupPolicy`] compacts.
+/// When and how far a log is cleaned if its [`CleanupPolicy`] compacts. A round is one pass of the
+/// cleaner over the log.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Compaction {
     /// `min.cleanable.dirty.ratio`: a round is due when more than this share of the bytes is dirty.
@@ -58,10 +59,11 @@ impl Default for Compaction {
     }
 }
 
-/// Flushes beyond those that the [`Durability`] needs. `None` is never.
+/// Flushes in addition to those that the [`Durability`] needs. `None` disables a setting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FlushPolicy {
-    /// `flush.messages`: the batch that completes this many unflushed records waits for a flush.
+    /// `flush.messages`: the batch that brings the unflushed records to this count is acknowledged
+    /// only after a flush.
     pub messages: Option<i64>,
     /// `flush.ms`: how long after an append the log's owner calls [`crate::Log::flush`].
     pub ms: Option<i64>,
@@ -80,27 +82,28 @@ pub struct LogConfig {
     pub index_interval_bytes: u64,
     /// `segment.index.bytes`: the log rolls when an index would grow past it.
     pub segment_index_bytes: u64,
-    /// Space is allocated ahead of the writer in pieces of at most this size: each of what there is
-    /// already.
+    /// The largest step, in bytes, by which a segment's file is preallocated ahead of the writer.
+    /// Up to this limit, each step doubles the file.
     pub allocate_bytes: u64,
-    /// The first piece.
+    /// The size in bytes of a segment's first preallocation.
     pub allocate_first_bytes: u64,
     /// When a batch counts as durable.
     pub durability: Durability,
-    /// Opening fails, and cuts nothing, if records are damaged that are known to have been flushed.
-    /// For a log whose prefix is worse than no log: that of the metadata.
+    /// If set, opening fails instead of truncating when records that are known to have been flushed
+    /// are damaged. The metadata log sets this, because a partial copy of it is worse than none.
     pub refuses_loss: bool,
-    /// Writes in flight for one segment at a time.
+    /// The maximum number of writes in flight for one segment.
     pub inflight_writes_max: usize,
-    /// Bytes of one write.
+    /// The maximum size of one write, in bytes.
     pub write_bytes_max: u64,
-    /// While writes are in flight, this much has to gather before another one joins them.
+    /// While writes are in flight, another write starts only when this many bytes have accumulated.
     pub gather_bytes: u64,
-    /// `synced`: while this much waits for its flush, no write joins. Flushes are quicker alone.
+    /// With `synced` durability, no further write starts while this many bytes wait for their
+    /// flush. A flush is faster without concurrent writes.
     pub flush_alone_bytes: u64,
     /// `producer.id.expiration.ms`.
     pub producer_expiration_ms: i64,
-    /// Producers remembered by one log.
+    /// The maximum number of producers whose state one log keeps.
     pub producers_max: usize,
     /// `cleanup.policy`.
     pub cleanup: CleanupPolicy,
@@ -119,7 +122,7 @@ pub struct LogConfig {
 pub const SEGMENT_BYTES_DEFAULT: u64 = 1 << 30;
 /// The largest `segment.bytes`: positions in an index are signed 32-bit numbers.
 pub const SEGMENT_BYTES_MAX: u64 = i32::MAX as u64;
-/// The smallest segment the allocation arithmetic is written for.
+/// The smallest `segment.bytes`. The preallocation arithmetic needs at least one block.
 pub const SEGMENT_BYTES_MIN: u64 = BLOCK_BYTES;
 
 impl Default for LogConfig {
@@ -151,8 +154,8 @@ impl Default for LogConfig {
 }
 
 impl LogConfig {
-    /// The settings of a log that is told of `new` ones while it is open: those that files already
-    /// depend on stay.
+    /// Merges `new` settings into those of an open log. Only the fields listed here can change
+    /// while the log is open. The others keep their values.
     pub(crate) fn taking(&self, new: LogConfig) -> LogConfig {
         LogConfig {
             segment_bytes: new.segment_bytes,
@@ -170,7 +173,7 @@ impl LogConfig {
         }
     }
 
-    /// Panics on settings that cannot work; whoever reads them from a user checks them first.
+    /// Panics on settings that cannot work. Settings from a user must be validated before this.
     pub(crate) fn assert_valid(&self) {
         assert!(self.segment_bytes >= SEGMENT_BYTES_MIN, "segment.bytes is too small");
         assert!(self.segment_bytes <= SEGMENT_BYTES_MAX, "segment.bytes is too large");
@@ -196,11 +199,11 @@ impl LogConfig {
 #[cfg(test)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// The written offset moves when a write is handed out, not when it is done.
+    /// The written offset advances when a write is issued instead of when it completes.
     AckBeforeWrite,
     /// The tail block is written again while a write of it is in flight.
     OverlapTailBlock,
-    /// Recovery believes a batch without checking its CRC.
+    /// Recovery accepts a batch without checking its CRC.
     SkipCrcOnRecovery,
     /// The recovery point moves without a flush.
     ForgetSyncBeforeRecoveryPoint,
@@ -210,17 +213,17 @@ pub enum Planted {
     DropProducerSnapshot,
     /// A failed write counts as done.
     IgnoreWriteError,
-    /// Recovery goes on behind a gap in the offsets.
+    /// Recovery continues past a gap in the offsets.
     RecoverPastGap,
-    /// The tail block is written without what it held when the log was opened.
+    /// The last block is rewritten without the bytes that it held when the log was opened.
     ForgetTailOnOpen,
     /// A write runs past the allocated size.
     WritePastAllocation,
-    /// What is handed out when the log rolls leaves out the old segment's last bytes.
+    /// The writes issued when the log rolls omit the old segment's last bytes.
     ForgetTailOnRoll,
-    /// A failed flush is tried again as if it could succeed.
+    /// A failed flush is retried.
     RetryFailedSync,
-    /// A segment is removed when the log starts inside it.
+    /// A segment is removed although the log start offset lies inside it.
     RetireAtStart,
     /// Retention judges a segment by its first timestamp, not by its largest.
     ExpireByFirstTimestamp,
@@ -230,15 +233,16 @@ pub enum Planted {
     RetireWithoutSuccessor,
     /// The index of aborted transactions is not written with the other indexes.
     ForgetAborted,
-    /// Recovery takes every transaction's end for a commit.
+    /// Recovery treats every transaction marker as a commit.
     ForgetAborts,
-    /// A marker decides its transaction before it is replicated.
+    /// The last stable offset passes a transaction before its marker is replicated.
     StableBeforeReplicated,
     /// A follower stores a marker without ending its transaction.
     FollowerSkipsMarkers,
-    /// A follower truncates to the leader's end of an epoch, even if its own end is before that.
+    /// A follower truncates to the leader's end offset of an epoch, even if that epoch ends earlier
+    /// in the follower's log.
     TruncateToLeadersEnd,
-    /// A snapshot of the producers has what they wrote while it was taken.
+    /// A producer snapshot includes batches that were appended after the snapshot began.
     SnapshotOfLater,
     /// An aborted record supersedes the committed value of its key.
     MapAbortedRecords,

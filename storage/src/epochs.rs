@@ -1,13 +1,13 @@
 //! Which leader epoch began at which offset (`leader-epoch-checkpoint`).
 //!
-//! Invariant: both columns strictly increase. The table is small (an entry per leader change) and
-//! bounded; when it is in doubt it is rebuilt from the batches' headers, never guessed: a lost
-//! table means silent divergence.
+//! Invariant: epochs and start offsets both strictly increase. The table is bounded and small, with
+//! one entry per leader change. If the file is in doubt, the table is rebuilt from the batch
+//! headers, because replicas could diverge unnoticed without it.
 
 use crate::checkpoint::CheckpointError;
 use crate::checkpoint::text;
 
-/// Most entries kept: one per leader change of the data that is retained.
+/// The maximum number of entries. When the table is full, its older half is dropped.
 pub const EPOCHS_MAX: usize = 1 << 20;
 
 /// Where a leader epoch began.
@@ -15,20 +15,21 @@ pub const EPOCHS_MAX: usize = 1 << 20;
 pub struct EpochEntry {
     /// The leader epoch.
     pub epoch: i32,
-    /// The first offset written in it.
+    /// The first offset written in the epoch.
     pub start_offset: i64,
 }
 
-/// Where a leader epoch ended: the exclusive end, which is the start of the next or the log's end.
+/// Where a leader epoch ended. The end is exclusive: it is the start of the next epoch, or the log
+/// end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The epoch answered for: the largest known one at or below the requested one.
+    /// The largest known epoch at or below the requested epoch.
     pub epoch: i32,
-    /// Its exclusive end.
+    /// The exclusive end offset of that epoch.
     pub end_offset: i64,
 }
 
-/// The table.
+/// The leader epochs of one log, with their start offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EpochCache {
     entries: Vec<EpochEntry>,
@@ -56,9 +57,9 @@ impl EpochCache {
         count.checked_sub(1).and_then(|at| self.entries.get(at)).map(|e| e.epoch)
     }
 
-    /// `epoch` begins at `start_offset`. Entries that would break the order (epochs that got no
-    /// data, a history that was overwritten) give way. Says whether the table changed, so that it
-    /// is written only then.
+    /// Records that `epoch` begins at `start_offset`, and removes the entries that would break the
+    /// order (epochs without data, or overwritten history). Returns whether the table changed, so
+    /// that the file is written only then.
     pub fn assign(&mut self, epoch: i32, start_offset: i64) -> bool {
         assert!(epoch >= 0, "a leader epoch is never negative");
         assert!(start_offset >= 0, "an offset is never negative");
@@ -81,9 +82,9 @@ impl EpochCache {
         true
     }
 
-    /// Where the largest known epoch at or below `requested` ends. `None`: unknown (no entry, or a
-    /// newer epoch than any known). Below the first entry: the requested epoch itself, ending where
-    /// the first one starts.
+    /// Returns where the largest known epoch at or below `requested` ends. Returns `None` if the
+    /// table is empty, or if `requested` is negative or newer than all known epochs. An epoch older
+    /// than the first entry is reported as ending where the first entry starts.
     pub fn end_offset_for_epoch(&self, requested: i32, log_end_offset: i64) -> Option<EpochEnd> {
         let latest = self.latest()?;
         if requested < 0 || requested > latest.epoch {
@@ -101,8 +102,8 @@ impl EpochCache {
         Some(EpochEnd { epoch, end_offset })
     }
 
-    /// The log now ends at `end_offset`: epochs that begin there or later never were. Says whether
-    /// anything changed.
+    /// Removes the epochs that begin at or after the new log end, `end_offset`. Returns whether the
+    /// table changed.
     pub fn truncate_from_end(&mut self, end_offset: i64) -> bool {
         let keep = self.entries.partition_point(|e| e.start_offset < end_offset);
         let changed = keep < self.entries.len();
@@ -110,8 +111,8 @@ impl EpochCache {
         changed
     }
 
-    /// The log now starts at `start_offset`: the epoch that holds it begins there. Says whether
-    /// anything changed.
+    /// Removes the epochs before the new log start, and makes the epoch that contains
+    /// `start_offset` begin there. Returns whether the table changed.
     pub fn truncate_from_start(&mut self, start_offset: i64) -> bool {
         let covered = self.entries.partition_point(|e| e.start_offset <= start_offset);
         let Some(last) = covered.checked_sub(1) else { return false };

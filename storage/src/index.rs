@@ -5,22 +5,22 @@
 //! .timeindex 12 B   | 0 timestamp i64     | 8 offset - base u32 |
 //! ```
 //!
-//! Invariants: offsets and positions of an [`OffsetIndex`] strictly increase, timestamps and
-//! offsets of a [`TimeIndex`] strictly increase; neither ever holds more than `segment.index.bytes`
-//! allows (the time index holds one slot back, for the entry that closing always adds). Both live
-//! in memory while the segment is hot and are written, trimmed, at the roll and at the stop. An
-//! index is a hint: what `decode` refuses is rebuilt from the log.
+//! Invariants: the offsets and positions of an [`OffsetIndex`] strictly increase, and so do the
+//! timestamps and offsets of a [`TimeIndex`]. Neither index grows past `segment.index.bytes`; the
+//! time index reserves one slot for the entry that closing adds. Both are in memory while the
+//! segment is open, and are written without padding when the log rolls or stops. An index is only a
+//! hint: a file that `decode` rejects is rebuilt from the log.
 //!
-//! [`SegmentIndexes`] holds the rule of *when* an entry is made, so that appending and rebuilding
-//! cannot differ.
+//! [`SegmentIndexes`] decides *when* an entry is added, so that appending and rebuilding produce
+//! the same index.
 
-/// `segment.index.bytes`: no index file grows past it.
+/// Kafka's default for `segment.index.bytes`, the maximum size of an index file.
 pub const INDEX_BYTES_MAX: usize = 10_485_760;
 /// Bytes of one entry of `.index`.
 pub const OFFSET_ENTRY_BYTES: usize = size_of::<u32>() + size_of::<u32>();
 /// Bytes of one entry of `.timeindex`.
 pub const TIME_ENTRY_BYTES: usize = size_of::<i64>() + size_of::<u32>();
-/// The timestamp of "no timestamp", and of an empty time index.
+/// The value that means "no timestamp". An empty time index also returns it.
 pub const NO_TIMESTAMP: i64 = -1;
 
 const _: () = assert!(OFFSET_ENTRY_BYTES == 8 && TIME_ENTRY_BYTES == 12);
@@ -29,44 +29,44 @@ const _: () = assert!(INDEX_BYTES_MAX / TIME_ENTRY_BYTES > 1);
 /// Why an index file cannot be trusted; the answer is always to rebuild it from the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexError {
-    /// The file's size is no multiple of an entry's.
+    /// The file's size is not a multiple of the entry size.
     Size {
         /// The file's length.
         bytes: usize,
-        /// An entry's.
+        /// The size of one entry.
         entry_bytes: usize,
     },
     /// The file holds more entries than `segment.index.bytes` allows.
     TooMany {
-        /// What it holds.
+        /// The number of entries in the file.
         entries: usize,
-        /// What is allowed.
+        /// The number of entries allowed.
         entries_max: usize,
     },
-    /// An entry does not lie after the one before it (zeros after the last entry end here).
+    /// An entry is not greater than the previous entry. Trailing zeros also cause this error.
     NotIncreasing {
-        /// Which one, from 0.
+        /// The entry's number, from 0.
         at: usize,
     },
-    /// An entry points at or past the segment's end, or at its very start, where none is ever made.
+    /// An entry points at or past the segment's end, or at position 0, which is never indexed.
     Position {
-        /// Which one, from 0.
+        /// The entry's number, from 0.
         at: usize,
-        /// Where it points.
+        /// The file position in the entry.
         position: u32,
     },
     /// An entry names an offset at or past the segment's end offset.
     Offset {
-        /// Which one, from 0.
+        /// The entry's number, from 0.
         at: usize,
-        /// What it names.
+        /// The offset in the entry.
         offset: i64,
     },
     /// An entry holds a negative timestamp, which is never indexed.
     Timestamp {
-        /// Which one, from 0.
+        /// The entry's number, from 0.
         at: usize,
-        /// What it holds.
+        /// The timestamp in the entry.
         timestamp: i64,
     },
 }
@@ -98,7 +98,7 @@ impl std::fmt::Display for IndexError {
 
 impl std::error::Error for IndexError {}
 
-/// The index has no free slot; the segment must roll first (`is_full` says so ahead).
+/// The index has no free slot, so the segment must roll first. `is_full` predicts this error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexFull;
 
@@ -137,7 +137,8 @@ impl OffsetIndex {
         self.entries.len() >= self.entries_max
     }
 
-    /// Adds an entry; `offset` and `position` lie after the last entry's (ours to keep).
+    /// Adds an entry. The caller ensures that `offset` and `position` exceed those of the last
+    /// entry.
     pub fn append(&mut self, offset: i64, position: u32) -> Result<(), IndexFull> {
         if self.is_full() {
             return Err(IndexFull);
@@ -236,7 +237,7 @@ impl OffsetIndex {
 pub struct TimeEntry {
     /// The largest timestamp of the segment up to `offset`.
     pub timestamp: i64,
-    /// The last offset of the batch that carried it.
+    /// The last offset of the batch that has this timestamp.
     pub offset: i64,
 }
 
@@ -266,12 +267,12 @@ impl TimeIndex {
         self.entries.len() + 1 >= self.entries_max
     }
 
-    /// Adds an entry if the timestamp grew; says whether it did.
+    /// Adds an entry if the timestamp has grown. Returns whether an entry was added.
     pub fn append(&mut self, timestamp: i64, offset: i64) -> Result<bool, IndexFull> {
         if self.is_full() { Err(IndexFull) } else { Ok(self.push(timestamp, offset)) }
     }
 
-    /// Adds the entry that rolling and closing always add: it may use the slot held back.
+    /// Adds the final entry when the segment rolls or closes. This may use the reserved slot.
     pub fn append_last(&mut self, timestamp: i64, offset: i64) -> bool {
         self.entries.len() < self.entries_max && self.push(timestamp, offset)
     }
@@ -391,13 +392,14 @@ impl SegmentIndexes {
         self.offset.is_full() || self.time.is_full()
     }
 
-    /// Bytes of memory that their entries take, with the room for more.
+    /// Bytes of memory that both indexes have allocated, including spare capacity.
     pub fn memory_bytes(&self) -> usize {
         self.offset.entries.capacity() * size_of::<(u32, u32)>()
             + self.time.entries.capacity() * size_of::<(i64, u32)>()
     }
 
-    /// Whether their files would be no larger than this, bytes: the limit may have come down.
+    /// Whether each index file would fit in `bytes_max`. The limit may have been lowered since the
+    /// segment was created.
     pub fn fit(&self, bytes_max: u64) -> bool {
         let offset_bytes = self.offset.entries_count() * OFFSET_ENTRY_BYTES;
         // Closing adds an entry.
@@ -410,9 +412,8 @@ impl SegmentIndexes {
         self.max
     }
 
-    /// A batch is being appended (or found, when rebuilding) at `position`. It gets an entry when
-    /// more than
-    /// `interval_bytes` lie between the last entry's position and its own.
+    /// Records a batch that is appended at `position`, or found there during a rebuild. The batch
+    /// gets an entry if it starts more than `interval_bytes` after the last entry's position.
     pub fn batch(
         &mut self,
         position: u32,
@@ -432,9 +433,9 @@ impl SegmentIndexes {
         Ok(())
     }
 
-    /// Forgets what lies at or above `offset`. The caller feeds the batches after the last entry
-    /// that is left (`offset.last()`) again with [`Self::observe`], so that the largest timestamp
-    /// is exact.
+    /// Removes the entries at or above `offset`. To make the largest timestamp exact again, the
+    /// caller passes the batches after the last remaining entry (`offset.last()`) to
+    /// [`Self::observe`].
     pub fn truncate_to(&mut self, offset: i64) {
         self.offset.truncate_to(offset);
         self.time.truncate_to(offset);
@@ -472,7 +473,7 @@ fn check_size(bytes: usize, entry_bytes: usize, entries_max: usize) -> Result<()
     Ok(())
 }
 
-/// `entry` comes from `chunks_exact`, so that the range is always there.
+/// Reads a big-endian `u32`. `entry` comes from `chunks_exact`, so the range is always in bounds.
 fn u32_at(entry: &[u8], at: usize) -> u32 {
     entry[at..at + 4].iter().fold(0, |value, &byte| value << 8 | u32::from(byte))
 }

@@ -1,6 +1,8 @@
-//! The log as decisions: segments, indexes, append, roll, recovery, producer state.
+//! A partition's log as a state machine: segments, indexes, appends, rolling, recovery and producer
+//! state.
 //!
-//! A partition's directory holds what Kafka's holds (`broker/KRAFT.md` A3), and nothing else:
+//! A partition's directory contains the same files as in Kafka (`broker/KRAFT.md` A3), and no
+//! others:
 //!
 //! ```text
 //! partition.metadata            topic id
@@ -14,11 +16,12 @@
 //! ```
 //!
 //! Invariants of the whole crate:
-//! - No I/O, no clock, no lock. What the log wants done it asks for ([`DiskOp`]); time is an
-//!   argument; [`Disk`] is a parameter of the operations that may block.
-//! - Order is fixed at append, never at completion.
+//! - The crate has no I/O, no clock and no lock. The log requests disk work as a [`DiskOp`]. Time
+//!   is an argument, and functions that may block take a [`Disk`].
+//! - The order of batches is fixed when they are appended, not when their writes complete.
 //! - `log_start <= flushed <= written <= end`, and each only grows between truncations.
-//! - After the first failed operation the log takes and writes nothing more until it is reopened.
+//! - After the first failed operation, the log neither accepts nor writes anything until it is
+//!   reopened.
 #![forbid(unsafe_code)]
 
 pub mod checkpoint;

@@ -1,20 +1,20 @@
-//! One partition's log: what is in it, and how far each part of it has come.
+//! One partition's log: its segments, and how far they are appended, written and flushed.
 //!
 //! ```text
 //! append ──► memory chunks ──► Write ops ──► written ──► Sync ──► flushed
 //!            end_offset                      written_offset       flushed_offset
 //! ```
 //!
-//! One file per verb: [`append`](append), [`roll`](roll), [`write`](write) (group commit),
-//! [`settle`](settle) (what an op's end means), [`read`](read), [`time`](time),
+//! Each operation has its own file: [`append`](append), [`roll`](roll), [`write`](write) (group
+//! commit), [`settle`](settle) (completed disk operations), [`read`](read), [`time`](time),
 //! [`transactions`](transactions), [`open`](open) and [`scan`](scan) (recovery), [`close`](close),
-//! [`truncate`](truncate) (the end), [`retire`](retire) (the start), [`follow`](follow),
-//! [`retention`](retention), [`compact`](compact), [`flush`](flush).
+//! [`truncate`](truncate) (cutting the end), [`retire`](retire) (deleting from the start),
+//! [`follow`](follow), [`retention`](retention), [`compact`](compact), [`flush`](flush).
 //!
-//! Invariants: there is always a last segment, the active one, and it alone is appended to;
-//! segments are dense: each ends where the next begins (a compacted log may have gaps); segments
-//! with a [`Writer`](crate::segment::Writer) are the newest ones, and all but the active one are
-//! being sealed.
+//! Invariants: there is always a last segment, the active one, and only it is appended to. Each
+//! segment ends where the next begins, although a compacted log may have gaps. The segments with a
+//! [`Writer`](crate::segment::Writer) are the newest ones. All of these except the active one are
+//! being sealed (flushed, indexed and closed).
 
 mod append;
 mod close;
@@ -61,14 +61,14 @@ use crate::segment::Segment;
 use ringlog_wire::Uuid;
 use transactions::Decided;
 
-/// Mid-segment producer snapshots kept: the newest, and the one that the recovery point on disk
-/// may still name.
+/// How many producer snapshots are kept that are not at a segment's base offset: the newest one,
+/// and the one that the recovery point on disk may still refer to.
 const MID_SNAPSHOTS_MAX: usize = 2;
 
 /// The name of the leader epochs' file.
 pub(crate) const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
 
-/// What an op in flight was for.
+/// The purpose of a disk operation in flight, which decides how its completion is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     Create,
@@ -85,7 +85,7 @@ pub(crate) enum Purpose {
     Retire,
 }
 
-/// An op that was handed out and is not answered yet.
+/// A disk operation that was issued and has not completed yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pending {
     pub id: u64,
@@ -93,22 +93,23 @@ pub(crate) struct Pending {
     pub purpose: Purpose,
 }
 
-/// Why the log takes nothing more.
+/// The disk failure that stopped the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// What was being done.
+    /// The operation that failed.
     pub what: &'static str,
-    /// The segment it was done to.
+    /// The base offset of the affected segment.
     pub base_offset: i64,
-    /// What the disk said.
+    /// The error from the disk.
     pub error: DiskError,
 }
 
-/// What a failed flush was doing.
+/// The value of `Failure::what` for a failed flush.
 pub(crate) const A_FLUSH: &str = "a flush";
 
 impl Failure {
-    /// Whether it was a flush: what was written before it may be gone without another error.
+    /// Whether a flush failed. Data written before that flush may be lost without any further
+    /// error.
     pub fn is_flush(&self) -> bool {
         self.what == A_FLUSH && self.error.kind != DiskErrorKind::NoDescriptors
     }
@@ -129,13 +130,13 @@ pub struct Log<M: Memory> {
     segments: VecDeque<Segment<M::Chunk>>,
     epochs: EpochCache,
     producers: ProducerTable,
-    /// In the order of their markers.
+    /// Transactions whose marker is appended but may not be replicated yet, in marker order.
     decided: VecDeque<Decided>,
     log_start: i64,
     end: i64,
     written: i64,
     flushed: i64,
-    /// The files are as a clean stop leaves them.
+    /// Whether the files are still exactly as a clean stop leaves them.
     as_closed: bool,
     checkpoints: Checkpoints,
     removals: Removals,
@@ -161,14 +162,14 @@ struct Checkpoints {
     recovery_point: i64,
     /// Whether a checkpoint of the active segment was requested and has not begun yet.
     requested: bool,
-    /// From the first to the last gap in a follower's offsets that recovery could still take for
-    /// damage. It allows gaps only below a checkpoint.
+    /// The range from the first to the last gap in a follower's offsets that recovery could still
+    /// mistake for damage. Recovery allows gaps only below a checkpoint.
     gaps: std::ops::Range<i64>,
     /// Offsets of producer snapshots that are not segment bases, oldest first.
     mid_snapshots: VecDeque<i64>,
     /// The leader epochs have changed since their file was last written.
     epochs_dirty: bool,
-    /// That file is being written.
+    /// Whether `leader-epoch-checkpoint` is being written.
     epochs_in_flight: bool,
 }
 
@@ -183,17 +184,17 @@ impl<M: Memory> Log<M> {
         self.end
     }
 
-    /// Everything below it has been written: it survives the death of the process.
+    /// All records below this offset are written, so they survive a process crash.
     pub fn written_offset(&self) -> i64 {
         self.written
     }
 
-    /// Everything below it has been flushed: it survives the loss of power.
+    /// All records below this offset are flushed, so they survive a power loss.
     pub fn flushed_offset(&self) -> i64 {
         self.flushed
     }
 
-    /// Everything below it is durable in the configured sense: what may be acknowledged.
+    /// All records below this offset have the configured durability and may be acknowledged.
     pub fn durable_offset(&self) -> i64 {
         let durable = match self.config.durability {
             Durability::Memory => self.end,
@@ -204,19 +205,19 @@ impl<M: Memory> Log<M> {
         before_gap.into_iter().chain(self.first_awaiting_flush()).fold(durable, i64::min)
     }
 
-    /// Whether [`Log::durable_offset`] stands before a gap until the recovery point has passed it.
-    /// If that checkpoint fails, the owner has to call [`Log::checkpoint`] again.
+    /// Whether [`Log::durable_offset`] is held before an offset gap until the recovery point has
+    /// passed the gap. If that checkpoint fails, the owner has to call [`Log::checkpoint`] again.
     pub fn awaits_checkpoint(&self) -> bool {
         self.checkpoints.recovery_point < self.checkpoints.gaps.end
     }
 
-    /// Everything below it need not be scanned after an unclean stop: what belongs into
+    /// The offset below which no scan is needed after an unclean stop. It is the log's value in
     /// `recovery-point-offset-checkpoint`.
     pub fn recovery_point(&self) -> i64 {
         self.checkpoints.recovery_point
     }
 
-    /// Whether an operation failed: the log takes and writes nothing more, but answers reads.
+    /// Whether an operation has failed. A failed log serves reads, but no longer appends or writes.
     pub fn is_failed(&self) -> bool {
         self.failure.is_some()
     }
@@ -246,10 +247,9 @@ impl<M: Memory> Log<M> {
         self.segments.front().map_or(self.log_start, |first| first.base_offset)
     }
 
-    /// New settings from now on: for the next append, roll, flush and index entry. What the log was
-    /// opened with stays for the rest ([`LogConfig::taking`]). With a stronger durability
-    /// [`Log::durable_offset`] may go back: what was acknowledged under the old one is not taken
-    /// back by whoever acknowledged it.
+    /// Applies new settings to future appends, rolls, flushes and index entries. Settings that
+    /// cannot change on an open log are ignored ([`LogConfig::taking`]). A stronger durability may
+    /// move [`Log::durable_offset`] backwards, but earlier acknowledgements remain valid.
     pub fn reconfigure(&mut self, config: LogConfig) {
         let config = self.config.taking(config);
         config.assert_valid();
@@ -271,12 +271,12 @@ impl<M: Memory> Log<M> {
         self.segments.iter().map(|segment| segment.base_offset)
     }
 
-    /// Ops handed out and not answered yet. [`Log::close`] wants none.
+    /// The number of disk operations in flight. [`Log::close`] requires 0.
     pub fn ops_in_flight(&self) -> usize {
         self.pending.len()
     }
 
-    /// Whether the op of this id is handed out and not answered yet.
+    /// Whether the operation with this id was issued and has not completed yet.
     pub fn is_in_flight(&self, id: u64) -> bool {
         self.pending.iter().any(|pending| pending.id == id)
     }
@@ -302,7 +302,7 @@ impl<M: Memory> Log<M> {
 
     /// Where the largest known epoch at or below `epoch` ends (OffsetForLeaderEpoch).
     pub fn end_offset_for_epoch(&self, epoch: i32) -> Option<EpochEnd> {
-        // Epochs that end before the log starts are as unknown as those before the first.
+        // An epoch that ends before the log start is treated like one older than the first entry.
         match self.epochs.epoch_for_offset(self.log_start) {
             Some(first) if (0..first).contains(&epoch) => {
                 Some(EpochEnd { epoch, end_offset: self.log_start })
@@ -316,13 +316,14 @@ impl<M: Memory> Log<M> {
         &self.producers
     }
 
-    /// Looks at the next `count` producers, once a minute at all of them, and forgets those silent
-    /// for `producer.id.expiration.ms`; says whether that were all.
+    /// Checks the next `count` producers, and removes those that have been idle for
+    /// `producer.id.expiration.ms`. Returns whether the pass over all producers is complete. The
+    /// owner should make one pass per minute.
     pub fn expire_producers(&mut self, now_ms: i64, count: usize) -> bool {
         self.producers.expire(now_ms, self.config.producer_expiration_ms, count)
     }
 
-    /// Forgets the `count` longest silent producers, for lack of memory.
+    /// Evicts the `count` least recently active producers to free memory.
     pub fn evict_producers(&mut self, count: usize) {
         self.producers.evict(count);
     }
@@ -332,14 +333,14 @@ impl<M: Memory> Log<M> {
         self.producers.take_evicted()
     }
 
-    /// Whether a snapshot of many producers is being taken: each call of [`Log::take_ops`] goes on
-    /// with it, also when nothing else is to be done.
+    /// Whether a large producer snapshot is being encoded. Each call of [`Log::take_ops`] advances
+    /// it, so the owner must keep calling even if the log is otherwise idle.
     pub fn is_taking_snapshot(&self) -> bool {
         self.failure.is_none() && self.producers.is_encoding()
     }
 
-    /// What the producer snapshot of a clean stop leaves out: for [`Log::open_with`], if the next
-    /// thing to happen to this log is [`Log::close`].
+    /// The producers' earlier batches, which the snapshot of a clean stop omits. The result is
+    /// valid for [`Log::open_with`] only if the next call on this log is [`Log::close`].
     pub fn producer_history(&self) -> Option<ProducerHistory> {
         self.producers.history(self.end)
     }

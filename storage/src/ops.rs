@@ -1,26 +1,27 @@
-//! The seams of the log: where its memory comes from, what it asks of the disk, and how it opens.
+//! The log's interfaces to the outside: memory, asynchronous disk operations and blocking I/O.
 //!
-//! A running log is a state machine. It hands out [`DiskOp`]s and is told of each one's end by a
-//! [`DiskDone`]; it never waits. Opening, clean closing and truncation may block: they run on a
-//! helper thread over the [`Disk`] trait. The simulated disk implements both sides, so what the
-//! crash tests run is what production runs.
+//! A running log is a state machine that never waits. It issues [`DiskOp`]s ("ops") and receives a
+//! [`DiskDone`] when each completes. Opening, clean closing and truncation may block, so they run
+//! on a helper thread through the [`Disk`] trait. The simulated disk implements both interfaces, so
+//! the crash tests run the production code.
 //!
-//! Rules that whoever runs the ops may rely on, and that the simulator checks:
-//! - nothing for a file is handed out before its `Create` is done, and nothing after its `Close`;
-//!   after [`Log::release_file`](crate::Log::release_file) another `Create` comes first;
-//! - two `Write`s in flight never touch the same [`BLOCK_BYTES`] block;
-//! - a `Write` never runs past the size that `Create` and `Allocate` have set;
-//! - a `Write` over a block that was written before is one block long and its own op;
-//! - ids are never used twice in one log, and every op handed out must be answered once.
+//! The code that executes the ops may rely on these rules, which the simulator checks:
+//! - No op for a file is issued before its `Create` has completed, or after its `Close`. After
+//!   [`Log::release_file`](crate::Log::release_file), another `Create` comes first.
+//! - Two `Write`s in flight never touch the same [`BLOCK_BYTES`] block.
+//! - A `Write` never runs past the size that `Create` and `Allocate` have set.
+//! - A `Write` over a block that was written before covers only that block.
+//! - A log never reuses an id. Every op must be completed exactly once.
 
 use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// Unit of writing: writes start and end at multiples of it, and no two in flight share one.
+/// The block size in bytes. Writes start and end at block boundaries, and two writes in flight
+/// never share a block.
 pub const BLOCK_BYTES: u64 = 4096;
 
-/// The sizes a log asks of its [`Memory`]; they grow while the log is busy.
+/// The chunk sizes, in bytes, that a log requests from its [`Memory`]. A busy log uses larger ones.
 pub const CHUNK_SIZES: [usize; 4] = [16 << 10, 64 << 10, 256 << 10, 1 << 20];
 
 const _: () = assert!((CHUNK_SIZES[0] as u64).is_multiple_of(BLOCK_BYTES));
@@ -30,7 +31,7 @@ const _: () = assert!((CHUNK_SIZES[3] as u64).is_multiple_of(BLOCK_BYTES));
 
 /// Where a log gets its chunks.
 pub trait Memory {
-    /// What it hands out.
+    /// The type of the chunks.
     type Chunk: Chunk;
 
     /// A fresh, empty chunk of exactly `bytes` (one of [`CHUNK_SIZES`]), or `None` when the
@@ -40,7 +41,8 @@ pub trait Memory {
 
 /// An append-only, block-aligned piece of memory.
 ///
-/// Bytes below `len()` are frozen; slices of them are counted references and outlive the log.
+/// Bytes below `len()` are frozen: they never change again. Slices of them are reference-counted
+/// and may outlive the log.
 pub trait Chunk: Send {
     /// A counted reference to frozen bytes.
     type Slice: Clone + AsRef<[u8]> + Send;
@@ -49,7 +51,7 @@ pub trait Chunk: Send {
 
     /// How many bytes fit.
     fn capacity(&self) -> usize;
-    /// How many bytes are there.
+    /// How many bytes have been appended.
     fn len(&self) -> usize;
     /// True before the first append.
     fn is_empty(&self) -> bool {
@@ -59,8 +61,8 @@ pub trait Chunk: Send {
     fn append(&mut self, bytes: &[u8]);
     /// Frozen bytes; `range.end <= len()`.
     fn slice(&self, range: Range<usize>) -> Self::Slice;
-    /// A range to write, block-aligned at both ends. It may run past `len()` to the end of that
-    /// block; those bytes are zeroed now.
+    /// Returns a range for a disk write. Both ends are block-aligned. The range may run past
+    /// `len()` to the end of that block, and this call zeroes those extra bytes.
     fn write(&mut self, range: Range<usize>) -> Self::Write;
 }
 
@@ -71,7 +73,7 @@ pub struct FileId(pub u32);
 /// One piece of work for the disk.
 #[derive(Debug)]
 pub struct DiskOp<W> {
-    /// Comes back in the [`DiskDone`].
+    /// The op's id, which is returned in the [`DiskDone`].
     pub id: u64,
     /// The segment it belongs to.
     pub file: FileId,
@@ -79,44 +81,44 @@ pub struct DiskOp<W> {
     pub kind: DiskKind<W>,
 }
 
-/// What there is to do. Paths are relative to the partition's directory.
+/// The kinds of disk operation. Paths are relative to the partition's directory.
 #[derive(Debug)]
 pub enum DiskKind<W> {
-    /// Open for writing, creating the file when absent, never cutting it; make its size at least
-    /// `size` with the space allocated.
+    /// Open a file for writing, and create it if it is absent. Allocate space so that it has at
+    /// least `size` bytes. Never truncate it.
     Create {
         /// The file.
         path: PathBuf,
-        /// Its size afterwards, at least.
+        /// The minimum size afterwards, in bytes.
         size: u64,
-        /// Whether the directory entry is to be durable when it is done.
+        /// Whether the directory entry must be durable when the op completes.
         durable: bool,
     },
-    /// Extend the file, size and space, ahead of the writer.
+    /// Extend the file and allocate its space ahead of the writer.
     Allocate {
-        /// The size it has.
+        /// The current size in bytes.
         from: u64,
-        /// The size it shall have.
+        /// The new size in bytes.
         to: u64,
     },
     /// Write a block-aligned range.
     Write {
         /// Where in the file.
         at: u64,
-        /// What.
+        /// The bytes to write.
         data: W,
     },
     /// Make every write that is done durable (fdatasync).
     Sync {
-        /// And the directory entry: it is not yet.
+        /// Whether to flush the directory entry too, because it is not durable yet.
         entry: bool,
     },
-    /// Cut the file.
+    /// Truncate the file.
     Truncate {
-        /// The size it shall have.
+        /// The new size in bytes.
         size: u64,
     },
-    /// Nothing more will be asked of this file's handle.
+    /// Close the file's handle.
     Close,
     /// Put a small file in place, atomically and durably: temporary file, fsync, rename, fsync of
     /// the directory.
@@ -131,11 +133,11 @@ pub enum DiskKind<W> {
         /// The file.
         path: PathBuf,
     },
-    /// Give each of a closed segment's files its [`deleted_name`], one after the other. The
-    /// directory is made durable before, so that a crash cannot lose the next segment's name too,
-    /// and after. A file that is not there is success.
+    /// Rename each of a closed segment's files to its [`deleted_name`], one after the other. Flush
+    /// the directory before and after the renames. The first flush ensures that a crash cannot also
+    /// lose the next segment's name. A missing file counts as success.
     Retire {
-        /// The files, in the order in which they go.
+        /// The files, in the order in which they are renamed.
         paths: Vec<PathBuf>,
     },
 }
@@ -147,12 +149,12 @@ pub fn deleted_name(path: &Path) -> PathBuf {
     name.into()
 }
 
-/// The end of a [`DiskOp`].
+/// The completion of a [`DiskOp`].
 #[derive(Clone, Debug)]
 pub struct DiskDone {
     /// The op's id.
     pub id: u64,
-    /// How it went. A short write is an error.
+    /// The result. A short write is an error.
     pub result: Result<(), DiskError>,
 }
 
@@ -167,7 +169,7 @@ pub enum DiskErrorKind {
     NoSpace,
     /// Not permitted, or a read-only file system.
     Denied,
-    /// The file could not be opened for lack of file descriptors: the disk was not asked.
+    /// The file could not be opened for lack of file descriptors. No I/O was attempted.
     NoDescriptors,
     /// The medium failed (EIO and whatever else has no better name).
     Io,
@@ -176,7 +178,7 @@ pub enum DiskErrorKind {
 /// An error of the disk: its kind, and the system's number where there is one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskError {
-    /// What it means for us.
+    /// The category of the error.
     pub kind: DiskErrorKind,
     /// The system's error number.
     pub os_code: Option<i32>,
@@ -223,7 +225,7 @@ pub struct DirEntry {
     pub modified_ms: i64,
 }
 
-/// The blocking seam: used by open, recovery, clean close, truncation and the cleaner.
+/// Blocking disk access, used by opening, recovery, clean closing, truncation and the cleaner.
 ///
 /// Paths are relative to the data directory. Only `replace`, `sync` and `sync_dir` promise that
 /// something survives a loss of power.
@@ -244,10 +246,10 @@ pub trait Disk {
     }
     /// Writes at a position, creating the file when absent and extending it when needed.
     fn write_at(&mut self, path: &Path, at: u64, bytes: &[u8]) -> Result<(), DiskError>;
-    /// Forgets what the system keeps of a file in memory and takes for written: what is read from
-    /// here on is what the disk holds. What is yet to be written stays.
+    /// Drops a file's clean pages from the page cache, so that later reads return what is really on
+    /// the disk. Dirty pages stay.
     fn forget(&mut self, _path: &Path) -> Result<(), DiskError> {
-        // Nothing to do for a disk that keeps nothing.
+        // A disk without a cache has nothing to drop.
         Ok(())
     }
     /// Sends a file's dirty pages to the device without flushing it: nothing becomes durable.

@@ -1,13 +1,16 @@
-//! What each idempotent producer wrote last, so that a retried batch is recognised and a lost one
-//! is noticed.
+//! The latest batches of each idempotent producer, used to detect duplicates and missing batches.
 //!
-//! Invariants: a producer's batches are of its current epoch, at most [`BATCHES_MAX`], in sequence;
-//! when there are more than `producers_max` producers, or the shard needs their memory, the longest
-//! silent ones go, by the order in which the log heard of them, but never one whose transaction is
-//! open: readers of committed records depend on it. New batches are refused instead, so only a log
-//! of another broker, or one marker, goes beyond. The table is a fold over the log: `replay` on the
-//! same batches gives the same table, wherever the fold starts from a [snapshot](snapshot) (which
-//! keeps only the last batch of each producer; [`history`](history) has the others).
+//! Invariants:
+//! - The table keeps at most [`BATCHES_MAX`] consecutive batches per producer, all from its current
+//!   epoch.
+//! - When there are more than `producers_max` producers, or the shard needs their memory, the least
+//!   recently active producers (by log offset) are evicted.
+//! - A producer with an open transaction is never evicted, because `read_committed` consumers
+//!   depend on it. New batches are refused instead, so only another broker's log, or one marker,
+//!   can exceed the limit.
+//! - The table is a fold over the log: replaying the same batches gives the same table, whichever
+//!   [snapshot](snapshot) the replay starts from. A snapshot has only each producer's last batch,
+//!   and [`history`](history) has the others.
 
 pub mod history;
 mod snapshot;
@@ -23,11 +26,12 @@ use snapshot::Encoding;
 
 /// Batches remembered per producer: as many as a Kafka client keeps in flight.
 pub const BATCHES_MAX: usize = 5;
-/// Memory of one producer, with its share of the table's trees, bytes: what a budget counts.
+/// The bytes that a memory budget charges for one producer, including its share of the B-trees.
 pub const PRODUCER_BYTES: usize = 256;
-/// How often a producer is looked at before it can expire: as long as clients try again, and more.
+/// How many expiry passes (one per minute) must see a producer idle before it can expire. This is
+/// longer than clients keep retrying a batch.
 const LOOKS_MIN: u8 = 10;
-/// A sequence, epoch or id that is not there.
+/// The value of an absent sequence, epoch or id.
 const NONE: i32 = -1;
 
 /// What a batch's header says about its producer, and where the batch lies in the log.
@@ -37,28 +41,28 @@ pub struct ProducerBatch {
     pub producer_id: i64,
     /// The producer's epoch.
     pub epoch: i16,
-    /// The sequence of the first record; -1 in a coordinator's batch, which is not numbered.
+    /// The sequence of the first record, or -1 in a coordinator's batch, which has no sequences.
     pub first_sequence: i32,
     /// Last offset - base offset; the sequence of the last record follows from it.
     pub offset_delta: i32,
     /// The offset of the first record: meaningful once the batch is in the log.
     pub base_offset: i64,
-    /// The batch's largest timestamp, which is when the producer was last heard of.
+    /// The batch's largest timestamp, which counts as the producer's last activity.
     pub timestamp: i64,
     /// Whether the batch is part of a transaction.
     pub transactional: bool,
 }
 
-/// Who appends a batch: it decides what is checked.
+/// The source of a batch, which decides the checks that apply to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Origin {
-    /// A client: a batch follows on the one before, and one that is sent again is recognised.
+    /// A client. Sequences must be consecutive, and duplicates are detected.
     #[default]
     Client,
-    /// A client of transaction version 2: as a client, but a transaction of which the log knows
-    /// nothing begins at sequence 0 (rule 26 of `wire/PROTOCOL.md`).
+    /// A client that uses transaction version 2. In addition to the checks for `Client`, an unknown
+    /// producer's transaction must begin at sequence 0 (rule 26 of `wire/PROTOCOL.md`).
     ClientOfVersion2,
-    /// A coordinator: its records are numbered by nobody, their epoch alone counts.
+    /// A coordinator. Its records have no sequences, so only the producer epoch is checked.
     Coordinator,
 }
 
@@ -96,12 +100,12 @@ pub struct ProducerEntry {
     pub coordinator_epoch: i32,
     /// Where its open transaction begins in this log.
     pub transaction_first_offset: Option<i64>,
-    /// When it was last heard of, by its own records.
+    /// The time of its last activity, taken from the timestamp of its last batch.
     pub timestamp: i64,
-    /// The offset of its last record or marker: later means heard of later. -1 where a snapshot
-    /// does not say it.
+    /// The offset of its last record or marker, which orders producers for eviction. It is -1 if
+    /// the producer came from a snapshot that has no such offset.
     heard_at: i64,
-    /// How often [`ProducerTable::expire`] has looked since its last batch.
+    /// How many passes of [`ProducerTable::expire`] have seen it since its last batch.
     looks: u8,
     batches: [BatchEntry; BATCHES_MAX],
     batches_count: u8,
@@ -142,7 +146,7 @@ impl ProducerEntry {
         self.batches_count += 1;
     }
 
-    /// Puts batches before those that are known; the newest [`BATCHES_MAX`] stay.
+    /// Inserts `earlier` before the known batches, and keeps the newest [`BATCHES_MAX`].
     fn put_before(&mut self, earlier: &[BatchEntry]) {
         let known = self.batches().to_vec();
         self.batches_count = 0;
@@ -157,12 +161,12 @@ impl ProducerEntry {
     }
 }
 
-/// What to do with a batch that may be appended or answered.
+/// What to do with a batch that has passed the producer checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// New: append it, then `update`.
+    /// The batch is new: append it, then call `update`.
     Append,
-    /// It is in the log already: answer with its first offsets, append nothing.
+    /// The batch is already in the log: reply with its original offsets and append nothing.
     Duplicate(BatchEntry),
 }
 
@@ -171,7 +175,7 @@ pub enum Verdict {
 pub enum ProducerError {
     /// OUT_OF_ORDER_SEQUENCE_NUMBER.
     OutOfOrderSequence {
-        /// The sequence that would have been taken.
+        /// The expected sequence.
         expected: i32,
         /// The batch's first sequence.
         found: i32,
@@ -190,7 +194,7 @@ pub enum ProducerError {
     CoordinatorFenced {
         /// The epoch of the coordinator that wrote the producer's last marker.
         current: i32,
-        /// The marker's.
+        /// The coordinator epoch of the new marker.
         found: i32,
     },
     /// The table is full and every producer in it has a transaction open.
@@ -225,14 +229,15 @@ pub struct ProducerTable {
     producers: BTreeMap<i64, Box<ProducerEntry>>,
     /// Open transactions: first offset → producer.
     open: BTreeMap<i64, i64>,
-    /// All producers without one, the longest silent first: (`heard_at`, producer).
+    /// The producers without an open transaction, least recently active first, as (`heard_at`,
+    /// producer id).
     silent: BTreeSet<(i64, i64)>,
     producers_max: usize,
-    /// How many have been forgotten for lack of memory.
+    /// How many producers were evicted since the last `take_evicted`.
     evicted: u64,
     /// Snapshots that are being taken.
     encodings: Vec<Encoding>,
-    /// Where the walk of [`ProducerTable::expire`] goes on.
+    /// The producer id at which the current pass of [`ProducerTable::expire`] continues.
     expiring: i64,
 }
 
@@ -266,8 +271,8 @@ impl ProducerTable {
         self.producers.iter().map(|(&id, entry)| (id, &**entry))
     }
 
-    /// How many producers have been forgotten since the last call because there was no memory for
-    /// them: a batch that one of them sends again is taken for a new one.
+    /// How many producers were evicted for lack of memory since the last call. If such a producer
+    /// retries a batch, the duplicate is not detected.
     pub fn take_evicted(&mut self) -> u64 {
         std::mem::take(&mut self.evicted)
     }
@@ -277,7 +282,7 @@ impl ProducerTable {
         *self = Self::new(self.producers_max);
     }
 
-    /// Whether a batch is next, a repetition, or wrong. Changes nothing.
+    /// Decides whether a batch is the next in sequence, a duplicate or invalid. Changes nothing.
     pub fn check(&self, batch: &ProducerBatch, origin: Origin) -> Result<Verdict, ProducerError> {
         assert!(batch.producer_id >= 0, "only idempotent batches are checked");
         let is_coordinator = origin == Origin::Coordinator;
@@ -315,14 +320,15 @@ impl ProducerTable {
         Ok(Verdict::Append)
     }
 
-    /// Whether there is room for this producer, or will be when one that is silent goes.
+    /// Whether the table has room for this producer, if necessary by evicting an idle producer.
     pub fn may_take(&self, producer_id: i64) -> bool {
         self.producers.contains_key(&producer_id) || self.has_room()
     }
 
-    /// Whether a coordinator may write this marker (rule 35 of `wire/PROTOCOL.md`). In version 2 it
-    /// has given the producer a new epoch; the same epoch again, with nothing open, is a marker
-    /// that is written again because nobody heard of the first. Changes nothing.
+    /// Checks whether a coordinator may write this marker (rule 35 of `wire/PROTOCOL.md`). In
+    /// transaction version 2, a marker carries a new producer epoch. The current epoch is accepted
+    /// only if no transaction is open: the marker is then a retry whose first reply was lost.
+    /// Changes nothing.
     pub fn check_marker(&self, marker: &Marker, version: i8) -> Result<(), ProducerError> {
         if !self.may_take(marker.producer_id) {
             return Err(ProducerError::TableFull);
@@ -341,8 +347,8 @@ impl ProducerTable {
         Ok(())
     }
 
-    /// Notes a batch that is now in the log. It was checked, or it comes from the log itself
-    /// (`replay`): there it is taken as it is, for what is in the log has been accepted once.
+    /// Records a batch that is now in the log. Nothing is validated here: the batch either passed
+    /// `check`, or is replayed from the log and so was accepted earlier.
     pub fn update(&mut self, batch: &ProducerBatch) {
         assert!(batch.producer_id >= 0, "only idempotent batches are noted");
         let last_offset = batch.base_offset + i64::from(batch.offset_delta);
@@ -362,8 +368,8 @@ impl ProducerTable {
         }
     }
 
-    /// Completes what is remembered of each producer with batches that `earlier` saw before them:
-    /// a snapshot names only the last one.
+    /// Adds each producer's older batches from the table `earlier`, because a snapshot has only the
+    /// last batch.
     pub fn extend_back(&mut self, earlier: &ProducerTable) {
         for (id, entry) in &mut self.producers {
             let Some(old) = earlier.get(*id).filter(|old| old.epoch == entry.epoch) else {
@@ -377,8 +383,8 @@ impl ProducerTable {
         }
     }
 
-    /// Notes a marker that is now in the log at `offset`, and says which transaction it has ended,
-    /// if one was open here.
+    /// Records a marker that is now in the log at `offset`. Returns the transaction that the marker
+    /// ends, if one was open in this partition.
     pub fn update_marker(
         &mut self,
         marker: &Marker,
@@ -396,7 +402,7 @@ impl ProducerTable {
         Some(Completed { txn, committed: marker.committed })
     }
 
-    /// The first offset of the oldest open transaction: nothing from there on is decided.
+    /// The first offset of the oldest open transaction.
     pub fn first_unstable_offset(&self) -> Option<i64> {
         self.open.first_key_value().map(|(&offset, _)| offset)
     }
@@ -406,10 +412,10 @@ impl ProducerTable {
         self.open.iter().map(|(&offset, &id)| (offset, id))
     }
 
-    /// Drops producers silent for `expiration_ms` (`producer.id.expiration.ms`) with no transaction
-    /// open, looking at the next `count` of them; says whether that were all. All are to be looked
-    /// at once a minute: one that writes records of long ago is not silent, and is kept for
-    /// [`LOOKS_MIN`] looks.
+    /// Checks the next `count` producers, and drops those that have no open transaction and have
+    /// been idle for `expiration_ms` (`producer.id.expiration.ms`). Returns whether the pass over
+    /// all producers is complete. The caller should make one pass per minute. An active producer
+    /// may write old timestamps, so every producer is kept for at least [`LOOKS_MIN`] passes.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64, count: usize) -> bool {
         let mut expired = Vec::new();
         let mut next = self.producers.range_mut(self.expiring..);
@@ -426,7 +432,7 @@ impl ProducerTable {
         next.is_none()
     }
 
-    /// Forgets the `count` longest silent producers, or as many as have no transaction open.
+    /// Evicts up to `count` of the least recently active producers without an open transaction.
     pub fn evict(&mut self, count: usize) {
         for _ in 0..count {
             let Some(&(_, id)) = self.silent.first() else { return };
@@ -446,7 +452,7 @@ impl ProducerTable {
         self.producers.len() < self.producers_max || !self.silent.is_empty()
     }
 
-    /// What is known of a producer, of which the log hears at `offset`.
+    /// Records a producer's activity at `offset` and returns its entry, creating it if necessary.
     fn hear(&mut self, id: i64, epoch: i16, offset: i64, timestamp: i64) -> &mut ProducerEntry {
         self.keep_for_snapshots(id);
         if self.producers.len() >= self.producers_max && !self.producers.contains_key(&id) {
@@ -463,8 +469,8 @@ impl ProducerTable {
         entry
     }
 
-    /// Takes over what a snapshot says of a producer. False if it is there already, or another has
-    /// begun a transaction at the same offset.
+    /// Adds a producer from a snapshot. Returns false if the producer is already in the table, or
+    /// if another producer began a transaction at the same offset.
     fn restore(&mut self, id: i64, mut entry: ProducerEntry) -> bool {
         entry.heard_at = entry.last().map_or(-1, |last| last.last_offset);
         let is_new = match entry.transaction_first_offset {
@@ -480,12 +486,12 @@ fn same(known: &BatchEntry, batch: &ProducerBatch) -> bool {
         && known.last_sequence == sequence_after(batch.first_sequence, batch.offset_delta)
 }
 
-/// `count` sequences on, from Int32.MAX to 0.
+/// Adds `count` to a sequence, wrapping from `i32::MAX` to 0.
 pub fn sequence_after(sequence: i32, count: i32) -> i32 {
     (i64::from(sequence) + i64::from(count)).rem_euclid(1 << 31) as i32
 }
 
-/// `count` sequences back, from 0 to Int32.MAX.
+/// Subtracts `count` from a sequence, wrapping from 0 to `i32::MAX`.
 pub fn sequence_before(sequence: i32, count: i32) -> i32 {
     (i64::from(sequence) - i64::from(count)).rem_euclid(1 << 31) as i32
 }

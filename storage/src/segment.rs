@@ -1,9 +1,8 @@
-//! One segment: a file of batches, its indexes, the part of it in memory, and how far its writing
-//! is.
+//! One segment: a file of batches, its indexes, its cached tail and the progress of its writes.
 //!
-//! Invariants of a [`Writer`]: `synced <= written <= submitted <= size`; the writes on their way
-//! are in position order and cover `written..submitted` exactly; two of them that are with the
-//! disk never share a block; `marks` holds every batch end above `written`.
+//! Invariants of a [`Writer`]: `synced <= written <= submitted <= size`. The pending writes are in
+//! position order and cover exactly `written..submitted`. Two writes in flight never share a block.
+//! `marks` holds the end of every batch above `written`.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -17,7 +16,7 @@ use crate::producer::SnapshotTicket;
 use crate::tail::{BatchAt, Tail, block_floor};
 use crate::transaction::{AbortedTxn, encode_index};
 
-/// A segment's files; the log itself goes last when they are removed.
+/// The suffixes of a segment's files, in the order of their removal. The `.log` file is last.
 pub(crate) const SEGMENT_SUFFIXES: [&str; 5] =
     ["index", "timeindex", "txnindex", "snapshot", "log"];
 
@@ -44,7 +43,7 @@ pub(crate) enum Indexes {
 
 /// The aborted transactions whose markers lie in a segment, in their order.
 pub(crate) enum AbortedIndex {
-    /// Always of an open segment.
+    /// The index is in memory, as it always is for an open segment.
     Loaded(Vec<AbortedTxn>),
     OnDisk,
 }
@@ -61,11 +60,11 @@ pub(crate) struct Segment<C: Chunk> {
     pub max_timestamp: TimeEntry,
     /// The first batch's largest timestamp, or -1.
     pub first_timestamp: i64,
-    /// When the first batch came, by the clock; unknown after a reopen.
+    /// The wall clock time of the first append. It is unknown after a reopen.
     pub created_ms: Option<i64>,
-    /// When the last batch came, by the clock; after a reopen, the file's modification time.
+    /// The wall clock time of the last append. After a reopen, it is the file's modification time.
     pub modified_ms: i64,
-    /// The producers' state at its base is durable in a snapshot of its own.
+    /// Whether a durable producer snapshot exists at the segment's base offset.
     pub has_snapshot: bool,
     pub tail: Tail<C>,
     /// Present until the file is closed.
@@ -113,7 +112,7 @@ impl<C: Chunk> Segment<C> {
         }
     }
 
-    /// The same, to look at.
+    /// The indexes, if they are in memory.
     pub fn loaded(&self) -> Option<&SegmentIndexes> {
         match &self.indexes {
             Indexes::Loaded(indexes) => Some(indexes),
@@ -129,7 +128,7 @@ impl<C: Chunk> Segment<C> {
         }
     }
 
-    /// The same, to look at.
+    /// The aborted transactions, if they are in memory.
     pub fn aborted(&self) -> Option<&[AbortedTxn]> {
         match &self.aborted {
             AbortedIndex::Loaded(aborted) => Some(aborted),
@@ -137,7 +136,7 @@ impl<C: Chunk> Segment<C> {
         }
     }
 
-    /// The files beside the log of an open segment, as they are now.
+    /// The names and current contents of an open segment's index files.
     pub fn index_files(&self) -> Vec<(PathBuf, Vec<u8>)> {
         let base = self.base_offset;
         let indexes = self.loaded().expect("the indexes of an open segment are in memory");
@@ -152,7 +151,8 @@ impl<C: Chunk> Segment<C> {
         files
     }
 
-    /// Notes a batch that begins at the segment's end; used by append and by recovery alike.
+    /// Updates the size and indexes for a batch at the segment's end. Appends and recovery use
+    /// this.
     pub fn note(&mut self, header: &BatchHeader, index_interval_bytes: u64) {
         let position = u32::try_from(self.size).expect("segments stay below 2 GiB");
         if self.size == 0 {
@@ -161,8 +161,8 @@ impl<C: Chunk> Segment<C> {
         let interval = u32::try_from(index_interval_bytes).unwrap_or(u32::MAX);
         let indexes = self.indexes_mut();
         let noted = indexes.batch(position, header.last_offset(), header.max_timestamp, interval);
-        // Appending rolls before an index is full. A segment of another broker may have been
-        // written with larger indexes: then lookups start further ahead, and nothing is lost.
+        // Appending rolls before an index is full, but another broker may have written this segment
+        // with larger indexes. Lookups then scan further, and nothing is lost.
         let _full_means_sparser = noted;
         self.max_timestamp = self.indexes_mut().max_timestamp();
         self.size += header.size() as u64;
@@ -193,7 +193,7 @@ pub(crate) fn decode_indexes(
     Ok(SegmentIndexes::restored(offset, time))
 }
 
-/// Where a file is in its life.
+/// Whether a segment's file is open for writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileState {
     Absent,
@@ -201,17 +201,17 @@ pub(crate) enum FileState {
     Open,
 }
 
-/// Where a write is.
+/// The progress of one write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FlightState {
-    /// Its block is still being written by an earlier one.
+    /// The write waits, because an earlier write of the same block is in flight.
     Waiting,
-    /// With the disk.
+    /// The write was issued with this op id.
     InFlight(u64),
     Done,
 }
 
-/// A write: from a block's start to `end`, which need not be a block's.
+/// A pending write. `start` is block-aligned, but `end` need not be.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Flight {
     pub start: u64,
@@ -219,22 +219,22 @@ pub(crate) struct Flight {
     pub state: FlightState,
 }
 
-/// The steps of moving the recovery point.
+/// The state of a checkpoint, which moves the recovery point within a segment.
 pub(crate) struct Checkpoint {
     pub at: BatchAt,
-    /// The producer state at that offset, until it is handed out.
+    /// The producer snapshot at the checkpoint's offset, until its write is issued.
     pub snapshot: Option<SnapshotTicket>,
-    /// Files on their way, the indexes and then the snapshot; `None` while the data is not flushed
-    /// yet.
+    /// How many files are being written (first the indexes, then the snapshot). It is `None` until
+    /// the data is flushed.
     pub files: Option<usize>,
-    /// One of them could not be written: the recovery point stays where it is.
+    /// Whether one of the files could not be written. The recovery point then does not move.
     pub is_given_up: bool,
 }
 
-/// The steps of leaving a full segment behind.
+/// The state of sealing a rolled segment: truncating, flushing, indexing and closing it.
 pub(crate) struct Seal {
     pub next_base: i64,
-    /// The producer state at that offset, until it is handed out.
+    /// The producer snapshot at `next_base`, until its write is issued.
     pub snapshot: Option<SnapshotTicket>,
     pub step: SealStep,
 }
@@ -246,19 +246,20 @@ pub(crate) enum SealStep {
     Truncated,
     Syncing,
     Synced,
-    /// The indexes, then the snapshot: so many on their way.
+    /// This many files are being written (first the indexes, then the snapshot).
     Files(usize),
     Indexed,
     Filed,
     Closing,
 }
 
-/// How far the writing of a segment is.
+/// The progress of writing and flushing an open segment.
 pub(crate) struct Writer {
     pub state: FileState,
-    /// Its directory entry is durable; it is flushed with the file for the first time otherwise.
+    /// Whether the file's directory entry is durable. If not, the first flush also flushes the
+    /// entry.
     pub has_entry: bool,
-    /// The file's size, with its space.
+    /// The file's preallocated size in bytes.
     pub allocated: u64,
     pub allocating: bool,
     pub flights: VecDeque<Flight>,
@@ -269,8 +270,8 @@ pub(crate) struct Writer {
     /// Batch ends above `written`, oldest first.
     pub marks: VecDeque<BatchAt>,
     pub syncing: bool,
-    /// Requested flushes, oldest first; some may be done. Each has to reach the end of its range,
-    /// and the offsets in the range are not acknowledged before it.
+    /// Requested flushes, oldest first, of which some may be done. Each must reach the end of its
+    /// range, and the offsets in the range are not acknowledged until then.
     pub flushes: VecDeque<Range<i64>>,
     /// The last batch end that is flushed.
     pub synced_mark: BatchAt,
@@ -281,7 +282,7 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// All of the file up to `size` is durable, and `offset` comes next.
+    /// A writer for a file that is durable up to `size` bytes and whose next offset is `offset`.
     pub fn new(size: u64, offset: i64) -> Writer {
         let mark = BatchAt { offset, position: size };
         Writer {
@@ -303,13 +304,13 @@ impl Writer {
         }
     }
 
-    /// Whether a requested flush is not done, and all that it has to cover is written.
+    /// Whether a requested flush is pending and all the data that it must cover is written.
     pub fn is_flush_due(&self) -> bool {
         let next = self.flushes.iter().find(|flush| flush.end > self.synced_mark.offset);
         next.is_some_and(|flush| flush.end <= self.written_mark.offset)
     }
 
-    /// Whether a write of this block is with the disk.
+    /// Whether a write of this block is in flight.
     pub fn block_is_in_flight(&self, block: u64) -> bool {
         self.flights.iter().any(|flight| {
             matches!(flight.state, FlightState::InFlight(_))
@@ -318,7 +319,7 @@ impl Writer {
         })
     }
 
-    /// A write is done: what is contiguous counts as written.
+    /// Marks a write as complete, and advances `written` over the contiguous completed writes.
     pub fn landed(&mut self, id: u64) {
         let flight = self.flights.iter_mut().find(|f| f.state == FlightState::InFlight(id));
         flight.expect("a write that is done was in flight").state = FlightState::Done;

@@ -6,21 +6,23 @@
 //!                      ^ a multiple of the block        ^ partly filled
 //! ```
 //!
-//! Invariants: a chunk starts at a block's start, exactly where the one before it ends, which is
-//! where that is full or where a batch came in a chunk of its own; only the last chunk has room;
-//! while there is no chunk, `head` holds the bytes of the unfinished block (after a reopen, or when
-//! an idle log was evicted), so that the first chunk can begin with them. Every chunk knows the
-//! first batch that starts in it: whatever begins at or after the first of these can be read from
-//! memory.
+//! Invariants:
+//! - A chunk starts at a block boundary, exactly where the previous chunk ends. A chunk ends where
+//!   it is full, or earlier if the next batch arrived in a chunk of its own.
+//! - Only the last chunk has free space.
+//! - While there is no chunk (after a reopen, or after an idle log was evicted), `head` holds the
+//!   bytes of the partial last block, so that the next chunk can begin with them.
+//! - Every chunk records the first batch that starts in it. All batches from the earliest recorded
+//!   one onwards can be read from memory.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use crate::ops::{BLOCK_BYTES, CHUNK_SIZES, Chunk, Memory};
 
-/// A chunk that was full sooner than this is followed by a larger one.
+/// If a chunk fills in fewer milliseconds than this, the next chunk is one size larger.
 const CHUNK_FULL_MS_BUSY: i64 = 100;
-/// A chunk that took longer than this is followed by a smaller one.
+/// If a chunk takes more milliseconds than this to fill, the next chunk is one size smaller.
 const CHUNK_FULL_MS_IDLE: i64 = 1000;
 
 /// Where a batch starts.
@@ -57,7 +59,7 @@ pub(crate) struct Tail<C> {
     capacity: u64,
     head: Vec<u8>,
     end: u64,
-    /// Of the batches that begin in the same block as the last one, the first.
+    /// The first batch that begins in the block in which the last batch begins.
     block_first: Option<BatchAt>,
 }
 
@@ -70,7 +72,7 @@ pub(crate) fn block_ceil(position: u64) -> u64 {
 }
 
 impl<C: Chunk> Tail<C> {
-    /// Nothing in memory yet; `head` is what the unfinished block before `end` holds.
+    /// A tail without chunks. `head` is the content of the partial block before `end`.
     pub fn new(end: u64, head: Vec<u8>) -> Tail<C> {
         assert!(head.len() as u64 == end % BLOCK_BYTES, "the head is the unfinished block");
         Tail { chunks: VecDeque::new(), capacity: 0, head, end, block_first: None }
@@ -101,7 +103,7 @@ impl<C: Chunk> Tail<C> {
 
     /// A batch that begins in memory at or before the one that holds `offset`.
     pub fn batch_before(&self, offset: i64) -> Option<BatchAt> {
-        // A binary search; a chunk in which no batch begins stands for the next in which one does.
+        // Binary search. A chunk in which no batch begins uses the next chunk's first batch.
         let (mut low, mut high, mut found) = (0, self.chunks.len(), None);
         while low < high {
             let middle = low.midpoint(high);
@@ -130,7 +132,8 @@ impl<C: Chunk> Tail<C> {
         placed.chunk.slice((position - placed.at) as usize..end as usize)
     }
 
-    /// Chunks for `bytes` more, or `None` (and nothing kept) when the memory is exhausted.
+    /// Reserves chunks for `bytes` more bytes. Returns `None` and keeps no chunk if memory runs
+    /// out.
     pub fn reserve<M>(&self, memory: &mut M, bytes: usize, now_ms: i64) -> Option<Reserved<C>>
     where
         M: Memory<Chunk = C>,
@@ -184,7 +187,7 @@ impl<C: Chunk> Tail<C> {
         }
     }
 
-    /// Notes that a batch begins at the end. Gives that place.
+    /// Records that a batch begins at the tail's end, and returns that place.
     fn begin_batch(&mut self, offset: i64) -> BatchAt {
         let at = BatchAt { offset, position: self.end };
         self.block_first = self.block_first.filter(|it| it.position >= block_floor(self.end));
@@ -207,8 +210,9 @@ impl<C: Chunk> Tail<C> {
         }
     }
 
-    /// Adds one batch of `bytes` that comes in a chunk of its own. `make` is given what the
-    /// unfinished block holds, with which that chunk has to begin; the batch follows there.
+    /// Adds a batch of `bytes` bytes that is already in a chunk of its own, without copying it.
+    /// `make` receives the content of the partial last block, and returns a chunk that begins with
+    /// that content and continues with the batch.
     pub fn adopt(&mut self, offset: i64, bytes: usize, now_ms: i64, make: impl FnOnce(&[u8]) -> C) {
         self.begin_batch(offset);
         let at = block_floor(self.end);
@@ -221,7 +225,7 @@ impl<C: Chunk> Tail<C> {
             self.capacity -= last.chunk.capacity() as u64;
             self.chunks.pop_back();
         }
-        // What the unfinished block holds is in the new chunk from now on.
+        // From now on, the new chunk holds the content of the partial block.
         if let Some(last) = self.chunks.back_mut() {
             last.full_at = at;
             last.first_batch = last.first_batch.filter(|first| first.position < at);
@@ -234,7 +238,7 @@ impl<C: Chunk> Tail<C> {
         self.end += bytes as u64;
     }
 
-    /// Adds a batch of `bytes` that the adopted chunk holds already, behind the last one.
+    /// Adds the next batch, of `bytes` bytes, which is already in the chunk given to `adopt`.
     pub fn adopt_next(&mut self, offset: i64, bytes: usize) {
         self.begin_batch(offset);
         self.end += bytes as u64;
@@ -258,8 +262,8 @@ impl<C: Chunk> Tail<C> {
         self.chunks[self.chunk_index(position)].full_at
     }
 
-    /// A block-aligned range inside one chunk, to be written. While there is no chunk this is not
-    /// asked: what is not in a chunk is on the disk.
+    /// Returns a block-aligned range inside one chunk for a disk write. It is never called without
+    /// a chunk, because data outside of chunks is already on disk.
     pub fn write(&mut self, range: Range<u64>) -> C::Write {
         let placed = self.placed_mut(range.start);
         let from = (range.start - placed.at) as usize;
@@ -298,8 +302,8 @@ impl<C: Chunk> Tail<C> {
         self.capacity - dirty.map(|placed| placed.chunk.capacity() as u64).sum::<u64>()
     }
 
-    /// Gives up the oldest chunk if all it holds is below `clean`; says how much that freed. The
-    /// unfinished block stays if the segment may still grow.
+    /// Frees the oldest chunk if all its data is below position `clean`, and returns the bytes
+    /// freed. The partial last block is kept if the segment may still grow.
     pub fn evict(&mut self, clean: u64, may_grow: bool) -> Option<u64> {
         let first = self.chunks.front()?;
         if !self.is_clean(first, clean) {

@@ -1,26 +1,28 @@
-//! What ends transactions in a log, and what is kept of those that were aborted.
+//! Transaction markers, and the index of aborted transactions.
 //!
 //! A marker is a control batch ([`TransactionEnd`]) of the transaction's producer.
 //!
-//! A segment's `%020d.txnindex` names the aborted transactions whose markers lie in it, in the
-//! order of the markers, 34 bytes each. There is none where none was aborted:
+//! A segment's `%020d.txnindex` lists the aborted transactions whose markers lie in the segment, in
+//! marker order, at 34 bytes each. A segment without aborted transactions has no such file.
 //!
 //! ```text
 //! | 0 version i16 = 0 | 2 producer id i64 | 10 first offset i64 | 18 the marker's offset i64
 //! | 26 last stable offset at that time i64 |
 //! ```
 //!
-//! Invariant: nothing before an entry's last stable offset is of a transaction that ends later. So
-//! whoever looks for what is aborted below an offset may stop at the first entry that reaches it.
+//! Invariant: no record below an entry's last stable offset belongs to a transaction that ends
+//! later. So a search for aborted transactions below an offset can stop at the first entry whose
+//! last stable offset reaches that offset.
 
 use ringlog_wire::batch::{Batch, TransactionEnd};
 
-/// Most aborted transactions of one segment: the log rolls before there are more. They are in
-/// memory while the segment is written, 2 MiB.
+/// The log rolls when a segment has this many aborted transactions. The open segment keeps them in
+/// memory, where this many take 2 MiB.
 pub const ABORTED_PER_SEGMENT_MAX: usize = 1 << 16;
-/// A longer `.txnindex` is no index. Other brokers roll later.
+/// A `.txnindex` of more bytes is treated as corrupt. The limit is generous because other brokers
+/// allow more aborted transactions per segment than Ringlog does.
 pub const TXN_INDEX_BYTES_MAX: u64 = 64 << 20;
-/// Bytes of a marker, with room for what later versions of it may add.
+/// The maximum size of a marker batch in bytes, with room for fields that later versions may add.
 pub(crate) const MARKER_BYTES_MAX: usize = 1024;
 
 const VERSION: i16 = 0;
@@ -34,16 +36,16 @@ const _: () = assert!(TXN_ENTRY_BYTES == 34);
 pub struct Marker {
     /// The producer's id, at least 0.
     pub producer_id: i64,
-    /// The epoch that the coordinator gives it: in version 2 one more than that of the records.
+    /// The producer epoch. In transaction version 2 it is 1 higher than the epoch of the records.
     pub producer_epoch: i16,
-    /// Whether its records count.
+    /// True for a commit, false for an abort.
     pub committed: bool,
     /// The epoch of the coordinator that decided it, at least 0.
     pub coordinator_epoch: i32,
 }
 
 impl Marker {
-    /// The control batch that says it.
+    /// Encodes the marker as a control batch.
     pub fn encode(&self, now_ms: i64) -> Vec<u8> {
         let Marker { producer_id, producer_epoch, committed, coordinator_epoch } = *self;
         let timestamp = now_ms;
@@ -51,7 +53,7 @@ impl Marker {
             .to_batch()
     }
 
-    /// What a control batch says, if it is a marker. Compaction may have left nothing in it.
+    /// Decodes a control batch. Returns `None` if it is not a marker, or compaction has emptied it.
     pub fn decode(batch: &Batch<'_>) -> Option<Marker> {
         let end = TransactionEnd::of_batch(batch).ok()??;
         let TransactionEnd { producer_id, producer_epoch, committed, coordinator_epoch, .. } = end;
@@ -73,12 +75,12 @@ pub struct AbortedTxn {
     pub first_offset: i64,
     /// The offset of its marker.
     pub last_offset: i64,
-    /// When it was aborted, everything below was decided.
+    /// The last stable offset right after the abort.
     pub last_stable_offset: i64,
 }
 
 impl AbortedTxn {
-    /// Whether a reader of `from..upto` meets records of it.
+    /// Whether the transaction's offsets overlap `from..upto`.
     pub fn overlaps(&self, from: i64, upto: i64) -> bool {
         self.last_offset >= from && self.first_offset < upto
     }
@@ -87,13 +89,13 @@ impl AbortedTxn {
 /// A transaction that a marker has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Completed {
-    /// What an index would say of it.
+    /// The transaction's producer and offsets, in the form of an index entry.
     pub txn: AbortedTxn,
-    /// Whether its records count.
+    /// True for a commit, false for an abort.
     pub committed: bool,
 }
 
-/// Why the bytes are no index.
+/// Why a `.txnindex` file is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TxnIndexError {
     /// Not a whole number of entries, or more than [`TXN_INDEX_BYTES_MAX`].
@@ -101,9 +103,9 @@ pub enum TxnIndexError {
         /// The file's length.
         bytes: u64,
     },
-    /// An entry holds a value that no log gives.
+    /// An entry holds an impossible value.
     Entry {
-        /// Which one, from 0.
+        /// The entry's number, from 0.
         at: usize,
     },
 }
@@ -149,7 +151,7 @@ pub fn decode_index(base_offset: i64, bytes: &[u8]) -> Result<Vec<AbortedTxn>, T
     Ok(aborted)
 }
 
-/// Whether a file of this length may be an index.
+/// Checks that `bytes` is a valid length for a `.txnindex` file.
 pub(crate) fn check_index_size(bytes: u64) -> Result<(), TxnIndexError> {
     match bytes > TXN_INDEX_BYTES_MAX || !bytes.is_multiple_of(TXN_ENTRY_BYTES as u64) {
         true => Err(TxnIndexError::Size { bytes }),
@@ -169,7 +171,7 @@ fn decode_entry(reader: &mut Fields<'_>) -> Option<AbortedTxn> {
     is_sane.then_some(AbortedTxn { producer_id, first_offset, last_offset, last_stable_offset })
 }
 
-/// Fixed-size fields off the front of some bytes.
+/// Reads fixed-size fields from the front of a byte slice.
 pub(crate) struct Fields<'a> {
     pub bytes: &'a [u8],
 }

@@ -1,9 +1,10 @@
-//! `meta.properties`: whose data directory this is. Java properties text, any order of keys.
+//! `meta.properties`, which names the cluster and node that own a data directory. The format is
+//! Java properties text, with keys in any order.
 //!
-//! Taken: comments (`#`, `!`), blank lines, white space around keys, `=`, `:` or white space
-//! between key and value, and a backslash that makes the next character literal (Java escapes `:`
-//! and `=` so). Refused: `\u`, continued lines and double keys, which Kafka never writes here.
-//! Unknown keys are kept, so that a rewrite loses nothing.
+//! The parser accepts comments (`#`, `!`), blank lines, white space around keys, and `=`, `:` or
+//! white space between key and value. A backslash makes the next character literal, which is how
+//! Java escapes `:` and `=`. The parser rejects `\u`, continued lines and duplicate keys, which
+//! Kafka never writes here. Unknown keys are kept, so that a rewrite loses nothing.
 
 use std::collections::BTreeMap;
 
@@ -23,12 +24,12 @@ pub struct MetaProperties {
     pub node_id: i32,
     /// This directory's id; absent in directories formatted by old versions.
     pub directory_id: Option<String>,
-    /// Keys that mean nothing to us, kept.
+    /// Unknown keys, which are preserved when the file is rewritten.
     pub others: BTreeMap<String, String>,
 }
 
 impl MetaProperties {
-    /// The file's bytes, without a comment: the time it would state is not ours to ask.
+    /// The file's bytes. Java's timestamp comment is left empty, because this crate has no clock.
     pub fn render(&self) -> String {
         let mut out = String::from("#\n");
         let mut line = |key: &str, value: &str| {
@@ -97,7 +98,7 @@ fn properties(text: &str) -> Result<Properties, CheckpointError> {
     Ok(keys)
 }
 
-/// The text up to the key's end (or all of a value), its backslashes resolved, and what follows.
+/// Unescapes a key or a whole value. Returns the result and the text that follows it.
 fn unescape(at: usize, text: &str, is_key: bool) -> Result<(String, &str), CheckpointError> {
     let mut out = String::new();
     let mut chars = text.char_indices();

@@ -1,9 +1,9 @@
 //! The small files beside the logs, as Kafka writes them: parse and render, nothing else.
 //!
-//! Invariants: no parser panics, loops or allocates beyond its input's size, whatever the bytes;
-//! what is rendered parses back to the same value. A malformed file is an error that names the
-//! line, never a guess: Kafka takes a whole log directory offline for one, so each is replaced as a
-//! whole (tmp, fsync, rename, fsync of the directory).
+//! Invariants: whatever the input, no parser panics, loops forever or allocates beyond the input's
+//! size. A rendered file parses back to the same value. A malformed file gives an error that names
+//! the line. Kafka takes a whole log directory offline for a malformed file, so each file is
+//! replaced atomically (temporary file, fsync, rename, fsync of the directory).
 
 pub mod clean_shutdown;
 pub mod meta;
@@ -18,7 +18,7 @@ pub use offsets::OffsetCheckpoint;
 pub use partition::PartitionMetadata;
 pub use quorum::QuorumState;
 
-/// Largest file any of these parsers takes.
+/// The largest file, in bytes, that these parsers accept.
 pub const CHECKPOINT_BYTES_MAX: usize = 64 << 20;
 
 /// What a small file should have held and what was found.

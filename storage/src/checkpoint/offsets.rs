@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use super::{CheckpointError, text};
 
-/// All below is flushed, per partition.
+/// The file with each partition's recovery point, below which all records are flushed.
 pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
-/// Where logs start whose start lies inside their first segment.
+/// The file with the start offsets of logs that start inside their first segment.
 pub const LOG_START: &str = "log-start-offset-checkpoint";
 /// The high watermark per partition.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";

@@ -1,6 +1,5 @@
-//! `partition.metadata`: which topic a partition's directory belongs to. Kafka sets a directory
-//! without it aside as
-//! `-stray` and starts an empty one.
+//! `partition.metadata`, which names the topic that a partition's directory belongs to. If the file
+//! is missing, Kafka renames the directory with a `-stray` suffix and starts an empty one.
 //!
 //! ```text
 //! version: 0

@@ -1,8 +1,8 @@
 //! `quorum-state` of the metadata log: whom this node voted for and in which epoch. Written before
 //! a vote is answered; losing it may let a node vote twice in one epoch.
 //!
-//! Two versions exist. A node of a dynamic quorum writes version 0 until it has read that version
-//! from its log, so both are read; version 1 is written.
+//! The file has 2 versions. A node of a dynamic quorum writes version 0 until it has read the newer
+//! quorum version from its log. So Ringlog reads both, and writes version 1.
 
 use serde::Deserialize;
 
@@ -10,7 +10,8 @@ use super::{CheckpointError, json_object};
 
 /// The file's name in the metadata log's directory.
 pub const QUORUM_STATE: &str = "quorum-state";
-/// The directory id of "voted for nobody", and what version 0 cannot say.
+/// The directory id that means "voted for nobody". It is also used for version 0, which has no
+/// directory ids.
 pub const NO_DIRECTORY: &str = "AAAAAAAAAAAAAAAAAAAAAA";
 
 /// The file's content. -1 means "nobody".
@@ -22,7 +23,8 @@ pub struct QuorumState {
     pub leader_epoch: i32,
     /// Who got this node's vote in the epoch, or -1.
     pub voted_id: i32,
-    /// The directory id of who got the vote, base64url; `NO_DIRECTORY` when nobody or unknown.
+    /// The directory id of the node that got the vote, in base64url. It is `NO_DIRECTORY` if there
+    /// was no vote or the id is unknown.
     pub voted_directory_id: String,
     /// The voters, which only version 0 names.
     pub voters: Option<Vec<i32>>,

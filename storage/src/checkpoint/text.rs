@@ -6,7 +6,8 @@
 //! <line>\n ...   fields between single spaces
 //! ```
 //!
-//! A file of no bytes is legal and empty; any other ends with a line's end, or it was cut.
+//! A file of 0 bytes is valid and has no entries. Any other file must end with a newline, or it
+//! counts as truncated.
 
 use super::{CheckpointError, utf8};
 
@@ -23,7 +24,8 @@ pub(crate) fn render(lines: impl ExactSizeIterator<Item = String>) -> String {
     out
 }
 
-/// The lines of a checkpoint with their numbers in the file, counted and complete.
+/// Returns a checkpoint's entry lines with their line numbers, after checking that none is missing
+/// or truncated.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Vec<(usize, &str)>, CheckpointError> {
     let text = utf8(bytes)?;
     if text.is_empty() {
@@ -41,7 +43,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Vec<(usize, &str)>, CheckpointError>
         return Err(CheckpointError::at(2, "the number of lines differs", count));
     }
     if !text.ends_with('\n') {
-        // A number that lost its last digits still is a number.
+        // A number that lost its last digits would still parse.
         let (at, line) = lines.last().copied().unwrap_or((2, count));
         return Err(CheckpointError::at(at, "the last line is cut", line));
     }

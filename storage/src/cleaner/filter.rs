@@ -1,8 +1,8 @@
-//! Decides what stays of each batch, by the rules of Kafka 4.3's cleaner.
+//! Decides which records of each batch are kept, by the rules of Kafka 4.3's cleaner.
 //!
-//! - A record goes if it was aborted, has no key, or a later record has its key.
-//! - A tombstone gets a delete horizon in the first round that sees it, and goes in the first round
-//!   after that time (KIP-534).
+//! - A record is dropped if it was aborted, has no key, or a later record has the same key.
+//! - A tombstone gets a delete horizon in the first round that sees it, and is dropped in the first
+//!   round after that time (KIP-534).
 //! - A marker is treated like a tombstone once a round finds no batch of its transaction.
 //! - Unlike in Kafka, neither goes in a round with [`Plan::keep_tombstones`].
 //! - A batch without records goes, unless [`Plan::keeps_header`].
@@ -34,7 +34,7 @@ pub(super) struct Filter {
     verdicts: Vec<bool>,
 }
 
-/// What transactions mean for a batch.
+/// How the outcome of its transaction affects a batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Status {
     Live,

@@ -1,8 +1,8 @@
-//! Log compaction: one round of cleaning, in short blocking steps that run away from the log.
+//! Log compaction: one round of cleaning, in short blocking steps that do not access the `Log`.
 //!
-//! A round reads the dirty segments into a map from key to latest offset, until the map is full.
-//! It then copies the log from its start up to there, group by group, without the obsolete records.
-//! Each group becomes one segment, which a [`Swap`] puts in place.
+//! A round reads the dirty segments into a map from key to latest offset, until the map is full. It
+//! then copies the log from its start to the last mapped offset, without the obsolete records.
+//! Segments are copied in groups. Each group becomes one segment, which a [`Swap`] puts in place.
 //!
 //! Invariants: the cleaner reads only sealed segments and writes only `.cleaned` files, so a round
 //! can be abandoned after any step. Groups are swapped oldest first, so a value never outlives its
@@ -27,7 +27,8 @@ use output::Output;
 pub use plan::{CleanError, Plan};
 pub use swap::Swap;
 
-/// What a step reads at most: about one produce request, which may have to wait for the step.
+/// The bytes that one step reads at most. This is about the size of one produce request, because
+/// such a request may have to wait for the step.
 pub const STEP_READ_BYTES_MAX: usize = 64 << 10;
 
 /// The memory that a round may use.
@@ -37,8 +38,8 @@ pub struct Limits {
     pub map_bytes: usize,
     /// The share of the slots that may be filled (`log.cleaner.io.buffer.load.factor`).
     pub load_factor: f64,
-    /// Bytes that a step writes (`log.cleaner.io.buffer.size`). It reads as many, up to
-    /// [`STEP_READ_BYTES_MAX`], but at least one batch.
+    /// Bytes that a step writes (`log.cleaner.io.buffer.size`). A step reads the same amount, but
+    /// at most [`STEP_READ_BYTES_MAX`] and at least one batch.
     pub step_bytes: usize,
 }
 
@@ -78,7 +79,7 @@ pub struct Cleaner {
     output: Option<Output>,
     /// The segment being read, as an index into the plan.
     segment: usize,
-    /// Where its next batch begins, bytes.
+    /// The byte position of the next batch in that segment.
     position: u64,
     /// The offset after the last batch that was read.
     next_offset: i64,
@@ -113,7 +114,8 @@ impl Cleaner {
         std::mem::take(&mut self.traffic)
     }
 
-    /// Whether a cleaned segment is written to its end. The next step flushes it; no other flushes.
+    /// Whether a cleaned segment is completely written. If so, the next step flushes it. No other
+    /// step flushes.
     pub fn is_segment_complete(&self) -> bool {
         self.output.as_ref().is_some_and(|output| output.group.end == self.segment)
     }
@@ -141,7 +143,7 @@ impl Cleaner {
     /// those files then tell recovery that the swap is incomplete.
     ///
     /// # Errors
-    /// The disk's. The next round or opening removes what is left.
+    /// A disk error. The next round, or the next opening of the log, removes the remaining files.
     pub fn remove_unfinished(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         let entries = disk.list(&self.plan.dir)?.into_iter();
         let mut unfinished = entries.filter(|entry| entry.name.ends_with(swap::CLEANED));

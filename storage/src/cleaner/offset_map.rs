@@ -5,10 +5,11 @@
 
 use siphasher::sip128::SipHasher13;
 
-/// A digest's two halves, and the offset plus one. All zeros is a free slot.
+/// The 2 halves of a digest, and the offset plus 1. A slot of all zeros is free.
 type Slot = [u64; 3];
 
-/// The table grows by this factor, so that growing briefly needs a quarter more than the limit.
+/// The factor by which the table grows. The old and new tables coexist during the last step, which
+/// briefly needs 25 % more memory than the limit.
 const GROWTH: usize = 4;
 
 /// A hash table with linear probing that starts small and grows up to its limit.

@@ -35,12 +35,13 @@ pub(crate) struct Source {
     pub aborted: Option<Vec<AbortedTxn>>,
 }
 
-/// The batch from which a replica would learn a producer's state (KIP-360).
+/// The batch from which a replica would learn a producer's state, so the cleaner must keep its
+/// header (KIP-360).
 #[derive(Clone, Copy)]
 pub(crate) enum LastBatch {
     /// The batch with its last sequence number.
     Data { last_offset: i64 },
-    /// It has no sequence number in its current epoch, so its markers carry the epoch.
+    /// The producer has no sequence number in its current epoch, so its markers carry the epoch.
     Marker { epoch: i16 },
 }
 
@@ -135,8 +136,8 @@ impl Plan {
         decode_index(base, &disk.read_file(&path)?).map_err(corrupt)
     }
 
-    /// How many segments from `first` on, all beginning below `end_offset`, are merged into one.
-    /// As in Kafka, their sizes before cleaning count; `sizes` has those of the index files.
+    /// How many segments, starting at `first` and all beginning below `end_offset`, are merged into
+    /// one. As in Kafka, their sizes before cleaning count. `sizes` has the index files' sizes.
     pub(super) fn group_length(
         &self,
         first: usize,

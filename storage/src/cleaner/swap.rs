@@ -40,8 +40,8 @@ pub struct Swap {
     pub(crate) max_timestamp: TimeEntry,
     pub(crate) modified_ms: i64,
     pub(crate) has_aborted: bool,
-    /// The log's end when the round began. It must be flushed up to there first: markers and
-    /// producers' later batches in the active segment have decided what was dropped.
+    /// The log end offset when the round began. The log must be flushed to this offset before the
+    /// swap, because markers and later batches in the active segment decided what was dropped.
     pub(crate) needs_flushed: i64,
     #[cfg(test)]
     pub(crate) planted: Option<crate::Planted>,
@@ -53,7 +53,7 @@ impl Swap {
     /// caller removes later.
     ///
     /// # Errors
-    /// The disk's. The next opening of the log finishes or discards the swap.
+    /// A disk error. The next opening of the log finishes or discards the swap.
     pub fn run(&self, disk: &mut dyn Disk) -> Result<Vec<PathBuf>, DiskError> {
         let path = |kind, suffix| staged(&self.dir, self.offsets.start, kind, suffix);
         let indexes = ["index", "timeindex"].into_iter();
@@ -97,8 +97,8 @@ pub(crate) fn replace_logs(
                 Err(error) if error.kind == DiskErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
-            // Recovery keeps old segments behind the new one's last batch. They go strictly oldest
-            // first, or a value could outlive its tombstone.
+            // Recovery keeps old segments that lie after the new segment's last batch. They must be
+            // removed strictly oldest first, or a value could outlive its tombstone.
             if kind == "log" && base > offsets.start && base >= offsets.end {
                 disk.sync_dir(dir)?;
             }

@@ -1,5 +1,5 @@
-//! Append: check, place, copy once; or not at all, where a batch came in a chunk of its own.
-//! Nothing here touches a disk.
+//! Appends a batch to the log in memory. The batch is checked and then copied once, or not at all
+//! if it arrived in a chunk of its own. Nothing here touches a disk.
 
 use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES, TimestampType};
 
@@ -10,8 +10,8 @@ use crate::producer::{Origin, ProducerBatch, ProducerError, ProducerTable, Verdi
 use crate::tail::{BatchAt, Tail};
 use crate::transaction::{Completed, Marker};
 
-/// Most segments of one log that are not sealed yet. Each has a snapshot of its producers in memory
-/// and a file open, and whoever chooses the timestamps can make every batch begin one.
+/// The maximum number of unsealed segments in one log. Each holds an open file and a producer
+/// snapshot in memory, and a client could choose timestamps that make every batch roll the log.
 const OPEN_SEGMENTS_MAX: usize = 64;
 
 /// Where a batch went.
@@ -21,8 +21,8 @@ pub struct Appended {
     pub base_offset: i64,
     /// The last record's offset.
     pub last_offset: i64,
-    /// The broker's timestamp when the batch carries it, else -1; a duplicate's is that of the
-    /// original batch, whoever's clock it is from (as in Kafka).
+    /// The broker's timestamp if the batch uses `LogAppendTime`, otherwise -1. For a duplicate it
+    /// is the original batch's timestamp of either type, as in Kafka.
     pub log_append_time: i64,
     /// The batch was in the log already: nothing was appended, answer with these offsets.
     pub duplicate: bool,
@@ -50,9 +50,9 @@ pub enum AppendError {
         /// `segment.bytes`.
         segment_bytes: u64,
     },
-    /// The header is impossible: a negative count or delta, an offset past the last one.
+    /// The header is impossible: for example, a count or delta is negative, or an offset overflows.
     Malformed,
-    /// No chunk memory is left; try again when some was given back.
+    /// No chunk memory is left, or too many segments are unsealed. Try again later.
     NoMemory,
     /// An operation failed; see [`Log::failure`].
     Failed,
@@ -80,7 +80,7 @@ impl std::fmt::Display for AppendError {
 
 impl std::error::Error for AppendError {}
 
-/// What the producer table wants to know of a batch.
+/// Extracts the fields of a batch that the producer table needs.
 pub(crate) fn producer_batch(header: &BatchHeader, base_offset: i64) -> ProducerBatch {
     ProducerBatch {
         producer_id: header.producer_id,
@@ -93,8 +93,8 @@ pub(crate) fn producer_batch(header: &BatchHeader, base_offset: i64) -> Producer
     }
 }
 
-/// Notes a batch that is in the log, with what it says if it is a transaction's marker; gives back
-/// the transaction that this has ended.
+/// Records a batch of the log in the producer table. `marker` is the decoded content if the batch
+/// is a transaction marker. Returns the transaction that the marker ends.
 pub(crate) fn note_producer(
     table: &mut ProducerTable,
     header: &BatchHeader,
@@ -106,7 +106,7 @@ pub(crate) fn note_producer(
     if header.is_control() {
         return table.update_marker(marker?, header.base_offset, header.max_timestamp);
     }
-    // Coordinators number nothing, but their records may be part of a transaction.
+    // Coordinators' records have no sequences, but may be part of a transaction.
     if header.base_sequence >= 0 || header.is_transactional() {
         table.update(&producer_batch(header, header.base_offset));
     }
@@ -126,8 +126,8 @@ impl<M: Memory> Log<M> {
         self.append_from(Origin::Client, now_ms, memory, batch, leader_epoch)
     }
 
-    /// The same for a batch of this origin. Whether a batch may begin a transaction is the caller's
-    /// to know: only the transaction's coordinator can say it.
+    /// Like `append`, for a batch of the given origin. The caller must verify with the transaction
+    /// coordinator that the batch may begin a transaction.
     pub fn append_from(
         &mut self,
         origin: Origin,
@@ -145,22 +145,22 @@ impl<M: Memory> Log<M> {
         }
     }
 
-    /// How much of its last block the log fills, bytes. A batch that begins so far into a chunk
-    /// may be appended without a copy; see [`Log::lands_at`].
+    /// The bytes used in the log's partial last block. A batch that begins this far into a chunk
+    /// can be appended without a copy; see [`Log::lands_at`].
     pub fn last_block_bytes(&self) -> usize {
         (self.active().size % BLOCK_BYTES) as usize
     }
 
-    /// Where in its chunk a client's batch has to begin for [`Log::append_landed`]. `None`: it
-    /// begins a segment, and has to be copied.
+    /// The position in its chunk at which a client's batch must begin for [`Log::append_landed`].
+    /// Returns `None` if the batch would begin a new segment, in which case it must be copied.
     pub fn lands_at(&self, now_ms: i64, header: &BatchHeader) -> Option<usize> {
         let header = &BatchHeader { base_offset: self.end, ..*header };
         (!self.must_roll(header, now_ms)).then(|| self.last_block_bytes())
     }
 
-    /// The same as [`Log::append`] for a batch that is in a chunk already, where
-    /// [`Log::lands_at`] says. `make` is given what the chunk has to begin with and the header to
-    /// be stored; it is not called unless the batch is appended.
+    /// Like [`Log::append`], but without a copy, for a batch that is already in a chunk at the
+    /// position given by [`Log::lands_at`]. `make` receives the bytes that the chunk must begin
+    /// with and the header to store. It is called only if the batch is appended.
     pub fn append_landed(
         &mut self,
         now_ms: i64,
@@ -179,7 +179,7 @@ impl<M: Memory> Log<M> {
         Ok(self.place(now_ms, header, None, put))
     }
 
-    /// Whether a batch may be appended. Gives the answer to one that is in the log already.
+    /// Checks whether a batch may be appended. For a duplicate, returns the original's offsets.
     fn admit(
         &self,
         origin: Origin,
@@ -277,7 +277,7 @@ impl<M: Memory> Log<M> {
         put: impl FnOnce(&mut Tail<M::Chunk>, i64, &[u8; HEADER_BYTES]),
     ) -> Appended {
         let (head, leader_epoch) = (header.encode(), header.partition_leader_epoch);
-        // The base offset, except after a gap: a read from inside the gap has to find this batch.
+        // This is the base offset unless there is a gap. A read inside a gap must find this batch.
         let previous_end = self.end;
         let index_interval_bytes = self.config.index_interval_bytes;
         let segment = self.active_mut();

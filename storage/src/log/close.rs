@@ -1,14 +1,15 @@
-//! The clean stop: what a stopped Kafka leaves behind, and nothing else.
+//! Closes a log cleanly, leaving exactly the files that a stopped Kafka leaves.
 //!
-//! Order: data to the disk, the file cut to its true length and flushed, then the files that vouch
-//! for it, then the names. The marker of the whole data directory is the caller's, last.
+//! First the data is written, and the file is truncated to its true length and flushed. Then the
+//! indexes, snapshot and leader epochs are written, and then the directory is flushed. The caller
+//! writes the data directory's clean shutdown marker last.
 
 use super::open::remove_if_there;
 use super::{EPOCHS_NAME, Log};
 use crate::ops::{Disk, DiskError, Memory};
 use crate::segment::{Seal, file_name};
 
-/// Bytes of one write.
+/// The maximum size in bytes of one write while closing.
 const CLOSE_WRITE_BYTES: u64 = 1 << 20;
 
 impl<M: Memory> Log<M> {

@@ -1,5 +1,5 @@
-//! The log's side of compaction: when it needs a round of the [cleaner](crate::cleaner), and taking
-//! the cleaned segments in.
+//! The log's side of compaction: it decides when a round of the [cleaner](crate::cleaner) is due,
+//! and installs the cleaned segments.
 //!
 //! Invariants: no segment is retired during a round, although the log start offset may move. A
 //! cleaned segment gets a new [`FileId`](crate::FileId), so plans, handles and indexes of the
@@ -31,8 +31,8 @@ impl<M: Memory> Log<M> {
         self.cleaning.offset
     }
 
-    /// Whether a round has begun and not ended. Until it has, the log must not be closed,
-    /// truncated, reopened or removed.
+    /// Whether a round is in progress. During a round, the log must not be closed, truncated,
+    /// reopened or removed.
     pub fn is_cleaning(&self) -> bool {
         self.cleaning.is_running
     }
@@ -70,7 +70,7 @@ impl<M: Memory> Log<M> {
         let is_busy = |segment: &Segment<M::Chunk>| {
             segment.writer.is_some() || self.pending.iter().any(|op| op.file == segment.file)
         };
-        // Expired segments go first: rounds that follow each other would keep them for ever.
+        // Expired segments are deleted first, or back-to-back rounds would keep them forever.
         if dirty.is_empty() || self.may_retire() || self.segments.range(..end).any(is_busy) {
             return None;
         }
@@ -116,8 +116,8 @@ impl<M: Memory> Log<M> {
     /// Whether [`Swap::run`] may be called now. If not, the log has to be flushed first: run its
     /// ops and ask again.
     ///
-    /// Whatever is read from a file that was opened after [`Swap::run`] began must not be given to
-    /// the log before [`Log::finish_swap`].
+    /// Data read from a file that was opened after [`Swap::run`] began must not be passed to the
+    /// log before [`Log::finish_swap`].
     pub fn begin_swap(&mut self, swap: &Swap) -> bool {
         assert!(self.cleaning.is_running, "a swap belongs to a round");
         #[cfg(test)]
@@ -130,11 +130,11 @@ impl<M: Memory> Log<M> {
         self.flushed >= swap.needs_flushed
     }
 
-    /// Takes the result of [`Swap::run`]; its files show in [`Log::take_deleted_files`].
+    /// Applies the result of [`Swap::run`]. [`Log::take_deleted_files`] then returns the old files.
     ///
     /// # Errors
-    /// That of the swap. The files then match neither the old segments nor the new one: the log has
-    /// failed, and none of its files may be opened until it is reopened.
+    /// The swap's error. The files then match neither the old segments nor the new one, so the log
+    /// has failed, and none of its files may be opened until it is reopened.
     pub fn finish_swap(
         &mut self,
         swap: &Swap,

@@ -16,12 +16,12 @@ impl<M: Memory> Log<M> {
     /// checked the CRC. Sequence numbers, producer epochs and the size are not checked: the leader
     /// did that. A batch that is larger than `segment.bytes` gets a segment of its own.
     ///
-    /// A leader's log has gaps if it was ever compacted, whatever its policy is now. A batch behind
-    /// a gap counts as durable only after a checkpoint, which this requests.
+    /// A leader's log has gaps if it was ever compacted, whatever its policy is now. A batch after
+    /// a gap counts as durable only after a checkpoint, which this function requests.
     ///
     /// # Errors
-    /// [`AppendError::UnexpectedOffset`] if the batch begins before the log's end, or too far
-    /// behind the base of an empty segment. After an error nothing has changed.
+    /// [`AppendError::UnexpectedOffset`] if the batch begins before the log's end, or too far past
+    /// the base offset of an empty segment. After an error nothing has changed.
     pub fn append_as_follower(
         &mut self,
         now_ms: i64,
@@ -95,9 +95,9 @@ impl<M: Memory> Log<M> {
         }
     }
 
-    /// What to do when the leader reports `diverging`. Usually a cut at
-    /// [`Log::truncation_offset`]. If the histories part below the log start, no cut can remove the
-    /// epoch that the leader lacks, and the log begins anew.
+    /// Decides how to truncate when the leader reports `diverging`. Usually the log is cut at
+    /// [`Log::truncation_offset`]. If the logs diverge below the log start offset, no cut can
+    /// remove the epoch that the leader lacks, so the log restarts empty.
     pub fn truncation_for(&self, diverging: EpochEnd) -> Truncation {
         let offset = self.truncation_offset(diverging);
         match self.epochs.epoch_for_offset(offset - 1) > Some(diverging.epoch) {
@@ -106,9 +106,9 @@ impl<M: Memory> Log<M> {
         }
     }
 
-    /// The offset to give to [`Log::truncate_to`] when the leader reports `diverging`: the end, in
-    /// its log, of its newest epoch that is not above our last one (KIP-101, KIP-279). If this log
-    /// lacks that epoch, the next fetch may find a divergence further back.
+    /// The offset to pass to [`Log::truncate_to`] when the leader reports `diverging`. That is the
+    /// leader's end offset of its newest epoch at or below this log's last epoch (KIP-101,
+    /// KIP-279). If this log lacks that epoch, the next fetch may find a divergence further back.
     pub fn truncation_offset(&self, diverging: EpochEnd) -> i64 {
         #[cfg(test)]
         if self.config.planted(crate::Planted::TruncateToLeadersEnd) {

@@ -1,10 +1,10 @@
-//! What a snapshot of the producers leaves out: Kafka's format names the last batch of each, but
-//! a producer may have five in flight. A crash between their writes and their answers makes it
-//! send all of them again, and each must be recognised.
+//! Recovers the batches that a producer snapshot omits. Kafka's format stores only each producer's
+//! last batch, but a producer may have 5 in flight. After a crash between the writes and the
+//! replies, the producer resends all of them, and each must be recognised as a duplicate.
 //!
-//! After a clean stop a [file](crate::producer::history) says it. Else the batches before a loaded
-//! snapshot are read again, a bounded way back, and complete what is remembered of each producer.
-//! They decide nothing else: what does not read well is left out.
+//! After a clean stop, a [file](crate::producer::history) has these batches. Otherwise a bounded
+//! part of the log before the loaded snapshot is read again. This read only completes the producer
+//! table: damaged batches are left out and never truncate the log.
 
 use super::append::note_producer;
 use super::open::{OpenError, at};
@@ -15,25 +15,27 @@ use crate::segment::file_name;
 use crate::transaction::Marker;
 use ringlog_wire::batch::BatchHeader;
 
-/// How the producers' earlier batches may be found that their snapshot leaves out.
+/// Where to find the producers' earlier batches, which their snapshot omits.
 #[derive(Clone, Copy, Debug)]
 pub struct LookBack<'a> {
-    /// How far back is read before a snapshot, bytes.
+    /// The maximum number of bytes to read before a snapshot.
     pub bytes_max: u64,
-    /// What a clean stop wrote of this log's: if it fits the snapshot, nothing is read.
+    /// The history that a clean stop saved for this log. If it matches the snapshot, nothing is
+    /// read.
     pub history: Option<&'a ProducerHistory>,
 }
 
 impl Default for LookBack<'_> {
-    /// A log that is opened alone.
+    /// The settings for a log that is opened alone, rather than with many others at startup.
     fn default() -> Self {
         Self { bytes_max: 32 << 20, history: None }
     }
 }
 
-/// And through how many segments: they may be tiny.
+/// The maximum number of segments to read before a snapshot, since segments may be tiny.
 const LOOK_BACK_SEGMENTS: usize = 64;
-/// Past the last index entry below the snapshot lie at most one interval and one batch.
+/// Bytes to read past the last index entry below the snapshot. This must cover one index interval
+/// and one batch.
 const PAST_INDEX_BYTES: u64 = 2 << 20;
 
 /// A part of a segment that is read again.
@@ -71,13 +73,13 @@ impl Attempt<'_> {
             let path = self.dir.join(file_name(part.base_offset, "log"));
             at(&path, self.scanner.scan(&path, from, found))?;
         }
-        // The report counts what recovery had to check, and this it did not.
+        // The report counts only what recovery had to check, so this scan is left out.
         (self.scanner.scanned_bytes, self.scanner.scanned_batches) = counted;
         self.producers.extend_back(&earlier);
         Ok(())
     }
 
-    /// What is to be read again before `upto`, the newest first.
+    /// The parts of segments to read again before offset `upto`, newest first.
     fn parts_before(&mut self, upto: i64) -> Result<Vec<Part>, OpenError> {
         let mut left = self.look_back.bytes_max;
         let mut parts = Vec::new();
@@ -90,7 +92,7 @@ impl Attempt<'_> {
                     let from = u64::from(indexes.offset.lookup_position(from).position);
                     (from, files.size.min(last + PAST_INDEX_BYTES))
                 }
-                // Without an index there is no way in but the start.
+                // Without an index, a segment can be read only from its start.
                 None if files.size <= left => (0, files.size),
                 None => break,
             };

@@ -1,4 +1,4 @@
-//! What a log holds in memory, and how it gives that up: written chunks, and indexes.
+//! The log's memory use, and the eviction of written chunks and of indexes.
 
 use super::Log;
 use crate::index::SegmentIndexes;

@@ -1,13 +1,14 @@
-//! Opening: from what a directory holds to a log, after a clean stop or a crash.
+//! Opens a log from its directory, after a clean stop or a crash.
 //!
-//! After a clean stop the last headers are checked and the rest is believed: indexes stay on disk
-//! until they are needed. After a crash everything from the recovery point on is scanned, and what
-//! follows the last whole batch is cut. Below the recovery point indexes and the newest producer
-//! snapshot are believed, unless they do not decode.
+//! After a clean stop, only the last batch headers are checked and the rest is trusted. Indexes
+//! stay on disk until they are needed. After a crash, the log is scanned from the recovery point
+//! and truncated after the last whole batch. Below the recovery point, the indexes and the newest
+//! producer snapshot are trusted if they decode.
 //!
-//! Invariants: an attempt changes nothing on disk; when one has succeeded, first the cut is made,
-//! then the data is flushed, then the files that vouch for it are replaced. So a crash while
-//! opening leaves something that opens again, and the recovery point is true once this returns.
+//! Invariants: a recovery attempt changes nothing on disk. After an attempt succeeds, the log is
+//! truncated, then the data is flushed, and then the indexes, leader epochs and snapshot are
+//! replaced. So the log can be opened again after a crash during opening, and the recovery point is
+//! valid once opening returns.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -31,7 +32,7 @@ use crate::transaction::encode_index;
 /// What the files at the root of the data directory say about this log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryHint {
-    /// The marker of a clean stop was there.
+    /// Whether the clean shutdown marker was present.
     pub clean: bool,
     /// From `recovery-point-offset-checkpoint`; 0 when absent.
     pub recovery_point: i64,
@@ -58,22 +59,22 @@ pub(super) enum Occasion {
 /// What was cut off a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// The log ends here now.
+    /// The new log end offset.
     pub offset: i64,
-    /// The segment that was cut.
+    /// The base offset of the truncated segment.
     pub base_offset: i64,
-    /// Its length now.
+    /// The segment's new length in bytes.
     pub position: u64,
-    /// Bytes cut off it.
+    /// The number of bytes removed from the segment.
     pub bytes: u64,
-    /// What was found there.
+    /// What recovery found at that position.
     pub reason: CutReason,
 }
 
 /// What opening found and did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
-    /// The marker was there and everything fitted it.
+    /// Whether the clean shutdown marker was present and the files were consistent with it.
     pub clean: bool,
     /// Bytes of batches that were read and checked.
     pub scanned_bytes: u64,
@@ -81,20 +82,20 @@ pub struct RecoveryReport {
     pub scanned_batches: u64,
     /// Where the last segment was cut. [`CutReason::Unwritten`] loses nothing.
     pub cut: Option<Cut>,
-    /// Segments removed because they lay behind a cut.
+    /// The base offsets of the segments that were removed because they lay after a cut.
     pub removed_segments: Vec<i64>,
     /// The log ends below its recovery point: what had been flushed is gone.
     pub lost_below_recovery_point: bool,
     /// Segments whose indexes were rebuilt.
     pub rebuilt_indexes: Vec<i64>,
-    /// The producer snapshot that was loaded.
+    /// The offset of the producer snapshot that was loaded.
     pub snapshot: Option<i64>,
     /// `leader-epoch-checkpoint` was rebuilt from the batches.
     pub epochs_rebuilt: bool,
 }
 
 impl RecoveryReport {
-    /// Whether something is gone that had been appended, as far as one can tell.
+    /// Whether recovery found signs that appended records were lost.
     pub fn is_loss(&self) -> bool {
         let torn = self.cut.is_some_and(|cut| cut.reason != CutReason::Unwritten);
         torn || self.lost_below_recovery_point || !self.removed_segments.is_empty()
@@ -106,29 +107,30 @@ impl RecoveryReport {
 pub enum OpenError {
     /// The disk failed.
     Disk {
-        /// What was being touched.
+        /// The file or directory that was accessed.
         path: PathBuf,
-        /// What it said.
+        /// The error from the disk.
         error: DiskError,
     },
-    /// A flush failed: what was written before it may be gone without another error, and a second
-    /// one would succeed without it. Only a new process looks again.
+    /// A flush failed. Earlier writes may be lost without any further error, and a second flush
+    /// would succeed without them. The log is not opened again until the process restarts.
     Flush {
-        /// What was flushed.
+        /// The file that was being flushed.
         path: PathBuf,
-        /// What the disk said.
+        /// The error from the disk.
         error: DiskError,
     },
     /// `partition.metadata` names another topic.
     TopicId {
-        /// The one that was expected.
+        /// The expected topic id.
         expected: Uuid,
         /// What the file holds.
         found: String,
     },
     /// There is data, but no readable `partition.metadata`.
     NoTopicId,
-    /// Damage has cost the log durable records, or would if it were cut there.
+    /// Durable records are lost to damage, or would be lost if the log were truncated at the
+    /// damage.
     RecordsLost {
         /// The offset at which the log ends now.
         end: i64,
@@ -141,7 +143,7 @@ pub enum OpenError {
     Swap {
         /// Its name.
         name: String,
-        /// Where, bytes.
+        /// The byte position of the damage.
         position: u64,
     },
 }
@@ -189,8 +191,9 @@ pub(super) fn flushed(path: &Path, result: Result<(), DiskError>) -> Result<(), 
     })
 }
 
-/// After a crash, what was never flushed is read from the disk and not from memory: of a write that
-/// failed, memory keeps what should have been written, and the next flush says nothing of it.
+/// Drops unflushed segments from the page cache after a crash, so that recovery reads the disk.
+/// After a failed write, the cache still holds the unwritten data, and the next flush reports no
+/// error for it.
 fn forget_unflushed(
     disk: &mut dyn Disk,
     dir: &Path,
@@ -235,7 +238,7 @@ pub(super) struct Listing {
     pub segments: Vec<SegmentFiles>,
     /// Offsets of producer snapshots, oldest first.
     pub snapshots: Vec<i64>,
-    /// Files that serve nothing any more.
+    /// Leftover files to remove.
     pub strays: Vec<String>,
 }
 
@@ -251,7 +254,7 @@ impl<M: Memory> Log<M> {
         Log::open_with(disk, dir, config, hint, topic_id, LookBack::default())
     }
 
-    /// The same for one of many logs that are opened at a start.
+    /// Like `open`, with an explicit `look_back`. It is used when many logs are opened at startup.
     pub fn open_with(
         disk: &mut dyn Disk,
         dir: &str,
@@ -274,7 +277,7 @@ impl<M: Memory> Log<M> {
     ) -> Result<(Log<M>, RecoveryReport), OpenError> {
         config.assert_valid();
         let listing = list_or_create(disk, &dir, topic_id)?;
-        // First, because recovery may need their space.
+        // Remove deleted files first, because recovery may need their space.
         for name in listing.strays.iter().filter(|name| name.ends_with(".deleted")) {
             let path = dir.join(name);
             at(&path, remove_if_there(disk, &path))?;
@@ -301,7 +304,7 @@ impl<M: Memory> Log<M> {
         let (log, report) = Log::assemble(occasion, disk, dir, config, hint, topic_id, outcome)?;
         for name in &listing.strays {
             let path = log.dir.join(name);
-            // A half-written file of a crash is gone when its file was written anew.
+            // A temporary file from a crash is already gone if recovery rewrote its target.
             at(&path, remove_if_there(disk, &path))?;
         }
         Ok((log, report))
@@ -372,7 +375,7 @@ impl<M: Memory> Log<M> {
         Ok((log, report))
     }
 
-    /// The aborted transactions of those segments that are still there.
+    /// Rewrites the transaction indexes of the `changed` segments that still exist.
     fn write_aborted(&mut self, disk: &mut dyn Disk, changed: &[i64]) -> Result<(), OpenError> {
         for base in changed {
             let Ok(index) = self.segments.binary_search_by_key(base, |s| s.base_offset) else {
@@ -388,8 +391,9 @@ impl<M: Memory> Log<M> {
         Ok(())
     }
 
-    /// There is always a last segment. A log that ends before its start was deleted up to there
-    /// and then lost what came after: it begins anew at its start.
+    /// Ensures that there is an active segment. A log can end before its start offset if records
+    /// were deleted up to that offset and a crash then lost its tail. Such a log restarts empty
+    /// there.
     fn begin_active(&mut self, disk: &mut dyn Disk, snapshots: &[i64]) -> Result<(), OpenError> {
         if self.segments.is_empty() || self.end < self.log_start {
             self.end = self.log_start;
@@ -511,7 +515,7 @@ impl<M: Memory> Log<M> {
         Ok(())
     }
 
-    /// The producers at the bases of those segments that are still there.
+    /// Writes producer snapshots at the base offsets of the segments that still exist.
     fn write_base_snapshots(
         &mut self,
         disk: &mut dyn Disk,
@@ -546,7 +550,7 @@ impl<M: Memory> Log<M> {
             at(&path, remove_if_there(disk, &path))?;
         }
         let end = self.end;
-        // One that a power loss brought back would vouch for other batches at its offsets.
+        // If a power loss restored a snapshot past the end, it would describe the wrong batches.
         if found.iter().any(|&offset| offset > end) {
             at(&self.dir, disk.sync_dir(&self.dir))?;
         }

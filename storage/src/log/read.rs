@@ -1,12 +1,12 @@
-//! Reading whole batches, as plans: from memory at once, from the disk in two steps.
+//! Reads whole batches, either directly from memory or from the disk in 2 steps.
 //!
-//! [`Log::read`] answers slices when the first batch wanted begins in memory. Otherwise it gives a
-//! [`DiskPlan`]: the shell reads that range and [`Log::finish_read`] finds the whole batches in
-//! it, or asks for another range. A segment's indexes that are not in memory are one more step
-//! ([`IndexPlan`], [`Log::load_index`]). One plan never crosses a segment's end.
+//! [`Log::read`] returns slices if the first requested batch begins in memory. Otherwise it returns
+//! a [`DiskPlan`]. The caller reads that range, and [`Log::finish_read`] finds the whole batches in
+//! it or asks for another range. If a segment's indexes are not in memory, loading them is an extra
+//! step ([`IndexPlan`], [`Log::load_index`]). A plan never crosses a segment's end.
 //!
-//! Invariant: what is only in memory is read from memory; a disk plan ends at the last batch that
-//! is written, so it never shows what a write is just changing.
+//! Invariant: unwritten data is always read from memory. A disk plan ends at the last written
+//! batch, so it never returns bytes that a write is changing.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -20,24 +20,25 @@ use crate::ops::{Chunk, FileId, Memory};
 use crate::segment::{Indexes, Segment, decode_indexes, file_name};
 use crate::tail::{block_ceil, block_floor};
 
-/// Closed segments of one log whose indexes stay in memory (up to 6 MiB each at the defaults).
+/// How many closed segments of one log keep their indexes in memory (up to 6 MiB each with the
+/// default settings).
 pub const SEALED_INDEXES_MAX: usize = 2;
 
-/// How to get at batches.
+/// The batches of a read, or the next step to get them.
 #[derive(Clone, Debug)]
 pub enum ReadPlan<S> {
     /// Nothing to read below the bound, or not within the bytes allowed.
     Empty,
     /// Whole batches. The first may begin before the offset asked for.
     Memory {
-        /// In order; a batch may lie across two.
+        /// The batches' bytes, in order. A batch may span slices.
         slices: Vec<S>,
-        /// Their sum.
+        /// The total length of the slices.
         bytes: usize,
     },
-    /// Read this, then [`Log::finish_read`].
+    /// Read this range, then call [`Log::finish_read`].
     Disk(DiskPlan),
-    /// Read these, then [`Log::load_index`], then ask again.
+    /// Read these index files, call [`Log::load_index`], then retry.
     Index(IndexPlan),
 }
 
@@ -50,9 +51,9 @@ pub struct DiskPlan {
     pub path: PathBuf,
     /// Where to read, a multiple of the block size.
     pub at: u64,
-    /// How much, a multiple of the block size; the file may end sooner.
+    /// How many bytes to read, a multiple of the block size. The file may end sooner.
     pub bytes: usize,
-    /// How far into it the first batch begins.
+    /// How many bytes into the range the first batch begins.
     pub skip: usize,
     /// The position past the last batch that may be looked at.
     pub end_position: u64,
@@ -60,12 +61,12 @@ pub struct DiskPlan {
     pub end_offset: i64,
 }
 
-/// Whole batches in what a plan's range held.
+/// The whole batches found in the bytes that were read for a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batches {
-    /// Where in the bytes that were read.
+    /// The batches' range within the bytes that were read.
     pub range: Range<usize>,
-    /// The offset after the last of them, or the one asked for if there is none.
+    /// The offset after the last batch, or the requested offset if there is no batch.
     pub next_offset: i64,
 }
 
@@ -80,7 +81,7 @@ pub struct IndexPlan {
     pub timeindex: PathBuf,
 }
 
-/// Why there is nothing to answer yet, or at all.
+/// Why a read has failed or needs another step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadError {
     /// The offset is before the start or past the end.
@@ -90,7 +91,7 @@ pub enum ReadError {
         /// The log's end.
         end: i64,
     },
-    /// The bytes do not hold what is wanted: read this instead.
+    /// The bytes do not contain the requested batch. Read this range instead.
     NeedMore(DiskPlan),
     /// Nothing at or after the offset in this segment (compaction): read again from this offset.
     Continue {
@@ -99,14 +100,14 @@ pub enum ReadError {
     },
     /// No batch begins where one should.
     Corrupt {
-        /// The segment.
+        /// The segment's base offset.
         base_offset: i64,
         /// Where in its file.
         position: u64,
     },
     /// A batch is framed properly, but is not what was written.
     BadBatch {
-        /// The segment.
+        /// The segment's base offset.
         base_offset: i64,
         /// Where the batch begins in its file.
         position: u64,
@@ -120,7 +121,7 @@ pub enum ReadError {
 }
 
 impl DiskPlan {
-    /// The same, beginning with the batch at `position` and reaching `bytes` past that.
+    /// A copy of this plan that begins with the batch at `position` and covers `bytes` from there.
     fn moved(&self, position: u64, bytes: u64) -> DiskPlan {
         let at = block_floor(position);
         let end = (position + bytes).min(self.end_position);
@@ -128,32 +129,35 @@ impl DiskPlan {
         DiskPlan { at, bytes, skip: (position - at) as usize, ..self.clone() }
     }
 
-    /// The part of what was read that may be looked at.
+    /// The part of `raw` that lies before the plan's `end_position`.
     pub(super) fn usable<'a>(&self, raw: &'a [u8]) -> &'a [u8] {
         let end = self.end_position.saturating_sub(self.at);
         &raw[..raw.len().min(usize::try_from(end).unwrap_or(usize::MAX))]
     }
 
-    /// What to do when a batch at `at` in the bytes is not whole, and `need` bytes of it are
-    /// wanted: another range, unless the file cannot hold it, or does not: this range had it.
+    /// Handles an incomplete batch at `at` in the bytes read, of which `need` bytes are required.
+    /// Returns another range to read. Returns `Corrupt` if the batch would pass `end_position`, or
+    /// if this plan already covered it, which means that the file is too short.
     pub(super) fn more(&self, at: usize, need: usize, base_offset: i64) -> ReadError {
         let position = self.at + at as u64;
         let end = position + need as u64;
         if end > self.end_position || end <= self.at + self.bytes as u64 {
             return ReadError::Corrupt { base_offset, position };
         }
-        // No more than before, if that is enough: it was what fits a read.
+        // Keep the previous read size if it is enough, because that size is known to fit.
         let usual = (self.bytes as u64).saturating_sub(position - block_floor(position));
         ReadError::NeedMore(self.moved(position, usual.max(need as u64)))
     }
 }
 
-/// Most bytes read before the batch that is wanted, whatever lies between two index entries.
+/// The maximum number of extra bytes that a read adds for the batches between an index entry and
+/// the requested batch, however large `index.interval.bytes` is.
 const INDEX_SLACK_MAX: u64 = 1 << 20;
 
 impl<M: Memory> Log<M> {
-    /// Whole batches from the one that holds `from` on, all below `upto`, at most `bytes_max` of
-    /// them; with `min_one` at least one batch, however large.
+    /// Plans a read of whole batches, starting with the batch that holds `from`. The batches lie
+    /// below `upto` and total at most `bytes_max`. With `min_one`, the first batch is returned
+    /// however large it is.
     pub fn read(
         &self,
         from: i64,
@@ -185,7 +189,7 @@ impl<M: Memory> Log<M> {
         Ok(match segment.loaded() {
             Some(indexes) => {
                 let position = u64::from(indexes.offset.lookup(from).position);
-                // What is missing is asked for again.
+                // If this is too little, `finish_read` asks for another range.
                 let slack = self.config.index_interval_bytes.min(INDEX_SLACK_MAX);
                 ReadPlan::Disk(self.disk_plan(index, position, slack + bytes_max as u64))
             }
@@ -193,9 +197,9 @@ impl<M: Memory> Log<M> {
         })
     }
 
-    /// What to send of `raw`, which is what a plan's range held. The other arguments are those of
-    /// [`Log::read`]. Every batch is verified: the answer ends before a damaged one, and is an
-    /// error if that is the first.
+    /// Finds the batches to send in `raw`, the bytes that were read for `plan`. The other arguments
+    /// are those of [`Log::read`]. Every batch is verified. The result ends before a damaged batch,
+    /// and is an error if the first batch is damaged.
     pub fn finish_read(
         &self,
         plan: &DiskPlan,
@@ -262,8 +266,8 @@ impl<M: Memory> Log<M> {
         Ok(Batches { range: at..end, next_offset })
     }
 
-    /// Takes the index files that an [`IndexPlan`] asked for; a file that is missing is given
-    /// empty. What cannot be trusted is replaced by empty indexes: lookups then scan.
+    /// Loads the index files that an [`IndexPlan`] asked for. Pass a missing file as empty bytes.
+    /// Invalid indexes are replaced by empty ones, so lookups then scan the segment.
     pub fn load_index(&mut self, file: FileId, index: &[u8], timeindex: &[u8]) {
         let Some(at) = self.segment_index(file) else { return };
         let bytes_max = self.config.segment_index_bytes;
@@ -335,7 +339,8 @@ pub(super) fn memory_start<C: Chunk>(segment: &Segment<C>, offset: i64) -> u64 {
     known.max(entry.unwrap_or(0))
 }
 
-/// `None` if `from` lies in a gap behind the segment's last batch.
+/// Reads batches from the segment's chunks. Returns `None` if `from` lies in a gap after the
+/// segment's last batch.
 fn read_memory<C: Chunk>(
     segment: &Segment<C>,
     from: i64,

@@ -1,9 +1,9 @@
-//! One attempt to make sense of a directory, without changing it.
+//! One attempt to recover a log from its directory, without changing any file.
 //!
-//! What is believed unread ends at `trusted`: everything after a clean stop, the recovery point
-//! after a crash. Producers are folded from the newest snapshot at or below it, so the scan begins
-//! at the lower of the two. An attempt that meets something that contradicts its trust is followed
-//! by one that trusts less.
+//! Data below the offset `trusted` is accepted without being read. That is the whole log after a
+//! clean stop, and the part below the recovery point after a crash. Producer state is replayed from
+//! the newest snapshot at or below `trusted`, so the scan begins at the lower of the two offsets.
+//! If an attempt finds that trusted data is wrong, another attempt follows that trusts less.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -26,7 +26,8 @@ use crate::tail::Tail;
 use crate::transaction::{AbortedTxn, Marker, TXN_ENTRY_BYTES, check_index_size, decode_index};
 use ringlog_wire::batch::{BatchHeader, HEADER_BYTES};
 
-/// Bytes of the producer snapshots that an attempt makes for the bases of segments.
+/// The memory limit, in bytes, for the producer snapshots that an attempt creates at segment base
+/// offsets. Beyond the limit, the oldest snapshot is dropped.
 const BASE_SNAPSHOTS_BYTES_MAX: usize = 32 << 20;
 
 /// Everything an attempt has found out.
@@ -37,17 +38,19 @@ pub(super) struct Outcome<C: Chunk> {
     pub epochs_changed: bool,
     pub producers: ProducerTable,
     pub report: RecoveryReport,
-    /// Something is to be written so that the next opening may believe it.
+    /// Whether files must be written before the next opening can trust this result.
     pub dirty: bool,
-    /// Files to flush before that.
+    /// The base offsets of the scanned segments, which must be flushed before those files are
+    /// written.
     pub scanned: Vec<i64>,
     pub snapshots: Vec<i64>,
     pub kept_snapshots: VecDeque<i64>,
-    /// The producers at the bases of segments where no snapshot says it yet.
+    /// Encoded producer snapshots for the segment base offsets that have no snapshot file yet.
     pub base_snapshots: VecDeque<(i64, Vec<u8>)>,
-    /// Segments whose index of aborted transactions on disk is another one.
+    /// The segments whose `.txnindex` file differs from what the scan found.
     pub aborted_changed: Vec<i64>,
-    /// The segment whose index of aborted transactions is none: nothing from there on is believed.
+    /// The base offset of the first segment with an invalid `.txnindex`. Nothing from there on is
+    /// trusted.
     distrusted: Option<i64>,
     /// The last offset at which the scan saw that compaction has removed records.
     pub compacted_at: Option<i64>,
@@ -66,10 +69,10 @@ pub(super) struct Attempt<'a> {
     base_snapshots: VecDeque<(i64, Vec<u8>)>,
     epochs: EpochCache,
     pub(super) producers: ProducerTable,
-    /// Batches below it are in the snapshot.
+    /// The batches below this offset are covered by the loaded snapshot.
     pub(super) producers_from: i64,
     pub(super) look_back: LookBack<'a>,
-    /// What the loaded snapshot leaves out is known.
+    /// Whether a saved history supplied the batches that the loaded snapshot omits.
     pub(super) has_history: bool,
     pub(super) report: RecoveryReport,
     scanned: Vec<i64>,
@@ -81,14 +84,14 @@ pub(super) struct Attempt<'a> {
 
 /// What became of a segment.
 enum Step<C: Chunk> {
-    /// It is whole, or the last.
+    /// The segment is kept, possibly truncated. The number is its end offset.
     Kept(Box<Segment<C>>, i64),
-    /// It and all after it are not to be had.
+    /// The segment and all later segments are discarded.
     Gone(CutReason),
 }
 
 impl<'a> Attempt<'a> {
-    /// Attempts, trusting less each time, until one fits.
+    /// Runs attempts, each trusting less than the previous one, until the result is consistent.
     pub fn settle<C: Chunk>(
         disk: &mut dyn Disk,
         dir: &Path,
@@ -106,8 +109,8 @@ impl<'a> Attempt<'a> {
         loop {
             let trust = (clean, trusted, anchor);
             let outcome = Attempt::run(disk, dir, config, (trust, look_back), listing)?;
-            // The recovery point was outdated. Compacted batches are flushed, and cannot bring an
-            // older snapshot up to date: the marker of its open transaction may be gone.
+            // The recovery point was outdated. Compacted batches are already flushed, and cannot be
+            // replayed onto an older snapshot: the marker of its open transaction may be gone.
             if std::mem::take(&mut is_first)
                 && let Some(offset) = outcome.compacted_at
                 && let Some(&later) = listing.snapshots.iter().find(|&&it| it > offset)
@@ -117,13 +120,13 @@ impl<'a> Attempt<'a> {
                 continue;
             }
             if let Some(base) = outcome.distrusted {
-                // What the batches say of it follows from the producers before them.
+                // Rebuilding the transaction index needs the producer state before that segment.
                 (clean, trusted, anchor) = (false, trusted.min(base), None);
                 continue;
             }
             let snapshot_is_ahead = outcome.report.snapshot > Some(outcome.end);
             if clean && (outcome.report.cut.is_some() || snapshot_is_ahead) {
-                // The marker lied. What was flushed before is still believed, but not the tail.
+                // The clean shutdown marker was wrong. Trust only what was flushed earlier.
                 clean = false;
                 trusted = hint.recovery_point.clamp(0, last_base);
                 continue;
@@ -206,7 +209,7 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    /// The newest snapshot at or below what is trusted that decodes.
+    /// Loads the newest trusted producer snapshot that decodes.
     fn load_snapshot(&mut self, first_base: i64) -> Result<(), OpenError> {
         self.producers_from = first_base;
         let listing = self.listing;
@@ -234,8 +237,9 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// Gives back what the file held: nothing when it is absent, `None` when it is garbage, which
-    /// must not stay (Kafka stops serving the whole directory for it).
+    /// Loads the leader epochs and returns the file's content. A missing file gives an empty table.
+    /// A malformed file gives `None` and must be replaced, because Kafka would take the whole log
+    /// directory offline for it.
     fn load_epochs(&mut self) -> Result<Option<EpochCache>, OpenError> {
         let path = self.dir.join(EPOCHS_NAME);
         let found = match self.scanner.disk().read_file(&path) {
@@ -244,7 +248,7 @@ impl<'a> Attempt<'a> {
             Err(error) => return Err(OpenError::Disk { path, error }),
         };
         let has_data = self.listing.segments.iter().any(|segment| segment.size > 0);
-        // An empty table beside batches is not believed: without it divergence goes unnoticed.
+        // If the log has batches, an empty table is rebuilt, or divergence would go unnoticed.
         let is_doubtful = found.as_ref().is_none_or(|epochs| epochs.entries().is_empty());
         self.report.epochs_rebuilt = is_doubtful && has_data;
         self.epochs = found.clone().unwrap_or_default();
@@ -285,8 +289,8 @@ impl<'a> Attempt<'a> {
         Ok((kept, end))
     }
 
-    /// A segment comes next. The producers at its base, where they are known, let those before it
-    /// be retired.
+    /// Takes a producer snapshot at the next segment's base offset, if there is none and the state
+    /// is known. Earlier segments can be deleted only when such a snapshot exists.
     fn note_base(&mut self, index: usize, base: i64) {
         let first = self.listing.segments.first().map_or(0, |first| first.base_offset);
         let is_known = first == 0 || self.report.snapshot.is_some();
@@ -309,11 +313,11 @@ impl<'a> Attempt<'a> {
         scan_from: i64,
     ) -> Result<Step<C>, OpenError> {
         let base_offset = files.base_offset;
-        // Compaction leaves gaps, but never behind a segment that had to be cut.
+        // Compaction leaves gaps, but never after a segment that had to be truncated.
         let gap_is_allowed = whole
             && match self.listing.snapshots.last() {
                 _ if base_offset < self.trusted => true,
-                // All that was ever cleaned lies below a snapshot, whatever the policy is now.
+                // All compacted data lies below a snapshot, whatever the cleanup policy is now.
                 Some(&newest) => base_offset <= newest,
                 None => self.config.cleanup.compact,
             };
@@ -328,8 +332,8 @@ impl<'a> Attempt<'a> {
         segment.writer = None;
         segment.modified_ms = files.modified_ms;
         segment.has_snapshot = self.listing.snapshots.contains(&base_offset);
-        // A recovery point behind the next base was made after this segment was sealed. One right
-        // at it may have been made before, and the file may still have its unwritten space.
+        // A recovery point past the next base offset proves that this segment was sealed. One
+        // exactly at that offset does not, and the file may still have preallocated space.
         let is_below = next_base.is_some_and(|next| next < scan_from);
         if let (true, Some(next), true) = (is_below, next_base, indexes_are_there(&files))
             && self.adopt(&mut segment, &files)?
@@ -351,8 +355,8 @@ impl<'a> Attempt<'a> {
         Ok(Step::Kept(Box::new(segment), next))
     }
 
-    /// The aborted transactions below the snapshot of the producers: those whose markers are not
-    /// read again. Gives back all that the file holds, `None` when it holds nothing good.
+    /// Keeps the aborted transactions whose markers lie below the producer snapshot, because those
+    /// markers are not scanned again. Returns the file's whole content, or `None` if it is invalid.
     fn believed_aborted<C: Chunk>(
         &mut self,
         segment: &mut Segment<C>,
@@ -379,8 +383,9 @@ impl<'a> Attempt<'a> {
         Ok(Some(found))
     }
 
-    /// Believes a closed segment: its indexes stay on disk, all but the largest timestamp. The
-    /// first and the last entry of the time index have to fit each other: zeros or a cut show.
+    /// Accepts a closed segment without scanning it. Its indexes stay on disk, and only the largest
+    /// timestamp is loaded. The first and last time index entries must be consistent, which detects
+    /// a zeroed or truncated file. Returns whether the segment was accepted.
     fn adopt<C: Chunk>(
         &mut self,
         segment: &mut Segment<C>,
@@ -415,8 +420,8 @@ impl<'a> Attempt<'a> {
         Ok(true)
     }
 
-    /// Believes a closed segment's index of aborted transactions, if there is one whose last entry
-    /// is good: zeros or a cut show there. `None`: it is none.
+    /// Accepts a closed segment's `.txnindex` if its size and last entry are valid, which detects a
+    /// zeroed or truncated file. Returns `None` if the file is invalid.
     fn adopt_aborted(&mut self, files: &SegmentFiles) -> Result<Option<AbortedIndex>, OpenError> {
         let size = match files.txnindex_size {
             None | Some(0) => return Ok(Some(AbortedIndex::Loaded(Vec::new()))),
@@ -432,7 +437,7 @@ impl<'a> Attempt<'a> {
         Ok(is_good.then_some(AbortedIndex::OnDisk))
     }
 
-    /// Reads a segment from the last place that is believed to its end.
+    /// Scans a segment from the last trusted position to its end.
     fn scan_segment<C: Chunk>(
         &mut self,
         segment: &mut Segment<C>,
@@ -453,7 +458,7 @@ impl<'a> Attempt<'a> {
                 }
                 return Ok(ended);
             }
-            // The very batch that the index names is bad: so much for the index.
+            // The batch that the index points to is invalid, so the index is discarded.
             let fresh = SegmentIndexes::new(base, self.config.segment_index_bytes as usize);
             segment.max_timestamp = fresh.max_timestamp();
             segment.indexes = Indexes::Loaded(Box::new(fresh));
@@ -517,8 +522,9 @@ impl<'a> Attempt<'a> {
         at(&path, scanner.scan(&path, from, found))
     }
 
-    /// A clean stop leaves no torn write below its producer snapshot. A wrong CRC there is bit rot,
-    /// which its reader is told of; cutting the log would lose the good batches behind it.
+    /// The offset from which CRCs are checked. A clean stop leaves no torn write below its producer
+    /// snapshot, so a wrong CRC there is bit rot, and is reported when the batch is read.
+    /// Truncating the log would lose the good batches after it.
     fn crc_from(&self) -> i64 {
         #[cfg(test)]
         if self.config.planted(crate::Planted::SkipCrcOnRecovery) {
@@ -535,7 +541,8 @@ impl<'a> Attempt<'a> {
         self.epochs.epoch_for_offset(start).unwrap_or(-1)
     }
 
-    /// A segment's indexes below what is trusted, and where the scan may begin.
+    /// Loads a segment's index entries below `scan_from`, and returns them with the position at
+    /// which the scan can begin.
     pub(super) fn restore(
         &mut self,
         files: &SegmentFiles,
@@ -601,7 +608,7 @@ impl<'a> Attempt<'a> {
 }
 
 impl<C: Chunk> Outcome<C> {
-    /// Cuts what was found bad, the newest first, and flushes what was found good.
+    /// Removes the invalid data, newest first, and flushes the scanned segments that remain.
     pub fn make_cut(
         &self,
         disk: &mut dyn Disk,
@@ -631,16 +638,16 @@ impl<C: Chunk> Outcome<C> {
     }
 }
 
-/// The first segment whose producer snapshot is there, if segments were retired. A snapshot at a
-/// segment's base is written when everything before it is flushed: it is true however far behind
-/// the checkpoint of the recovery point is, and nothing else knows the producers of what is gone.
+/// If older segments were deleted, returns the first base offset that has a producer snapshot. Such
+/// a snapshot is written after all earlier data is flushed, so it is valid even if the saved
+/// recovery point lags. It is also the only record of the producers of the deleted segments.
 fn anchor(listing: &Listing) -> Option<i64> {
     let mut bases = listing.segments.iter().map(|files| files.base_offset);
     let is_cut = listing.segments.first().is_some_and(|first| first.base_offset > 0);
     if is_cut { bases.find(|base| listing.snapshots.contains(base)) } else { None }
 }
 
-/// Whether index files are there that may be those of the segment.
+/// Whether the segment has both index files, and its time index is not empty.
 fn indexes_are_there(files: &SegmentFiles) -> bool {
     files.index_size.is_some() && files.timeindex_size.is_some_and(|size| size > 0)
 }

@@ -3,7 +3,7 @@
 //! As in Kafka, `.swap` files at or above the lowest `.cleaned` file are incomplete and removed.
 //! The others replace the segments whose base offsets they cover.
 //!
-//! Invariant: a crash in here leaves a directory from which the same decision follows.
+//! Invariant: after a crash during this recovery, the next recovery reaches the same decision.
 
 use std::ops::Range;
 use std::path::Path;

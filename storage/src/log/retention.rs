@@ -57,7 +57,8 @@ impl<M: Memory> Log<M> {
         Some(expired)
     }
 
-    /// Whether there is such a segment below the high watermark. An empty active one never expires.
+    /// Whether the segment at `index` exists and ends at or below the high watermark. An empty
+    /// active segment never expires.
     fn may_expire(&self, index: usize, high_watermark: i64) -> bool {
         let candidates = self.segments.len() - usize::from(self.active().size == 0);
         #[cfg(test)]

@@ -1,16 +1,16 @@
-//! The start of the log moves up (DeleteRecords, retention), and segments that lie wholly below it
-//! leave the disk. Their files are renamed to `.deleted`, which is quick; the log's owner removes
-//! them later, in the background, and opening removes those that are left.
+//! Retires (deletes) the segments that lie wholly below the log start offset, after DeleteRecords
+//! or retention has moved it. Their files are renamed to `.deleted`, which is quick. The log's
+//! owner removes them later in the background, and opening removes any that are left.
 //!
-//! One segment at a time, the oldest first, each durably gone before the next: whatever a crash
-//! takes back, what is left is dense, and opening takes it up again. The active segment stays
-//! always, so that the log's end is never forgotten. Readers of a segment that goes are told
-//! [`ReadError::Stale`](super::ReadError::Stale), then that its offsets are out of range; handles
-//! they have open still read.
+//! Segments are retired one at a time, oldest first, and each rename is durable before the next
+//! begins. So after a crash the remaining segments are contiguous, and the deletion resumes. The
+//! active segment always stays, so that the log end offset is never lost. A reader of a retired
+//! segment gets [`ReadError::Stale`](super::ReadError::Stale), and then an out-of-range error. File
+//! handles that are already open keep working.
 //!
-//! The offset itself belongs into `log-start-offset-checkpoint`: until it is there, a crash brings
-//! back what was not removed yet, as in Kafka. For that the leader epochs are kept from the first
-//! segment on, and looked up as if they began where the log does.
+//! The log start offset is saved in `log-start-offset-checkpoint`. Until then, a crash brings back
+//! the records that were not removed yet, as in Kafka. For that reason the leader epochs are kept
+//! from the first segment on, and lookups clamp them to the log start offset.
 
 use std::path::PathBuf;
 
@@ -19,15 +19,16 @@ use super::{Log, Purpose};
 use crate::ops::{DiskKind, DiskOp, FileId, Memory, deleted_name};
 use crate::segment::{FileState, file_name};
 
-/// What is renamed, in this order: indexes can be rebuilt from a log, but not the other way round.
+/// The suffixes of the files that are renamed, in this order. The log is last because indexes can
+/// be rebuilt from it.
 const RENAMED: [&str; 3] = ["index", "timeindex", "log"];
-/// What goes when the log is surely gone: until then recovery begins with the snapshot at its base,
-/// and what the segment says was aborted is nowhere else.
+/// The suffixes of the files that are removed only after the `.log` file is durably gone. Until
+/// then, recovery needs the segment's producer snapshot and its aborted transactions.
 const AFTER_LOG: [&str; 2] = ["txnindex", "snapshot"];
 
 impl<M: Memory> Log<M> {
-    /// Moves the start of the log up to `offset`, which everything durable may reach; never back.
-    /// Producers are remembered whatever goes (rule 29 of `wire/PROTOCOL.md`).
+    /// Advances the log start offset to `offset`, and never moves it back. Producer state is kept
+    /// even if the producers' records are deleted (rule 29 of `wire/PROTOCOL.md`).
     pub fn advance_log_start(&mut self, offset: i64) {
         assert!(offset <= self.end, "the log starts at or before its end");
         if offset <= self.log_start {
@@ -37,8 +38,7 @@ impl<M: Memory> Log<M> {
         self.as_closed = false;
     }
 
-    /// Whether a segment that was planned to be read is gone, or on its way out: a plan made now
-    /// does not lead to it.
+    /// Whether the segment of an earlier read plan is deleted or about to be. New plans avoid it.
     pub fn is_retired(&self, file: FileId) -> bool {
         match self.segment_index(file) {
             Some(index) => self.segment_end(index) <= self.log_start,
@@ -52,7 +52,8 @@ impl<M: Memory> Log<M> {
         std::mem::take(&mut self.removals.delayed)
     }
 
-    /// Hands out the removal of the oldest segment, if the log starts behind it.
+    /// Issues the op that retires the oldest segment, if that lies wholly below the log start
+    /// offset.
     pub(super) fn take_retirement(&mut self, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         if !self.may_retire() {
             return;
@@ -66,7 +67,7 @@ impl<M: Memory> Log<M> {
         let (Some(first), Some(second)) = (self.segments.front(), self.segments.get(1)) else {
             return false;
         };
-        // What comes after a crash begins at the second segment: it has to be there.
+        // After a crash the log would begin at the second segment, so its file must exist.
         let is_there = match &second.writer {
             Some(writer) if writer.state == FileState::Absent && writer.has_entry => true,
             Some(writer) => writer.state == FileState::Open || writer.written > 0,
@@ -76,8 +77,8 @@ impl<M: Memory> Log<M> {
         let is_there = is_there || self.config.planted(crate::Planted::RetireWithoutSuccessor);
         let busy = self.cleaning.is_running
             || self.pending.iter().any(|pending| pending.file == first.file);
-        // Nor may what only the first segment knows of the producers be lost with it, however far
-        // back the log is cut later: a snapshot where it starts or before has to say it.
+        // The first segment's producer state must survive, however far the log is truncated later.
+        // So a later segment at or below the log start offset must have a snapshot.
         let later = self.segments.iter().skip(1);
         let is_known =
             later.take_while(|it| it.base_offset <= self.log_start).any(|it| it.has_snapshot);

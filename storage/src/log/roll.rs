@@ -1,9 +1,9 @@
-//! When a segment is full, and what happens then.
+//! Decides when a segment is full, and rolls the log.
 //!
-//! The roll itself is an instant: a new active segment whose base is the log's end. Sealing the
-//! old one is a chain of ops that [`write`](super::write) hands out one after the other: its last
-//! writes, the cut to its true length, a flush, its index files and the producer snapshot at the
-//! next base, and the end of its handle. Appends go on meanwhile.
+//! The roll itself is immediate: it adds a new active segment whose base offset is the log's end.
+//! The old segment is then sealed by a chain of ops that [`write`](super::write) issues one after
+//! the other: the last writes, truncation to the true length, a flush, the index files, the
+//! producer snapshot at the next base offset, and closing the file. Appends continue meanwhile.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -15,9 +15,10 @@ use crate::segment::{Seal, SealStep, Segment};
 use crate::transaction::ABORTED_PER_SEGMENT_MAX;
 
 impl<M: Memory> Log<M> {
-    /// Kafka's rule (`LogSegment.shouldRoll`): too large, too old by the batches' own time, an
-    /// index full, or an offset that would not fit a 32-bit distance from the base. And ours: as
-    /// many aborted transactions as are held in memory. `header` has its final base offset.
+    /// Whether the log must roll before this batch. By Kafka's rule (`LogSegment.shouldRoll`), it
+    /// rolls if the segment would be too large or too old by batch timestamps, an index is full, or
+    /// the relative offset would not fit in 32 bits. Ringlog also rolls at
+    /// `ABORTED_PER_SEGMENT_MAX` aborted transactions. `header` has its final base offset.
     pub(super) fn must_roll(&self, header: &BatchHeader, now_ms: i64) -> bool {
         let segment = self.active();
         if segment.size == 0 {
@@ -79,7 +80,7 @@ impl<M: Memory> Log<M> {
         assert!(segment.size > 0, "an empty segment never rolls");
         segment.indexes_mut().close();
         let writer = segment.writer.as_mut().expect("the active segment has a writer");
-        // A recovery point inside the segment is overtaken by the one that sealing gives.
+        // Sealing sets a later recovery point, so a checkpoint without files yet is dropped.
         if writer.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.files.is_none()) {
             writer.checkpoint = None;
         }

@@ -1,9 +1,9 @@
-//! Recovery's reading: from batch to batch through one segment, in large reads.
+//! The recovery scan, which goes batch by batch through one segment, using large reads.
 //!
-//! Invariant: nothing that a file says is believed before it is checked, and what is allocated
-//! does not depend on it: a batch larger than the buffer is checked piece by piece. A batch counts
-//! when its header is sane, its CRC is right, its offset follows the one before, and its leader
-//! epoch does not go back.
+//! Invariant: no value from the file is used before it is checked, or decides how much memory is
+//! allocated. A batch larger than the buffer is checked piece by piece. A batch is valid if its
+//! header is sane, its CRC is right, its offset follows the previous batch, and its leader epoch
+//! does not decrease.
 
 use std::path::Path;
 
@@ -13,9 +13,9 @@ use crate::ops::{Disk, DiskError};
 use crate::tail::block_floor;
 use crate::transaction::{MARKER_BYTES_MAX, Marker};
 
-/// Bytes of one read.
+/// The size in bytes of the scan's buffer, and so of its largest read.
 const SCAN_BYTES: usize = 1 << 20;
-/// Where a batch's CRC begins to cover it: after the CRC itself.
+/// The byte position in a batch at which the CRC's coverage begins, right after the CRC field.
 const CRC_FROM: usize = 21;
 
 /// Why a scan ended before the end of the file.
@@ -25,27 +25,27 @@ pub enum CutReason {
     Unwritten,
     /// The file ends inside a batch.
     Partial,
-    /// No batch header.
+    /// The bytes are not a valid batch header.
     Header,
-    /// The bytes are not those that were appended.
+    /// The batch's CRC is wrong.
     Crc,
-    /// The offsets do not follow on.
+    /// The batch's offset does not follow the previous batch.
     Gap {
-        /// The offset that should come.
+        /// The expected offset.
         expected: i64,
-        /// The one that is there.
+        /// The batch's base offset.
         found: i64,
     },
     /// The leader epoch is older than the one before.
     Epoch {
-        /// The epoch before.
+        /// The previous leader epoch.
         latest: i32,
-        /// The one that is there.
+        /// The batch's leader epoch.
         found: i32,
     },
 }
 
-/// What is known before a scan, and what counts.
+/// Where a scan starts, and which checks it applies.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ScanFrom {
     pub base_offset: i64,
@@ -56,7 +56,7 @@ pub(super) struct ScanFrom {
     pub expected: Option<i64>,
     /// Gaps in the offsets are allowed before this offset.
     pub gaps_below: i64,
-    /// The epoch before.
+    /// The leader epoch before the first batch.
     pub epoch: i32,
     /// Batches that end below this offset are taken whatever their CRC.
     pub crc_from: i64,
@@ -88,8 +88,8 @@ impl<'a> Scanner<'a> {
         self.disk
     }
 
-    /// Goes from batch to batch, handing each good one and its position to `found`, with what it
-    /// says if it is a transaction's marker.
+    /// Calls `found` for each valid batch with its header, its position and, if it is a transaction
+    /// marker, the decoded marker.
     pub fn scan(
         &mut self,
         path: &Path,
@@ -176,7 +176,7 @@ impl<'a> Scanner<'a> {
         Ok(crc == header.crc)
     }
 
-    /// What a control batch of a producer says.
+    /// Decodes the batch if it is a transaction marker.
     fn marker(
         &mut self,
         path: &Path,
@@ -219,7 +219,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// Everything about a header except its CRC.
+/// Validates everything in a header except its CRC.
 fn check(
     header: &BatchHeader,
     from: &ScanFrom,

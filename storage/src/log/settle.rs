@@ -1,16 +1,16 @@
-//! What the end of an op means.
+//! Handles the completion of disk operations.
 //!
-//! Invariant: offsets move only here and in `append`. The first error latches: from then on ends
-//! of ops are only counted, for what they say about the disk can no longer be trusted. A flush that
-//! fails takes the place of another error, for it says more: the log must not be opened again.
-//! Only a recovery point that cannot be written is given up, and tried again with the next one.
+//! Invariant: offsets move only here and in `append`. The first error fails the log, and later
+//! completions no longer move any offset, because the disk's state is uncertain. A failed flush
+//! replaces an earlier error, because it is more severe: the log must not be reopened. A checkpoint
+//! that cannot be written does not fail the log. It is abandoned, and the next checkpoint retries.
 
 use super::{Failure, Log, Pending, Purpose};
 use crate::ops::{DiskDone, DiskError, DiskErrorKind, FileId, Memory};
 use crate::segment::{Checkpoint, FileState, SealStep, Writer};
 
 impl<M: Memory> Log<M> {
-    /// An op that [`Log::take_ops`] handed out has ended. Ask for more afterwards.
+    /// Handles the completion of an op from [`Log::take_ops`]. Call `take_ops` again afterwards.
     pub fn done(&mut self, done: DiskDone) {
         let at = self.pending.iter().position(|pending| pending.id == done.id);
         let at = at.expect("every op is answered once");
@@ -22,7 +22,7 @@ impl<M: Memory> Log<M> {
             }
             return;
         }
-        // Segments leave only in `truncate`, `close` and `retire`, which want no op in flight.
+        // Only `truncate`, `close` and `retire` remove segments, and only with no op in flight.
         let index = self.segment_index(file).expect("an op's segment is still there");
         match done.result {
             #[cfg(test)]
@@ -35,8 +35,8 @@ impl<M: Memory> Log<M> {
         }
     }
 
-    /// The system says, beside any op, that it cannot write what it has cached of a segment: as bad
-    /// as a failed flush, which may not tell of it again.
+    /// Reports that the kernel could not write back a segment's cached pages. This counts as a
+    /// failed flush, because a later flush may not report the error again.
     pub fn write_back_failed(&mut self, file: FileId, error: DiskError) {
         self.flush_failed(file, error);
     }
@@ -118,8 +118,8 @@ impl<M: Memory> Log<M> {
         }
     }
 
-    /// Whether the op was for a recovery point, which may stay where it is: a scan after a crash
-    /// takes longer then, no more.
+    /// Abandons the checkpoint that a failed op belonged to, and returns whether the failure is
+    /// tolerated. The recovery point then stays, which only makes the scan after a crash longer.
     fn gives_up(&mut self, index: usize, purpose: Purpose) -> bool {
         let first_open = self.first_open();
         let mut writers = self.segments.range(first_open..).filter_map(|it| it.writer.as_ref());
@@ -134,7 +134,7 @@ impl<M: Memory> Log<M> {
                 (self.checkpoints.epochs_dirty, self.checkpoints.epochs_in_flight) = (true, false);
                 let writer = self.active_mut().writer.as_mut();
                 let writer = writer.expect("the active segment has a writer");
-                // One whose files are on their way had the epochs that it needs.
+                // A checkpoint that is writing its files already has its epochs on disk.
                 let waits = |checkpoint: &mut Checkpoint| checkpoint.files.is_none();
                 if writer.checkpoint.take_if(waits).is_some() {
                     writer.checkpointed = 0;
@@ -149,7 +149,7 @@ impl<M: Memory> Log<M> {
         self.writer_mut(index).seal.as_mut().expect("it is being sealed").step = step;
     }
 
-    /// Written and flushed reach as far as they do without a hole, over all open segments.
+    /// Advances the written and flushed offsets over the open segments, up to the first hole.
     pub(super) fn settle_offsets(&mut self) {
         let written = self.contiguous(|writer| writer.written_mark.offset);
         let flushed = self.contiguous(|writer| writer.synced_mark.offset);

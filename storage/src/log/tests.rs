@@ -1,4 +1,5 @@
-//! The log's own tests: a state, one event, the exact ops. The simulator does the rest.
+//! Unit tests of the log. Each sets up a state, applies one event and checks the exact ops. The
+//! simulator covers the rest.
 
 mod append;
 mod compact;

@@ -1,9 +1,10 @@
 //! ListOffsets by timestamp: the first record at or after a time (not the first batch).
 //!
-//! The time index narrows it to a place in a segment; from there headers are walked until a batch
-//! reaches the time, in memory or in ranges read from disk. Each step is a plan; the search goes
-//! on with [`TimeStep::Continue`]. A compressed batch that may hold the record is handed out
-//! ([`OpenBatch`]), to be opened where that delays nobody.
+//! The time index gives a starting point in a segment. From there the search walks the batch
+//! headers, in memory or in ranges read from disk, until a batch reaches the timestamp. Each step
+//! returns a plan, and the search continues with [`TimeStep::Continue`]. A compressed batch that
+//! may hold the record is returned as an [`OpenBatch`], so that the caller can decompress it where
+//! that delays no other request.
 
 use ringlog_wire::batch::{
     Batch, BatchError, BatchHeader, Codecs, Compression, Seen, TimestampType,
@@ -65,37 +66,37 @@ impl OpenBatch {
     }
 }
 
-/// What one batch says.
+/// The result of searching one batch.
 enum InBatch {
     Found(TimeAnswer),
     Open(OpenBatch),
 }
 
-/// How to find it.
+/// The answer to a search by timestamp, or the search's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimePlan {
-    /// Here it is.
+    /// The record was found.
     Found(TimeAnswer),
-    /// Open this and search it. An answer at or after the bound is none; without one, ask again
-    /// from where it says.
+    /// Search this compressed batch. An answer at or after `upto` means "not found". If the batch
+    /// has no answer, retry from the offset that its search returns.
     Open(OpenBatch),
-    /// No record below the bound is that young.
+    /// No record below `upto` has a timestamp at or after the target.
     NotFound,
-    /// Read this, then [`Log::finish_offset_for_timestamp`].
+    /// Read this range, then call [`Log::finish_offset_for_timestamp`].
     Disk(DiskPlan),
-    /// Read these, then [`Log::load_index`], then ask again from this offset: what is before has
-    /// nothing. Asked from further back, it might want its own indexes again, which push these out.
+    /// Read these index files, call [`Log::load_index`], then retry from this offset. Earlier
+    /// segments have no match, and a retry from there could load their indexes and evict these.
     Index(IndexPlan, i64),
 }
 
-/// What a range read from disk says.
+/// The result of searching a range that was read from disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TimeStep {
-    /// Here it is.
+    /// The record was found.
     Found(TimeAnswer),
     /// As [`TimePlan::Open`].
     Open(OpenBatch),
-    /// No record below the bound is that young.
+    /// No record below `upto` has a timestamp at or after the target.
     NotFound,
     /// Not in this range: ask [`Log::offset_for_timestamp`] again from this offset.
     Continue {
@@ -139,7 +140,7 @@ impl<M: Memory> Log<M> {
         TimePlan::NotFound
     }
 
-    /// Looks through what a plan's range held.
+    /// Searches the bytes that were read for a plan.
     pub fn finish_offset_for_timestamp(
         &self,
         plan: &DiskPlan,
@@ -184,9 +185,9 @@ impl<M: Memory> Log<M> {
         }
     }
 
-    /// The largest timestamp of the batches at or after `from` and below `upto`;
-    /// [`Log::offset_for_timestamp`] finds its record. No file is read for it: of a segment whose
-    /// largest lies outside, what is neither indexed nor in memory is not looked at.
+    /// The largest timestamp of the batches in `from..upto`. [`Log::offset_for_timestamp`] finds
+    /// its record. No file is read: if a segment's largest timestamp lies outside the range, only
+    /// the segment's loaded index and cached batches are considered.
     pub fn max_timestamp(&self, from: i64, upto: i64) -> Option<i64> {
         let known = self.segments.iter().filter(|it| it.size > 0 && it.base_offset < upto);
         let max = known.filter_map(|segment| max_within(segment, from, upto)).max();
@@ -199,7 +200,8 @@ fn max_within<C: Chunk>(segment: &Segment<C>, from: i64, upto: i64) -> Option<i6
     if is_within(&segment.max_timestamp) {
         return Some(segment.max_timestamp.timestamp);
     }
-    // An entry is the largest up to its offset: what rises above it comes behind it.
+    // An index entry has the largest timestamp up to its offset, so only later batches can exceed
+    // it.
     let entry = segment.loaded().and_then(|it| it.time.iter().filter(is_within).last());
     let mut max = entry.map(|entry| entry.timestamp);
     let Some(first) = segment.tail.first_batch() else { return max };
@@ -245,7 +247,8 @@ fn find_in_memory<C: Chunk>(
     None
 }
 
-/// The first record of a batch that is at or after both bounds.
+/// Finds a batch's first record with an offset of at least `from` and a timestamp of at least
+/// `target`.
 fn find_in_batch(header: &BatchHeader, bytes: &[u8], from: i64, target: i64) -> Option<InBatch> {
     if header.max_timestamp < target || header.last_offset() < from {
         return None;

@@ -1,12 +1,13 @@
-//! Transactions in the log: their markers, how far everything is decided, and which of them were
-//! aborted.
+//! Transactions in the log: markers, the last stable offset, and the search for aborted
+//! transactions.
 //!
-//! A transaction is *open* from its first batch to its marker ([`crate::producer`] knows), and
-//! *unstable* until the marker is replicated too: a reader of committed records who met it before
-//! could see it again, otherwise ended, under another leader (rule 38 of `wire/PROTOCOL.md`).
+//! A transaction is *open* from its first batch until its marker ([`crate::producer`] tracks this).
+//! It is *unstable* until the marker is also replicated. Otherwise a `read_committed` consumer
+//! could see one outcome now and a different one under a new leader (rule 38 of
+//! `wire/PROTOCOL.md`).
 //!
-//! Invariant: what was aborted is named by the index of the segment in which the marker lies. That
-//! of an open segment is in memory; of the closed ones, those looked at last are.
+//! Invariant: an aborted transaction is listed in the index of the segment that holds its marker.
+//! An open segment's index is always in memory. Only a few closed segments have theirs cached.
 
 use std::path::PathBuf;
 
@@ -26,12 +27,12 @@ pub(crate) struct Decided {
     marker_offset: i64,
 }
 
-/// A search for the aborted transactions that a reader of a range meets.
+/// A search for the aborted transactions that overlap a range of offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AbortedSearch {
     from: i64,
     upto: i64,
-    /// Segments that begin before it have been looked at.
+    /// The segments whose base offset is below this value have been searched.
     next: Option<i64>,
     found: Vec<AbortedTxn>,
     /// The log's count of cleaned segments when the search began.
@@ -44,12 +45,12 @@ impl AbortedSearch {
         AbortedSearch { from, upto, next: None, found: Vec::new(), swaps: None }
     }
 
-    /// What was found, in the order of the markers; all of it once the search has ended.
+    /// The transactions found, in marker order. The list is complete once the search has ended.
     pub fn found(self) -> Vec<AbortedTxn> {
         self.found
     }
 
-    /// Takes in a segment's index, and says whether that was the last one that matters.
+    /// Searches one segment's index. Returns whether the search is complete.
     pub(super) fn take(&mut self, base_offset: i64, aborted: &[AbortedTxn]) -> bool {
         self.next = Some(base_offset + 1);
         let first = aborted.partition_point(|txn| txn.last_offset < self.from);
@@ -75,9 +76,9 @@ pub struct AbortedPlan {
 }
 
 impl<M: Memory> Log<M> {
-    /// Appends the marker that ends a producer's transaction here, on behalf of a coordinator of
-    /// this transaction version (rule 35 of `wire/PROTOCOL.md`). One for which nothing is open is
-    /// appended as well, as Kafka does: it may be sent again. After an error nothing has changed.
+    /// Appends the marker that ends a producer's transaction. `version` is the coordinator's
+    /// transaction version (rule 35 of `wire/PROTOCOL.md`). As in Kafka, a marker is appended even
+    /// if no transaction is open, because it may be a retry. After an error nothing has changed.
     pub fn append_marker(
         &mut self,
         now_ms: i64,
@@ -97,7 +98,7 @@ impl<M: Memory> Log<M> {
         self.append_checked(now_ms, memory, &header, batch.body(), Some(marker))
     }
 
-    /// A marker has been appended.
+    /// Records the transaction that a newly appended marker has ended.
     pub(super) fn completed(&mut self, completed: Completed) {
         let Completed { txn, committed } = completed;
         if !committed {
@@ -107,8 +108,9 @@ impl<M: Memory> Log<M> {
         self.decided.push_back(Decided { first_offset, marker_offset });
     }
 
-    /// Everything below it is decided, and so for good on every replica when `high_watermark` is
-    /// the offset below which they hold everything. Never above that, nor below the log's start.
+    /// The offset below which every transaction has a marker below `high_watermark`. An unstable
+    /// transaction holds it back at most to the log start offset, and it never exceeds
+    /// `high_watermark`.
     pub fn last_stable_offset(&self, high_watermark: i64) -> i64 {
         #[cfg(test)]
         let high_watermark_seen = match self.config.planted(crate::Planted::StableBeforeReplicated)
@@ -124,7 +126,7 @@ impl<M: Memory> Log<M> {
         unstable.map_or(high_watermark, |first| first.max(self.log_start).min(high_watermark))
     }
 
-    /// The high watermark has come to this offset: markers below it need not be remembered.
+    /// Forgets the ended transactions whose markers are below the new high watermark.
     pub fn replicated(&mut self, high_watermark: i64) {
         while self.decided.front().is_some_and(|txn| txn.marker_offset < high_watermark) {
             self.decided.pop_front();
@@ -136,19 +138,19 @@ impl<M: Memory> Log<M> {
         self.producers.get(producer_id)?.transaction_first_offset
     }
 
-    /// Whether that producer has a transaction open here under that epoch: its coordinator knows of
-    /// this partition.
+    /// Whether the producer has an open transaction here in this epoch. If so, its coordinator
+    /// already knows about this partition.
     pub fn has_open_transaction(&self, producer_id: i64, epoch: i16) -> bool {
         let entry = self.producers.get(producer_id);
         entry.is_some_and(|it| it.epoch == epoch && it.transaction_first_offset.is_some())
     }
 
-    /// Goes on with a search as far as memory knows. `None`: it has ended. Else read this, and tell
-    /// it to [`Log::load_aborted`].
+    /// Continues a search through the indexes that are in memory. Returns `None` when the search is
+    /// complete. Otherwise, read the plan's file and pass it to [`Log::load_aborted`].
     ///
     /// # Errors
-    /// The log starts behind the range by now: what was read of it must not be told, for nothing
-    /// says any more what was aborted.
+    /// The log start offset has moved past the start of the range. The records that were read must
+    /// not be sent, because their aborted transactions may no longer be known.
     pub fn find_aborted(
         &self,
         search: &mut AbortedSearch,
@@ -183,11 +185,11 @@ impl<M: Memory> Log<M> {
         search.swaps.is_some_and(|swaps| swaps != self.cleaning.swaps)
     }
 
-    /// Takes the index that an [`AbortedPlan`] asked for. Says whether the search has ended; if
-    /// not, [`Log::find_aborted`] goes on.
+    /// Loads the index that an [`AbortedPlan`] asked for, and returns whether the search is
+    /// complete. If not, call [`Log::find_aborted`] again.
     ///
     /// # Errors
-    /// The file cannot be believed, or its segment is gone: what was read must not be told.
+    /// The file is corrupt or its segment is gone. The records that were read must not be sent.
     pub fn load_aborted(
         &mut self,
         search: &mut AbortedSearch,

@@ -17,7 +17,7 @@ use super::{EPOCHS_NAME, Log};
 use crate::ops::{Disk, Memory};
 use crate::segment::{SEGMENT_SUFFIXES, file_name};
 
-/// What a follower does to its log when it does not fit the leader's.
+/// What a follower does to its log when the log has diverged from the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Truncation {
     /// Drop every batch that holds this offset or a later one.
@@ -27,12 +27,12 @@ pub enum Truncation {
 }
 
 impl<M: Memory> Log<M> {
-    /// Truncates the log and opens it anew, without open files. No op may be in flight. The caller
-    /// has first lowered the log's checkpointed offsets to the truncation's. A crash meanwhile
-    /// leaves a prefix of the log.
+    /// Truncates the log and reopens it, without open files. No op may be in flight. The caller
+    /// must first lower the log's checkpointed offsets to the truncation offset. A crash during
+    /// truncation leaves a prefix of the log.
     ///
     /// # Errors
-    /// The disk's, or [`OpenError::RecordsLost`]. The log is then to be opened as after a crash.
+    /// A disk error, or [`OpenError::RecordsLost`]. The log must then be opened as after a crash.
     pub fn truncate(
         mut self,
         disk: &mut dyn Disk,
@@ -134,7 +134,7 @@ impl<M: Memory> Log<M> {
         if log.end < expected {
             return Err(OpenError::RecordsLost { end: log.end, expected });
         }
-        // Ids go on, so that a handle or plan from before the cut never names another file.
+        // Continue the ids, so that a handle or plan from before the cut never names another file.
         log.next_id = self.next_id;
         log.next_file += self.next_file;
         for segment in &mut log.segments {
@@ -144,8 +144,8 @@ impl<M: Memory> Log<M> {
         Ok(report)
     }
 
-    /// The end offset of the batches below `offset`, and the position behind them. If damage hides
-    /// them, `offset` itself and the position of the damage.
+    /// The end offset of the batches below `offset`, and the file position after them. If the scan
+    /// stops at damage first, returns `offset` itself and the position of the damage.
     fn cut_point(
         &self,
         disk: &mut dyn Disk,

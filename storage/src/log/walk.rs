@@ -1,5 +1,5 @@
-//! From batch header to batch header: in memory, where a header may lie across two chunks, and in
-//! bytes read from a file.
+//! Walks batch headers, either in memory, where a header may span 2 chunks, or in bytes that were
+//! read from a file.
 
 use std::ops::Range;
 
@@ -45,13 +45,13 @@ fn parse_own(head: &[u8]) -> BatchHeader {
     BatchHeader::parse(head).expect("what was appended has a header that parses")
 }
 
-/// What is at some place in bytes read from a file.
+/// The result of parsing at a position in bytes that were read from a file.
 pub(super) enum Found {
     /// A whole batch.
     Batch(BatchHeader),
-    /// A batch that ends past the bytes; it begins like this.
+    /// The header of a batch that extends past the available bytes.
     Part(BatchHeader),
-    /// Not even a header; this many bytes from the place on would hold one.
+    /// The header is incomplete. It needs this many bytes from the position.
     Short(usize),
     /// No batch begins here.
     Corrupt,
@@ -71,8 +71,8 @@ pub(super) fn look(bytes: &[u8], at: usize) -> Found {
     }
 }
 
-/// What is wrong with the batch at `at`, which must lie within `offsets`. `None` if nothing is, or
-/// if `bytes` do not hold all of it.
+/// Describes the damage in the batch at `at`, whose offsets must lie within `offsets`. Returns
+/// `None` if the batch is intact or `bytes` holds only part of it.
 pub(super) fn damage(bytes: &[u8], at: usize, offsets: Range<i64>) -> Option<&'static str> {
     let (batch, _) = Batch::parse(bytes.get(at..)?).ok()?;
     if batch.verify_crc().is_err() {

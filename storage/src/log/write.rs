@@ -1,13 +1,14 @@
-//! What to ask of the disk next: group commit, allocation, flushes, recovery points, sealing.
+//! Decides which disk ops to issue next: group commit, preallocation, flushes, checkpoints and
+//! sealing.
 //!
-//! Group commit: while nothing is in flight for a segment, all of it that is dirty goes at once,
-//! with the unfinished last block padded; while something is in flight, arrivals gather, and only
-//! whole blocks join, once there are `gather_bytes` of them. So a lone batch waits for nobody, and
-//! under load writes grow to what the device takes. Where each write is flushed, large ones and
-//! their flushes take turns.
+//! Group commit: if a segment has no write in flight, all its unwritten data is written at once,
+//! with the partial last block padded. While a write is in flight, new batches accumulate, and
+//! further writes start only for `gather_bytes` or more of whole blocks. So a single batch never
+//! waits, and under load the writes grow to match the device. With `synced` durability, large
+//! writes alternate with their flushes.
 //!
-//! A block that was written unfinished is rewritten as an op of its own, and if its earlier write
-//! is still with the disk the rewrite waits for that, while the fresh blocks behind it go ahead.
+//! A block that was written partially is later rewritten by a separate op. If the block's earlier
+//! write is still in flight, the rewrite waits for it, while the following new blocks go ahead.
 
 use std::path::PathBuf;
 
@@ -22,7 +23,7 @@ use crate::tail::{BatchAt, block_ceil, block_floor};
 
 pub(super) type WriteOf<M> = <<M as Memory>::Chunk as Chunk>::Write;
 
-/// Numbers what is asked of the disk, and notes what for.
+/// Assigns ids to disk ops and records the purpose of each.
 struct Submitter<'a, W> {
     next_id: &'a mut u64,
     pending: &'a mut Vec<Pending>,
@@ -40,8 +41,8 @@ impl<W> Submitter<'_, W> {
 }
 
 impl<M: Memory> Log<M> {
-    /// Everything that may be asked of the disk now. Call it after appends and after [`Log::done`],
-    /// once per turn: what gathers in between goes together.
+    /// Adds all disk ops that can be issued now to `out`. Call it once per turn of the shard's
+    /// loop, after the appends and the calls of [`Log::done`], so that their writes are grouped.
     pub fn take_ops(&mut self, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         if self.failure.is_some() {
             return;
@@ -65,8 +66,9 @@ impl<M: Memory> Log<M> {
         self.take_retirement(out);
     }
 
-    /// The epochs' file, once a recovery point is to vouch for it. Until then a crash finds them in
-    /// the records, and the first write to a new log need not share the disk with it.
+    /// Writes `leader-epoch-checkpoint`, but only when the recovery point is about to move. Until
+    /// then, recovery finds the epochs in the batches, and a new log's first write need not compete
+    /// with this file for the disk.
     fn take_epochs(&mut self, first_open: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         let mut writers = self.segments.range(first_open..).filter_map(|it| it.writer.as_ref());
         let is_wanted = |writer: &Writer| writer.checkpoint.is_some() || writer.seal.is_some();
@@ -83,7 +85,7 @@ impl<M: Memory> Log<M> {
     }
 
     fn take_segment_ops(&mut self, index: usize, oldest: bool, out: &mut Vec<DiskOp<WriteOf<M>>>) {
-        // Files appear in order: a process that dies never leaves a segment without the one before.
+        // Files are created in order, so a process crash never leaves a segment missing in between.
         let before = index.checked_sub(1).and_then(|at| self.segments[at].writer.as_ref());
         let follows = before.is_none_or(|before| before.state == FileState::Open);
         let follows_sealed = index > 0 && before.is_none();
@@ -113,9 +115,9 @@ impl<M: Memory> Log<M> {
                 None => allocation_for(&self.config, segment.size, size_before),
             };
             writer.allocated = size;
-            // A flush here would hold up the log for as long as the disk takes to end all that it
-            // has begun. Recovery cuts the log where a segment is missing, but cannot tell that
-            // from what compaction leaves, nor that the first one is.
+            // Flushing the directory here would stall the log behind all I/O in flight. It is
+            // skipped where recovery can detect a missing segment and cut there. Recovery cannot do
+            // that in a compacted log, or for the first segment.
             let durable = !writer.has_entry && (index == 0 || self.config.cleanup.compact);
             writer.has_entry |= durable;
             let kind = DiskKind::Create { path: segment.log_name(), size, durable };
@@ -184,7 +186,7 @@ impl<M: Memory> Log<M> {
         self.hand_out(index, Purpose::Sync { mark }, DiskKind::Sync { entry }, out);
     }
 
-    /// The log is flushed up to a recovery point: its files follow.
+    /// Writes a checkpoint's indexes and then its snapshot, once its data is flushed.
     fn take_checkpoint_files(
         &mut self,
         index: usize,
@@ -201,8 +203,8 @@ impl<M: Memory> Log<M> {
         let flushed = checkpoint.at.position <= synced;
         let files = match checkpoint.files {
             None if flushed && oldest && epochs_are_on_disk => segment.index_files(),
-            // If the log rolls right here, recovery may begin with this snapshot: what was
-            // aborted before it is on disk by now.
+            // The snapshot comes after the indexes. If the log rolls here, recovery may start from
+            // this snapshot and needs the earlier aborted transactions on disk.
             Some(0) => match take_snapshot(producers, &mut checkpoint.snapshot) {
                 Some(snapshot) => vec![(file_name(checkpoint.at.offset, "snapshot"), snapshot)],
                 None => return,
@@ -240,7 +242,8 @@ impl<M: Memory> Log<M> {
                 let entry = !writer.has_entry;
                 self.hand_out(index, Purpose::SealSync, DiskKind::Sync { entry }, out);
             }
-            // Oldest first: a recovery point behind this segment vouches for all before it.
+            // Oldest first, because a recovery point after this segment covers all earlier
+            // segments.
             SealStep::Synced
                 if oldest
                     && !self.checkpoints.epochs_dirty
@@ -251,7 +254,7 @@ impl<M: Memory> Log<M> {
                 let files = forget_aborted(&self.config, files);
                 self.hand_out_seal_files(index, files, out);
             }
-            // A recovery that begins with the snapshot finds what was aborted before it.
+            // The snapshot follows the indexes: recovery from it needs the earlier aborts on disk.
             SealStep::Indexed => {
                 let Some(snapshot) = take_snapshot(producers, &mut seal.snapshot) else { return };
                 let files = vec![(file_name(seal.next_base, "snapshot"), snapshot)];
@@ -279,8 +282,8 @@ impl<M: Memory> Log<M> {
         }
     }
 
-    /// Gives up the handle of the active segment if the log is idle, and names the file that may be
-    /// closed. The log asks for it to be opened again when it has something to write or flush.
+    /// If the log is idle, releases the active segment's handle and returns the file that the owner
+    /// may close. The log issues a new `Create` when it has something to write or flush.
     pub fn release_file(&mut self) -> Option<FileId> {
         let active = self.segments.len() - 1;
         let is_idle = self.pending.is_empty() && self.first_open() == active;
@@ -293,14 +296,14 @@ impl<M: Memory> Log<M> {
         Some(segment.file)
     }
 
-    /// Wants a recovery point at the end of the log as it is now (the 60 s timer of
-    /// `log.flush.offset.checkpoint.interval.ms`). It shows in [`Log::recovery_point`] later.
+    /// Requests a checkpoint that moves [`Log::recovery_point`] to the current end of the log. The
+    /// 60 s timer of `log.flush.offset.checkpoint.interval.ms` calls this.
     pub fn checkpoint(&mut self) {
         self.checkpoints.requested =
             self.checkpoints.recovery_point < self.end && self.failure.is_none();
     }
 
-    /// Notes where a recovery point shall be: the producers' state has to be taken now.
+    /// Starts a requested checkpoint at the log's end, and begins its producer snapshot.
     fn begin_checkpoint(&mut self, index: usize) {
         if !self.checkpoints.requested || index + 1 != self.segments.len() {
             return;
@@ -319,7 +322,8 @@ impl<M: Memory> Log<M> {
         writer.checkpoint = Some(Checkpoint { at, snapshot, files: None, is_given_up: false });
     }
 
-    /// The newest mid-segment snapshot is durable; the ones that nobody needs any more go.
+    /// Records that a mid-segment snapshot is durable, and removes the older ones that are no
+    /// longer needed.
     pub(super) fn keep_snapshot(&mut self, offset: i64) {
         if self.checkpoints.mid_snapshots.back() != Some(&offset) {
             self.checkpoints.mid_snapshots.push_back(offset);
@@ -354,7 +358,7 @@ impl<M: Memory> Log<M> {
     }
 }
 
-/// The producers' snapshot, once it is complete. Its ticket goes with it.
+/// Returns the producer snapshot once it is fully encoded, and clears `ticket`.
 fn take_snapshot(
     producers: &mut ProducerTable,
     ticket: &mut Option<SnapshotTicket>,
@@ -364,7 +368,7 @@ fn take_snapshot(
     Some(snapshot)
 }
 
-/// Whether there is anything to open the file for.
+/// Whether the writer has work that needs its file to be open.
 fn is_wanted(config: &LogConfig, writer: &Writer) -> bool {
     let is_unflushed = writer.synced_mark.position < writer.written_mark.position;
     !writer.marks.is_empty()
@@ -379,21 +383,21 @@ fn size_max(config: &LogConfig) -> u64 {
     block_ceil(config.segment_bytes)
 }
 
-/// The piece of space that a segment of `size` bytes is given next: as much as it has, so that ten
-/// thousand partitions of a few records each do not fill the disk.
+/// The next preallocation step, in bytes, for a segment of `size` bytes. The step equals the
+/// current size, within limits, so that 10,000 nearly empty partitions do not fill the disk.
 fn piece_for(config: &LogConfig, size: u64) -> u64 {
     let first = config.allocate_first_bytes.min(config.allocate_bytes);
     block_ceil(size).clamp(first, config.allocate_bytes)
 }
 
-/// The space that a segment of `size` bytes starts with, when the one before it came to
-/// `size_before`: it is likely to come to the same.
+/// The initial preallocation for a segment of `size` bytes. The previous segment's size,
+/// `size_before`, predicts how large this one will get.
 fn allocation_for(config: &LogConfig, size: u64, size_before: u64) -> u64 {
     let pieces = (size + 1).next_multiple_of(piece_for(config, size.max(size_before)));
     pieces.min(size_max(config).max(block_ceil(size)))
 }
 
-/// The next piece of space, when the writer is past the middle of the last one.
+/// The size to extend the file to, once the data is past the middle of the last preallocation step.
 fn next_allocation(config: &LogConfig, size: u64, writer: &Writer) -> Option<u64> {
     // A log whose `segment.bytes` shrank has to write all of a segment that is larger.
     let size_max = size_max(config).max(block_ceil(size));
@@ -409,7 +413,7 @@ fn next_allocation(config: &LogConfig, size: u64, writer: &Writer) -> Option<u64
     Some((writer.allocated + piece).max(needed).min(size_max))
 }
 
-/// Rewrites of the tail block whose earlier write is done by now.
+/// Issues the waiting rewrites of partial blocks whose earlier write has completed.
 fn take_waiting<C: Chunk>(segment: &mut Segment<C>, submitter: &mut Submitter<'_, C::Write>) {
     let writer = segment.writer.as_mut().expect("an open segment has a writer");
     for at in 0..writer.flights.len() {
@@ -424,7 +428,7 @@ fn take_waiting<C: Chunk>(segment: &mut Segment<C>, submitter: &mut Submitter<'_
     }
 }
 
-/// Writes of what was not handed out before.
+/// Issues writes for the data that has not been submitted yet.
 fn take_fresh<C: Chunk>(
     config: &LogConfig,
     segment: &mut Segment<C>,
@@ -479,14 +483,14 @@ fn take_fresh<C: Chunk>(
     }
 }
 
-/// Whether so much waits for its flush that the next write waits too, and the flush for those that
-/// are under way: with nothing written beside it, it is quicker and covers more.
+/// Whether so much data awaits a flush that new writes must wait. The flush in turn waits for the
+/// writes in flight: without concurrent writes it is faster and covers more data.
 fn owes_flush(config: &LogConfig, writer: &Writer) -> bool {
     let unflushed = writer.written_mark.position - writer.synced_mark.position;
     config.durability == Durability::Synced && unflushed >= config.flush_alone_bytes
 }
 
-/// Flights that may be under way when another one, the rewrite excluded, joins them.
+/// How many writes, including a rewrite of the partial block, may be pending when another starts.
 fn places(config: &LogConfig) -> usize {
     config.inflight_writes_max - 1
 }
@@ -525,7 +529,7 @@ fn allocation_limit(_config: &LogConfig, writer: &Writer) -> u64 {
 
 #[cfg(test)]
 impl<M: Memory> Log<M> {
-    /// Bugs that leave a flush out; says whether one did.
+    /// Applies the planted bugs that skip a flush. Returns whether the flush was skipped.
     fn plant_sync(&mut self, index: usize, mark: BatchAt, checkpoint_waits: bool) -> bool {
         use crate::Planted::{AckBeforeSync, ForgetSyncBeforeRecoveryPoint};
         let forgotten = self.config.planted(ForgetSyncBeforeRecoveryPoint) && checkpoint_waits

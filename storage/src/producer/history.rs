@@ -1,7 +1,7 @@
-//! What a snapshot leaves out: Kafka's format names the last batch of each producer, but one may
-//! have [`BATCHES_MAX`](super::BATCHES_MAX) in flight, and sends all of them again when it hears
-//! nothing of them. A clean stop writes the others into one file for all logs, which Kafka ignores;
-//! without it they have to be read again from the logs.
+//! The producers' batches that a snapshot omits. Kafka's format stores only each producer's last
+//! batch, but a producer may have [`BATCHES_MAX`](super::BATCHES_MAX) in flight, and resends all of
+//! them if it gets no replies. A clean stop writes the earlier batches of all logs into one file,
+//! which Kafka ignores. Without that file, they have to be read again from the logs.
 //!
 //! Version 1, big endian:
 //!
@@ -13,8 +13,9 @@
 //! batch:    | 0 last offset i64 | 8 last sequence i32 | 12 offset delta i32 | 16 timestamp i64 |
 //! ```
 //!
-//! Invariant: a log's part is believed only with the very snapshot that it was written beside. So
-//! it may be as old as it likes, and another broker may have written to the log since.
+//! Invariant: a log's history is used only with the snapshot it was written for, identified by
+//! offset and CRC. So an old file does no harm, even if another broker has written to the log
+//! since.
 
 use std::collections::HashMap;
 
@@ -35,7 +36,7 @@ pub struct ProducerHistory {
 }
 
 impl ProducerTable {
-    /// What the snapshot of this table at `offset` will leave out; `None` if nobody is known.
+    /// The batches that this table's snapshot at `offset` will omit. `None` if the table is empty.
     pub(crate) fn history(&self, offset: i64) -> Option<ProducerHistory> {
         if self.producers.is_empty() {
             return None;
@@ -59,7 +60,7 @@ impl ProducerTable {
         Some(ProducerHistory { snapshot_offset: offset, snapshot_crc, producers })
     }
 
-    /// Completes what came from that snapshot.
+    /// Adds the history's earlier batches to a table that was loaded from the matching snapshot.
     pub(crate) fn remember(&mut self, history: &ProducerHistory) {
         let mut reader = Fields { bytes: &history.producers };
         while let Some((id, earlier)) = decode_producer(&mut reader) {
@@ -71,7 +72,7 @@ impl ProducerTable {
 }
 
 impl ProducerHistory {
-    /// Whether it was written beside this snapshot.
+    /// Whether this history was written for the given snapshot.
     pub(crate) fn is_of(&self, offset: i64, snapshot: &[u8]) -> bool {
         self.snapshot_offset == offset && checksum(snapshot) == Some(self.snapshot_crc)
     }
@@ -96,7 +97,7 @@ fn decode_producer(reader: &mut Fields<'_>) -> Option<(i64, Vec<BatchEntry>)> {
 pub fn encode(histories: &[(Uuid, i32, ProducerHistory)]) -> Vec<u8> {
     let mut logs = Vec::new();
     for (topic, partition, history) in histories {
-        // What does not fit is read from the log again.
+        // A history that is too large is skipped, and will be read from the log instead.
         let Ok(bytes) = u32::try_from(history.producers.len()) else { continue };
         logs.extend_from_slice(&topic.0);
         logs.extend_from_slice(&partition.to_be_bytes());
@@ -109,7 +110,8 @@ pub fn encode(histories: &[(Uuid, i32, ProducerHistory)]) -> Vec<u8> {
     [&VERSION.to_be_bytes()[..], &crc.to_be_bytes(), &logs].concat()
 }
 
-/// What the file says, by topic and partition; nothing if it is damaged or of another version.
+/// Decodes the file into histories by topic and partition. The result is empty if the file is
+/// damaged or has another version.
 pub fn decode(bytes: &[u8]) -> HashMap<(Uuid, i32), ProducerHistory> {
     let mut reader = Fields { bytes };
     let (version, crc) = (reader.take().map(i16::from_be_bytes), reader.take());

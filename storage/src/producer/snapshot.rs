@@ -1,4 +1,4 @@
-//! The file that says which producers a log knows, in Kafka's format.
+//! Producer state snapshots, in Kafka's format.
 //!
 //! Version 1 (`%020d.snapshot`; the state *before* the offset in its name), big endian:
 //!
@@ -9,9 +9,9 @@
 //!        | 38 first offset of the open transaction, or -1, i64 |
 //! ```
 //!
-//! A running log takes one every minute and with every segment, and a table may hold a million
-//! producers. So a snapshot is encoded in slices while appends go on: before a producer that is not
-//! encoded yet changes, its entry is kept as it was ([`Encoding::keep`]).
+//! A running log takes a snapshot every minute and at every roll, and a table may hold 1 million
+//! producers. So a snapshot is encoded in slices while appends continue. Before a producer that is
+//! not encoded yet changes, its old entry is saved ([`Encoding::keep`]).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -27,7 +27,8 @@ pub(super) const ENTRIES_AT: usize = COUNT_AT + size_of::<i32>();
 pub(super) const ENTRY_BYTES: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
 const _: () = assert!(COUNT_AT == 6 && ENTRIES_AT == 10 && ENTRY_BYTES == 46);
 
-/// Producers encoded at a time: some 100 µs. Simulated logs have few, and shall see many slices.
+/// How many producers are encoded per slice, which takes about 100 µs. Tests use 2, so that their
+/// small tables still need many slices.
 const SLICE: usize = if cfg!(test) { 2 } else { 1024 };
 
 type EntryBytes = [u8; ENTRY_BYTES];
@@ -44,15 +45,15 @@ pub enum SnapshotError {
     Version(i16),
     /// The checksum differs.
     Crc {
-        /// As the file states it.
+        /// The CRC stored in the file.
         stated: u32,
-        /// As its bytes give it.
+        /// The CRC computed from the file's bytes.
         computed: u32,
     },
-    /// An entry holds a value that no log gives (a negative id, a delta past its offset, an id
-    /// twice).
+    /// An entry holds an impossible value, such as a negative id, a delta larger than its offset,
+    /// or a duplicate id.
     Entry {
-        /// Which one, from 0.
+        /// The entry's number, from 0.
         at: usize,
     },
 }
@@ -74,7 +75,7 @@ impl std::fmt::Display for SnapshotError {
 
 impl std::error::Error for SnapshotError {}
 
-/// The right to a snapshot that is being taken; dropped, it is given up.
+/// A handle to a snapshot in progress. Dropping the handle abandons the snapshot.
 #[derive(Debug)]
 pub(crate) struct SnapshotTicket(Arc<()>);
 
@@ -82,17 +83,18 @@ pub(crate) struct SnapshotTicket(Arc<()>);
 #[derive(Clone, Debug)]
 pub(super) struct Encoding {
     ticket: Weak<()>,
-    /// Producers at its beginning.
+    /// The number of producers when the snapshot began.
     count: usize,
     bytes: Vec<u8>,
-    /// `None` when all are encoded.
+    /// The producer id at which encoding continues, or `None` when all are encoded.
     next: Option<i64>,
-    /// Producers from `next` on that have changed since: what they were, `None` if unknown.
+    /// The original entries of the producers from `next` on that changed after the snapshot began.
+    /// `None` means that the producer did not exist then.
     before: BTreeMap<i64, Option<EntryBytes>>,
 }
 
 impl Encoding {
-    /// The table is about to change what it says of `id`.
+    /// Saves the entry of producer `id`, which is about to change, unless it is already encoded.
     fn keep(&mut self, id: i64, producers: &BTreeMap<i64, Box<ProducerEntry>>) {
         if self.next.is_some_and(|next| id >= next)
             && let Entry::Vacant(place) = self.before.entry(id)
@@ -164,7 +166,7 @@ impl ProducerTable {
         Some(sealed(bytes))
     }
 
-    /// The same, completed at once, however long that takes.
+    /// Like `take_snapshot`, but first encodes all remaining slices, however long that takes.
     pub(crate) fn finish_snapshot(&mut self, ticket: &SnapshotTicket) -> Vec<u8> {
         loop {
             if let Some(bytes) = self.take_snapshot(ticket) {
@@ -174,7 +176,7 @@ impl ProducerTable {
         }
     }
 
-    /// To be called before what is known of `id` changes.
+    /// Must be called before the entry of producer `id` changes.
     pub(super) fn keep_for_snapshots(&mut self, id: i64) {
         for encoding in &mut self.encodings {
             encoding.keep(id, &self.producers);
@@ -198,8 +200,8 @@ impl ProducerTable {
         sealed(out)
     }
 
-    /// Reads a snapshot's bytes. Expired producers are the caller's to drop (`expire`); of more
-    /// than `producers_max` the last heard of are kept.
+    /// Decodes a snapshot. The caller drops expired producers with `expire`. If there are more than
+    /// `producers_max` producers, the most recently active ones are kept.
     pub fn decode_snapshot(bytes: &[u8], producers_max: usize) -> Result<Self, SnapshotError> {
         let size = Err(SnapshotError::Size { bytes: bytes.len() });
         let mut reader = Fields { bytes };

@@ -1,4 +1,4 @@
-//! What is left after a crash.
+//! Simulates a crash, and decides which data survives it.
 
 use super::disk::{Change, SECTOR_BYTES, SimDisk};
 use super::random::Random;
@@ -6,15 +6,14 @@ use super::random::Random;
 /// How the machine, or the process, ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// The process dies: what was completed stays, of what was in flight any part.
+    /// The process dies. Completed operations survive, and so may any part of those in flight.
     Process,
-    /// The power fails: what was synced stays, of the rest any part.
+    /// The power fails. Synced data survives, and so may any part of the unsynced data.
     Power,
 }
 
 impl SimDisk {
-    /// Ends the running log's world: nothing is in flight or open afterwards, and the disk works
-    /// again.
+    /// Simulates a crash. Afterwards no op is in flight, no file is open, and the disk works again.
     pub fn crash(&mut self, crash: Crash) {
         self.stopped = false;
         self.heal();
@@ -27,7 +26,7 @@ impl SimDisk {
     fn cut_power(&mut self) {
         let random = &mut self.random;
         for node in &mut self.nodes {
-            // Now and then a whole cache survives or is lost, else each change has its own luck.
+            // `luck` is the chance, in percent, that each unsynced change of this file survives.
             let luck = random.pick(&[0, 50, 50, 50, 90, 100]);
             for change in std::mem::take(&mut node.unsynced) {
                 if let Some(kept) = kept(change, luck, random) {
@@ -73,7 +72,7 @@ fn kept(change: Change, luck: u64, random: &mut Random) -> Option<Change> {
     }
 }
 
-/// One run of whole sectors of a write.
+/// A torn write: a random run of the write's whole sectors.
 pub(super) fn torn(at: usize, bytes: Vec<u8>, random: &mut Random) -> Option<Change> {
     let sectors = bytes.len().div_ceil(SECTOR_BYTES);
     let from = if random.chance(1, 2) { 0 } else { random.index(sectors) } * SECTOR_BYTES;

@@ -1,8 +1,9 @@
-//! Files, names, what of both is durable, and the blocking side of the seam.
+//! The simulated disk's files and directory entries, their durable state, and the blocking `Disk`
+//! trait.
 //!
-//! Invariants: `durable` of a file plus all of its `unsynced` changes, in order, is its `data`
-//! (until a flush fails: then what the flush left out is lost from both); the durable names plus
-//! all `changes`, in order, are the names.
+//! Invariants: applying a file's `unsynced` changes in order to `durable` gives `data`. A failed
+//! flush drops some of those changes from both. Applying `changes` in order to the durable names
+//! gives the current names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use std::path::{Path, PathBuf};
 use super::random::Random;
 use crate::ops::{DirEntry, Disk, DiskError, DiskErrorKind};
 
-/// What a device writes whole.
+/// The size in bytes of a sector, which a device writes atomically.
 pub const SECTOR_BYTES: usize = 512;
 
 /// Where a fault strikes.
@@ -18,14 +19,14 @@ pub const SECTOR_BYTES: usize = 512;
 pub enum FaultPoint {
     /// The i-th op of a running log, counted from 0 as they complete.
     Op(u64),
-    /// The i-th call through the blocking seam, counted from 0.
+    /// The i-th call of the blocking `Disk` trait, counted from 0.
     Call(u64),
 }
 
-/// What happens there.
+/// The effect of an injected fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It fails, having done part of its work; later ones work again.
+    /// The operation fails after doing part of its work. Later operations succeed again.
     Fail(DiskErrorKind),
     /// The machine stops: nothing is done from here on until [`SimDisk::crash`].
     Stop,
@@ -85,8 +86,8 @@ impl Node {
         }
     }
 
-    /// A flush that failed: some changes reached the medium, the others are gone, and no later
-    /// flush knows of them.
+    /// Simulates a failed flush. Some changes reach the disk, and the others are lost without any
+    /// later flush reporting it.
     pub(super) fn lose(&mut self, random: &mut Random) {
         for change in std::mem::take(&mut self.unsynced) {
             if random.chance(1, 2) {
@@ -97,7 +98,7 @@ impl Node {
     }
 }
 
-/// A change of names, whole or not at all: each path gets a file or none.
+/// An atomic change of directory entries: each path is pointed at a file or removed.
 pub(super) type NameChange = Vec<(PathBuf, Option<usize>)>;
 
 /// See [`super`].
@@ -145,8 +146,8 @@ impl SimDisk {
         }
     }
 
-    /// Fresh space holds what another file holds at that place, as recycled space would, instead of
-    /// zeros.
+    /// Makes newly allocated space hold another log file's bytes instead of zeros, as recycled disk
+    /// blocks would.
     pub fn fill_with_stale(&mut self, stale: bool) {
         self.stale = stale;
     }
@@ -161,7 +162,7 @@ impl SimDisk {
         self.faults.clear();
     }
 
-    /// Calls through the blocking seam so far.
+    /// The number of calls of the blocking `Disk` trait so far.
     pub fn calls_count(&self) -> u64 {
         self.calls
     }
@@ -262,7 +263,7 @@ impl SimDisk {
         self.nodes[node].change(Change::Size { size, fill });
     }
 
-    /// What fresh space holds.
+    /// The initial content of newly allocated space.
     fn fresh(&mut self, node: usize, from: usize, to: usize) -> Vec<u8> {
         let mut fill = vec![0; to - from];
         let is_log = |path: &Path| path.extension().is_some_and(|suffix| suffix == "log");

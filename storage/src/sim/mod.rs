@@ -1,12 +1,14 @@
 //! A simulated disk, and the simulator that drives the log over it.
 //!
-//! [`SimDisk`] stands on both sides of the log's seam: it is the blocking [`Disk`](crate::Disk) of
-//! open, close and truncation, and it runs the [`DiskOp`](crate::DiskOp)s of a running log,
-//! completing those in flight in an order drawn from a seed. It remembers what has been synced and
-//! what has not, so that a crash can be drawn from the same seed: [`Crash::Process`] keeps what was
-//! completed (what Kafka's page cache gives), [`Crash::Power`] keeps what was synced, and of the
-//! rest any part, torn at sectors of 512 bytes. It can fail any operation, stop at any operation,
-//! fill fresh space with stale batches, and it checks the rules that the log promises for its ops.
+//! [`SimDisk`] implements both of the log's disk interfaces. It is the blocking
+//! [`Disk`](crate::Disk) for opening, closing and truncation. It also runs the
+//! [`DiskOp`](crate::DiskOp)s of a running log, and completes them in an order that a seed decides.
+//!
+//! The disk tracks which data is synced, so the same seed can decide what survives a crash.
+//! [`Crash::Process`] keeps completed writes, as the page cache does for Kafka. [`Crash::Power`]
+//! keeps synced data and any part of the rest, torn at sectors of 512 bytes. The disk can also fail
+//! or stop at any operation and fill new space with stale batches. It checks that the log's ops
+//! obey the rules in `ops.rs`.
 //!
 //! The simulator itself (`world`) exists in tests only: one seed decides settings, workload, faults
 //! and crashes.

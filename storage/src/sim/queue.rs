@@ -1,5 +1,5 @@
-//! The ops of a running log: taken in, checked against the rules, done in an order drawn from the
-//! seed.
+//! The simulated disk's queue. It checks each op of a running log against the rules in `ops.rs`,
+//! and completes the ops in an order that the seed decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -17,14 +17,14 @@ struct OpenFile {
     node: usize,
     /// The size that `Create`, `Allocate` and `Truncate` have set.
     size: u64,
-    /// Blocks below were written before.
+    /// The blocks below this byte position have been written before.
     written: u64,
 }
 
 #[derive(Debug)]
 struct Queued {
     op: DiskOp<SimWrite>,
-    /// For a flush: how many unsynced changes there were when it was asked for; those it covers.
+    /// For a flush, the number of unsynced changes at its submission. It must cover these.
     covers: usize,
 }
 
@@ -80,7 +80,7 @@ impl SimDisk {
         self.queue.waiting.push(Queued { op, covers });
     }
 
-    /// Completes one op, any one; `None` when there is none or the machine has stopped.
+    /// Completes a randomly chosen op. Returns `None` if there is none or the machine has stopped.
     pub fn step(&mut self) -> Option<DiskDone> {
         if self.stopped || self.queue.waiting.is_empty() {
             return None;
@@ -102,7 +102,7 @@ impl SimDisk {
         Some(DiskDone { id, result })
     }
 
-    /// The process ends: of each op in flight nothing, a part, or all was done.
+    /// Simulates the end of the process. Each op in flight is skipped, partly done or completed.
     pub(super) fn abandon(&mut self) {
         while !self.queue.waiting.is_empty() {
             let at = self.random.index(self.queue.waiting.len());
@@ -221,7 +221,7 @@ impl SimDisk {
         }
     }
 
-    /// Part of an op.
+    /// Performs a random part of an op.
     fn partly(&mut self, op: DiskOp<SimWrite>) {
         let node = self.queue.open.get(&op.file).map(|file| file.node);
         match op.kind {

@@ -1,4 +1,5 @@
-//! The simulator's runs: seeds, every step, every fault, and the bugs planted on purpose.
+//! Runs the log simulator with random seeds, with a crash or fault at every step, and with planted
+//! bugs.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

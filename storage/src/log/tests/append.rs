@@ -1,4 +1,4 @@
-//! What an append says, and what it leaves unchanged.
+//! Tests of the results of appends, and of what an append leaves unchanged.
 
 use super::*;
 use crate::producer::ProducerError;

@@ -1,4 +1,4 @@
-//! A follower's append, in the cases that the simulator does not draw.
+//! Tests of a follower's appends, for cases that the simulator does not generate.
 
 use ringlog_wire::batch::encode_offset_and_epoch;
 

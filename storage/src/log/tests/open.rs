@@ -1,4 +1,4 @@
-//! Opening after a clean stop, after a crash, and over what should not be there.
+//! Tests of opening a log after a clean stop, after a crash, and with unexpected files.
 
 use super::*;
 use crate::CutReason;

@@ -1,4 +1,4 @@
-//! Reading: from memory, from disk, across the edge, by time.
+//! Tests of reads from memory, from disk, across the boundary between them, and by timestamp.
 
 use super::*;
 use crate::log::DiskPlan;

@@ -1,4 +1,4 @@
-//! Retention, jitter and the flush settings, in the cases that the simulator does not draw.
+//! Tests of retention, jitter and flush settings, for cases that the simulator does not generate.
 
 use super::*;
 use crate::{CleanupPolicy, FlushPolicy, Retention};

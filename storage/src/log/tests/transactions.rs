@@ -1,4 +1,4 @@
-//! Transactions in the log: what is stable, what was aborted, and the files that say so.
+//! Tests of the last stable offset, aborted transactions and their index files.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 

@@ -9,7 +9,8 @@ use crate::sim::{SimDisk, SimMemory};
 use crate::transaction::{AbortedTxn, Marker};
 use crate::{AbortedSearch, Log, ReadError, ReadPlan};
 
-/// Small, so that most fetches begin inside a segment and use its indexes.
+/// The size of a fetch in bytes. It is small, so that most fetches begin inside a segment and use
+/// its indexes.
 const FETCH_BYTES: usize = 1500;
 
 /// A record's content.

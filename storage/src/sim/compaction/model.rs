@@ -1,4 +1,4 @@
-//! Everything that was ever appended, and what a compacted log may look like given that. It knows
+//! A model that holds every batch ever appended, and checks a compacted log against them. It knows
 //! nothing of segments, rounds or offset maps.
 
 use std::collections::BTreeMap;
@@ -89,7 +89,8 @@ impl Model {
         assert_eq!(found, consumed.records.len(), "there are records that nobody appended");
     }
 
-    /// The log knows a producer, and a replica that copied the log would too.
+    /// Checks that the log has a producer's state, and that a replica could rebuild it from the
+    /// batches.
     pub fn check_producer(&self, producer: i64, log: &Log<SimMemory>, consumed: &Consumed) {
         let is_open = |header: &&BatchHeader| header.is_transactional() && !header.is_control();
         let open = self.of_producer(producer).take_while(is_open).last().map(|it| it.base_offset);

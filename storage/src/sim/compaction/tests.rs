@@ -1,4 +1,5 @@
-//! The runs: seeds, a crash and a fault at every step, and planted bugs.
+//! Runs the compaction simulator with random seeds, with a crash or fault at every step, and with
+//! planted bugs.
 
 use std::panic::catch_unwind;
 

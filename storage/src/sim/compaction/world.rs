@@ -30,7 +30,7 @@ pub struct World {
     memory: SimMemory,
     config: LogConfig,
     log: Log<SimMemory>,
-    /// The checkpoint files.
+    /// The content of the simulated checkpoint files.
     hint: RecoveryHint,
     round: Option<(Cleaner, Option<Swap>)>,
     model: Model,

@@ -1,4 +1,4 @@
-//! What happens in a world, drawn one after the other.
+//! The actions of a simulation, which are chosen at random one after the other.
 
 use std::path::PathBuf;
 
@@ -16,13 +16,13 @@ use crate::{AppendError, Appended, Chunk, Disk, LogConfig, Memory};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Idempotent,
-    /// In transactions, that a coordinator ends.
+    /// Batches in transactions, which a coordinator ends.
     Transactional,
     /// A coordinator's own records, in its clients' transactions.
     Coordinator,
 }
 
-/// Somebody who sends idempotent batches.
+/// A simulated producer.
 #[derive(Clone, Debug)]
 pub struct Sender {
     id: i64,
@@ -33,12 +33,12 @@ pub struct Sender {
     sent: Vec<(i16, i32, Vec<u8>)>,
 }
 
-/// Batches a sender may send again.
+/// How many recent batches a sender keeps for resending.
 const RESENT_MAX: usize = 8;
 
 impl Sender {
     pub fn new(id: i64) -> Self {
-        // Odd ones start close to where sequences wrap.
+        // Senders with odd ids start close to the point where sequences wrap.
         let next = if id % 2 == 1 { i32::MAX - 20 } else { 0 };
         let kind = match id % 4 {
             0 => Kind::Idempotent,
@@ -50,7 +50,7 @@ impl Sender {
 }
 
 impl World {
-    /// One thing happens.
+    /// Performs one random action.
     pub(super) fn act(&mut self) -> Outcome<()> {
         self.now_ms += self.random.pick(&[0, 1, 20, 200]);
         match self.random.below(100) {
@@ -98,7 +98,7 @@ impl World {
         self.recover()
     }
 
-    /// Somebody changes the settings of the open log; recovery works by the new ones too.
+    /// Changes the settings of the open log. Later recoveries also use the new settings.
     fn reconfigure(&mut self) {
         let drawn = super::draw_config(&mut self.random, self.plan.planted);
         // The checks rebuild indexes by one interval and one limit.
@@ -149,7 +149,7 @@ impl World {
         }
     }
 
-    /// A file that only helps is lost, cut, or padded with zeros: the log is the truth.
+    /// Deletes, truncates or zero-pads auxiliary files, which recovery can rebuild from the log.
     fn damage(&mut self) {
         const HELPERS: [&str; 5] =
             [".index", ".timeindex", ".txnindex", ".snapshot", "-checkpoint"];
@@ -173,7 +173,7 @@ impl World {
             let mut bytes = self.disk.content(path).unwrap_or_default().to_vec();
             self.trace(|| format!("damage {}", path.display()));
             self.damaged.insert(path.clone());
-            // Without an index there were no aborted transactions: that it is lost does not show.
+            // A missing `.txnindex` means "no aborted transactions", so its loss is undetectable.
             let is_loss = !path.to_string_lossy().ends_with(".txnindex");
             let damaged = match self.random.below(4) {
                 0 | 1 if is_loss => self.disk.remove(path).or(Ok(())), // it may be gone already
@@ -271,7 +271,7 @@ impl World {
         batch(&mut self.random, self.now_ms, self.config.segment_bytes, options)
     }
 
-    /// A coordinator ends the transaction of a sender: as it should, or a zombie's.
+    /// Appends a marker for a sender, either a valid one or one with a stale epoch.
     fn end_transaction(&mut self) -> Outcome<()> {
         let at = self.random.index(self.senders.len());
         let Sender { id: producer_id, epoch, .. } = self.senders[at];
@@ -463,7 +463,7 @@ impl World {
     }
 }
 
-/// A chunk that holds so much.
+/// The smallest chunk that holds `bytes`.
 fn chunk_of(memory: &mut SimMemory, bytes: usize) -> Option<SimChunk> {
     let size = CHUNK_SIZES.into_iter().find(|size| *size >= bytes)?;
     memory.take(size)

@@ -1,4 +1,4 @@
-//! What is compared with the model, and how.
+//! The checks that compare the log with the model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::sim::{SimDisk, SimMemory};
 use crate::transaction::{AbortedTxn, decode_index, encode_index};
 use crate::{AbortedSearch, DiskPlan, IndexPlan, Log, ReadError, ReadPlan, TimePlan, TimeStep};
 
-/// Steps of one read.
+/// A read that needs more steps than this counts as stuck.
 const READ_STEPS_MAX: usize = 100;
 
 impl World {
@@ -28,7 +28,7 @@ impl World {
         if first > self.model.retired.max(self.model.base) {
             return Err(format!("retired: begins at {first}, not at {}", self.model.retired));
         }
-        // A checkpoint that is behind the segments that are gone gives way to them.
+        // The log starts at its first segment if the checkpointed start offset is older.
         self.log_start = self.log_start.max(first);
         let anew = self.bases().iter().all(|&base| base >= self.log_start);
         if end == self.log_start && anew && self.model.written < end {
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// How far everything is decided, were everything below either offset replicated.
+    /// Checks the last stable offset, with the written offset and the end offset as high watermark.
     pub(super) fn check_stable(&mut self) -> Outcome<()> {
         let Some(log) = self.log.as_mut() else { return Ok(()) };
         let (written, end) = (log.written_offset(), log.end_offset());
@@ -159,7 +159,7 @@ impl World {
                 Err(error) => return Err(format!("{what}: {error:?}, {plan:?}")),
             }
         }
-        // One that ends later may begin in the range: nobody is told records of it.
+        // A transaction that ends later may begin in the range, but no consumer gets its records.
         let stable = self.model.last_stable(self.model.end());
         let overlaps = |txn: &&AbortedTxn| txn.overlaps(from, upto);
         let wanted: Vec<_> =
@@ -335,7 +335,7 @@ impl World {
             if self.disk.faults_count() == faults {
                 return Err(format!("truncate to {offset}: {error:?}"));
             }
-            // Cut or not: what lies above is promised no more.
+            // The cut may or may not have happened, so records above it are no longer guaranteed.
             self.model.written = self.model.written.min(base);
             self.model.flushed = self.model.flushed.min(base);
             return self.crash(self.plan.crash);
@@ -375,7 +375,7 @@ impl World {
         epochs_match(&epochs, &self.model.batches, self.model.log_start)?;
         expected.extend(["leader-epoch-checkpoint", "partition.metadata"].map(|f| dir.join(f)));
         for (path, _) in self.disk.files() {
-            // What a replacement that failed leaves goes when the log is opened again.
+            // A failed replacement may leave a temporary file, which the next opening removes.
             let is_left =
                 self.disk.faults_count() > 0 && path.extension().is_some_and(|it| it == "tmp");
             if !expected.contains(&path) && !is_left {

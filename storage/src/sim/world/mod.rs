@@ -1,18 +1,17 @@
 //! One seed's world: a disk, a log on it, a model of the log, and what happens to them.
 //!
-//! Invariants checked, beside the log's own assertions:
-//! - offsets that the log reports as written or flushed only grow between truncations;
-//! - after a crash the log opens, ends at a batch's end, at or after what was promised for that
-//!   kind of crash (written for a dead process, flushed for a lost power), and holds exactly the
-//!   batches that were appended up to there;
-//! - the producers are what a fold over those batches gives; so are epochs, indexes and snapshots;
-//! - so are the open transactions, how far everything is decided, and the aborted transactions that
-//!   the reader of any range is told of: nothing of a transaction that is open or aborted is below
-//!   the last stable offset without being named;
-//! - reads give exactly the batches asked for; after a clean close no stray file is left and sizes
-//!   are exact;
-//! - retention deletes exactly the segments that Kafka would, and their files leave the disk;
-//! - no op breaks a rule of `ops.rs`.
+//! Invariants checked, in addition to the log's own assertions:
+//! - The written and flushed offsets only grow between truncations.
+//! - After a crash the log opens and holds exactly a prefix of the appended batches. The prefix
+//!   reaches at least the written offset after a process crash, and the flushed offset after a
+//!   power loss.
+//! - Producer state, epochs, indexes and snapshots match a replay of those batches.
+//! - So do the open transactions, the last stable offset and the aborted transactions reported for
+//!   any range. Below the last stable offset, no transaction is open and every abort is reported.
+//! - Reads return exactly the requested batches. A clean close leaves exact sizes and no stray
+//!   file.
+//! - Retention deletes exactly the segments that Kafka would, and their files leave the disk.
+//! - No op breaks a rule of `ops.rs`.
 
 mod actions;
 mod checks;
@@ -33,25 +32,25 @@ use model::Model;
 
 /// The partition's directory.
 const DIR: &str = "topic-0";
-/// Turns without an end mean that the log is stuck.
+/// A log that still issues ops after this many steps counts as stuck.
 const DRAIN_STEPS_MAX: usize = 100_000;
 
 pub type Outcome<T> = Result<T, String>;
 
-/// What is run.
+/// The parameters of one simulation run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
-    /// Actions before the end.
+    /// The number of actions in the run.
     pub actions: u64,
-    /// Crashes, faults, truncations and closes among them.
+    /// Whether the actions include crashes, faults, truncations and closes.
     pub chaos: bool,
     /// A fault decided beforehand.
     pub fault: Option<(FaultPoint, Fault)>,
     pub planted: Option<Planted>,
     /// The kind of crash, when the fault stops the machine.
     pub crash: Crash,
-    /// Changes what the disk draws, and nothing else.
+    /// The seed for the disk's random choices only.
     pub disk_seed: u64,
     /// Prints what happens.
     pub trace: bool,
@@ -111,9 +110,9 @@ pub struct World {
     recovery_point: i64,
     log_start: i64,
     clean: bool,
-    /// What the last clean stop knew of producers beyond their snapshot.
+    /// The producer history that the last clean stop saved.
     history: Option<ProducerHistory>,
-    /// How many batches of each producer it knew.
+    /// How many batches of each producer the log remembered at the last clean stop.
     remembered: BTreeMap<i64, usize>,
     now_ms: i64,
     /// Producers whose next batches are drawn.
@@ -206,7 +205,7 @@ impl World {
             };
             let config = self.config.clone();
             let faults = self.disk.faults_count();
-            // After a clean stop nothing need be read again; older ones must not mislead.
+            // After a clean stop the history must suffice. An older history must be ignored.
             let bytes_max = if self.clean { 0 } else { LookBack::default().bytes_max };
             let look_back = LookBack { bytes_max, history: self.history.as_ref() };
             match Log::open_with(&mut self.disk, DIR, config, hint, topic_id, look_back) {
@@ -238,7 +237,7 @@ impl World {
         Ok(())
     }
 
-    /// Ends the log's life without notice, and opens it again.
+    /// Crashes the log and opens it again.
     fn crash(&mut self, crash: Crash) -> Outcome<()> {
         self.trace(|| format!("crash {crash:?}"));
         self.log = None;
@@ -249,7 +248,7 @@ impl World {
         self.open()
     }
 
-    /// What a crash takes back of what was promised.
+    /// Lowers the model's written offset to what must survive this kind of crash.
     fn forget(&mut self, crash: Crash) {
         if crash == Crash::Power || self.disk.take_lost_flush() {
             self.model.written = self.model.flushed;
@@ -331,7 +330,7 @@ impl World {
         }
     }
 
-    /// One op ends. False when the machine stopped instead, and came back after a crash.
+    /// Completes one op. Returns false if the machine stopped instead and the log was reopened.
     fn step_disk(&mut self) -> Outcome<bool> {
         match self.disk.step() {
             Some(done) => {
@@ -351,7 +350,7 @@ impl World {
         Ok(true)
     }
 
-    /// What must hold at any time.
+    /// Checks the invariants that must hold at any time.
     fn look(&mut self) -> Outcome<()> {
         if let Some(rule) = self.disk.broken_rule() {
             return Err(format!("broken_rule: {rule}"));

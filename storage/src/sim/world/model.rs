@@ -1,5 +1,4 @@
-//! What the log should be: the batches that were appended, byte for byte, and what follows from
-//! them.
+//! The model of the log: the appended batches, byte for byte, and the state derived from them.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +25,7 @@ pub struct Sent {
     pub last_offset: i64,
 }
 
-/// What a producer's batches in the log say of it.
+/// A producer's state, derived from its batches in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
     pub epoch: i16,
@@ -44,7 +43,7 @@ pub struct Known {
 pub enum Expected {
     Append,
     Duplicate(Sent),
-    /// Remembered, or refused as out of order when the state came from a snapshot.
+    /// Either a duplicate, or refused as out of order if the state came from a snapshot.
     DuplicateOrRefused(Sent),
     OutOfOrder,
     Fenced,
@@ -53,13 +52,13 @@ pub enum Expected {
     OutsideTransaction,
 }
 
-/// What follows from batches for their producers and transactions.
+/// The producer and transaction state that is derived from the batches.
 #[derive(Clone, Debug, Default)]
 pub struct Producers {
     pub known: BTreeMap<i64, Known>,
     /// In the order of their markers.
     pub aborted: Vec<AbortedTxn>,
-    /// (first offset, marker) of what has ended since the log was opened.
+    /// (first offset, marker offset) of the transactions that ended since the log was opened.
     pub decided: Vec<(i64, i64)>,
 }
 
@@ -70,10 +69,10 @@ pub struct Model {
     /// Where the log begins, and ends while it is empty.
     pub base: i64,
     pub log_start: i64,
-    /// Segments wholly below it may be gone: the largest start that the log was told.
+    /// The highest log start offset ever set. Segments wholly below it may be gone.
     pub retired: i64,
     pub epoch: i32,
-    /// Below this the log has said "written", "flushed".
+    /// The written offset that the log has reported. The next field is the flushed offset.
     pub written: i64,
     pub flushed: i64,
 }
@@ -135,7 +134,7 @@ impl Model {
         }
     }
 
-    /// Below it everything is decided, and the markers are below `high_watermark`.
+    /// The expected last stable offset for this high watermark.
     pub fn last_stable(&self, high_watermark: i64) -> i64 {
         let decided = self.producers.decided.iter();
         let ending =
@@ -175,7 +174,8 @@ impl Model {
         self.flushed = self.flushed.min(start);
     }
 
-    /// The producers are what the batches say, of which a snapshot may have kept only the last.
+    /// Rebuilds the producers from the batches. Only each producer's last batch is sure to be
+    /// remembered, because the log may have loaded a snapshot.
     pub fn reopened(&mut self) {
         self.producers = Producers::default();
         for kept in &self.batches {

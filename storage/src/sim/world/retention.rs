@@ -37,7 +37,7 @@ impl World {
         Ok(())
     }
 
-    /// The last segment boundary before which everything is too old or too much.
+    /// The expected log start offset after retention by size and time.
     fn start_after_retention(&mut self, high_watermark: i64) -> i64 {
         let mut bounds: Vec<i64> = self.log().segment_offsets().collect();
         let (model, limits) = (&self.model, self.config.retention);
