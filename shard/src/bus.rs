@@ -1,5 +1,6 @@
-//! Message passing. Each ordered pair of shards has a queue (a *lane*), and each shard has a
-//! doorbell that is rung only while it sleeps. Other threads post to a shard's mailbox.
+//! Message passing. Each ordered pair of shards has a queue (a *lane*). A sender wakes a sleeping
+//! shard through that shard's io_uring (the *doorbell*). Threads that are not shards post to a
+//! shard's mailbox.
 //!
 //! Invariants:
 //! - A lane has one sending and one receiving thread; a full lane gives the message back.
@@ -15,10 +16,11 @@ use crate::ring::{Receiver, Sender, lane};
 use crate::service::ShardId;
 use crate::uring::EventFd;
 
-/// Messages taken from one lane in one turn at most, so that no sender starves the sockets.
+/// The maximum number of messages taken from one lane per turn, so that no sender starves the
+/// sockets.
 const LANE_MESSAGES_PER_TURN: usize = 256;
 
-/// What others may know of a shard: whether it sleeps, and how to wake it.
+/// The state of a shard that other shards can see: whether it sleeps, and how to wake it.
 #[repr(align(128))]
 #[derive(Debug)]
 pub(crate) struct Peer {
@@ -33,7 +35,7 @@ impl Peer {
     }
 }
 
-/// Messages from outside the shards, which take a lock: signals, blocking jobs, tests.
+/// A locked queue for messages from threads that are not shards: signals, blocking jobs and tests.
 #[derive(Debug)]
 pub(crate) struct Mailbox<M> {
     messages: Mutex<VecDeque<M>>,
@@ -80,13 +82,13 @@ impl<M> Mailbox<M> {
     /// Takes all messages.
     pub(crate) fn take(&self) -> VecDeque<M> {
         self.bell.clear();
-        // Cleared before the queue is taken: what comes after the take rings again.
+        // Clear the flag before taking the queue, so that any later message signals again.
         self.waiting.swap(false, Ordering::AcqRel);
         std::mem::take(&mut *self.lock())
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<M>> {
-        // A holder does nothing that can panic halfway, so a poisoned queue is whole.
+        // No lock holder can panic halfway through a change, so a poisoned queue is consistent.
         self.messages.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 }

@@ -4,8 +4,9 @@ use std::time::Instant;
 
 use crate::seam::{self, simulated};
 
-/// When the wall clock leads the steady clock by this much, check whether the machine was
-/// suspended. Otherwise timestamps from the steady clock would look too old to the next process.
+/// If the wall clock is this many milliseconds (1 hour) ahead of the steady clock, the shard checks
+/// whether the machine was suspended. Without that check, timestamps from the steady clock would
+/// look too old to the next process.
 const SUSPEND_CHECK_MS: i64 = 3_600_000;
 
 /// The time at the start of the current turn.

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Most shards of one process.
+/// The maximum number of shards in one process.
 pub const SHARDS_MAX: usize = 256;
 
 /// What the loop of a shard runs on.
@@ -16,27 +16,27 @@ pub enum Host {
     Bare,
 }
 
-/// What a set of shards is told at its start.
+/// The startup configuration of a set of shards.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
     /// How many shards.
     pub shards: usize,
-    /// The cpus to pin shards to, in rotation; `None` pins nothing.
+    /// The CPUs to pin shards to, assigned round-robin. `None` disables pinning.
     pub cpus: Option<Vec<usize>>,
-    /// The addresses to listen on. Every shard accepts on each, with a socket of its own
-    /// (SO_REUSEPORT). Port 0 takes a free port, which [`crate::Handle::local_addrs`] tells.
+    /// The addresses to listen on. Every shard has its own socket for each address (SO_REUSEPORT).
+    /// Port 0 selects a free port, which [`crate::Handle::local_addrs`] reports.
     pub listeners: Vec<SocketAddr>,
-    /// How long an idle shard looks for work before it sleeps.
+    /// How long an idle shard polls for work before it sleeps.
     pub spin: Duration,
     /// Bytes of chunk memory of each shard ([`crate::Core::pool`]); taken from the system as used.
     pub memory: usize,
-    /// Receive buffers of each shard for busy connections.
+    /// The number of large receive buffers per shard, which busy connections use.
     pub receive_buffers: u16,
-    /// The size of each large receive buffer.
+    /// The size of each large receive buffer, in bytes.
     pub receive_buffer_bytes: usize,
-    /// Receive buffers of each shard for connections that send little.
+    /// The number of small receive buffers per shard, for connections that send little.
     pub receive_small_buffers: u16,
-    /// The size of each small receive buffer.
+    /// The size of each small receive buffer, in bytes.
     pub receive_small_buffer_bytes: usize,
     /// Entries of the ring's submission queue (a power of two); the completion queue has eight
     /// times as many.
@@ -46,12 +46,12 @@ pub struct ShardConfig {
     /// Send slices without copying them into the kernel (for real network cards; slower on
     /// loopback).
     pub send_zero_copy: bool,
-    /// Connections of one shard at most; more are accepted and closed at once.
+    /// The maximum number of connections per shard. Further ones are accepted and closed at once.
     pub connections_max: usize,
     /// Messages that fit into one lane between two shards.
     pub lane_messages: usize,
-    /// Chunk memory of each shard that may be registered with the ring, which spares the kernel
-    /// the pinning of pages at every write. 0 switches it off.
+    /// The bytes of chunk memory per shard that may be registered with the ring, which saves the
+    /// kernel from pinning pages for every write. 0 disables registration.
     pub registered_bytes_max: usize,
 }
 

@@ -1,7 +1,7 @@
 //! The connections of a shard: a table of slots with generations.
 //!
-//! Invariant: a slot is freed, and its descriptor closed, only when no operation of the
-//! connection is left in the ring; so a completion always finds the connection it was meant for.
+//! Invariant: a slot is freed, and its descriptor closed, only when the connection has no operation
+//! left in the ring. So a completion always finds the connection that it belongs to.
 
 use std::os::fd::RawFd;
 
@@ -11,7 +11,8 @@ use crate::seam::Socket;
 use crate::service::ConnId;
 use crate::uring::Group;
 
-/// Bits of a slot's generation that ring keys carry.
+/// How many bits of a slot's generation go into a ring key. The key's 56 bits also hold the 32-bit
+/// slot index.
 const KEY_GENERATION_BITS: u32 = 24;
 
 /// A connection's lifecycle state.
@@ -21,9 +22,9 @@ pub(crate) enum Phase {
     Connecting,
     /// In use.
     Open,
-    /// The service is done with it; it closes when its output has been sent.
+    /// The service has closed the connection, but its remaining output is still being sent.
     Flushing,
-    /// Closed; operations of it are still in the ring.
+    /// The connection is closed, but still has operations in the ring.
     Dead,
 }
 
@@ -49,11 +50,11 @@ pub(crate) struct Conn {
     pub(crate) group: Group,
     /// Consecutive receives that suited the other buffer size better.
     pub(crate) misfits: u8,
-    /// Where the next bytes go; while the ring has it, `None`.
+    /// The buffer for the next received bytes, if any. It is `None` while the ring owns the buffer.
     pub(crate) landing: Option<Landing>,
     /// How many more receives are single-shot, because the service is likely to request a landing.
     pub(crate) heads: u8,
-    /// A listener accepted it; otherwise this shard connected.
+    /// True if a listener accepted the connection, false if this shard initiated it.
     pub(crate) is_accepted: bool,
     pub(crate) paused: bool,
     pub(crate) ended: bool,
@@ -63,7 +64,7 @@ pub(crate) struct Conn {
     /// The size of the send in flight; 0 if there is none.
     pub(crate) sending: usize,
     pub(crate) connecting: bool,
-    /// In the list of connections with something new to send.
+    /// Whether the connection is in the list of connections with new output.
     pub(crate) dirty: bool,
 }
 
@@ -153,13 +154,13 @@ impl Conns {
         if slot.generation == id.generation { slot.conn.as_deref() } else { None }
     }
 
-    /// The number by which the ring knows a connection.
+    /// The key that identifies a connection in ring operations.
     pub(crate) fn key(id: ConnId) -> u64 {
         let generation = id.generation & ((1 << KEY_GENERATION_BITS) - 1);
         u64::from(generation) << 32 | u64::from(id.index)
     }
 
-    /// The connection that the ring knows by this number.
+    /// The connection that a ring key identifies.
     pub(crate) fn by_key(&self, key: u64) -> ConnId {
         let index = key as u32;
         let generation = self.slots[index as usize].generation;

@@ -23,12 +23,13 @@ use crate::service::{CloseReason, ConnId, ShardId};
 use crate::stats::{self, CoreStats, Counts};
 use crate::uring::Group;
 
-/// Below this size a copy is cheaper than a zero-copy send.
+/// The smallest send, in bytes, that uses zero-copy. For smaller sends a copy is cheaper.
 const ZERO_COPY_BYTES_MIN: usize = 32 << 10;
 
-/// The size of a request's first receive, when the rest is likely to go into a [`Landing`].
+/// The size in bytes of a request's first receive, when the rest of the request is likely to go
+/// into a [`Landing`].
 const HEAD_BYTES: usize = 4 << 10;
-/// After so many receives without a landing, none is expected any more.
+/// After this many receives without a landing, the connection returns to normal receives.
 const HEADS_MAX: u8 = 4;
 
 /// A listening socket of this shard.
@@ -38,7 +39,7 @@ pub(crate) struct Listening {
     pub(crate) socket: Socket,
 }
 
-/// The limits of a shard that its loop must know.
+/// The settings from `ShardConfig` that the running loop needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) connections_max: usize,
@@ -65,7 +66,7 @@ impl Limits {
 pub(crate) struct Deferred {
     /// Connections with something new to send.
     pub(crate) dirty: Vec<ConnId>,
-    /// Connections whose end the service has not been told.
+    /// Closed connections that have not been reported to the service yet.
     pub(crate) closed: Vec<(ConnId, CloseReason)>,
     /// Resumed connections with bytes waiting.
     pub(crate) replay: Vec<ConnId>,
@@ -90,7 +91,7 @@ pub struct Core<M> {
     pub(crate) stashed: usize,
     /// See [`Core::throttle_receives`].
     is_throttled: bool,
-    /// Connections that wait for receive buffers, in rotation.
+    /// Connections that wait for receive buffers, served round-robin.
     pub(crate) starved: VecDeque<ConnId>,
     /// Sockets of ended connections, closed once every operation that uses them is submitted.
     pub(crate) sockets_to_close: Vec<Socket>,
@@ -174,12 +175,12 @@ impl<M: Send + 'static> Core<M> {
         &mut self.pool
     }
 
-    /// Connections of this shard, with those still being taken down.
+    /// The number of connections of this shard, including those that are still closing.
     pub fn connections(&self) -> usize {
         self.conns.len()
     }
 
-    /// What the loop has counted about itself. Costs a system call.
+    /// The shard's counters. This costs a system call.
     pub fn stats(&self) -> CoreStats {
         let Counts { turns, turns_busy, messages, connections_refused } = self.counts;
         CoreStats {
@@ -194,7 +195,7 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    /// Sends bytes, by copying them. All output of a turn leaves a connection together.
+    /// Copies `bytes` to the connection's output queue, which is sent at the end of the turn.
     pub fn send(&mut self, conn: ConnId, bytes: &[u8]) {
         if let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) {
             found.output.push(bytes, &mut self.spares);
@@ -225,8 +226,8 @@ impl<M: Send + 'static> Core<M> {
         self.stop_receive(conn);
     }
 
-    /// Stops receiving. No `received` is called until [`Core::resume`]; what the kernel has
-    /// taken in already is kept until then.
+    /// Pauses receiving. `received` is not called until [`Core::resume`]. Bytes that the kernel
+    /// still delivers are buffered until then.
     pub fn pause(&mut self, conn: ConnId) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| !found.paused) else { return };
         found.paused = true;
@@ -235,14 +236,15 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    /// Bytes that are kept for paused connections, of all together.
+    /// The total bytes buffered for all paused connections.
     pub fn stashed_bytes(&self) -> usize {
         self.stashed
     }
 
-    /// While throttled, each accepted connection receives one small buffer at a time, so a pause
-    /// takes effect at once. Otherwise the kernel may fill every receive buffer for a connection
-    /// before it can be paused. Landings are not limited. Switching it on visits every connection.
+    /// Turns throttling on or off. While throttled, each accepted connection receives one small
+    /// buffer at a time, so a pause takes effect at once. Otherwise the kernel may fill every
+    /// receive buffer for a connection before it can be paused. Landings are not limited. Turning
+    /// throttling on visits every connection.
     pub fn throttle_receives(&mut self, is_throttled: bool) {
         if !std::mem::replace(&mut self.is_throttled, is_throttled) && is_throttled {
             for conn in self.conns.ids() {
@@ -253,7 +255,7 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    /// Goes on receiving.
+    /// Resumes receiving after a pause.
     pub fn resume(&mut self, conn: ConnId) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.paused) else { return };
         found.paused = false;
@@ -264,8 +266,8 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    /// Closes when all output queued so far has been sent. Nothing more is received from it, and
-    /// what is sent after this call is dropped.
+    /// Closes the connection once all output queued so far has been sent. Nothing more is received,
+    /// and output queued after this call is dropped.
     pub fn close(&mut self, conn: ConnId) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) else { return };
         let unsent = found.output.bytes() + found.sending > 0;
@@ -281,8 +283,8 @@ impl<M: Send + 'static> Core<M> {
         self.end(conn, CloseReason::Local);
     }
 
-    /// Connects to a peer. The outcome is told by [`crate::Service::connected`] or
-    /// [`crate::Service::closed`]; what is sent before waits for it.
+    /// Connects to a peer. [`crate::Service::connected`] or [`crate::Service::closed`] reports the
+    /// outcome. Output that is queued before then is sent once the connection is established.
     pub fn connect(&mut self, to: SocketAddr) -> io::Result<ConnId> {
         let conn = self.conns.insert(Conn::new(Socket::outgoing(to)?, Phase::Connecting));
         let fd = self.conns.get(conn).map(Conn::descriptor).expect("just inserted");
@@ -330,13 +332,13 @@ impl<M: Send + 'static> Core<M> {
         self.ring.allocate(file.clone(), from, to, token);
     }
 
-    /// Sends a message to a shard. A full lane gives it back.
+    /// Sends a message to a shard. Returns the message as an error if the lane is full.
     pub fn post(&mut self, to: ShardId, message: M) -> Result<(), M> {
         self.bus.post(to, message)
     }
 
-    /// Runs a job on this shard's helper thread, after those given before; its result arrives as
-    /// a message from this shard itself. A job must not panic.
+    /// Runs a job on this shard's helper thread, after all earlier jobs. The result arrives as a
+    /// message from this shard itself. A job must not panic.
     pub fn blocking(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
         self.helper.give(&self.mailbox, job);
     }
@@ -352,7 +354,7 @@ impl<M: Send + 'static> Core<M> {
         self.background.give(&self.mailbox, job);
     }
 
-    /// Asks for [`crate::Service::timer`] at this time; the last call counts.
+    /// Sets the time at which [`crate::Service::timer`] is called, replacing any earlier setting.
     pub fn wake_at(&mut self, at: Option<Instant>) {
         self.wake_at = at;
     }
@@ -374,7 +376,7 @@ impl<M> Core<M> {
         }
     }
 
-    /// Starts receiving, if the connection is in a state to.
+    /// Submits a receive, unless one is in flight or the connection should not receive now.
     pub(crate) fn arm(&mut self, conn: ConnId) {
         let Some(found) = self.conns.get_mut(conn) else { return };
         let is_held = found.paused && found.landing.is_none();
@@ -396,7 +398,7 @@ impl<M> Core<M> {
         }
     }
 
-    /// Stops the receive, to start it again on other buffers.
+    /// Moves a connection to another buffer group by stopping its receive, which then restarts.
     pub(crate) fn move_to(&mut self, conn: ConnId, group: Group) {
         let Some(found) = self.conns.get_mut(conn) else { return };
         found.misfits = 0;
@@ -404,8 +406,8 @@ impl<M> Core<M> {
         self.stop_receive(conn);
     }
 
-    /// Cancels the receive in flight; its last completion arms the next, if one is wanted. A
-    /// receive into a landing runs on, because its memory is already reserved.
+    /// Cancels the receive in flight. Its last completion starts the next receive, if one is
+    /// wanted. A receive into a landing is not cancelled, because its memory is already reserved.
     fn stop_receive(&mut self, conn: ConnId) {
         if let Some(found) = self.conns.get_mut(conn)
             && found.receiving == Receiving::On
@@ -415,7 +417,7 @@ impl<M> Core<M> {
         }
     }
 
-    /// The connection is over. Its id is dead from here on; the service is told later.
+    /// Closes the connection and invalidates its id. The service is notified later.
     pub(crate) fn end(&mut self, conn: ConnId, why: CloseReason) {
         self.take_down(conn, Some(why));
     }
@@ -436,8 +438,8 @@ impl<M> Core<M> {
         found.output.clear(&mut self.spares);
         if found.in_ring() {
             self.ring.cancel_all_of(found.descriptor());
-            // A send whose peer has hung up and reads nothing may be where no cancel finds it (seen
-            // on Linux 6.18): it ends with the socket.
+            // Cancellation can miss a send whose peer has hung up and reads nothing (seen on Linux
+            // 6.18). Shutting the socket down ends that send.
             found.socket.shut_down();
         }
         if let Some(why) = why {
@@ -446,7 +448,7 @@ impl<M> Core<M> {
         self.free_if_done(conn);
     }
 
-    /// Frees a dead connection once the ring has nothing of it.
+    /// Frees a closed connection once it has no operation left in the ring.
     pub(crate) fn free_if_done(&mut self, conn: ConnId) {
         let done = self.conns.get(conn).is_some_and(|c| c.phase == Phase::Dead && !c.in_ring());
         if done {
@@ -485,7 +487,7 @@ impl<M> Core<M> {
         self.deferred.pausing = pausing;
     }
 
-    /// Gives connections that ran out of buffers another try, a few at a time, in rotation.
+    /// Restarts receives that ran out of buffers, a few per turn, round-robin.
     pub(crate) fn rearm_starved(&mut self) {
         for _ in 0..self.starved.len().min(self.limits.large_buffers) {
             let Some(conn) = self.starved.pop_front() else { break };

@@ -1,9 +1,9 @@
 //! Helper threads for blocking work: opening files, recovery, small files.
 //!
-//! Each shard has one for jobs that run one after the other, in order; all shards share several
-//! for jobs that may run in any order, because a disk takes many small flushes at once in the time
-//! of one. Each shard also has one of low CPU priority, for work that nobody waits for.
-//! None is pinned. Each result reaches its shard through its mailbox.
+//! Each shard has one helper thread that runs jobs in order, and one of low CPU priority for
+//! background work. All shards also share a pool of threads for jobs that may run in any order,
+//! because a disk completes many concurrent small flushes in the time of one. No helper is pinned.
+//! Each result reaches its shard through the shard's mailbox.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -21,15 +21,15 @@ pub(crate) enum Helper {
     Simulated(crate::sim::Helper),
 }
 
-/// Some threads that take jobs from one queue. When the last handle is dropped, what is in the
-/// queue is done first; a stopped shard's jobs are forgotten.
+/// Threads that take jobs from one queue. Dropping this value waits for the queued jobs. The jobs
+/// of a stopped shard are skipped.
 pub(crate) struct Threads {
     jobs: Option<Sender<Job>>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Helper {
-    /// One thread runs its jobs in the order in which they were given.
+    /// Starts `threads` threads. With a single thread, jobs run in the order of their submission.
     pub(crate) fn start(name: &str, threads: usize) -> io::Result<Helper> {
         Helper::start_with(name, threads, || {})
     }
@@ -56,7 +56,7 @@ impl Helper {
         Ok(Helper::Threads(helper))
     }
 
-    /// Has `job` run; what it returns is sent to the shard of `mailbox`.
+    /// Queues `job`. Its result is posted to `mailbox`.
     pub(crate) fn give<M: Send + 'static>(
         &self,
         mailbox: &Arc<Mailbox<M>>,

@@ -5,7 +5,7 @@ use std::io;
 use crate::service::Service;
 use crate::turn::Shard;
 
-/// There is none.
+/// A placeholder for glommio's executor that cannot be constructed.
 pub(crate) enum Executor {}
 
 pub(crate) fn make() -> Result<Executor, String> {

@@ -1,9 +1,9 @@
 //! The loop as one task inside a glommio executor.
 //!
-//! The task calls its own ring directly, sleeps in it, and lets the executor run now and then while
-//! it is busy. It does not wait in glommio's rings, which cost a quarter of all CPU at low rates
-//! (`perf/DECISIONS.md`), and need not: this task is the only one. Another task of the executor
-//! would have to be asked for before the shard sleeps.
+//! The task uses the shard's own ring directly and sleeps in that ring. While it is busy, it yields
+//! to the executor now and then. It does not wait in glommio's rings, which cost 25 % of all CPU at
+//! low rates (`perf/DECISIONS.md`). This works because the executor has no other task. If one is
+//! added, the shard must check it for work before sleeping.
 
 use std::io;
 
@@ -14,10 +14,10 @@ use crate::probe::MEMLOCK_BYTES_MIN;
 use crate::service::Service;
 use crate::turn::{Shard, Turn};
 
-/// Turns after which a busy shard lets the executor look around.
+/// A busy shard offers to yield to the executor once per this many turns.
 const TURNS_PER_YIELD: u32 = 16;
 
-/// Makes the executor of this thread; why it cannot, and what to do, is in the error.
+/// Creates this thread's executor. The error message gives the cause and the remedy.
 pub(crate) fn make() -> Result<LocalExecutor, String> {
     LocalExecutorBuilder::new(Placement::Unbound).name("shard").io_memory(64 << 10).make().map_err(
         |error| {

@@ -14,10 +14,11 @@ use crate::uring::Wait;
 
 /// Spins between two readings of the clock.
 const SPINS_PER_CLOCK_READ: u32 = 32;
-/// While polling is off, one idle period in this many polls anyway, to detect a change in load.
+/// While polling is off, the shard still polls once per this many idle periods, to detect a change
+/// in load.
 const SLEEPS_PER_TRIAL: u32 = 32;
-/// The score of a successful poll. A failed one costs over twice as much as a sleep, so well over
-/// half of the polls must succeed.
+/// The score of a successful poll (`FOUND`) and of a failed one (`MISSED`). A failed poll costs
+/// over twice as much as a sleep, so well over half of the polls must succeed.
 const FOUND: i32 = 1;
 const MISSED: i32 = -2;
 /// The bound on the score, which limits how long old polls count.
@@ -45,7 +46,7 @@ impl PollHistory {
     }
 }
 
-/// Returns when there is work, or may be.
+/// Polls or sleeps until there may be work.
 pub(crate) fn wait_for_work<S: Service>(
     shard: &mut Shard<S>,
     polls: &mut PollHistory,

@@ -1,6 +1,6 @@
-//! A core: its thread, io_uring ring, sockets, files, clock, buffers, and the bus between cores.
-//! It knows nothing of Kafka: a [`Service`] is handed bytes, completions and messages, and
-//! answers through its [`Core`].
+//! The runtime of one CPU core (a *shard*): its thread, io_uring ring, sockets, files, clock and
+//! buffers, and the bus between shards. It knows nothing of Kafka. A [`Service`] receives bytes,
+//! completions and messages, and responds through its [`Core`].
 //!
 //! Invariants:
 //! - A shard is one thread; everything a [`Core`] owns is touched by that thread alone.

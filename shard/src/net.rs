@@ -8,7 +8,7 @@ use std::time::Duration;
 /// A socket that listens on `to`; port 0 lets the system choose.
 ///
 /// # Errors
-/// What the system says; [`io::ErrorKind::AddrInUse`] when someone else listens there.
+/// The OS error, such as [`io::ErrorKind::AddrInUse`] if the address is taken.
 pub fn listen(to: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::bind(to)
 }
@@ -16,7 +16,7 @@ pub fn listen(to: SocketAddr) -> io::Result<TcpListener> {
 /// A connection to `to`, with every later read and write bounded by `timeout`.
 ///
 /// # Errors
-/// What the system says; [`io::ErrorKind::TimedOut`] after `timeout`.
+/// The OS error, or [`io::ErrorKind::TimedOut`] after `timeout`.
 pub fn connect(to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&to, timeout)?;
     stream.set_read_timeout(Some(timeout))?;

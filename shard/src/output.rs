@@ -1,6 +1,6 @@
 //! A connection's output queue: copied bytes and referenced slices, in order.
 //!
-//! Invariant: `bytes` is the sum of the pieces; small pieces of copied bytes are put together.
+//! Invariant: `bytes` is the total length of the pieces. Adjacent small copies share one piece.
 
 use crate::buf::Slice;
 use crate::uring::{OutPiece, SendBatch};
@@ -8,14 +8,15 @@ use crate::uring::{OutPiece, SendBatch};
 /// A copied piece grows up to this size before another is begun.
 const PIECE_BYTES_MAX: usize = 64 << 10;
 
-/// Spare vectors kept for copied bytes, and how large one may be to be kept.
+/// The maximum number of spare vectors kept for reuse. Vectors with a capacity above
+/// `SPARE_BYTES_MAX` are not kept.
 const SPARES_MAX: usize = 256;
 const SPARE_BYTES_MAX: usize = PIECE_BYTES_MAX;
 
-/// Spare batches kept.
+/// The maximum number of spare send batches kept for reuse.
 const BATCHES_MAX: usize = 64;
 
-/// Memory for output that is used again, so that sending a small answer allocates nothing.
+/// Reusable output buffers, so that sending a small reply allocates nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Spares {
     bytes: Vec<Vec<u8>>,
@@ -39,7 +40,7 @@ impl Spares {
         self.batches.pop().unwrap_or_default()
     }
 
-    /// Takes a batch back that was sent or given up.
+    /// Recycles a batch that was sent or abandoned.
     pub(crate) fn put_back(&mut self, mut batch: Box<SendBatch>) {
         batch.clear(|piece| self.keep(piece));
         if self.batches.len() < BATCHES_MAX {

@@ -13,41 +13,42 @@ use crate::buf::BLOCK_BYTES;
 use crate::fs::{DataDir, File, OpenMode};
 use crate::uring;
 
-/// What glommio locks in memory for its rings, by its documentation.
+/// The locked memory, in bytes, that glommio needs for its rings, according to its documentation.
 pub(crate) const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
 
-/// Locked memory that lets a shard register its chunks and glommio start.
+/// The recommended minimum of locked memory, in bytes. It lets glommio start and a shard register
+/// chunk memory.
 const MEMLOCK_BYTES_GOOD: u64 = 8 << 20;
 
-/// Open files that serve the default of max.connections, and 4096 segments.
+/// The recommended limit of open files: the default of `max.connections`, plus 4096 segments.
 const OPEN_FILES_GOOD: u64 = 20_480;
 
-/// The file with which a directory is tried out.
+/// The name of the temporary file that tests a directory's file system.
 const TRIAL_FILE: &str = ".ringlog-probe";
 
 /// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// As it should be.
+    /// There is no problem.
     Ok,
-    /// It works, slower or smaller than it could.
+    /// Ringlog works, but with less speed or capacity than it could have.
     Slow,
-    /// It does not work.
+    /// Ringlog cannot run.
     Fatal,
 }
 
-/// One thing looked at.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// What was looked at.
+    /// The name of the check.
     pub name: &'static str,
-    /// How bad it is.
+    /// The severity.
     pub level: Level,
     /// What was found.
     pub found: String,
     /// What was expected.
     pub expected: String,
-    /// What to do; empty where all is well.
+    /// How to fix the problem. It is empty if there is none.
     pub remedy: String,
 }
 
@@ -58,7 +59,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// A finding that is fine, or not, with what to do then.
+/// Builds a finding. `level` and `remedy` apply only if `fine` is false.
 fn finding(
     name: &'static str,
     (found, expected): (impl Into<String>, impl Into<String>),
@@ -70,7 +71,7 @@ fn finding(
     Finding { name, level, found, expected, remedy }
 }
 
-/// Raises the limit of open files to the most that this process may set, and says what it is.
+/// Raises the soft limit of open files to the hard limit, and returns the limit now in effect.
 pub fn raise_open_files() -> u64 {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     crate::seam::simulated!(u64::MAX);
@@ -255,9 +256,9 @@ fn file_system(file: &File) -> Finding {
     finding(FILE_SYSTEM, (name, "ext4 or xfs"), fine, (Level::Slow, remedy))
 }
 
-/// Whether that file system loses records that are written past the page cache. btrfs does before
-/// Linux 6.14: it reads nothing whose checksum does not match, and takes that of a write before its
-/// bytes are out. A log's last block gets more records meanwhile.
+/// Whether the file system can lose records that are written with direct I/O. btrfs does before
+/// Linux 6.14. It computes a write's checksum before the bytes reach the disk, while more records
+/// may still be appended to the log's last block. It then refuses to read the mismatched block.
 pub fn loses_direct_writes(findings: &[Finding]) -> bool {
     let is_btrfs = |it: &Finding| it.name == FILE_SYSTEM && it.found == "btrfs";
     findings.iter().any(is_btrfs) && version_of(&kernel_release()) < (6, 14)
@@ -297,8 +298,8 @@ fn allocation(file: &File) -> Finding {
     finding("fallocate", (found, "supported"), allocated.is_ok(), (Level::Slow, remedy))
 }
 
-/// Online TRIM. ext4 frees blocks of its own even while a segment grows, and a disk that is a file
-/// on its host may serve nothing for seconds when it is told of one.
+/// Checks for online TRIM (the `discard` mount option). ext4 frees internal blocks even while a
+/// segment grows, and a virtual disk that is backed by a file may stall for seconds on a discard.
 fn discard(file: &File) -> Finding {
     let device = rustix::fs::fstat(file).map(|found| found.st_dev).unwrap_or_default();
     let device = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
@@ -310,7 +311,7 @@ fn discard(file: &File) -> Finding {
     finding("TRIM at once", (found, "none"), !is_on, (Level::Slow, remedy))
 }
 
-/// Whether that line of `mountinfo` (proc_pid_mountinfo(5)) is of the device, with that option.
+/// Whether a line of `mountinfo` (proc_pid_mountinfo(5)) mounts `device` with the `discard` option.
 fn discards(mount: &str, device: &str) -> bool {
     let options = mount.rsplit(' ').next().unwrap_or_default();
     mount.split(' ').nth(2) == Some(device) && options.split(',').any(|it| it == "discard")

@@ -19,7 +19,7 @@ pub struct ProcessStats {
     pub open_files_max: Option<u64>,
 }
 
-/// Reads them.
+/// Reads the current statistics of this process.
 pub fn stats() -> ProcessStats {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
@@ -36,8 +36,8 @@ pub fn stats() -> ProcessStats {
     }
 }
 
-/// Field `number` of a line of `/proc/…/stat`, counted from 1 as its manual page does. The second
-/// is a name in parentheses that may hold anything, so they are counted from its end.
+/// Field `number` of `/proc/…/stat`, counted from 1 as in the manual page. Field 2 is a name in
+/// parentheses that may contain any character, so counting starts after its closing parenthesis.
 fn field(stat: &str, number: usize) -> Option<u64> {
     let (_, rest) = stat.rsplit_once(')')?;
     rest.split_ascii_whitespace().nth(number.checked_sub(3)?)?.parse().ok()

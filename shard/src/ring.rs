@@ -1,5 +1,5 @@
-//! A lane: a bounded queue with one producer and one consumer (Lamport's), each of which keeps a
-//! copy of the other's index and looks again only when that copy says full or empty.
+//! A lane: Lamport's bounded single-producer, single-consumer queue. Each side caches the other's
+//! index, and reloads it only when the cached value shows a full or empty queue.
 //!
 //! Invariants: `head <= tail <= head + capacity` (indices run on and wrap at 2^64); slots in
 //! `head..tail` hold messages and belong to the consumer, all others belong to the producer.
@@ -18,7 +18,7 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-/// `std`'s cell with the face of loom's.
+/// `std`'s `UnsafeCell`, wrapped to have the API of loom's.
 #[cfg(not(ringlog_loom))]
 struct UnsafeCell<T>(std::cell::UnsafeCell<T>);
 

@@ -1,4 +1,4 @@
-//! Where a shard meets either the kernel or the simulation: its ring, sockets and clocks.
+//! Switches a shard's ring, sockets and clocks between the kernel and the simulation.
 //!
 //! Invariant: without the `sim` feature, which only tests turn on, each enum here has one variant
 //! and `simulated!` expands to nothing, so production code pays nothing for the seam.
@@ -71,7 +71,7 @@ impl Socket {
         Ok(Socket::Kernel(socket))
     }
 
-    /// The number by which the ring knows the socket.
+    /// The descriptor that ring operations use.
     #[inline]
     pub(crate) fn descriptor(&self) -> RawFd {
         match self {
@@ -183,8 +183,8 @@ impl Ring {
         }
     }
 
-    /// The kernel's ring, for what only a shard on a thread of its own does: sleep, wake another
-    /// thread, and reap raw completions.
+    /// The kernel's ring, for the operations that a simulated shard never performs: sleeping,
+    /// waking another thread, and reaping raw completions.
     #[inline]
     pub(crate) fn kernel(&mut self) -> &mut uring::Ring {
         match self {

@@ -24,8 +24,8 @@ impl fmt::Display for ShardId {
     }
 }
 
-/// Names one connection of one shard. A slot that is used again gets another generation, so an id
-/// kept too long names nothing: every call that takes a dead id does nothing.
+/// Identifies one connection of one shard. A reused slot gets a new generation, so a stale id never
+/// refers to another connection. Calls with a stale id do nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnId {
     pub(crate) index: u32,
@@ -64,17 +64,17 @@ impl CloseReason {
     }
 }
 
-/// What a shard runs. Every function is called on the shard's own thread, within a turn of its
-/// loop, and must not block.
+/// The application that a shard runs. Every function is called on the shard's own thread, within a
+/// turn of its loop, and must not block.
 pub trait Service: Sized + 'static {
-    /// What shards of this service say to each other.
+    /// The type of the messages that this service's shards exchange.
     type Message: Send + 'static;
 
     /// Called once, before the first turn.
     fn start(&mut self, core: &mut Core<Self::Message>);
 
-    /// A peer connected to the listener of this index in the configuration. `false` refuses: the
-    /// connection is closed and never heard of again.
+    /// A peer has connected. `listener` is an index into the configured listeners. Returning
+    /// `false` closes the connection without any further callback.
     fn accepted(
         &mut self,
         core: &mut Core<Self::Message>,
@@ -86,11 +86,11 @@ pub trait Service: Sized + 'static {
     /// A connection made by [`Core::connect`] is established.
     fn connected(&mut self, _core: &mut Core<Self::Message>, _conn: ConnId) {}
 
-    /// Bytes of a connection, in order. Borrowed for the call: what is kept must be copied.
+    /// Bytes have arrived on a connection, in order. The service must copy any that it keeps.
     fn received(&mut self, core: &mut Core<Self::Message>, conn: ConnId, bytes: &[u8]);
 
-    /// Bytes have arrived in the buffer given to [`Core::land`]. If some are missing, call it
-    /// again.
+    /// Bytes have arrived in the buffer given to [`Core::land`]. If the buffer is not full yet,
+    /// call `land` again.
     fn landed(&mut self, _core: &mut Core<Self::Message>, _conn: ConnId, _landing: Landing) {}
 
     /// All output queued so far has been handed to the kernel.
@@ -110,13 +110,14 @@ pub trait Service: Sized + 'static {
         read: Option<ReadBuf>,
     );
 
-    /// A message of another shard; or, with `from` this shard itself, one that came from outside
-    /// the shards ([`crate::Handle::post`]) or from a blocking job of this shard.
+    /// A message has arrived. `from` is this shard itself if the message came from outside the
+    /// shards ([`crate::Handle::post`]) or from one of this shard's blocking jobs.
     fn message(&mut self, core: &mut Core<Self::Message>, from: ShardId, message: Self::Message);
 
     /// The deadline set by [`Core::wake_at`] has passed (and is cleared).
     fn timer(&mut self, core: &mut Core<Self::Message>);
 
-    /// Once per turn, after all that happened and before anything is submitted to the kernel.
+    /// Called once per turn, after the turn's other callbacks and before the submission to the
+    /// kernel.
     fn turn_end(&mut self, core: &mut Core<Self::Message>);
 }

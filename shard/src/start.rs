@@ -1,7 +1,7 @@
 //! Starts the shards and returns handles to them.
 //!
-//! Invariant: either all shards start or none serves: sockets are bound and rings made before
-//! the first service is.
+//! Invariant: either all shards start or none serves. All sockets are bound and all rings are
+//! created before the first service is created.
 
 use std::fmt;
 use std::io;
@@ -25,7 +25,7 @@ use crate::turn::Shard;
 use crate::uring::{Ring, RingConfig};
 use crate::{host_bare, host_glommio};
 
-/// Connections that wait to be accepted, per listener.
+/// The listen backlog: how many connections may wait to be accepted on each listening socket.
 const LISTEN_BACKLOG: i32 = 1024;
 /// Threads for blocking jobs in any order, for all shards together. They mostly wait for flushes,
 /// and a file system completes concurrent flushes together.
@@ -41,7 +41,7 @@ pub enum StartError {
     Config(String),
     /// An address cannot be listened on.
     Listen(SocketAddr, io::Error),
-    /// The machine lacks something; each finding says what to do.
+    /// The machine does not meet a requirement. Each finding includes a remedy.
     Unsuitable(Vec<Finding>),
     /// A shard's ring, memory or thread could not be made.
     Shard(ShardId, io::Error),
@@ -196,7 +196,7 @@ where
     drop(told);
     await_reports(&reports, config.shards)?;
     for gate in gates {
-        // A thread that has gone since is noticed by `join`.
+        // If a thread has died since it reported, `join` notices that.
         let _ = gate.send(());
     }
     Ok(Handle::new(mailboxes, threads, local_addrs))
@@ -240,13 +240,14 @@ fn check(config: &ShardConfig) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Binds all sockets: for each shard its own, and for each listener its address.
+/// Binds one socket per shard and listener. Returns the sockets by shard, and each listener's
+/// address.
 fn listen(config: &ShardConfig) -> Result<(Vec<Vec<Listening>>, Vec<SocketAddr>), StartError> {
     let mut sockets: Vec<Vec<Listening>> = (0..config.shards).map(|_| Vec::new()).collect();
     let mut addrs = Vec::new();
     for (index, listener) in config.listeners.iter().enumerate() {
         let mut addr = *listener;
-        // Shards share the port; another broker of the same user would share it unnoticed.
+        // Bind without SO_REUSEPORT first, or another broker could share the port unnoticed.
         bound(addr, false).map_err(|error| StartError::Listen(addr, error))?;
         for own in &mut sockets {
             let socket = bound(addr, true).map_err(|error| StartError::Listen(addr, error))?;

@@ -11,7 +11,7 @@ pub(crate) struct Counts {
     pub(crate) turns_busy: u64,
     /// Messages taken from other shards, from outside, and from its own helper.
     pub(crate) messages: u64,
-    /// Connections that were accepted and turned away before the service heard of them.
+    /// Connections that were accepted and closed without being reported to the service.
     pub(crate) connections_refused: u64,
 }
 
@@ -30,9 +30,9 @@ pub struct CoreStats {
     pub messages: u64,
     /// Messages of other shards that wait to be taken.
     pub messages_waiting: usize,
-    /// Connections, with those still being taken down.
+    /// The number of connections, including those that are still closing.
     pub connections: usize,
-    /// Connections that were accepted and turned away before the service heard of them.
+    /// Connections that were accepted and closed without being reported to the service.
     pub connections_refused: u64,
 }
 

@@ -1,9 +1,10 @@
 //! The loop's turn: *take messages → reap completions → call the service → `turn_end` → submit*.
 //!
-//! Invariants: one system call per turn, and none while there is nothing to submit or to reap. A
-//! message that another shard sent before it answered a client is delivered before that client's
-//! next request: the kernel fills the completion queue only within the call that ends a turn, and
-//! messages are taken after that call, before the queue is looked at.
+//! Invariants:
+//! - A turn makes one system call, or none if there is nothing to submit or reap.
+//! - If another shard sends a message and then answers a client, the message is delivered before
+//!   that client's next request. This holds because the kernel fills the completion queue only
+//!   during the system call that ends a turn, and the next turn takes messages before completions.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -21,10 +22,11 @@ const ACCEPTS_ARMED: usize = 8;
 /// How long accepting pauses when the process has no descriptors or memory left.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// At most one line about refused connections in this time.
+/// The minimum interval between log lines about refused connections.
 const REFUSAL_LOG_EVERY: Duration = Duration::from_secs(10);
 
-/// Receives that fit a small buffer, in a row, after which a connection moves to small ones.
+/// A connection moves to the small buffers after this many consecutive receives that each fill at
+/// most half of a small buffer.
 const SMALL_RECEIVES_TO_MOVE: u8 = 64;
 
 /// What a turn found.
@@ -44,7 +46,7 @@ pub(crate) struct Shard<S: Service> {
     pub(crate) core: Core<S::Message>,
     raw: Vec<RawCompletion>,
     messages: Vec<(ShardId, S::Message)>,
-    /// Listeners to accept on again, and when.
+    /// Listeners that stopped accepting for lack of resources, until `resume_accept_at`.
     paused_listeners: Vec<usize>,
     resume_accept_at: Option<Instant>,
     refused: u64,
@@ -65,7 +67,7 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    /// Before the first turn.
+    /// Starts the service and begins to accept connections. Call it before the first turn.
     pub(crate) fn start(&mut self) {
         self.core.clock.tick();
         self.service.start(&mut self.core);
@@ -117,7 +119,7 @@ impl<S: Service> Shard<S> {
             || !core.deferred.dirty.is_empty()
     }
 
-    /// How long the shard may sleep; `None`: for ever.
+    /// How long the shard may sleep. `None` means that there is no deadline.
     pub(crate) fn until_next_deadline(&self) -> Option<Duration> {
         let deadlines = [self.core.wake_at, self.resume_accept_at];
         let next = deadlines.into_iter().flatten().min()?;
@@ -129,7 +131,8 @@ impl<S: Service> Shard<S> {
         self.core.limits.spin
     }
 
-    /// Says that the shard is about to sleep. `false`: there is work after all.
+    /// Sets the shard's sleep flag. Returns `false`, and clears the flag, if there is work after
+    /// all.
     pub(crate) fn fall_asleep(&mut self) -> bool {
         self.core.bus.set_sleeping(true);
         let sleeps = !self.has_work() && !self.core.mailbox.is_stopped();
@@ -296,7 +299,7 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    /// Moves a connection between the large and the small receive buffers, by what it sends.
+    /// Moves a connection between the large and small receive buffers, based on its receive sizes.
     fn fit_group(&mut self, conn: ConnId, buffer: &impl Buffer) {
         let small = self.core.limits.small_buffer_bytes;
         let Some(found) = self.core.conns.get_mut(conn) else { return };
@@ -394,7 +397,8 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    /// With few connections all of them receive into large buffers from the start.
+    /// Starts receiving. While the shard has few connections, new ones start with the large
+    /// buffers.
     fn start_receiving(&mut self, conn: ConnId) {
         let few = self.core.conns.len() <= self.core.limits.large_buffers;
         if let Some(found) = self.core.conns.get_mut(conn) {

@@ -1,8 +1,8 @@
 //! Handles to pieces of pool memory.
 //!
-//! Invariant: one piece belongs to one [`AppendChunk`] or one [`ReadBuf`] (the writer), and to
-//! any number of [`Slice`]s and [`WriteRange`]s. The writer writes only at or above its `len`;
-//! slices read only below it.
+//! Invariant: a piece has one writer, an [`AppendChunk`] or a [`ReadBuf`], and any number of
+//! [`Slice`]s and [`WriteRange`]s. The writer writes only at or above its `len`, and slices read
+//! only below it. The bytes below `len` are called *frozen*, because they never change again.
 
 use std::fmt;
 use std::io;
@@ -87,7 +87,7 @@ impl AppendChunk {
         self.capacity() - self.len
     }
 
-    /// Appends; what does not fit is the caller's mistake.
+    /// Appends `bytes`. Panics if they do not fit.
     pub fn append(&mut self, bytes: &[u8]) {
         assert!(bytes.len() <= self.room(), "an append fits the chunk");
         // SAFETY: `len..len + bytes.len()` is within the piece (asserted). Those bytes are at or
@@ -112,9 +112,9 @@ impl AppendChunk {
         unsafe { std::slice::from_raw_parts(self.piece.at(0).as_ptr(), self.len) }
     }
 
-    /// Whole blocks for the kernel to write to a file. The range may run past `len` to the end
-    /// of the block in which `len` lies; those bytes are zeroed now. What is appended while the
-    /// kernel reads may or may not be among what it writes: such a block is written again.
+    /// Returns whole blocks for the kernel to write to a file. The range may run past `len` to the
+    /// end of that block, and this call zeroes those extra bytes. Bytes that are appended during
+    /// the write may or may not reach the file, so the caller must write that block again.
     pub fn write(&mut self, range: Range<usize>) -> WriteRange {
         assert!(range.start < range.end && range.end <= self.capacity(), "within the chunk");
         assert!(range.start.is_multiple_of(BLOCK_BYTES), "a write starts at a block");
@@ -177,8 +177,8 @@ impl fmt::Debug for Slice {
     }
 }
 
-/// Whole blocks of a chunk on their way to a file. It gives an address, never a reference: the
-/// chunk may be appended to meanwhile.
+/// Whole blocks of a chunk that are being written to a file. The range exposes an address and never
+/// a reference, because the chunk may be appended to during the write.
 pub struct WriteRange {
     piece: Arc<Piece>,
     start: u32,
@@ -191,12 +191,12 @@ impl WriteRange {
         (self.end - self.start) as usize
     }
 
-    /// Never: a range has at least one block.
+    /// Always false, because a range has at least one block.
     pub fn is_empty(&self) -> bool {
         self.start == self.end
     }
 
-    /// Writes them all to a file at `at`, waiting for it on this thread.
+    /// Writes the whole range to a file at position `at`. Blocks the calling thread.
     pub(crate) fn write_to(&self, file: &File, at: u64) -> io::Result<()> {
         simulated!(file.write_at(at, &self.to_vec()));
         let mut written = 0;
@@ -233,7 +233,7 @@ impl WriteRange {
         self.piece.at(self.start as usize).as_ptr()
     }
 
-    /// Cuts the first `bytes` (whole blocks) off, after a write that wrote only part.
+    /// Drops the first `bytes` (whole blocks) from the range, after a partial write.
     pub(crate) fn advance(&mut self, bytes: usize) {
         assert!(bytes < self.len() && bytes.is_multiple_of(BLOCK_BYTES));
         self.start += bytes as u32;
@@ -246,7 +246,7 @@ impl fmt::Debug for WriteRange {
     }
 }
 
-/// Memory for a read: the kernel fills it while the ring holds it, then it is read or frozen.
+/// A buffer for a file read. The ring owns it while the kernel fills it.
 pub struct ReadBuf {
     piece: Piece,
     len: usize,
@@ -257,7 +257,7 @@ impl ReadBuf {
         ReadBuf { piece, len: 0 }
     }
 
-    /// Bytes it can take.
+    /// The buffer's size in bytes.
     pub fn capacity(&self) -> usize {
         self.piece.bytes
     }
@@ -286,7 +286,7 @@ impl ReadBuf {
         ReadBuf { piece: Arc::into_inner(chunk.piece).expect("no slice was made"), len: chunk.len }
     }
 
-    /// Where the kernel is to put bytes from this position on.
+    /// The address of the byte at `position`, for the kernel to write to.
     pub(crate) fn address_at(&mut self, position: usize) -> *mut u8 {
         self.piece.at(position).as_ptr()
     }

@@ -15,18 +15,18 @@ use super::{BLOCK_BYTES, CHUNK_BYTES_MAX};
 /// The thread's stack size; it runs only a small loop.
 const STACK_BYTES: usize = 64 << 10;
 
-/// The pool's handle to the pre-faulting thread, which ends with the pool.
+/// The pool's handle to the pre-faulting thread. The thread ends when the pool is dropped.
 #[derive(Debug)]
 pub(super) struct Prefaulter {
     targets: Sender<usize>,
     target: usize,
-    /// Megabytes that have been faulted in.
+    /// Receives the index of each megabyte that has been faulted in.
     pub(super) touched: Receiver<u32>,
 }
 
 impl Prefaulter {
-    /// Starts the thread on the caller's core, so that the memory lies near it. It runs while that
-    /// core has nothing else to do.
+    /// Starts the thread on the caller's core, so that the memory is local to that core. The thread
+    /// runs only while the core is otherwise idle.
     pub(super) fn start(shared: Arc<Shared>) -> io::Result<Prefaulter> {
         let (targets, queue) = channel();
         let (done, touched) = channel();
@@ -44,7 +44,7 @@ impl Prefaulter {
         Ok(Prefaulter { targets, target: 0, touched })
     }
 
-    /// Has the thread fault in the unused ones of the pool's first `target` megabytes.
+    /// Asks the thread to fault in all unclaimed megabytes among the pool's first `target`.
     pub(super) fn touch_up_to(&mut self, target: usize) {
         if target > self.target {
             self.target = target;

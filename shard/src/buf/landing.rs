@@ -48,8 +48,8 @@ impl Landing {
         (self.len, self.end) = (len, self.start + len);
     }
 
-    /// Makes it a chunk that begins with `before`, which has to end where the landing starts. Of
-    /// what came, the first bytes are replaced by `head`.
+    /// Turns the landing into a chunk. `before` fills the space before `start`, and must have
+    /// exactly that length. `head` overwrites the first received bytes.
     pub fn into_chunk(self, before: &[u8], head: &[u8]) -> AppendChunk {
         assert!(before.len() == self.start && head.len() <= self.len, "all bytes are there");
         // SAFETY: both ranges are within the piece, which nobody else has.
@@ -61,7 +61,7 @@ impl Landing {
         AppendChunk::filled(self.piece, self.start + self.len)
     }
 
-    /// Where the kernel is to put what is missing.
+    /// The address at which the kernel writes the next received bytes.
     pub(crate) fn address(&mut self) -> *mut u8 {
         self.piece.at(self.start + self.len).as_ptr()
     }

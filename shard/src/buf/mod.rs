@@ -1,4 +1,5 @@
-//! Chunk memory: one budget per pool, block-aligned pieces in four sizes, reference counted.
+//! Chunk memory. Each pool has a fixed budget, and hands out block-aligned, reference-counted
+//! pieces in 4 sizes.
 //!
 //! ```text
 //! Pool ─ take ─▶ AppendChunk ─ slice ─▶ Slice (Send, Clone)     bytes below len: frozen
@@ -32,7 +33,7 @@ pub use region::Region;
 /// The unit of direct I/O: addresses, lengths and file offsets are multiples of it.
 pub const BLOCK_BYTES: usize = 4096;
 
-/// The sizes of pieces, each four times the one before.
+/// The sizes of pieces in bytes. Each is 4 times the previous size.
 pub const CHUNK_SIZES: [usize; 4] = [16 << 10, 64 << 10, 256 << 10, 1 << 20];
 
 /// The smallest piece.

@@ -1,7 +1,7 @@
 //! The pool: one region cut into megabytes, each megabyte cut into pieces of one size.
 //!
-//! Invariant: a megabyte serves one size from its first taken piece to its last returned one, so
-//! memory of every size comes back together and a budget is never lost to fragmentation.
+//! Invariant: a megabyte holds pieces of only one size. When its last piece returns, it can serve
+//! any size again, so fragmentation does not permanently reduce the budget.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,7 +18,7 @@ use super::{AppendChunk, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SIZES, Landing,
 /// How many megabytes a pool keeps pre-faulted beyond those in use.
 const READY: usize = 16;
 
-/// What pieces share with their pool, and keep alive after it.
+/// State that the pieces share with their pool. It lives until the pool and all pieces are dropped.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) region: Region,
@@ -46,19 +46,20 @@ struct Super {
     reading: u64,
     /// Index into `CHUNK_SIZES` of the size it serves now.
     class: Option<u8>,
-    /// For each size, whether this megabyte stands in that size's list (perhaps out of date).
+    /// For each size, whether this megabyte is in that size's `partial` list. The entry there may
+    /// be stale.
     listed: [bool; CHUNK_SIZES.len()],
 }
 
-/// Chunk memory of one owner, with a budget and a name.
+/// A named pool of chunk memory with a fixed budget and a single owner.
 #[derive(Debug)]
 pub struct Pool {
     name: &'static str,
     shared: Arc<Shared>,
     supers: Vec<Super>,
-    /// Megabytes that serve no size now, the last used at the end.
+    /// Megabytes with no piece in use. The most recently used one is at the back.
     empty: VecDeque<u32>,
-    /// How many megabytes are unclaimed, or still with the pre-faulting thread.
+    /// How many megabytes are unclaimed, or still held by the pre-faulting thread.
     untouched: usize,
     prefaulter: Option<Prefaulter>,
     partial: [Vec<u32>; CHUNK_SIZES.len()],
@@ -124,7 +125,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Has the whole pool pre-faulted, as fast as the core's idle time allows.
+    /// Requests pre-faulting of the whole pool, as fast as the core's idle time allows.
     pub fn touch_all(&mut self) {
         if let Some(prefaulter) = &mut self.prefaulter {
             prefaulter.touch_up_to(self.supers.len());
@@ -143,7 +144,7 @@ impl Pool {
 
     /// Whether `bytes` are free in whole megabytes, which can serve chunks of any size.
     pub fn has_room(&mut self, bytes: usize) -> bool {
-        // One megabyte may be with the pre-faulting thread, which a busy core starves.
+        // The pre-faulting thread may hold one megabyte, and a busy core starves that thread.
         let untouched = self.untouched.saturating_sub(usize::from(self.prefaulter.is_some()));
         let wanted = bytes.div_ceil(CHUNK_BYTES_MAX).saturating_sub(untouched);
         self.empty.len() >= wanted || {
@@ -174,7 +175,7 @@ impl Pool {
         self.reading_bytes
     }
 
-    /// Bytes that can still be taken, if taken in the size that suits the pool.
+    /// The unused bytes of the budget. Some of them may be available in only one chunk size.
     pub fn free_bytes(&mut self) -> usize {
         self.budget_bytes() - self.used_bytes()
     }
@@ -190,7 +191,8 @@ impl Pool {
         self.take_piece(class_of(bytes), true).map(AppendChunk::new)
     }
 
-    /// Takes memory for what is to be in this range of a chunk. `None`: the budget is used up.
+    /// Allocates a landing that receives into `range` of a future chunk. Returns `None` if the
+    /// budget is exhausted.
     pub fn landing(&mut self, range: Range<usize>) -> Option<Landing> {
         self.take_piece(class_for(range.end), false).map(|piece| Landing::new(piece, range))
     }
@@ -256,7 +258,7 @@ impl Pool {
 
     fn take_untouched(&mut self) -> Option<u32> {
         self.untouched = self.untouched.checked_sub(1)?;
-        // The very last one may be with the thread; waiting for it frees the core for the thread.
+        // The pre-faulting thread may hold the last megabyte. Blocking here lets that thread run.
         let last = || self.prefaulter.as_ref()?.touched.recv().ok();
         self.shared.claim_below(usize::MAX).or_else(last)
     }
@@ -276,7 +278,7 @@ impl Pool {
         }
     }
 
-    /// Takes back what was dropped since the last time.
+    /// Takes back the pieces that were dropped since the last call.
     fn reclaim(&mut self) {
         let shared = self.shared.clone();
         shared.returns.take_all(|unit| self.put_back(unit));

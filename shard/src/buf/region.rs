@@ -1,4 +1,4 @@
-//! One span of memory from the system, block-aligned, taken lazily page by page, never moved.
+//! A block-aligned memory mapping that never moves. The kernel allocates its pages on first use.
 //!
 //! Invariant: a [`Region`] hands out raw pointers only; who may touch which bytes is decided by
 //! the types built on it.
@@ -47,8 +47,8 @@ impl Region {
         Ok(Region { base, bytes })
     }
 
-    /// Asks for large pages: a direct write from one goes to the device in one piece, not in one
-    /// for every 4 KiB.
+    /// Asks for huge pages. A direct write from a huge page reaches the device as one contiguous
+    /// segment, instead of one segment per 4 KiB.
     #[cfg(not(miri))]
     pub fn with_large_pages(self) -> Region {
         // Simulated processes are many and use little: zeroing large pages would dominate.

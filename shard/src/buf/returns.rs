@@ -1,17 +1,18 @@
 //! The free list: pieces dropped on any thread wait here until their pool reclaims them.
 //!
-//! A stack in a side table, one link per smallest unit. Anybody pushes, the pool takes all of it
-//! at once; since nothing pops a single entry, there is no ABA.
+//! The list is a lock-free stack in a side table, with one link per *unit* (the smallest piece
+//! size). Any thread may push, and the pool takes the whole stack at once. No single entry is ever
+//! popped, so there is no ABA problem.
 //!
-//! Invariant: a unit is pushed only by the one that dropped the last reference to the piece that
-//! starts there, so it is in the list at most once.
+//! Invariant: a unit is pushed only by the thread that drops the last reference to the piece that
+//! starts there, so a unit is in the list at most once.
 
 #[cfg(ringlog_loom)]
 use loom::sync::atomic::{AtomicU32, Ordering};
 #[cfg(not(ringlog_loom))]
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// No unit.
+/// Marks the end of the list.
 const NONE: u32 = u32::MAX;
 
 /// Units on their way back to the pool.

@@ -15,17 +15,18 @@ use crate::seam::simulated;
 /// Added to the name of a file that is about to replace another.
 pub const REPLACEMENT_SUFFIX: &str = ".tmp";
 
-/// What [`DataDir::remove_gradually`] frees at a time: the size of a few large writes.
+/// The bytes that [`DataDir::remove_gradually`] frees per step, about the size of a few large
+/// writes.
 const REMOVAL_STEP_BYTES: u64 = 4 << 20;
 
-/// One thing found in a directory.
+/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
     /// Its name, without the directory.
     pub name: String,
     /// Whether it is a directory.
     pub is_dir: bool,
-    /// Bytes of a file.
+    /// The file's size in bytes.
     pub bytes: u64,
     /// When it was last changed, in milliseconds since 1970.
     pub modified_ms: i64,
@@ -34,9 +35,9 @@ pub struct Entry {
 /// How large a volume is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// All of it, bytes.
+    /// The volume's total size in bytes.
     pub total: u64,
-    /// What this process may still fill, bytes.
+    /// The free bytes that this process may use.
     pub usable: u64,
 }
 
@@ -50,11 +51,12 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// Makes everything on it durable that was written before, by whomever.
+    /// Makes all earlier writes to the volume durable, including those of other processes.
     ///
     /// # Errors
-    /// The system's, for any write that failed since [`DataDir::volume`] was called (Linux 5.8). It
-    /// tells each error once; whoever asks later learns that there was one.
+    /// The OS error of any write that failed since [`DataDir::volume`] was called (Linux 5.8). The
+    /// kernel reports each error only once, so this function remembers it and fails all later
+    /// calls.
     pub fn sync(&self) -> io::Result<()> {
         simulated!(sim::disk::with(|disk| disk.sync_volume()));
         let dir = self.dir.as_ref().expect("a real volume has a directory");
@@ -67,19 +69,19 @@ impl Volume {
     }
 }
 
-/// A write lock on a whole file, held until dropped. Another process that asks is refused.
+/// An exclusive lock on a whole file, held until dropped. Other processes cannot take it meanwhile.
 #[derive(Debug)]
 pub struct Lock {
     _file: File,
 }
 
-/// A directory, in which all paths are relative and stay inside.
+/// A directory whose methods take relative paths. The paths must stay inside the directory.
 #[derive(Clone, Debug)]
 pub struct DataDir(PathBuf);
 
 impl DataDir {
-    /// Names a directory and makes it, with its parents, where it is missing. A new one is
-    /// flushed: a power loss would otherwise take the directory with all that is flushed in it.
+    /// Opens a directory, and creates it and its parents if they are missing. The parents of a new
+    /// directory are flushed, or a power loss could remove it together with its flushed files.
     pub fn create(path: impl Into<PathBuf>) -> io::Result<DataDir> {
         let dir = DataDir(path.into());
         create_dir_all(&dir.0)?;
@@ -88,7 +90,7 @@ impl DataDir {
             for parent in std::path::absolute(&dir.0)?.ancestors().skip(1) {
                 use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
                 sync_dir(parent).or_else(|error| match error.kind() {
-                    // This parent is not ours to flush, or its file system has no flushes.
+                    // This process may not open the parent, or its file system cannot flush it.
                     InvalidInput | PermissionDenied | ReadOnlyFilesystem => Ok(()),
                     _ => Err(error),
                 })?;
@@ -97,7 +99,7 @@ impl DataDir {
         Ok(dir)
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn root(&self) -> &Path {
         &self.0
     }
@@ -105,7 +107,7 @@ impl DataDir {
     /// The size of the volume that holds the directory.
     ///
     /// # Errors
-    /// The system's.
+    /// The OS error.
     pub fn space(&self) -> io::Result<Space> {
         simulated!(sim::disk::with(|disk| Ok(disk.space())));
         let volume = rustix::fs::statvfs(&self.0)?;
@@ -116,7 +118,7 @@ impl DataDir {
     /// The volume that holds the directory.
     ///
     /// # Errors
-    /// The system's.
+    /// The OS error.
     pub fn volume(&self) -> io::Result<Volume> {
         simulated!(Ok(Volume { dir: None, failed: Mutex::new(false) }));
         Ok(Volume { dir: Some(fs::File::open(&self.0)?), failed: Mutex::new(false) })
@@ -132,7 +134,7 @@ impl DataDir {
         if relative.as_os_str().is_empty() { self.0.clone() } else { self.0.join(relative) }
     }
 
-    /// What is in a directory, sorted by name. Names that are not UTF-8 are passed over.
+    /// Lists a directory, sorted by name. Names that are not UTF-8 are skipped.
     pub fn list(&self, dir: impl AsRef<Path>) -> io::Result<Vec<Entry>> {
         simulated!(sim::disk::with(|disk| disk.list(&self.path(dir))));
         let mut entries = Vec::new();
@@ -159,25 +161,25 @@ impl DataDir {
         self.path(path).try_exists()
     }
 
-    /// Bytes of a file.
+    /// A file's size in bytes.
     pub fn size(&self, path: impl AsRef<Path>) -> io::Result<u64> {
         simulated!(sim::disk::with(|disk| disk.size_at(&self.path(path))));
         Ok(fs::metadata(self.path(path))?.len())
     }
 
-    /// All of a file.
+    /// Reads a whole file.
     pub fn read_file(&self, path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
         simulated!(sim::disk::with(|disk| disk.read_file(&self.path(path))));
         fs::read(self.path(path))
     }
 
-    /// Part of a file; fewer bytes than asked for only at its end.
+    /// Reads part of a file. Returns fewer bytes than requested only at the end of the file.
     pub fn read_at(&self, path: impl AsRef<Path>, at: u64, bytes: &mut [u8]) -> io::Result<usize> {
         File::open_buffered(&self.path(path), OpenMode::Read)?.read_at(at, bytes)
     }
 
-    /// Drops what the page cache holds of a file and takes for written, so that what is read next
-    /// comes from the disk. What is yet to be written stays.
+    /// Drops a file's clean pages from the page cache, so that later reads come from the disk.
+    /// Dirty pages stay.
     pub fn forget(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let file = File::open_buffered(&self.path(path), OpenMode::Read)?;
         simulated!(sim::disk::with(|disk| disk.drop_clean_pages(file.simulated())));
@@ -189,8 +191,8 @@ impl DataDir {
         File::open_buffered(&self.path(path), OpenMode::Create)?.write_at(at, bytes)
     }
 
-    /// Puts a whole new file in the place of what is there: after a crash it has either the old
-    /// bytes or the new ones.
+    /// Replaces a file atomically and durably. After a crash the file has either the old content or
+    /// the new content.
     pub fn replace(&self, path: impl AsRef<Path>, bytes: &[u8]) -> io::Result<()> {
         let path = self.path(path);
         let mut replacement = path.clone().into_os_string();
@@ -206,7 +208,7 @@ impl DataDir {
             rename(&replacement, &path)
         };
         if let Err(error) = write() {
-            // On a full disk it would keep the space that others wait for.
+            // On a full disk, the temporary file would hold space that other writes need.
             let _ = remove_file(&replacement);
             return Err(error);
         }
@@ -230,8 +232,8 @@ impl DataDir {
         File::open_buffered(&self.path(path), OpenMode::Read)?.sync_data()
     }
 
-    /// Has a file's dirty pages written, by a flush only where there is no other way. This makes
-    /// nothing durable, but leaves little to the next flush.
+    /// Writes a file's dirty pages to the device. This makes nothing durable, but shortens the next
+    /// flush. Falls back to a flush where `sync_file_range` is not supported.
     pub fn write_back(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let file = File::open_buffered(&self.path(path), OpenMode::Write)?;
         simulated!(Ok(()));
@@ -252,9 +254,9 @@ impl DataDir {
         remove_file(&self.path(path))
     }
 
-    /// Takes one step towards removing a file, and returns whether it is gone. A large file is cut
-    /// from its end, 4 MiB at a time: where the file system discards freed blocks at
-    /// once, writes wait for that. A file with another hard link, such as a backup, is never cut.
+    /// Takes one step towards removing a file, and returns whether the file is gone. A large file
+    /// is truncated by 4 MiB per step, because other writes stall while a file system discards
+    /// freed blocks. A file with another hard link, such as a backup, is never truncated.
     pub fn remove_gradually(&self, path: impl AsRef<Path>) -> io::Result<bool> {
         simulated!(self.remove(path).map(|()| true));
         let file = fs::symlink_metadata(self.path(&path))?;
@@ -294,9 +296,9 @@ impl DataDir {
         File::open_buffered(&self.path(path), mode)
     }
 
-    /// Locks a file (made if missing) against other processes. `None`: another one has it.
-    /// The lock is of the kind that Java's `FileChannel.lock` takes, which belongs to the
-    /// process: closing the file anywhere in this process lets go of it.
+    /// Locks a file against other processes, creating it if it is missing. Returns `None` if
+    /// another process holds the lock. This is the kind of lock that Java's `FileChannel.lock`
+    /// takes. It belongs to the process, so closing the file anywhere in this process releases it.
     pub fn lock(&self, path: impl AsRef<Path>) -> io::Result<Option<Lock>> {
         let file = self.open_buffered(path, OpenMode::Create)?;
         // A simulated machine has one process.

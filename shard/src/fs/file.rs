@@ -1,4 +1,4 @@
-//! One open file, shared by whoever writes, reads and syncs it.
+//! An open file that can be shared for writing, reading and syncing.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -17,17 +17,17 @@ use crate::sim::disk::OpenFile;
 /// How to open a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// It exists; for reading.
+    /// Open an existing file for reading.
     Read,
-    /// It exists; for reading and writing.
+    /// Open an existing file for reading and writing.
     Write,
-    /// For reading and writing, made if it is not there.
+    /// Open for reading and writing, and create the file if it is missing.
     Create,
-    /// For reading and writing, and it must not be there yet.
+    /// Create a new file for reading and writing. The file must not exist yet.
     CreateNew,
 }
 
-/// What direct I/O on a file asks of addresses and offsets.
+/// The alignment that direct I/O on a file requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectAlignment {
     /// The alignment of buffer addresses, in bytes.
@@ -36,8 +36,8 @@ pub struct DirectAlignment {
     pub offset: u32,
 }
 
-/// An open file. Clones are the same file; it is closed with the last of them, and the ring
-/// holds one for each operation in flight.
+/// An open file. Clones share the descriptor, which is closed when the last clone is dropped. The
+/// ring holds a clone for each operation in flight.
 #[derive(Clone, Debug)]
 pub struct File {
     inner: Handle,
@@ -101,12 +101,13 @@ impl File {
         Ok(File { inner: Handle::Kernel(Arc::new(open(path, mode, 0)?)), direct: false })
     }
 
-    /// Whether I/O goes past the page cache.
+    /// Whether I/O bypasses the page cache.
     pub fn is_direct(&self) -> bool {
         self.direct
     }
 
-    /// What direct I/O asks for here, where the kernel says so. `None`: it does not say.
+    /// The alignment that direct I/O on this file requires, or `None` if the kernel does not report
+    /// it.
     pub fn alignment(&self) -> io::Result<Option<DirectAlignment>> {
         simulated!(Ok(None));
         let found = rustix::fs::statx(self.kernel(), "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN);
@@ -120,7 +121,7 @@ impl File {
         Ok((told && memory > 0 && offset > 0).then_some(DirectAlignment { memory, offset }))
     }
 
-    /// Bytes of the file.
+    /// The file's size in bytes.
     pub fn size(&self) -> io::Result<u64> {
         simulated!(sim::disk::with(|disk| Ok(disk.size(self.simulated()))));
         Ok(self.kernel().metadata()?.len())
@@ -196,22 +197,22 @@ impl AsRawFd for File {
     }
 }
 
-/// Whether a page of the page cache is one of our blocks: then direct and buffered writes of
-/// different blocks never meet.
+/// Whether the kernel's page size equals `BLOCK_BYTES`. If so, direct and buffered writes of
+/// different blocks never share a page.
 pub fn pages_are_blocks() -> bool {
     simulated!(true);
     rustix::param::page_size() == BLOCK_BYTES
 }
 
-/// Whether an error of writing back means that something was not written, and not that the kernel
-/// or the file system does not write back on demand.
+/// Whether a write-back error means that data was not written. Other errors may only mean that the
+/// kernel or file system does not support write-back on demand.
 pub fn is_lost_write(error: &io::Error) -> bool {
     use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     matches!(error.kind(), QuotaExceeded | ReadOnlyFilesystem | StorageFull)
         || matches!(error.raw_os_error(), Some(libc::EIO | libc::EUCLEAN))
 }
 
-/// The mode for a second try: the first may have made the file.
+/// The mode for a second attempt to open a file, which the first attempt may have created.
 fn after_first(mode: OpenMode) -> OpenMode {
     if mode == OpenMode::CreateNew { OpenMode::Create } else { mode }
 }

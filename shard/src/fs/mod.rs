@@ -2,8 +2,8 @@
 //! ([`crate::Core::write`]); everything else (opening, listing, small files, locks) happens here,
 //! at start and stop or on a shard's helper thread.
 //!
-//! Invariant: what [`DataDir::replace`] put in place is found whole after a crash, either the
-//! old bytes or the new ones.
+//! Invariant: after a crash, a file written by [`DataDir::replace`] has either all of its old
+//! content or all of its new content.
 
 mod dir;
 mod file;

@@ -1,7 +1,7 @@
 //! A machine's file system: the system calls under [`crate::fs`], and their failures.
 //!
-//! Invariant: from the operation at which a planned crash strikes, nothing changes the disk. The
-//! process runs on to the end of its event, sees errors only, and is then removed.
+//! Invariant: once a planned crash strikes at an operation, nothing changes the disk any more. The
+//! process runs to the end of its current event, sees only errors, and is then removed.
 
 use std::io;
 use std::path::{Component, Path};
@@ -11,7 +11,7 @@ use super::{Crash, Micros, NOW, Random, Trace, current, error};
 use crate::buf::BLOCK_BYTES;
 use crate::fs::{Entry, OpenMode, Space};
 
-/// The size that the volume reports.
+/// The size in bytes that the simulated volume reports.
 const VOLUME_BYTES: u64 = 1 << 40;
 
 /// A way in which operations fail.
@@ -19,7 +19,7 @@ const VOLUME_BYTES: u64 = 1 << 40;
 pub enum DiskFault {
     /// EIO from reading files and listing directories.
     Read,
-    /// EIO from writes, of which a part may have happened, and from changes of size.
+    /// EIO from writes, which may be partly done, and from changes of size.
     Write,
     /// EIO from flushes. A file loses some of its unflushed writes.
     Flush,
@@ -41,7 +41,7 @@ pub(crate) struct OpenFile {
 
 pub(crate) struct Disk {
     files: Vec<FileNode>,
-    /// The first is the root.
+    /// The directories. The first is the root.
     dirs: Vec<DirNode>,
     random: Random,
     pub(super) latency: Micros,
@@ -50,12 +50,12 @@ pub(crate) struct Disk {
     /// How many flushes of a file, a directory or the volume were asked for.
     pub(super) flushes: u64,
     pub(super) stalled_until: Micros,
-    /// What fails, in how many percent of the cases, and until when.
+    /// The current fault, the percentage of operations that it fails, and when it ends.
     pub(super) fault: Option<(DiskFault, u64, Micros)>,
-    /// The bytes that all files together may have, and until when.
+    /// A limit on the total bytes of all files, and when the limit ends.
     capacity: Option<(u64, Micros)>,
     pub(super) errors: u64,
-    /// Counts changing operations down to a crash, which has happened at 0.
+    /// The number of disk changes left before a planned crash. At 0 the crash has happened.
     pub(super) planned_crash: Option<(u64, Crash)>,
     pub(super) trace: Trace,
 }

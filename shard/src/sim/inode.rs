@@ -9,7 +9,7 @@ use std::rc::Rc;
 use super::Random;
 use crate::buf::BLOCK_BYTES;
 
-/// What a device writes whole or not at all.
+/// The size in bytes of a sector, which a device writes atomically.
 pub(super) const SECTOR_BYTES: usize = 512;
 
 type Block = Rc<[u8; BLOCK_BYTES]>;
@@ -167,7 +167,8 @@ impl DirNode {
         self.unflushed.drain(..).for_each(|change| apply(&mut self.durable, change));
     }
 
-    /// Each unflushed change is kept or lost; with it are lost the later ones of the same names.
+    /// Each unflushed change is kept or lost. Losing one also loses later changes of the same
+    /// names.
     pub(super) fn lose_power(&mut self, random: &mut Random) {
         let (kept_percent, mut lost) = (random.pick(&[0, 50, 90, 100]), BTreeSet::new());
         for change in self.unflushed.drain(..) {

@@ -1,4 +1,5 @@
-//! A machine: an address, a wall clock, a disk, at most one process, and the faults of all four.
+//! A simulated machine, with an address, a wall clock, a disk and at most one process. Faults can
+//! be injected into each.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,8 +13,8 @@ pub enum Crash {
     /// SIGKILL: completed writes stay, those in flight are torn, and peers see their connections
     /// close.
     Kill,
-    /// The power fails: what was flushed stays, of other writes and directory entries any part.
-    /// Peers are told nothing.
+    /// The power fails. Flushed data survives, and so may any part of the other writes and
+    /// directory entries. Peers are not notified.
     PowerLoss,
 }
 
@@ -71,8 +72,8 @@ impl Machine {
         IpAddr::from([10, 0, 0, u8::try_from(self.0 + 1).expect("at most 255 machines")])
     }
 
-    /// Runs `code` as a thread of the machine's process; no simulated time passes. `None`: the
-    /// process crashed meanwhile ([`Machine::crash_after`]).
+    /// Runs `code` as a thread of the machine's process, without advancing simulated time. Returns
+    /// `None` if the process crashed meanwhile ([`Machine::crash_after`]).
     pub fn execute<R>(self, code: impl FnOnce() -> R) -> Option<R> {
         assert!(CURRENT.replace(Some(self)).is_none(), "one process executes at a time");
         let result = code();
@@ -120,8 +121,8 @@ impl Machine {
         drop(shards);
     }
 
-    /// Crashes after so many more operations that change or flush the disk, wherever the process
-    /// is then: also within its start, a helper's job or its stop.
+    /// Plans a crash after `operations` more operations that change or flush the disk. The crash
+    /// can strike anywhere, including startup, a helper job or shutdown.
     pub fn crash_after(self, operations: u64, how: Crash) {
         self.change(|state| state.disk.planned_crash = Some((operations + 1, how)));
     }
@@ -145,8 +146,8 @@ impl Machine {
         due.inspect(|how| self.crash(*how)).is_some()
     }
 
-    /// Has `percent` of the operations that `fault` applies to fail, until `span` has passed.
-    /// It replaces the fault that was set before.
+    /// Fails `percent` of the operations that `fault` applies to, until `span` has passed. This
+    /// replaces any earlier fault.
     pub fn fail_disk(self, fault: DiskFault, percent: u64, span: Duration) {
         self.change(|state| state.disk.fault = Some((fault, percent, after(span))));
     }
@@ -198,7 +199,7 @@ impl Machine {
         });
     }
 
-    /// Sets the wall clock so many milliseconds ahead of the true time, or behind it.
+    /// Sets the wall clock `skew_ms` milliseconds ahead of the true time, or behind it if negative.
     pub fn set_clock_skew(self, skew_ms: i64) {
         self.change(|state| state.clock_skew_ms = skew_ms);
     }

@@ -1,19 +1,19 @@
 //! Machines, their disks and the network between them, simulated in one thread from one seed.
 //!
-//! Code inside [`Machine::execute`] is a process of that machine. What it asks of this crate
-//! ([`crate::run`], [`crate::fs`], [`crate::threads`], and everything a [`crate::Core`] does) is
-//! answered by the simulation instead of the kernel. A shard's loop, connections, buffers and bus
-//! are the production code. Clients, and whoever injects faults, are `async` tasks ([`spawn`],
-//! [`sleep`], [`Stream`]).
+//! Code inside [`Machine::execute`] runs as a process of that machine. Its calls into this crate
+//! ([`crate::run`], [`crate::fs`], [`crate::threads`], and everything a [`crate::Core`] does) go to
+//! the simulation instead of the kernel. A shard's loop, connections, buffers and bus are the
+//! production code. Clients and fault injectors are `async` tasks ([`spawn`], [`sleep`],
+//! [`Stream`]).
 //!
 //! Invariants:
 //! - Everything happens in an event of one queue, ordered by simulated time. Every delay and fault
 //!   is drawn from the seed, so a seed gives the same [`Trace`] each time.
 //! - The code under test is never called while the world is borrowed.
 //!
-//! Absent on purpose: a shard's turn and a helper's job are atomic towards other threads, though a
-//! crash can cut them at any file operation (`loom` checks the lock-free parts); flushed data does
-//! not rot.
+//! Not simulated: thread interleaving within a shard's turn or a helper's job (`loom` checks the
+//! lock-free parts), and corruption of flushed data. A crash can still interrupt a turn or job at
+//! any file operation.
 
 pub(crate) mod disk;
 mod inode;
@@ -41,7 +41,7 @@ pub use task::{Listener, Signal, Stream, sleep, spawn};
 
 /// The true wall clock when a simulation begins: 2026-01-01, in milliseconds since 1970.
 const EPOCH_MS: i64 = 1_767_225_600_000;
-/// Events of one simulation at most. More mean that something spins without making progress.
+/// The maximum number of events in one simulation. Reaching it counts as a livelock.
 const EVENTS_MAX: u64 = 5_000_000;
 
 /// Simulated time since the beginning, or a span of it, in microseconds.
@@ -78,7 +78,7 @@ struct World {
     /// What the monotonic clock shows at time 0. Only differences from it can be observed.
     origin: Instant,
     random: Random,
-    /// By time, then by order of scheduling.
+    /// The pending events, ordered by time and then by order of scheduling.
     events: BTreeMap<(Micros, u64), Box<dyn FnOnce()>>,
     scheduled: u64,
     trace: Trace,

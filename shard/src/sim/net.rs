@@ -16,7 +16,7 @@ use crate::uring::SendBatch;
 
 /// The address that tasks connect from.
 pub const CLIENT_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 255, 1));
-/// The first port that is given to a socket that names none.
+/// The lowest port that is assigned to a socket without an explicit port.
 const EPHEMERAL_PORTS: u16 = 32_768;
 
 /// An index into [`Network::sockets`], never used again. Shards know it as the descriptor.
@@ -29,9 +29,9 @@ pub(super) struct Network {
     partitions: BTreeMap<(IpAddr, IpAddr), Micros>,
     /// How long a packet typically travels.
     latency: Micros,
-    /// How much longer each packet travels from the first address to the second.
+    /// Extra latency from the first address to the second.
     distances: BTreeMap<(IpAddr, IpAddr), Micros>,
-    /// Bytes that a shard may have sent on a connection and its peer not read.
+    /// The send window: how many bytes a shard may send on a connection that its peer has not read.
     pub(super) window_bytes: usize,
 }
 
@@ -150,7 +150,8 @@ impl World {
         self.transmit(socket, Packet::Data(bytes));
     }
 
-    /// Takes up to `bytes_max` bytes; none at the connection's end. `None`: it would block.
+    /// Reads up to `bytes_max` bytes. Returns no bytes at the end of the stream, and `None` if the
+    /// read would block.
     pub(super) fn read(&mut self, id: SocketId, bytes_max: usize) -> Option<io::Result<Vec<u8>>> {
         let socket = &mut self.net.sockets[id];
         if socket.inbox.is_empty() {

@@ -20,7 +20,7 @@ use crate::core::{Core, Limits, Listening, Parts};
 use crate::turn::{Shard, Turn};
 use crate::{Handle, Service, ShardConfig, ShardId, helper, seam};
 
-/// How often a background thread typically gets to its work.
+/// The typical interval, in microseconds, between runs of a background thread.
 const BACKGROUND_INTERVAL: Micros = 1_000_000;
 
 /// A shard of any service.
@@ -181,7 +181,7 @@ pub(super) fn wake_shards_with_work(machine: Machine) {
     }
 }
 
-/// Has the executing process do `work` at `time`, if it still lives then.
+/// Schedules `work` in the executing process at `time`. It is skipped if the process has ended.
 fn execute_at(time: Micros, work: impl FnOnce() + 'static) {
     let machine = current();
     with(|world| {

@@ -94,7 +94,7 @@ impl FileOp {
         Completion::Disk { token: self.token, result: result.map(|bytes| bytes as u32), read }
     }
 
-    /// The process has died: of a write any part may have happened.
+    /// Abandons the operation because the process died. A write may still be partly done.
     pub(super) fn abandon(self, disk: &mut Disk) {
         if let FileOpKind::Write { at, range } = self.kind {
             disk.write_part(self.file.simulated(), at, &range.to_vec());
@@ -169,7 +169,7 @@ impl Ring {
 
     pub(crate) fn send(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>, _zero_copy: bool) {
         with(|world| {
-            // A process that crashed earlier in this turn says nothing more.
+            // A process that crashed earlier in this turn sends nothing more.
             if world.machine(current()).disk.crashed().is_none() {
                 world.net.sockets[fd as SocketId].sender = Some((self.owner(conn), batch));
                 world.continue_send(fd as SocketId);

@@ -1,5 +1,5 @@
-//! Tasks: what happens outside the simulated machines, written as `async` code. A task may await
-//! only what this module offers, one thing at a time.
+//! Tasks are `async` code that runs outside the simulated machines. A task may await only the
+//! futures of this module, one at a time.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

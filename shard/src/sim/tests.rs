@@ -1,4 +1,4 @@
-//! The simulation keeps the kernel's promises, and no more than those.
+//! Tests that the simulation gives the same guarantees as the kernel, and no stronger ones.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -33,10 +33,11 @@ pub use sys::{EventFd, run_in_background, write_back};
 
 use receive::BufferGroup;
 
-/// How long a dropped ring waits for the kernel to let go of its memory.
+/// How long a dropped ring waits for its operations to complete. After that, it leaks their memory.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The kind of an operation, in the top byte of its user data; the rest names which one.
+/// An operation's user data holds its kind in the top byte, above this bit position. The lower bits
+/// identify the operation.
 const KIND_SHIFT: u32 = 56;
 const ACCEPT: u64 = 1;
 const RECEIVE: u64 = 2;
@@ -49,9 +50,9 @@ const PAYLOAD_MASK: u64 = (1 << KIND_SHIFT) - 1;
 /// Which receive buffers a connection draws from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Group {
-    /// Many, small: connections that send little.
+    /// Many small buffers, for connections that send little.
     Small = 0,
-    /// Few, large: busy connections.
+    /// A few large buffers, for busy connections.
     Large = 1,
 }
 
@@ -66,7 +67,7 @@ pub enum Wait {
     AtMost(Duration),
 }
 
-/// What came out of the ring. The simulated ring has sockets and buffers of its own types.
+/// A completed ring operation. The simulated ring uses its own socket and buffer types.
 #[derive(Debug)]
 pub enum Completion<Socket = OwnedFd, Buffer = Received> {
     /// A connection arrived, or accepting failed.
@@ -76,8 +77,8 @@ pub enum Completion<Socket = OwnedFd, Buffer = Received> {
         /// The connection.
         result: io::Result<Socket>,
     },
-    /// Bytes of a connection; an empty `Ok` is its end. Without `more` the receive must be
-    /// armed again.
+    /// Bytes arrived on a connection. `Ok(None)` is the end of the stream. If `more` is false, the
+    /// receive must be submitted again.
     Received {
         /// The key given to [`Ring::receive`].
         conn: u64,
@@ -86,13 +87,13 @@ pub enum Completion<Socket = OwnedFd, Buffer = Received> {
         /// The receive is still armed.
         more: bool,
     },
-    /// Bytes of a connection that went where they can stay.
+    /// Bytes arrived directly in a `Landing`.
     Landed {
         /// The key given to [`Ring::land`].
         conn: u64,
-        /// How many came; 0 is the connection's end.
+        /// The number of bytes received. 0 is the end of the stream.
         result: io::Result<usize>,
-        /// With them; more may be missing.
+        /// The buffer with the received bytes. It may not be full yet.
         landing: Landing,
     },
     /// A send has ended.
@@ -101,14 +102,14 @@ pub enum Completion<Socket = OwnedFd, Buffer = Received> {
         conn: u64,
         /// Bytes sent.
         result: io::Result<usize>,
-        /// What was sent; `None` while the kernel still needs it.
+        /// The batch that was sent, or `None` if the kernel still needs its memory.
         batch: Option<Box<SendBatch>>,
     },
-    /// A connection was made, or not.
+    /// A connection attempt has ended.
     Connected {
         /// The key given to [`Ring::connect`].
         conn: u64,
-        /// Whether it was.
+        /// Whether the attempt succeeded.
         result: io::Result<()>,
     },
     /// A file operation has ended.
@@ -125,7 +126,7 @@ pub enum Completion<Socket = OwnedFd, Buffer = Received> {
         /// The poll is still armed.
         more: bool,
     },
-    /// Another ring rang.
+    /// Another shard woke this one through `ring_doorbell`.
     Doorbell,
 }
 
@@ -138,7 +139,7 @@ enum Op {
         batch: Box<SendBatch>,
         zero_copy: bool,
     },
-    /// A zero-copy send that was reported already; its memory waits for the kernel.
+    /// A zero-copy send that was already reported, but whose memory the kernel still uses.
     SendTail {
         _batch: Box<SendBatch>,
     },
@@ -182,13 +183,13 @@ pub struct Ring {
     outstanding: usize,
     /// System calls that submitted or waited.
     submissions: u64,
-    /// A ring belongs to its thread.
+    /// Makes the ring neither `Send` nor `Sync`.
     _here: std::marker::PhantomData<*const ()>,
 }
 
 impl Ring {
-    /// Submits what was queued, and perhaps waits. Being interrupted or short of memory for a
-    /// moment is no error: what was not submitted stays queued.
+    /// Submits the queued operations and waits as `wait` specifies. An interruption or a temporary
+    /// lack of memory is not an error: operations that were not submitted stay queued.
     pub fn submit(&mut self, wait: Wait) -> io::Result<()> {
         let queued = {
             let mut queue = self.io.submission();
@@ -225,13 +226,13 @@ impl Ring {
         unsafe { BorrowedFd::borrow_raw(self.io.as_raw_fd()) }.try_clone_to_owned()
     }
 
-    /// Moves what has completed into `out`.
+    /// Moves the available completions into `raw`.
     pub fn reap(&mut self, raw: &mut Vec<RawCompletion>) {
         raw.extend(self.io.completion().map(RawCompletion));
     }
 
-    /// Accepts one connection of a listening socket. Not as many as come: whoever connects faster
-    /// than they are taken in would have the kernel do nothing else for milliseconds.
+    /// Accepts one connection from a listening socket. Multishot accept is avoided, because a flood
+    /// of connections could keep the kernel accepting for milliseconds.
     pub fn accept(&mut self, listener: usize, fd: RawFd) {
         let no_address = std::ptr::null_mut();
         let entry =
@@ -239,7 +240,7 @@ impl Ring {
         self.push(entry.build().user_data(user_data(ACCEPT, listener as u64)));
     }
 
-    /// Receives from a connection into buffers of a group until told otherwise.
+    /// Starts a multishot receive into the buffers of `group`.
     pub fn receive(&mut self, conn: u64, fd: RawFd, group: Group) {
         let entry = opcode::RecvMulti::new(Fd(fd), group as u16).build();
         self.push(entry.user_data(user_data(RECEIVE, conn)));
@@ -252,8 +253,8 @@ impl Ring {
         self.push(entry.user_data(user_data(RECEIVE, conn)));
     }
 
-    /// Receives once into a landing. Not until it is full: a receive that has waited often enough
-    /// goes to a worker thread, which it then keeps.
+    /// Receives once into a landing. The receive does not wait until the landing is full: io_uring
+    /// moves a receive that has waited often enough to a worker thread, which it then occupies.
     pub fn land(&mut self, conn: u64, fd: RawFd, mut landing: Landing) {
         let entry = opcode::Recv::new(Fd(fd), landing.address(), landing.missing() as u32).build();
         let slot = self.reserve();
@@ -261,7 +262,7 @@ impl Ring {
         self.push(entry.user_data(user_data(OPERATION, slot)));
     }
 
-    /// Ends the receive of a connection; its last completion says so.
+    /// Cancels a connection's receive, which then produces its last completion.
     pub fn cancel_receive(&mut self, conn: u64) {
         let entry = opcode::AsyncCancel::new(user_data(RECEIVE, conn)).build();
         self.push(entry.user_data(user_data(IGNORED, 0)));
@@ -312,11 +313,11 @@ impl Ring {
         self.start_plain(entry, file, token);
     }
 
-    /// Waits for what of `range` is being written back, tells whether that failed, and begins to
-    /// write back the rest.
+    /// Waits for write-back in progress in `range`, reports its errors, and starts write-back of
+    /// the remaining dirty pages.
     pub fn write_back(&mut self, file: File, range: Range<u64>, token: u64) {
         assert!(range.start < range.end, "a range has bytes");
-        // More than the field takes: to the end of the file.
+        // If the length does not fit in 32 bits, pass 0, which means "to the end of the file".
         let bytes = u32::try_from(range.end - range.start).unwrap_or(0);
         let entry = opcode::SyncFileRange::new(Fd(file.as_raw_fd()), bytes)
             .offset(range.start)
@@ -332,7 +333,7 @@ impl Ring {
         self.start_plain(entry, file, token);
     }
 
-    /// Watches a descriptor until it is told otherwise.
+    /// Starts a multishot poll that completes whenever `fd` becomes readable.
     pub fn poll(&mut self, fd: RawFd) {
         let entry = opcode::PollAdd::new(Fd(fd), libc::POLLIN as u32).multi(true).build();
         self.push(entry.user_data(user_data(POLL, 0)));
@@ -349,7 +350,7 @@ impl Ring {
         self.registered = Registered::new(&self.io, pool, bytes_max);
     }
 
-    /// Turns what the kernel said into what it means. `None`: nothing to tell.
+    /// Converts a raw completion into a `Completion`. Returns `None` if there is nothing to report.
     pub fn interpret(&mut self, raw: RawCompletion) -> Option<Completion> {
         let RawCompletion(entry) = raw;
         let (kind, payload) = (entry.user_data() >> KIND_SHIFT, entry.user_data() & PAYLOAD_MASK);
@@ -382,7 +383,7 @@ impl Ring {
     }
 }
 
-/// What the kernel said, not yet interpreted.
+/// A completion queue entry that has not been passed to `Ring::interpret` yet.
 #[derive(Debug)]
 pub struct RawCompletion(cqueue::Entry);
 
@@ -405,7 +406,7 @@ impl Ring {
             if unsafe { self.io.submission().push(&entry) }.is_ok() {
                 return;
             }
-            // Full: hand it to the kernel and go on. An error here is one of the ring itself.
+            // The queue is full, so submit it and retry. An error means that the ring is broken.
             if let Err(error) = self.submit(Wait::No) {
                 panic!("io_uring_enter failed: {error}");
             }
@@ -500,8 +501,8 @@ impl Ring {
         }
     }
 
-    /// A zero-copy send has been accepted by the network; its memory is still in use. What was
-    /// sent whole is reported now, what was not is reported when the memory is free.
+    /// Handles the first completion of a zero-copy send, while the kernel still uses its memory. A
+    /// complete send is reported now. A partial send is reported when the memory is released.
     fn zero_copy_reported(&mut self, slot: u64, result: io::Result<u32>) -> Option<Completion> {
         let op = self.ops[slot as usize].take().expect("an operation completes once");
         let Op::Send { conn, fd, mut batch, zero_copy } = op else {
@@ -563,7 +564,7 @@ impl Ring {
             Ok(bytes) => {
                 filled += bytes as usize;
                 assert!(filled <= wanted, "the kernel reads no more than was asked for");
-                // A part that ends within a block ends at the end of the file.
+                // A short read that ends inside a block has reached the end of the file.
                 let goes_on = bytes > 0 && filled < wanted && filled.is_multiple_of(BLOCK_BYTES);
                 if goes_on {
                     self.start_read(Op::Read { token, file, at, buf, wanted, filled });

@@ -25,7 +25,7 @@ pub struct Received {
 }
 
 impl Received {
-    /// Where it came from.
+    /// The group that the buffer belongs to.
     pub fn group(&self) -> Group {
         self.group
     }
@@ -103,7 +103,7 @@ impl BufferGroup {
         self.publish();
     }
 
-    /// Lets the memory stay for ever: the kernel may still write into it.
+    /// Leaks the buffers' memory, because the kernel may still write into it.
     pub(super) fn leak(&mut self) {
         std::mem::forget(self.memory.clone());
     }

@@ -14,7 +14,7 @@ use crate::buf::{CHUNK_BYTES_MAX, Pool};
 #[derive(Debug)]
 pub struct Registered {
     base: usize,
-    /// For each megabyte of the pool, whether it is registered, as the buffer of its number.
+    /// For each megabyte of the pool, whether it is registered. Its index is also its buffer index.
     done: Vec<bool>,
     left_bytes: usize,
     _memory: Option<PoolMemory>,

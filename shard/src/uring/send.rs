@@ -7,16 +7,16 @@ use io_uring::{opcode, squeue};
 
 use crate::buf::Slice;
 
-/// Most pieces of one send.
+/// The maximum number of pieces (iovecs) in one send.
 pub const PIECES_MAX: usize = 128;
-/// A send that has so many bytes takes no more pieces: until it ends nobody sees that its reader
-/// makes progress, nor gets back what it read.
+/// A send takes no further pieces once it has this many bytes. Until a send completes, the shard
+/// neither sees the reader's progress nor frees the memory of the sent bytes.
 pub const SEND_BYTES: usize = 2 << 20;
 
-/// A send as a whole: the kernel goes on by itself when the socket takes only part.
+/// The flags of every send. With `MSG_WAITALL`, the kernel continues a partial send by itself.
 const FLAGS: i32 = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
 
-/// Bytes on their way out.
+/// A piece of a connection's output.
 #[derive(Debug)]
 pub enum OutPiece {
     /// Copied bytes.
@@ -45,7 +45,7 @@ pub struct SendBatch {
     header: libc::msghdr,
     first: usize,
     bytes: usize,
-    /// Bytes of a zero-copy send that went out and wait for the notification.
+    /// The bytes that a partial zero-copy send has sent, kept until its notification arrives.
     pub(super) reported: usize,
 }
 
@@ -107,7 +107,7 @@ impl SendBatch {
         copy
     }
 
-    /// Passes over what was sent.
+    /// Skips the first `sent` bytes, after a partial send.
     pub fn advance(&mut self, mut sent: usize) {
         assert!(sent <= self.bytes, "no more is sent than there is");
         self.bytes -= sent;

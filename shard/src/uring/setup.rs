@@ -11,7 +11,7 @@ use super::{Group, Registered, Ring};
 /// times.
 const COMPLETIONS_PER_ENTRY: u32 = 8;
 
-/// What a ring is made of.
+/// The sizes of a ring's queue and receive buffers.
 #[derive(Clone, Copy, Debug)]
 pub struct RingConfig {
     /// Submission-queue entries, a power of two.
@@ -22,7 +22,8 @@ pub struct RingConfig {
     pub small: (u16, usize),
 }
 
-/// The kind of ring that shards use: all it does happens when its one thread enters the kernel.
+/// Builds the kind of ring that shards use. It has a single issuer, and the kernel defers
+/// completion work until that thread enters the kernel.
 fn build(entries: u32) -> io::Result<IoUring> {
     IoUring::builder()
         .setup_single_issuer()

@@ -1,4 +1,4 @@
-//! The few system calls that no safe crate of ours wraps.
+//! The few system calls that none of our dependencies wraps safely.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
@@ -49,7 +49,7 @@ pub fn run_in_background() {
     }
 }
 
-/// A counter that wakes whoever polls it.
+/// An eventfd: a counter that wakes the thread that polls it.
 #[derive(Debug)]
 pub struct EventFd(OwnedFd);
 
@@ -65,7 +65,7 @@ impl EventFd {
         Ok(EventFd(unsafe { OwnedFd::from_raw_fd(fd) }))
     }
 
-    /// Counts one.
+    /// Adds 1 to the counter, which wakes the poller.
     pub fn signal(&self) {
         // The counter cannot overflow in practice, and a full one wakes just as well.
         let _ = rustix::io::write(&self.0, &1_u64.to_ne_bytes());
