@@ -1,10 +1,10 @@
 //! The acknowledgement log: records what the broker acknowledged, so that a consumer can verify it
 //! after a crash.
 //!
-//! One line for each acknowledged request and partition, written when the acknowledgement came:
-//! `producer(hex) partition first_sequence last_sequence base_offset`. The base offset is -1 when
-//! the broker called the batch a duplicate without saying where it is. A last line without its
-//! newline was cut off by the end of the producer and promises nothing.
+//! The file has one line per acknowledged request and partition, written after the acknowledgement:
+//! `producer(hex) partition first_sequence last_sequence base_offset`. The base offset is -1 if the
+//! broker reported a duplicate without its offset. A last line without a newline was cut off when
+//! the producer ended, and is ignored.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use crate::checker::{Checker, Verdict};
 use crate::error::Error;
 
-/// One acknowledged run of sequences.
+/// One acknowledged batch, as a range of sequences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acknowledged {
-    /// The connection of the run that produced it.
+    /// The producer that sent the batch, which is one connection of one run.
     pub producer: u64,
     /// Its partition.
     pub partition: i32,
@@ -47,13 +47,13 @@ impl AckLog {
         Ok(AckLog { path: path.to_owned(), file, pending: String::new() })
     }
 
-    /// Remembers one acknowledgement until the next `flush`.
+    /// Buffers one acknowledgement until the next `flush`.
     pub fn push(&mut self, acknowledged: &Acknowledged) {
         let Acknowledged { producer, partition, first, last, base_offset } = acknowledged;
         self.pending += &format!("{producer:x} {partition} {first} {last} {base_offset}\n");
     }
 
-    /// Hands what is pending to the operating system: it outlives this process, not the machine.
+    /// Writes the buffered lines without an fsync. They survive a process crash, not a power loss.
     pub fn flush(&mut self) -> Result<(), Error> {
         if self.pending.is_empty() {
             return Ok(());
@@ -64,7 +64,7 @@ impl AckLog {
     }
 }
 
-/// Holds what is read against what was acknowledged.
+/// Compares the messages that are read with the acknowledgement log.
 #[derive(Debug)]
 pub struct AckCheck {
     /// Per partition: the acknowledged ranges in offset order, and the progress of reading them.
@@ -118,7 +118,7 @@ impl AckCheck {
         check
     }
 
-    /// One message that was read, in the order of offsets.
+    /// Records a message that was read. Each partition's messages must be passed in offset order.
     pub fn message(&mut self, partition: i32, offset: i64, producer: u64, sequence: u64) {
         let Some(expected) = self.partitions.get_mut(partition as usize) else { return };
         while let Some((range, seen)) = expected.ranges.get_mut(expected.cursor) {
@@ -135,7 +135,7 @@ impl AckCheck {
         }
     }
 
-    /// Adds to the verdict what was acknowledged and what of it is missing.
+    /// Adds the counts of acknowledged messages that were found and missing to `verdict`.
     pub fn finish(self, checker: &Checker, verdict: &mut Verdict) {
         for (range, seen) in self.partitions.iter().flat_map(|expected| &expected.ranges) {
             let missing = range.last - range.first + 1 - seen;

@@ -1,11 +1,11 @@
-//! How long messages take from their producer to each consumer, when both run here.
+//! Measures the latency from a producer to each consumer, when both run in this process.
 //!
-//! Nothing is written into the messages: an acknowledgement tells the offset of a batch, and a
-//! consumer that reads a batch at that offset has read it. Either may come first. So it works with
-//! prebuilt and with compressed batches, and costs the consumers nothing.
+//! Nothing is written into the messages. Instead, an acknowledgement and a read are matched by the
+//! batch's base offset, in whichever order they arrive. This works with prebuilt and compressed
+//! batches, and the consumers need not parse any record.
 //!
-//! Invariant: memory is bounded. Batches of other producers, which are read and never acknowledged
-//! here, and those that a consumer is very late for, are forgotten, the oldest first.
+//! Invariant: memory is bounded. The oldest unmatched batches are dropped, such as those of other
+//! producers and those that a consumer is very late to read.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -13,7 +13,7 @@ use std::time::Instant;
 use crate::ack_log::Acknowledged;
 use crate::meter::{Intended, Meter};
 
-/// Batches of one partition that are remembered on each side.
+/// The maximum number of unmatched acknowledgements, and of unmatched reads, kept per partition.
 pub const BATCHES_MAX: usize = 1 << 16;
 
 /// Batches that are under way from a producer to the consumers.
@@ -27,25 +27,26 @@ pub struct Arrivals {
 
 #[derive(Debug, Default)]
 struct Places {
-    /// Acknowledged: when it was meant to be sent, and how many consumers are to read it.
+    /// Acknowledged batches by base offset: the intended send time, and how many consumers have yet
+    /// to read the batch.
     sent: BTreeMap<i64, (Intended, usize)>,
-    /// Read before it was acknowledged.
+    /// Reads that happened before the batch was acknowledged, by base offset.
     early: BTreeMap<i64, Vec<Read>>,
 }
 
 /// A batch that a consumer has read.
 #[derive(Clone, Copy, Debug)]
 pub struct Read {
-    /// When.
+    /// When the batch was read.
     pub at: Instant,
     /// How many messages it has.
     pub messages: u64,
-    /// How many bytes.
+    /// The batch's size in bytes.
     pub bytes: u64,
 }
 
 impl Arrivals {
-    /// Every batch is read by so many consumers.
+    /// Creates a tracker in which every batch is read by `consumers` consumers.
     pub fn new(consumers: usize) -> Arrivals {
         Arrivals { consumers, partitions: Vec::new(), meter: Meter::default() }
     }
@@ -58,9 +59,9 @@ impl Arrivals {
         self.partitions.get_mut(place)
     }
 
-    /// The broker says where a batch is.
+    /// Records that the broker has acknowledged a batch.
     pub fn acknowledged(&mut self, batch: &Acknowledged, intended: &Intended) {
-        // A duplicate may be acknowledged without its place.
+        // A duplicate may be acknowledged without its offset.
         if batch.base_offset < 0 || self.consumers == 0 {
             return;
         }

@@ -1,8 +1,10 @@
-//! Tells lost, duplicated, reordered and corrupt messages apart while a topic is read.
+//! Detects lost, duplicated, reordered and corrupt messages while a topic is read.
 //!
-//! Invariants: every sequence below a track's `next` was either seen once or lies in one of its
-//! holes; a hole that is filled later was reordered, a hole left at the end was lost. Memory grows
-//! with the damage, not with the messages, and is bounded: past `HOLES_MAX` holes count as lost.
+//! A *track* holds the state of one producer in one partition. A *hole* is a range of skipped
+//! sequences. A message that fills a hole later was reordered, and a hole left at the end was lost.
+//!
+//! Invariants: every sequence below a track's `next` was either seen or lies in a hole. Memory
+//! grows with the number of holes, not of messages. Holes beyond `HOLES_MAX` count as lost at once.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,7 +12,7 @@ use serde::Serialize;
 
 use crate::payload::{PayloadError, Stamp};
 
-/// How many offenders are described one by one.
+/// The maximum number of problems that a verdict describes individually.
 pub const OFFENDERS_MAX: usize = 20;
 /// How many separate holes one producer and partition may have before they count as lost at once.
 pub const HOLES_MAX: usize = 65_536;
@@ -18,7 +20,7 @@ pub const HOLES_MAX: usize = 65_536;
 /// What checking found, over all producers and partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Verdict {
-    /// Messages that were read and belong where they were.
+    /// Intact messages that were read from the right partition, not counting duplicates.
     pub verified: u64,
     /// Sequences that were never read although later ones of their producer were.
     pub lost: u64,
@@ -26,17 +28,17 @@ pub struct Verdict {
     pub duplicated: u64,
     /// Messages read after a later one of their producer.
     pub reordered: u64,
-    /// Messages or batches whose bytes do not fit their checksum, or lie in the wrong partition.
+    /// Messages or batches with a wrong checksum, and messages in the wrong partition.
     pub corrupt: u64,
-    /// Places where offsets were not dense.
+    /// Places where offsets were not consecutive.
     pub offset_gaps: u64,
-    /// Acknowledged messages that were checked against the log of acknowledgements.
+    /// Messages of the acknowledgement log that were found.
     pub acknowledged: u64,
     /// Acknowledged messages that were not read at their offset.
     pub acknowledged_missing: u64,
     /// Pairs of producer and partition seen.
     pub streams: u64,
-    /// The first offenders in words.
+    /// Descriptions of the first problems.
     pub offenders: Vec<String>,
 }
 
@@ -52,7 +54,7 @@ impl Verdict {
             == 0
     }
 
-    /// Adds what was found elsewhere.
+    /// Merges another verdict into this one.
     pub fn add(&mut self, other: Verdict) {
         self.verified += other.verified;
         self.lost += other.lost;
@@ -66,14 +68,14 @@ impl Verdict {
         other.offenders.into_iter().for_each(|offender| self.offender(|| offender));
     }
 
-    /// Describes one more offender, if there is still room for it.
+    /// Adds the description of a problem, unless there are `OFFENDERS_MAX` already.
     pub fn offender(&mut self, describe: impl FnOnce() -> String) {
         if self.offenders.len() < OFFENDERS_MAX {
             self.offenders.push(describe());
         }
     }
 
-    /// The one line that says it, followed by the offenders.
+    /// A summary line, followed by one line per described problem.
     pub fn lines(&self) -> String {
         let mut text = format!(
             "verified {} messages, lost {}, duplicated {}, reordered {}, corrupt {}",
@@ -117,8 +119,8 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// `from_the_start`: the reading begins where the topic begins, so that a producer's first
-    /// message must have sequence 0. Otherwise the first one seen is taken as its beginning.
+    /// Set `from_the_start` if reading begins at the start of the topic. Each producer's first
+    /// message must then have sequence 0. Otherwise its first sequence seen is accepted.
     pub fn new(from_the_start: bool) -> Checker {
         Checker { baseline: !from_the_start, ..Checker::default() }
     }
@@ -153,7 +155,7 @@ impl Checker {
         }
     }
 
-    /// Counts something whose bytes are wrong.
+    /// Counts a corrupt message or batch.
     pub fn corrupt(&mut self, describe: impl FnOnce() -> String) {
         self.verdict.corrupt += 1;
         self.verdict.offender(describe);
@@ -167,19 +169,19 @@ impl Checker {
         });
     }
 
-    /// Whether this message was read (wherever it was).
+    /// Whether this message was read, at any offset.
     pub fn was_read(&self, producer: u64, partition: u32, sequence: u64) -> bool {
         let Some(&at) = self.by_stream.get(&(producer, partition)) else { return false };
         let track = &self.tracks[at];
         sequence < track.next && hole_of(track, sequence).is_none()
     }
 
-    /// The verdict so far; holes are not yet lost.
+    /// The verdict so far. Holes do not count as lost yet.
     pub fn verdict(&self) -> &Verdict {
         &self.verdict
     }
 
-    /// The final verdict: what is still a hole was lost.
+    /// The final verdict, in which the remaining holes count as lost.
     pub fn finish(self) -> Verdict {
         let mut verdict = self.verdict;
         verdict.streams = self.tracks.len() as u64;

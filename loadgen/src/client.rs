@@ -1,9 +1,12 @@
-//! One non-blocking connection: frames in, gathered writes out. It knows nothing of requests.
+//! A non-blocking connection that receives frames and sends with vectored writes. It does not
+//! interpret the frames.
 //!
-//! Invariants: a frame is handed over whole and once; no frame is larger than `FRAME_BYTES_MAX`,
-//! and the receive buffer never grows past what one frame needs. Polling is edge-triggered, so
-//! every call goes on until the socket would block or a read comes up short; once the poll has said
-//! that the peer sends no more, a short read is not the end, for nothing would tell of it again.
+//! Invariants: each frame is delivered whole and once. No frame is larger than `FRAME_BYTES_MAX`,
+//! and the receive buffer never grows past what one frame needs.
+//!
+//! Polling is edge-triggered, so a receive continues until the socket would block or a read is
+//! short. Once the poll has reported that the peer closed, a receive also continues after a short
+//! read, because the close would not be reported again.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream as BlockingStream;
@@ -15,21 +18,21 @@ use ringlog_wire::frame;
 
 use crate::error::Error;
 
-/// The largest answer that is accepted: what a client may ask for with --fetch-max-bytes.
+/// The largest response accepted, in bytes. It is the highest value of --fetch-max-bytes.
 pub const FRAME_BYTES_MAX: u32 = i32::MAX as u32;
-/// How many slices one write gathers.
+/// The maximum number of slices in one vectored write.
 pub const SLICES_MAX: usize = 128;
 
 const RECEIVE_BYTES_MIN: usize = 64 * 1024;
 
-/// What the poll says of a connection.
+/// The events that the poll reported for a connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Readiness {
-    /// There is something to receive, be it the end.
+    /// Data, the end of the stream or an error can be read.
     pub readable: bool,
     /// Writing may make progress again.
     pub writable: bool,
-    /// The peer sends no more than what is there.
+    /// The peer has closed its side, or the socket has failed.
     pub ended: bool,
 }
 
@@ -88,13 +91,13 @@ impl Connection {
         self.is_writable
     }
 
-    /// The poll has said this.
+    /// Records the events that the poll reported.
     pub fn note(&mut self, ready: Readiness) {
         self.is_writable |= ready.writable;
         self.has_ended |= ready.ended;
     }
 
-    /// Writes as much as the socket takes at once, and says how much.
+    /// Writes as much as the socket accepts without blocking, and returns the number of bytes.
     pub fn send(&mut self, slices: &[IoSlice<'_>]) -> Result<usize, Error> {
         assert!(!slices.is_empty(), "there is something to send");
         loop {
@@ -110,7 +113,7 @@ impl Connection {
         }
     }
 
-    /// Receives what there is and hands over each whole frame, without its size.
+    /// Reads the available bytes, and calls `each` with every whole frame, without its size prefix.
     pub fn receive(
         &mut self,
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,
@@ -158,7 +161,7 @@ impl Connection {
             .map_err(|error| Error::protocol(format!("{} sent a frame: {error}", self.peer)))
     }
 
-    /// Makes room to read into: the whole of the frame that has begun, if it is known.
+    /// Makes room in the receive buffer, enough for the whole current frame if its size is known.
     fn make_room(&mut self) -> Result<(), Error> {
         let size = self.next_size()?.unwrap_or(frame::SIZE_BYTES);
         if self.start + size > self.incoming.len() || self.filled == self.incoming.len() {

@@ -16,11 +16,11 @@ use crate::control::{CONTROL_TIMEOUT, Control, SETTLE_PAUSE, check};
 use crate::error::Error;
 use crate::options::Common;
 
-/// Metadata is not asked for again sooner than this, however many connections fail at once.
+/// The minimum interval between Metadata refreshes, however many connections fail at once.
 pub const REFRESH_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a run waits for a broker where nobody listens yet.
+/// How long a run retries at startup while the broker refuses connections.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
-/// Partitions that a topic is created with when the options do not say.
+/// The number of partitions of a new topic if `--partitions` is not given.
 pub const PARTITIONS_DEFAULT: i32 = 4;
 
 /// What Metadata says of one topic.
@@ -64,7 +64,7 @@ impl Cluster {
                 Ok(Some(code)) => {
                     return Err(Error::Broker(format!("topic {}: {code}", common.topic)));
                 }
-                // It may have been started in the same breath.
+                // The broker may have been started just now, and may not listen yet.
                 Err(error) if error.is_refusal() && begun.elapsed() < START_TIMEOUT => {
                     std::thread::sleep(SETTLE_PAUSE);
                     continue;
@@ -81,7 +81,7 @@ impl Cluster {
         }
     }
 
-    /// Right after a topic's creation its leaders may not know yet that they lead.
+    /// Checks that the leaders of a newly created topic answer. They may not know their role yet.
     fn settled(&self, created: bool) -> Result<(), Error> {
         if created {
             for (leader, partitions) in self.by_leader() {
@@ -127,10 +127,10 @@ impl Cluster {
         }
     }
 
-    /// The leader of all of these partitions, as Metadata says it now.
+    /// The common leader of these partitions, according to recent Metadata.
     ///
-    /// The partitions of one connection stay together: when they no longer have one leader, the run
-    /// cannot go on, since its prebuilt requests name them together.
+    /// A connection's partitions must keep one leader, because its prebuilt requests name them
+    /// together. If they move to different leaders, the run fails.
     pub fn leader_of(&mut self, partitions: &[i32]) -> Result<i32, Error> {
         if self.refreshed.is_none_or(|at| at.elapsed() > REFRESH_INTERVAL) {
             let answer = self.ask();
@@ -150,7 +150,8 @@ impl Cluster {
         }
     }
 
-    /// Asks the first broker that answers. `Some` is an error that may pass.
+    /// Refreshes the metadata from the first reachable broker. `Some` is a topic error, which may
+    /// be temporary.
     fn ask(&mut self) -> Result<Option<ErrorCode>, Error> {
         let mut control = self.any()?;
         let request = MetadataRequest {

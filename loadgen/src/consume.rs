@@ -1,8 +1,8 @@
-//! The consuming engine: connections to the leaders, each with fetches of its partitions under way.
+//! The consumer engine, which keeps fetches in flight on connections to the leaders.
 //!
-//! A connection's partitions are dealt out to its slots, one fetch under way for each slot, since
-//! the next fetch of a partition begins where the last answer ended. Sessions are not used: every
-//! request names its partitions, so a connection that is lost is simply made again.
+//! A connection's partitions are divided among its slots. Each slot has at most one fetch in
+//! flight, because a partition's next fetch begins where the last response ended. Fetch sessions
+//! are not used: every request names its partitions, so a lost connection is simply reopened.
 
 use std::io::IoSlice;
 use std::time::{Duration, Instant};
@@ -35,8 +35,8 @@ use crate::tally::Tally;
 use fetches::{Lane, Slot, assign_partitions, request};
 use reader::{Checks, Reader, Taken, Watch};
 
-/// Runs `ringlog-loadgen consume`. An `Err` is a run that could not start; one that failed later
-/// says so in its report.
+/// Runs `ringlog-loadgen consume`. Returns `Err` if the run could not start. A later failure is
+/// recorded in the report.
 pub fn run(options: &ConsumeOptions) -> Result<Report<ConsumeOptions>, Error> {
     options.check()?;
     let mut poll = Poll::new().map_err(|error| Error::io("poll", error))?;
@@ -75,23 +75,23 @@ pub fn run(options: &ConsumeOptions) -> Result<Report<ConsumeOptions>, Error> {
 /// How the topic is read.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// What the live view calls it.
+    /// The name of this work in the live view.
     pub name: &'static str,
     /// How many consumers there are, each of which reads everything.
     pub consumers: usize,
-    /// How many connections each of them has.
+    /// The number of connections per consumer.
     pub connections: usize,
-    /// Where they begin.
+    /// Where the consumers begin to read.
     pub from: From,
-    /// Whether they stop at the end that the topic has now.
+    /// Whether the consumers stop at the topic's current end offsets.
     pub to_end: bool,
-    /// Whether they begin again there.
+    /// Whether the consumers start over when they reach those end offsets.
     pub repeat: bool,
     /// Whether no two connections of a consumer may read the same partition.
     pub exclusive: bool,
     /// Whether nothing was produced yet, so that every producer is seen from its first message.
     pub fresh: bool,
-    /// The poll token of the first.
+    /// The poll token of the first connection.
     pub first_token: usize,
 }
 
@@ -105,15 +105,15 @@ pub struct Consumer {
     registry: Registry,
     cluster: Cluster,
     lanes: Vec<Lane>,
-    /// What was counted.
+    /// The counters and latencies.
     pub tally: Tally,
-    /// What is checked.
+    /// The checkers and the end-to-end latency tracker.
     pub watch: Watch,
-    /// Fetches made again after an error.
+    /// The number of fetches retried after an error.
     pub retries: u64,
     begin_at: Instant,
     stop_at: Option<Instant>,
-    /// When messages came last.
+    /// When messages last arrived.
     arrived_at: Instant,
     look_at: Instant,
     stopping: bool,
@@ -121,7 +121,7 @@ pub struct Consumer {
 }
 
 impl Consumer {
-    /// Finds the positions and connects everything.
+    /// Looks up the start and end offsets, and opens all connections.
     pub fn open(
         common: &Common,
         options: &Consuming,
@@ -245,7 +245,7 @@ impl Consumer {
         self.lanes.len()
     }
 
-    /// Reading ends at these offsets of the partitions (by number).
+    /// Sets the offsets at which reading ends. `ends` is indexed by partition.
     pub fn end_at(&mut self, ends: &[i64]) {
         for slot in self.lanes.iter_mut().flat_map(|lane| &mut lane.slots) {
             for reader in &mut slot.readers {
@@ -261,7 +261,7 @@ impl Consumer {
         slots.all(|slot| slot.readers.iter().all(Reader::is_done))
     }
 
-    /// What is still to be read.
+    /// The number of offsets left to read before the end offsets.
     pub fn unread(&self) -> i64 {
         let readers = self.lanes.iter().flat_map(|lane| &lane.slots).flat_map(|slot| &slot.readers);
         readers.map(|reader| reader.end.map_or(0, |end| (end - reader.position).max(0))).sum()
@@ -283,7 +283,7 @@ impl Consumer {
         report.verification = sum;
     }
 
-    /// Asks again wherever nothing is asked, and writes what is to be written.
+    /// Queues a fetch for every idle slot of a connection, and writes the queued bytes.
     fn pump(&mut self, index: usize) -> Result<(), Error> {
         let now = self.tally.now;
         let (topic, topic_id) = (self.cluster.topic(), self.cluster.topic_id());
@@ -377,7 +377,7 @@ impl Consumer {
                 reader.position = reader.start;
             }
         }
-        // A fetch that finds nothing new has waited for that; one that was refused is made again.
+        // An empty response ends the wait. A refused fetch keeps its start time for the retry.
         let asked = slot.asked.take_if(|_| failed.is_none() || sum.messages > 0);
         if let Some(asked) = asked.filter(|_| sum.messages > 0) {
             self.tally.answered(&Intended::at(asked), sum.messages, sum.bytes);
@@ -463,8 +463,8 @@ impl Consumer {
         self.look_for_missing(now)
     }
 
-    /// Nothing has come for so long, from a broker that answers, that what is missing of
-    /// `--messages` will not come.
+    /// Fails the run if `--messages` cannot be reached: the broker answers fetches, but no message
+    /// has arrived within the timeout.
     fn look_for_missing(&self, now: Instant) -> Result<(), Error> {
         let (timeout, is_bounded) = (self.common.timeout(), self.common.duration.is_some());
         let has_time = now.saturating_duration_since(self.arrived_at) <= timeout;
@@ -474,20 +474,20 @@ impl Consumer {
         self.check_count()
     }
 
-    /// When each fetch was asked that waits for longer than the broker was told to.
+    /// The send times of the fetches that have been waiting for longer than `--max-wait-ms`.
     fn late(&self, now: Instant) -> impl Iterator<Item = Instant> {
         let wait = Duration::from_millis(self.options.max_wait_ms as u64);
         let slots = self.lanes.iter().flat_map(|lane| &lane.slots);
         slots.filter_map(Slot::waits_since).filter(move |asked| now - *asked > wait)
     }
 
-    /// The run ends: fetches that are late count.
+    /// At the end of the run, counts overdue fetches as unanswered.
     pub fn leave(&mut self) {
         let late: Vec<Instant> = self.late(Instant::now()).collect();
         late.into_iter().for_each(|asked| self.tally.unanswered(&Intended::at(asked)));
     }
 
-    /// A check that was told how many messages to expect has seen them.
+    /// Fails if fewer messages were read than `--messages` expects.
     fn check_count(&self) -> Result<(), Error> {
         let read = self.tally.meter.measured.messages;
         match self.common.messages {
@@ -506,7 +506,7 @@ impl Consumer {
     }
 }
 
-/// The transactions of a partition that are to be passed over. Few answers have any.
+/// Decodes a partition's aborted transactions from a response. Few responses have any.
 #[cold]
 fn aborted(version: i16, body: &[u8], partition: i32) -> Result<Vec<AbortedTransaction>, Error> {
     let answer = FetchResponse::decode(version, body)

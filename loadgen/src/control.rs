@@ -1,7 +1,7 @@
 //! A blocking connection to one broker, with one request in flight at a time.
 //!
-//! A `Control` also opens every data connection: it connects, asks for the versions, and gives its
-//! stream away.
+//! Every data connection also starts as a `Control`, which connects, negotiates the API versions
+//! and then hands over its stream.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -22,24 +22,25 @@ use api::list_offsets::{
 use crate::error::Error;
 use crate::options::Isolation;
 
-/// What this client calls itself.
+/// The client id in this program's requests.
 pub const CLIENT_ID: &str = "ringlog-loadgen";
-/// How long connecting, and one answer while mending, may take.
+/// The time limit for connecting, and for each read and write on a blocking connection.
 pub const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause between questions to a broker that is not ready yet.
+/// The pause between retries while a broker is not ready yet.
 pub const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// After how long the coordinator aborts a transaction: what Kafka's producers ask for.
+/// The time after which the coordinator aborts a transaction. It is the default of Kafka's
+/// producer.
 pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 const CONTROL_FRAME_BYTES_MAX: u32 = 64 * 1024 * 1024;
 
-/// What a broker speaks.
+/// The API versions and features that a broker supports.
 #[derive(Clone, Debug, Default)]
 pub struct Versions {
-    /// By API key.
+    /// The minimum and maximum version, by API key.
     apis: BTreeMap<i16, (i16, i16)>,
-    /// By name.
+    /// The finalized feature levels, by name.
     features: BTreeMap<String, i16>,
 }
 
@@ -111,13 +112,13 @@ impl Control {
         &self.peer
     }
 
-    /// Gives the connection away; the conversation is over and nothing is under way on it.
+    /// Gives up the stream, with no request in flight on it.
     pub fn into_stream(self) -> TcpStream {
         self.stream
     }
 
-    /// A producer id and its epoch: a new one for an idempotent producer; a transactional one keeps
-    /// its id, and what it had left open is aborted.
+    /// Requests a producer id and epoch. An idempotent producer gets a new id. A transactional
+    /// producer keeps its id, and its open transaction is aborted.
     pub fn init_producer_id(&mut self, id: Option<&str>) -> Result<(i64, i16), Error> {
         let request = InitProducerIdRequest {
             transactional_id: id.map(str::to_owned),
@@ -128,7 +129,7 @@ impl Control {
         let answer = loop {
             let answer: InitProducerIdResponse =
                 self.call(&api::init_producer_id::API, &request)?;
-            // A broker that has just started may have to load, or create, what keeps the ids.
+            // A broker that has just started may still be loading or creating the state for ids.
             let passes = matches!(
                 answer.error_code,
                 ErrorCode::CoordinatorLoadInProgress
@@ -162,7 +163,7 @@ impl Control {
                 Some(one) => (one.error_code, &one.host, one.port),
                 None => (answer.error_code, &answer.host, answer.port),
             };
-            // The first transaction of a cluster creates what keeps them.
+            // A cluster's first transaction has to wait until `__transaction_state` is created.
             let passes = matches!(
                 code,
                 ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress
@@ -256,7 +257,7 @@ impl Control {
         })
     }
 
-    /// Asks in the highest version that both sides know.
+    /// Sends a request in the highest version that both sides support, and returns the response.
     pub fn call<Answer: Message>(
         &mut self,
         api: &Api,
@@ -265,7 +266,7 @@ impl Control {
         self.call_up_to(api, api.max, request)
     }
 
-    /// Asks in the highest version that both sides know, not above `version_max`.
+    /// Like `call`, but with a version of at most `version_max`.
     pub fn call_up_to<Answer: Message>(
         &mut self,
         api: &Api,
@@ -314,7 +315,7 @@ impl Control {
     }
 }
 
-/// Connects, with a limit, without delaying small writes.
+/// Opens a TCP connection with `CONTROL_TIMEOUT` and with Nagle's algorithm disabled.
 pub fn connect(address: &str) -> Result<TcpStream, Error> {
     let what = || format!("connect to {address}");
     let addresses = address.to_socket_addrs().map_err(|error| Error::io(what(), error))?;
@@ -334,7 +335,7 @@ pub fn connect(address: &str) -> Result<TcpStream, Error> {
     Err(Error::io(what(), last))
 }
 
-/// An error for every code but none.
+/// Turns every error code except NONE into an `Error`.
 pub fn check(code: ErrorCode, what: impl FnOnce() -> String) -> Result<(), Error> {
     if code.is_none() {
         return Ok(());

@@ -1,9 +1,10 @@
-//! The loop of the one thread: wait for sockets, step the engine, show the live view, hear Ctrl-C.
+//! The single-threaded event loop. It polls the sockets, steps the engine, shows the live view and
+//! handles Ctrl-C.
 //!
-//! An engine that names a time for its next step less than `SPIN` ahead is polled without sleeping:
-//! the poll's own resolution is a millisecond, and an open loop must not be late by that. It gives
-//! way meanwhile to whatever else its core has to do, such as the kernel's end of the broker's
-//! writes: a thread that never did would measure the delay it makes.
+//! If the engine's next step is less than `SPIN` away, the loop polls without sleeping. The poll's
+//! timeout has a resolution of 1 ms, and an open-loop run must not send that late. While it spins,
+//! the loop yields its core to other work, such as the kernel's completion of the broker's writes.
+//! Otherwise it would measure delays that it causes itself.
 
 use std::io::ErrorKind;
 use std::thread;
@@ -17,25 +18,26 @@ use crate::interrupt;
 use crate::live::{Live, Row};
 use crate::options::Common;
 
-/// The longest sleep: deadlines and backoffs are looked at this often.
+/// The longest sleep of the loop, and the interval at which deadlines and backoffs are checked.
 pub const TICK: Duration = Duration::from_millis(10);
 
 const SPIN: Duration = Duration::from_micros(1_500);
 const EVENTS_MAX: usize = 1024;
-/// How long a run that was stopped waits for what is still under way.
+/// How long an interrupted run waits for its requests in flight.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A workload that is stepped by the loop.
 pub trait Engine {
-    /// The poll has something to say of connection `index`.
+    /// Handles the poll's events for connection `index`.
     fn ready(&mut self, index: usize, ready: Readiness) -> Result<(), Error>;
-    /// Time has passed; returns when it wants the next step, at the latest in `TICK`.
+    /// Handles the passing of time, and returns when the engine wants its next step. The loop calls
+    /// this at least once per `TICK`.
     fn tick(&mut self, now: Instant) -> Result<Option<Instant>, Error>;
     /// Whether there is nothing left to do.
     fn is_finished(&self) -> bool;
-    /// Nothing new is begun: the run ends when what is under way has been answered.
+    /// Stops issuing new requests. The run ends when the requests in flight are answered.
     fn stop(&mut self);
-    /// The seconds that have ended since the last call.
+    /// The live view's rows for the seconds that have ended since the last call.
     fn progress(&mut self) -> Vec<Row>;
 }
 

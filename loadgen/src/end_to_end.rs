@@ -1,15 +1,16 @@
-//! How long a message takes to arrive: producers and one consumer, which checks what it reads.
+//! The `end-to-end` workload: producers and one verifying consumer measure how long messages take
+//! to arrive.
 //!
-//! Latency counts from when a message was (meant to be) sent, so a late send shows. The run ends
-//! when all that was acknowledged has been read.
+//! Latency counts from a message's intended send time, so it includes any delay in sending. The run
+//! ends when all acknowledged messages have been read.
 
 use crate::error::Error;
 use crate::mix::{self, Reading};
 use crate::options::EndToEndOptions;
 use crate::report::Report;
 
-/// Runs `ringlog-loadgen end-to-end`. An `Err` is a run that could not start; one that failed later
-/// says so in its report.
+/// Runs `ringlog-loadgen end-to-end`. Returns `Err` if the run could not start. A later failure is
+/// recorded in the report.
 pub fn run(options: &EndToEndOptions) -> Result<Report<EndToEndOptions>, Error> {
     options.check()?;
     let mut common = options.common.clone();

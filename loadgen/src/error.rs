@@ -1,4 +1,4 @@
-//! The one error type of this crate, sorted by who must act.
+//! This crate's error type. Its variants differ in who has to fix the problem.
 
 use std::{fmt, io};
 
@@ -16,7 +16,7 @@ pub enum Error {
     },
     /// A peer sent bytes that no broker should send: a bug in the broker (or here).
     Protocol(String),
-    /// The broker answered with an error that retrying cannot mend, or not in time.
+    /// The broker returned an error that is not retriable, or did not answer in time.
     Broker(String),
 }
 
@@ -36,7 +36,7 @@ impl Error {
         matches!(self, Error::Io { .. })
     }
 
-    /// Whether nobody listens at the address.
+    /// Whether the connection was refused.
     pub fn is_refusal(&self) -> bool {
         let refused = io::ErrorKind::ConnectionRefused;
         matches!(self, Error::Io { source, .. } if source.kind() == refused)

@@ -1,5 +1,5 @@
-//! The standard log of HdrHistogram: one line for each kind of latency and second, as
-//! HistogramLogAnalyzer, hdr-plot and the libraries read it.
+//! Writes HdrHistogram's standard interval log, with one line per second for each kind of latency.
+//! HistogramLogAnalyzer, hdr-plot and the HdrHistogram libraries can read it.
 //!
 //! ```text
 //! #[Histogram log format version 1.3]
@@ -26,7 +26,7 @@ use crate::options::Common;
 const VERSION: &str = "[Histogram log format version 1.3]";
 const LEGEND: &str =
     "\"StartTimestamp\",\"Interval_Length\",\"Interval_Max\",\"Interval_Compressed_Histogram\"\n";
-/// Histograms are of nanoseconds, the column of maxima is in milliseconds.
+/// Converts the histograms' nanoseconds to the milliseconds of the `Interval_Max` column.
 const NANOS_PER_MILLI: f64 = 1e6;
 
 /// A log that is being written. The first failure is kept until `finish`: a full disk does not
@@ -70,7 +70,8 @@ impl HdrLog {
         Ok(log)
     }
 
-    /// Appends what was measured from `began` on, for `length`. `tag` has no comma and no space.
+    /// Appends the histogram of the interval that starts at `began` and lasts `length`. `tag` must
+    /// not contain a comma or a space.
     pub fn write(
         &mut self,
         tag: &'static str,
@@ -103,7 +104,7 @@ impl HdrLog {
                 Tag::new(tag),
             )
             .map_err(io::Error::other)?;
-        // The writer begins with a comment on the divisor, which Java's has without saying so.
+        // Skip the writer's leading comment about the divisor, which Java's writer does not emit.
         let line = text.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         self.file.write_all(&text[line..])
     }
@@ -115,13 +116,13 @@ impl HdrLog {
     }
 }
 
-/// The log that the options ask for, for the meters of a run to share.
+/// Creates the log if `--hdr-log` is given. All meters of a run share it.
 pub fn open(common: &Common, clock: &WallClock) -> Result<Option<Rc<RefCell<HdrLog>>>, Error> {
     let log = |path: &PathBuf| HdrLog::create(path, clock).map(|log| Rc::new(RefCell::new(log)));
     common.hdr_log.as_ref().map(log).transpose()
 }
 
-/// The part of the log of one kind of latency.
+/// A handle for writing one kind of latency to the log, under `tag`.
 pub fn track(log: &Option<Rc<RefCell<HdrLog>>>, tag: &'static str) -> Option<Track> {
     log.as_ref().map(|log| Track { tag, log: Rc::clone(log) })
 }

@@ -1,4 +1,4 @@
-//! Ctrl-C: the first asks a run to end early and still report, the second ends the process.
+//! Handles Ctrl-C. The first signal ends the run early, with a report. The second ends the process.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -8,17 +8,17 @@ use signal_hook::flag;
 
 use crate::error::Error;
 
-/// Signals belong to the process, so does what became of them.
+/// Whether a signal has arrived. The flag is global because signals belong to the whole process.
 static ASKED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
-/// From now on SIGINT and SIGTERM are heard; once is enough.
+/// Installs the handlers for SIGINT and SIGTERM. Later calls do nothing.
 pub fn watch() -> Result<(), Error> {
     if ASKED.get().is_some() {
         return Ok(());
     }
     let asked = ASKED.get_or_init(Arc::default);
     for signal in [SIGINT, SIGTERM] {
-        // The order matters: the first signal finds the flag down, and only then raises it.
+        // Order matters: the handler that exits must test the flag before the other one sets it.
         flag::register_conditional_default(signal, Arc::clone(asked))
             .and_then(|_| flag::register(signal, Arc::clone(asked)))
             .map_err(|error| Error::io("watch for signals", error))?;

@@ -1,7 +1,7 @@
 //! The keys of messages: how many there are, and how often each is drawn.
 //!
-//! Each partition has all the keys. A key is its number in decimal digits, as many for every key,
-//! so that batches of the same messages have the same size.
+//! Every partition uses the same set of keys. A key is its number in decimal, zero-padded to a
+//! fixed width, so that batches with the same number of messages have the same size.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,9 +9,9 @@ use std::str::FromStr;
 use fastrand::Rng;
 use serde::{Serialize, Serializer};
 
-/// Most keys that numbers are drawn from: a double counts so far without gaps.
+/// The maximum number of keys. An `f64` represents all integers up to 2^53 exactly.
 pub const KEYS_MAX: u64 = 1 << 53;
-/// How steep zipf is when the options do not say: YCSB's constant.
+/// The default Zipf exponent, which is YCSB's constant.
 pub const EXPONENT_DEFAULT: f64 = 0.99;
 
 /// `--keys`.
@@ -20,9 +20,9 @@ pub enum Keys {
     /// Messages have no key.
     #[default]
     None,
-    /// Each of so many keys is as likely as the others.
+    /// This many keys, all equally likely.
     Uniform(u64),
-    /// Key number `k` of so many, from 1, is drawn in proportion to `1 / k^exponent`.
+    /// A key count and an exponent. Key `k`, from 1, is drawn in proportion to `1 / k^exponent`.
     Zipf(u64, f64),
 }
 
@@ -91,7 +91,7 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    /// Draws from these.
+    /// Creates a sampler for the distribution `keys`.
     pub fn new(keys: Keys) -> Sampler {
         let zipf = match keys {
             Keys::Zipf(count, exponent) => Zipf::new(count, exponent),

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use crate::error::Error;
 use crate::meter::WallClock;
 
-/// The pause before the first new attempt.
+/// The pause before the first retry.
 pub const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The longest pause between attempts.
 pub const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Pauses between attempts: each twice as long as the one before.
+/// Exponential backoff: each pause is twice as long as the previous one, up to `PAUSE_MAX`.
 #[derive(Clone, Copy, Debug)]
 pub struct Backoff {
     until: Option<Instant>,
@@ -24,13 +24,13 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// The next attempt comes after a pause.
+    /// Schedules the next attempt after a pause, and doubles the pause.
     pub fn wait(&mut self, now: Instant) {
         self.until = Some(now + self.pause);
         self.pause = (self.pause * 2).min(PAUSE_MAX);
     }
 
-    /// Whether an attempt is to come.
+    /// Whether an attempt is scheduled.
     pub fn is_waiting(&self) -> bool {
         self.until.is_some()
     }
@@ -40,13 +40,13 @@ impl Backoff {
         self.until.is_some_and(|until| now >= until)
     }
 
-    /// The attempt succeeded; the pauses stay long until something is answered.
+    /// Clears the scheduled attempt. The pause is not reset: callers do that after a good response.
     pub fn stop(&mut self) {
         self.until = None;
     }
 }
 
-/// Every leader needs a connection.
+/// Checks that there is at least one connection per leader.
 pub fn check_connections(connections: usize, leaders: usize) -> Result<(), Error> {
     if connections >= leaders {
         return Ok(());
@@ -57,7 +57,7 @@ pub fn check_connections(connections: usize, leaders: usize) -> Result<(), Error
     )))
 }
 
-/// A number that differs from that of every other run: the clock and the process, mixed.
+/// An id that distinguishes this run from others, hashed from the clock and the process id.
 pub fn run_id() -> u64 {
     let nanos = WallClock::start().nanos(Instant::now());
     let mixed = (nanos ^ u64::from(std::process::id()) << 40).wrapping_mul(0x9e37_79b9_7f4a_7c15);

@@ -1,4 +1,4 @@
-//! A fast Kafka client that makes load, measures latency and checks what it reads.
+//! A fast Kafka client that generates load, measures latency and verifies what it reads.
 //!
 //! One thread, non-blocking sockets, requests that are built before the run (unless it is asked to
 //! build them as a producer does). The workloads are [`produce::run`], [`consume::run`],
@@ -6,7 +6,7 @@
 //! line ([`options`]), their result is a [`report::Report`] or a [`sweep::Sweep`]. What a producer
 //! stamped into its messages ([`payload`]) a consumer checks ([`checker`]).
 #![forbid(unsafe_code)]
-// This program measures from outside: time, sockets and files are its business.
+// This program is a client, so it uses clocks, sockets and files directly.
 #![allow(clippy::disallowed_methods)]
 
 use ringlog_wire::ErrorCode;

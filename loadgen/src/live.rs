@@ -8,20 +8,20 @@ use crate::meter::Second;
 use crate::options::Common;
 use crate::report::{grouped, time};
 
-/// The view is looked after this often; what it shows are whole seconds.
+/// How often the view checks for a completed second to show.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Seconds that the small graph of rates shows.
+/// How many seconds the small graph of rates covers.
 const GRAPH_SECONDS: usize = 24;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 /// One second of one kind of work.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// The work.
+    /// The name of the kind of work.
     pub name: &'static str,
-    /// Whether it does not count yet.
+    /// Whether this second is part of the warm-up.
     pub is_warm_up: bool,
-    /// What happened.
+    /// The statistics of this second.
     pub second: Second,
 }
 
@@ -36,7 +36,7 @@ pub struct Live {
 }
 
 impl Live {
-    /// On a terminal it is shown; elsewhere unless JSON was asked for without --progress.
+    /// Creates the view. Without a terminal, it is hidden if --json is given without --progress.
     pub fn new(common: &Common) -> Live {
         let is_terminal = std::io::stderr().is_terminal();
         Live {
@@ -48,7 +48,7 @@ impl Live {
         }
     }
 
-    /// Shows what has ended, if it is time for that.
+    /// Shows the newly completed seconds, at most once per `INTERVAL`.
     pub fn show(&mut self, now: Instant, rows: impl FnOnce() -> Vec<Row>) {
         if now < self.next || !self.is_shown {
             return;
@@ -74,7 +74,7 @@ impl Live {
     }
 }
 
-/// One line that says it all.
+/// Formats a row as one line of plain text.
 fn plain(row: &Row) -> String {
     let Row { name, is_warm_up, second } = row;
     let warm_up = if *is_warm_up { " (warm-up)" } else { "" };
@@ -128,7 +128,7 @@ impl Table {
                 kind.rates.remove(0);
             }
         }
-        // Long lines are cut off, not wrapped: the lines to go back over are counted.
+        // Turn off line wrapping, because erasing the table relies on its number of lines.
         let mut text = self.erase() + "\x1b[?7l";
         text += &head(&self.kinds[0].row, duration);
         for Kind { row, errors, rates: seen } in &self.kinds {
@@ -166,7 +166,7 @@ fn head(row: &Row, duration: Option<f64>) -> String {
     )
 }
 
-/// The rates of the last seconds, against the highest of them.
+/// A bar graph of the recent rates, scaled to the highest rate.
 fn graph(rates: &[f64]) -> String {
     let top = rates.iter().copied().fold(1e-9, f64::max);
     let bar = |rate: &f64| BARS[((rate / top * 7.0).round() as usize).min(7)];

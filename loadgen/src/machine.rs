@@ -15,7 +15,7 @@ pub struct Host {
     pub cores: usize,
 }
 
-/// This program.
+/// The version of this program.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Build {
     /// The crate's version.
@@ -24,7 +24,7 @@ pub struct Build {
     pub commit: &'static str,
 }
 
-/// This program.
+/// The version of this build.
 pub const BUILD: Build =
     Build { version: env!("CARGO_PKG_VERSION"), commit: env!("RINGLOG_COMMIT") };
 
@@ -33,7 +33,7 @@ pub const VERSION: &str =
     concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("RINGLOG_COMMIT"), ")");
 
 impl Host {
-    /// Asks the kernel. What it does not tell is empty, or 0.
+    /// Reads the host's description from `/proc`. Values that are unavailable are empty or 0.
     pub fn here() -> Host {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         let cpuinfo = read("/proc/cpuinfo");

@@ -1,6 +1,6 @@
-//! `ringlog-loadgen`: makes load for any Kafka-compatible broker and checks what comes back.
+//! `ringlog-loadgen`: generates load for any Kafka-compatible broker and verifies what it reads.
 #![forbid(unsafe_code)]
-// This program measures from outside: time, sockets and files are its business.
+// This program is a client, so it uses clocks, sockets and files directly.
 #![allow(clippy::disallowed_methods)]
 
 use std::process::ExitCode;
@@ -14,10 +14,9 @@ use ringlog_loadgen::report::Report;
 use ringlog_loadgen::{Error, consume, end_to_end, mix, produce, sweep};
 use serde::Serialize;
 
-/// Makes load for a Kafka-compatible broker, measures latency, and checks what it reads.
+/// Generates load for a Kafka-compatible broker, measures latency, and verifies what it reads.
 ///
-/// Exits with 0 when all went well, with 1 when the run or a check failed, with 2 when the options
-/// make no sense.
+/// The exit code is 0 on success, 1 if the run or a check failed, and 2 if the options are invalid.
 #[derive(Parser)]
 #[command(name = "ringlog-loadgen", version = VERSION)]
 struct Cli {
@@ -35,7 +34,7 @@ enum Workload {
     EndToEnd(EndToEndOptions),
     /// Write and read in one run: producers, consumers at the tail, and readers of older data
     Mix(MixOptions),
-    /// Write at rising rates until one is not held, or its latency passes a bound
+    /// Write at rising rates until the broker cannot keep up or latency exceeds a limit
     Sweep(SweepOptions),
 }
 

@@ -13,14 +13,15 @@ use serde::Serialize;
 use crate::hdr_log::HdrLog;
 use crate::report::Latency;
 
-/// Latencies above this are recorded as this.
+/// The highest latency that can be recorded. Higher latencies are clamped to it.
 pub const LATENCY_MAX: Duration = Duration::from_secs(3600);
-/// How many seconds of a run the series keeps: a day. The log has those that follow.
+/// How many seconds (1 day) the per-second series keeps. Later seconds go only to the HdrHistogram
+/// log.
 pub const SECONDS_MAX: usize = 86_400;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A histogram of nanoseconds up to `LATENCY_MAX`, exact to three digits.
+/// An empty histogram of nanoseconds up to `LATENCY_MAX`, with 3 significant digits.
 pub fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX.as_nanos() as u64, 3)
         .expect("the bounds are constants that fit")
@@ -48,39 +49,40 @@ impl Count {
 /// What was counted during about one second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Second {
-    /// Its end, in seconds since the measured part began; during the warm-up since the start.
+    /// The interval's end, in seconds since measuring began (or since the start, during the
+    /// warm-up).
     pub t: f64,
-    /// How long it was: the last one of a run is shorter.
+    /// The interval's length in seconds. The last interval of a run is shorter than 1 second.
     pub seconds: f64,
     /// Messages answered.
     pub messages: u64,
     /// Bytes of record batches in them.
     pub bytes: u64,
-    /// Half of the latencies were at most this.
+    /// The median latency, in microseconds.
     pub p50_us: f64,
-    /// 99 % were at most this.
+    /// The 99th percentile of latency, in microseconds.
     pub p99_us: f64,
-    /// 99.9 % were at most this.
+    /// The 99.9th percentile of latency, in microseconds.
     pub p999_us: f64,
-    /// All were at most this.
+    /// The highest latency, in microseconds.
     pub max_us: f64,
     /// Errors of any kind.
     pub errors: u64,
 }
 
-/// When what an answer is about was meant to be sent: one moment, or evenly spaced ones.
+/// The intended send time of a request, or the evenly spaced intended send times of its messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Intended {
-    /// The first moment.
+    /// The first send time.
     pub first: Instant,
-    /// From one to the next.
+    /// The interval between send times.
     pub step: Duration,
-    /// How many there are; each is one latency.
+    /// The number of send times. Each gives one latency sample.
     pub count: u32,
 }
 
 impl Intended {
-    /// A request that counts as one, however many messages it holds.
+    /// A single send time for a whole request, however many messages it holds.
     pub fn at(first: Instant) -> Intended {
         Intended { first, step: Duration::ZERO, count: 1 }
     }
@@ -93,7 +95,7 @@ impl Intended {
         Intended { first: self.of(index), count, ..*self }
     }
 
-    /// The moment of message `index`.
+    /// The intended send time of message `index`.
     pub fn of(&self, index: u32) -> Instant {
         self.first + self.step * index.min(self.count - 1)
     }
@@ -108,11 +110,11 @@ pub struct Track {
     pub log: Rc<RefCell<HdrLog>>,
 }
 
-/// Counts and latencies. Latencies are recorded into the second that is open, and added to those
-/// of the run when it is over.
+/// Counts and latencies. Latencies go into a histogram for the current second, which is added to
+/// the run's histogram when that second ends.
 #[derive(Debug)]
 pub struct Meter {
-    /// Everything, from the first request on.
+    /// The counts since the first request, including the warm-up.
     pub total: Count,
     /// What was answered since `begin`.
     pub measured: Count,
@@ -174,7 +176,7 @@ impl Meter {
         }
     }
 
-    /// The messages of one batch have arrived; each of them is one latency.
+    /// Records the arrival of one batch, with one latency sample per message.
     pub fn arrived(&mut self, now: Instant, intended: &Intended, messages: u64, bytes: u64) {
         self.count(now, messages, bytes);
         if intended.count == 1 {
@@ -186,7 +188,7 @@ impl Meter {
         }
     }
 
-    /// A request is still unanswered at the end of the run: it takes at least until now.
+    /// Records a request that is unanswered at the end of the run, with its latency so far.
     pub fn unanswered(&mut self, now: Instant, intended: &Intended) {
         for index in 0..intended.count {
             self.open.saturating_record(nanos(now, intended.of(index)));
@@ -205,7 +207,7 @@ impl Meter {
         }
     }
 
-    /// Time has passed; `errors` were counted so far.
+    /// Closes the current second if it is over. `errors` is the total number of errors so far.
     pub fn tick(&mut self, now: Instant, errors: u64) {
         if now.saturating_duration_since(self.opened) >= SECOND {
             self.close(now, errors);
@@ -249,7 +251,7 @@ impl Meter {
         (self.opened, self.errors) = (now, errors);
     }
 
-    /// Seconds from `begin` to the last answer, or to the end if one is missing.
+    /// Seconds from `begin` to the last response, or to the run's end if a request is unanswered.
     pub fn seconds(&self) -> f64 {
         match (self.begun, self.last) {
             (Some((begun, _)), Some(last)) => (last - begun).as_secs_f64(),
@@ -290,7 +292,7 @@ pub struct WallClock {
 }
 
 impl WallClock {
-    /// A clock that is right now and then follows the monotonic one.
+    /// A clock that starts at the current wall clock time and then follows the monotonic clock.
     pub fn start() -> WallClock {
         let unix = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         WallClock { at: Instant::now(), unix }
@@ -307,7 +309,7 @@ impl WallClock {
     }
 }
 
-/// CPU seconds of this thread, as precisely as Linux tells without a system call wrapper.
+/// The CPU seconds that this thread has used, read from `/proc`.
 fn cpu_seconds() -> f64 {
     std::fs::read_to_string("/proc/thread-self/schedstat")
         .ok()

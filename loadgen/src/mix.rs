@@ -1,8 +1,8 @@
-//! Producers and consumers in one run and one thread: consumers at the tail, each of which reads
-//! everything, and readers of older data beside them.
+//! Runs producers and consumers together on one thread. Each *tail consumer* reads all new
+//! messages, and *catch-up readers* read older data at the same time.
 //!
-//! The run ends when the producers have ended and the consumers have read all that was
-//! acknowledged. Readers of older data read it again and again until then.
+//! The run ends when the producers have finished and the tail consumers have read all acknowledged
+//! messages. The catch-up readers reread their data until then.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -26,8 +26,8 @@ use crate::options::{Common, Consuming, From, MixOptions, Producing};
 use crate::produce::{Producer, Run};
 use crate::report::{Report, Side};
 
-/// Runs `ringlog-loadgen mix`. An `Err` is a run that could not start; one that failed later says
-/// so in its report.
+/// Runs `ringlog-loadgen mix`. Returns `Err` if the run could not start. A later failure is
+/// recorded in the report.
 pub fn run(options: &MixOptions) -> Result<Report<MixOptions>, Error> {
     options.check()?;
     let mut common = options.common.clone();
@@ -46,14 +46,14 @@ pub fn run(options: &MixOptions) -> Result<Report<MixOptions>, Error> {
     measure("mix", &common, &options.producing, &tail, Some(&catch_up), options.clone())
 }
 
-/// How many read, and how.
+/// The settings of a set of consumers.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading<'a> {
-    /// Each reads everything.
+    /// The number of consumers. Each reads every message.
     pub consumers: usize,
     /// Connections per consumer; by default one per leader.
     pub connections: Option<usize>,
-    /// What fetches ask for.
+    /// The settings of the fetch requests.
     pub options: &'a Consuming,
 }
 
@@ -62,9 +62,9 @@ pub struct Reading<'a> {
 pub struct CatchUp<'a> {
     /// The consumers' settings.
     pub reading: Reading<'a>,
-    /// Where they begin, each time.
+    /// Where each pass of the readers begins.
     pub from: From,
-    /// What they read.
+    /// The topic that the readers read.
     pub topic: String,
 }
 
@@ -95,17 +95,17 @@ pub fn measure<O: serde::Serialize>(
     Ok(report.finish(&log))
 }
 
-/// Everybody.
+/// The producer and consumer engines of a run.
 struct Engines {
     producer: Producer,
     tail: Option<Consumer>,
     catch_up: Option<Consumer>,
     arrivals: Rc<RefCell<Arrivals>>,
-    /// The poll tokens below are the producer's.
+    /// The first poll token of the tail consumers. Lower tokens belong to the producer.
     tail_from: usize,
-    /// The poll tokens below, and not the producer's, are the tail's.
+    /// The first poll token of the catch-up readers.
     catch_up_from: usize,
-    /// Set when all was acknowledged: until then the rest must have been read.
+    /// The time by which the tail consumers must finish. It is set when the producer has finished.
     deadline: Option<Instant>,
     timeout: Duration,
 }
@@ -122,7 +122,7 @@ impl Engines {
     ) -> Result<Engines, Error> {
         let registry = || registry.try_clone().map_err(|error| Error::io("poll", error));
         let tail_from = Producer::tokens(common, producing);
-        // Reading ends where producing did, and begins before it: the positions are taken first.
+        // Open the consumers first, so that they start before the first produced message.
         let mut reading = common.clone();
         (reading.duration, reading.messages) = (None, None);
         let mut tail_consumer = None;
@@ -190,7 +190,7 @@ impl Engines {
         report
     }
 
-    /// What is still to be read at the tail.
+    /// The number of offsets that the tail consumers have yet to read.
     fn unread(&self) -> i64 {
         self.tail.as_ref().map_or(0, Consumer::unread)
     }

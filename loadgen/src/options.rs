@@ -1,5 +1,5 @@
-//! The options of each workload, as the command line names them. The same structures configure
-//! a workload that runs in process, and stand in its JSON report.
+//! The command line options of each workload. The same structures configure a workload that runs in
+//! process, and appear in its JSON report.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,16 +12,18 @@ use crate::error::Error;
 use crate::keys::Keys;
 use crate::payload::STAMP_BYTES;
 
-/// More requests than this on one connection only measure the queue.
+/// The limit of `--inflight`. More requests on one connection would only measure queueing.
 pub const INFLIGHT_MAX: usize = 1024;
-/// Brokers remember this many batches of an idempotent producer, so no more may be under way.
+/// The limit of `--inflight` for idempotent producers. Brokers remember only this many batches per
+/// producer.
 pub const IDEMPOTENT_INFLIGHT_MAX: usize = 5;
-/// As many connections as one process can reasonably hold; also what a producer id has room for.
+/// The limit of `--connections`. It must fit in the 16 bits that a stamp's producer id has for the
+/// connection's number.
 pub const CONNECTIONS_MAX: usize = 20_000;
-/// What a request may hold: just below Kafka's `socket.request.max.bytes`.
+/// The maximum size of a request in bytes, just below Kafka's default `socket.request.max.bytes`.
 pub const REQUEST_BYTES_MAX: usize = 100_000_000;
 
-/// A minute: whoever waits longer does not measure latency.
+/// The limit of `--linger-ms` (1 minute). A longer linger makes latency measurements meaningless.
 pub const LINGER_MS_MAX: f64 = 60_000.0;
 
 const _: () = assert!(CONNECTIONS_MAX < 1 << 16);
@@ -54,7 +56,7 @@ pub enum Acks {
 }
 
 impl Acks {
-    /// As Produce requests spell it.
+    /// The value of `acks` in a Produce request.
     pub fn code(self) -> i16 {
         match self {
             Acks::None => 0,
@@ -67,9 +69,9 @@ impl Acks {
 /// Where reading begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum From {
-    /// At the first message there is.
+    /// At the oldest available message.
     Earliest,
-    /// After the last message there is.
+    /// After the newest message.
     Latest,
     /// At this offset of every partition.
     Offset(i64),
@@ -107,12 +109,12 @@ impl Serialize for From {
 pub enum Isolation {
     /// Everything up to the high watermark.
     ReadUncommitted,
-    /// Nothing of transactions that are open or were aborted.
+    /// Skip the records of open and aborted transactions.
     ReadCommitted,
 }
 
 impl Isolation {
-    /// As requests spell it.
+    /// The value of `isolation_level` in a request.
     pub fn code(self) -> i8 {
         self as i8
     }
@@ -135,7 +137,7 @@ pub enum Codec {
 }
 
 impl Codec {
-    /// As batches say it.
+    /// The corresponding compression type of a record batch.
     pub fn compression(self) -> Compression {
         match self {
             Codec::None => Compression::None,
@@ -147,7 +149,7 @@ impl Codec {
     }
 }
 
-/// What every workload needs.
+/// The options that all workloads share.
 #[derive(Args, Clone, Debug, Serialize)]
 pub struct Common {
     /// Address of a broker to ask for the topic's leaders (several, separated by commas)
@@ -161,16 +163,16 @@ pub struct Common {
     /// Topic to use; it is created when it does not exist
     #[arg(long, default_value = "loadgen")]
     pub topic: String,
-    /// Partitions to create it with; an existing topic is used as it is  [default: 4]
+    /// Partitions of the topic if it is created; an existing topic is not changed [default: 4]
     #[arg(long)]
     pub partitions: Option<i32>,
-    /// Replicas to create it with
+    /// Replication factor of the topic if it is created
     #[arg(long, default_value_t = 1)]
     pub replication_factor: i16,
     /// TCP connections, spread over the leaders
     #[arg(long, default_value_t = 4)]
     pub connections: usize,
-    /// Requests under way on each connection
+    /// Requests in flight on each connection
     #[arg(long, default_value_t = 5)]
     pub inflight: usize,
     /// Seconds to measure, after the warm-up
@@ -182,11 +184,11 @@ pub struct Common {
     /// Seconds to run before measuring
     #[arg(long, default_value_t = 0.0, value_name = "SECONDS")]
     pub warmup: f64,
-    /// Seconds that a request may stay unanswered, reconnections included, before the run fails;
-    /// so long may those of consume --messages that are not there yet keep it waiting
+    /// Seconds that a request may stay unanswered, including reconnections, before the run fails.
+    /// Also how long consume --messages waits for missing messages
     #[arg(long, default_value_t = 60.0, value_name = "SECONDS")]
     pub timeout: f64,
-    /// Write checkable messages, check what is read
+    /// Write messages with sequence numbers and checksums, and verify them when reading
     #[arg(long)]
     pub verify: bool,
     /// Run on this processor only
@@ -195,15 +197,15 @@ pub struct Common {
     /// Print one JSON object instead of the report
     #[arg(long)]
     pub json: bool,
-    /// Show what happens each second, also with --json and without a terminal
+    /// Show progress every second, even with --json and without a terminal
     #[arg(long)]
     pub progress: bool,
-    /// Write the latencies of each second there, as HdrHistogram's tools read them
+    /// Write each second's latencies to this file, in HdrHistogram's log format
     #[arg(long, value_name = "FILE")]
     pub hdr_log: Option<PathBuf>,
 }
 
-/// What a producing workload needs.
+/// The options of workloads that produce.
 #[derive(Args, Clone, Debug, Serialize)]
 pub struct Producing {
     /// Bytes of each message's value
@@ -218,27 +220,27 @@ pub struct Producing {
     /// 0, 1 or all
     #[arg(long, value_enum, default_value = "all")]
     pub acks: Acks,
-    /// Messages a second, whatever the broker does; latency counts from the intended send time
+    /// Send at this fixed rate (open loop); latency counts from the intended send time
     #[arg(long, value_name = "MESSAGES_PER_SECOND")]
     pub rate: Option<f64>,
     /// Each connection is an idempotent producer: nothing is lost, repeated or reordered by retries
     #[arg(long)]
     pub idempotent: bool,
-    /// Each connection is a transactional producer, which commits after so many requests
+    /// Each connection is a transactional producer that commits after this many requests
     #[arg(long, value_name = "REQUESTS")]
     pub transactional: Option<u64>,
-    /// The messages' keys: none, uniform:COUNT, or zipf:COUNT[,EXPONENT]. Without --fresh they are
-    /// drawn beforehand, for up to a MiB of messages, which are sent again and again
+    /// Message keys: none, uniform:COUNT, or zipf:COUNT[,EXPONENT]. Without --fresh, keys are drawn
+    /// before the run for up to 1 MiB of messages, which are then sent repeatedly
     #[arg(long, default_value = "none")]
     pub keys: Keys,
-    /// How batches are compressed; their values are words then
+    /// Compression of batches; with a codec, values are compressible text instead of random bytes
     #[arg(long, value_enum, default_value = "none")]
     pub compression: Codec,
-    /// Make the records of each request anew, instead of sending requests that were built before
+    /// Build new records for each request, instead of resending prebuilt requests
     #[arg(long)]
     pub fresh: bool,
-    /// Messages arrive one by one at --rate and wait so long for a full batch, as a producer's do;
-    /// latency counts from each message's arrival (needs --fresh)
+    /// Messages arrive one by one at --rate and wait up to this long for a full batch, like Kafka's
+    /// linger.ms; latency counts from each message's arrival (needs --fresh)
     #[arg(long, value_name = "MILLISECONDS")]
     pub linger_ms: Option<f64>,
     /// Append one line for each acknowledged request and partition (needs --verify)
@@ -249,7 +251,7 @@ pub struct Producing {
     pub produce_version: Option<i16>,
 }
 
-/// What a consuming workload needs.
+/// The options of workloads that consume.
 #[derive(Args, Clone, Debug, Serialize)]
 pub struct Consuming {
     /// Bytes that one fetch may return
@@ -261,10 +263,10 @@ pub struct Consuming {
     /// Bytes that the broker waits for
     #[arg(long, default_value_t = 1)]
     pub min_bytes: i32,
-    /// Milliseconds that the broker waits for them
+    /// Milliseconds that the broker waits for --min-bytes
     #[arg(long, default_value_t = 500)]
     pub max_wait_ms: i32,
-    /// Whether to read what transactions have not committed
+    /// Whether to read records of open and aborted transactions
     #[arg(long, value_enum, default_value = "read_uncommitted")]
     pub isolation: Isolation,
     /// Highest version of Fetch to use
@@ -299,19 +301,19 @@ pub struct ConsumeOptions {
     #[serde(flatten)]
     #[allow(missing_docs)]
     pub consuming: Consuming,
-    /// earliest, latest or an offset. Without --duration and --messages, reading stops at the end
-    /// that the topic has when the run begins
+    /// Where to start: earliest, latest or an offset. Without --duration and --messages, reading
+    /// stops at the end offsets that the topic has when the run begins
     #[arg(long, default_value = "earliest")]
     pub from: From,
-    /// Consumers, each of which reads everything over --connections of its own, at most one for
-    /// each partition unless it is to --repeat
+    /// Number of consumers. Each reads every message over its own --connections, with at most one
+    /// connection per partition unless --repeat is given
     #[arg(long, default_value_t = 1)]
     pub consumers: usize,
-    /// Begin again at --from when the end is reached: a hot read for as long as --duration says
+    /// Start again at --from on reaching the end, to measure reads of cached data
     #[arg(long)]
     pub repeat: bool,
-    /// Check that every message acknowledged in this file (of produce --ack-log) is read once, at
-    /// its offset (needs --verify)
+    /// Check that every message in this file from produce --ack-log is read once, at its
+    /// acknowledged offset (needs --verify)
     #[arg(long, value_name = "FILE")]
     pub check_acks: Option<PathBuf>,
 }
@@ -331,7 +333,7 @@ pub struct EndToEndOptions {
     #[serde(flatten)]
     #[allow(missing_docs)]
     pub consuming: Consuming,
-    /// TCP connections that read  [default: as many as write, at most one for each partition]
+    /// TCP connections that read [default: as --connections, at most one per partition]
     #[arg(long)]
     pub consumer_connections: Option<usize>,
 }
@@ -354,51 +356,51 @@ pub struct MixOptions {
     /// TCP connections that produce  [default: as --connections says]
     #[arg(long)]
     pub producers: Option<usize>,
-    /// Consumers at the tail, each of which reads everything
+    /// Consumers at the end of the topic, each of which reads every new message
     #[arg(long, default_value_t = 1)]
     pub consumers: usize,
     /// TCP connections of each consumer and reader  [default: one for each leader]
     #[arg(long)]
     pub consumer_connections: Option<usize>,
-    /// Readers of what the topic held before, each of which reads all of it again and again
-    /// [default: 1 with --readers-from]
+    /// Catch-up readers, each of which repeatedly reads the messages that the topic held before the
+    /// run [default: 1 with --readers-from]
     #[arg(long)]
     pub readers: Option<usize>,
-    /// Where these begin: earliest or an offset
+    /// Where the catch-up readers start: earliest or an offset
     #[arg(long, value_name = "FROM")]
     pub readers_from: Option<From>,
-    /// Topic that these read, if it is another one
+    /// Topic for the catch-up readers, if it differs from --topic
     #[arg(long, value_name = "TOPIC")]
     pub readers_topic: Option<String>,
 }
 
-/// `ringlog-loadgen sweep`: as `produce`, at rising rates of its own.
+/// `ringlog-loadgen sweep`: runs `produce` at rising rates.
 #[derive(Args, Clone, Debug, Serialize)]
 pub struct SweepOptions {
     #[command(flatten)]
     #[serde(flatten)]
     #[allow(missing_docs)]
     pub produce: ProduceOptions,
-    /// Messages a second to begin with
+    /// First rate to try
     #[arg(long, default_value_t = 10_000.0, value_name = "MESSAGES_PER_SECOND")]
     pub from_rate: f64,
     /// Highest rate to try
     #[arg(long, value_name = "MESSAGES_PER_SECOND")]
     pub to_rate: Option<f64>,
-    /// Each rate is so many times the one before, until one fails
+    /// Factor by which the rate grows, until a rate fails
     #[arg(long, default_value_t = 2.0)]
     pub growth: f64,
-    /// Then the space between the last good one and the first bad one is halved so often
+    /// Bisection steps between the last rate that passed and the first that failed
     #[arg(long, default_value_t = 3)]
     pub halvings: u32,
-    /// A rate is good when it is held with a 99th percentile of at most this
+    /// A rate passes if it is sustained with a 99th percentile latency of at most this
     #[arg(long, default_value_t = 10.0, value_name = "MILLISECONDS")]
     pub p99_max_ms: f64,
 }
 
-/// Seconds that a sweep measures each rate, when the options do not say.
+/// The default `--duration` for each rate of a sweep, in seconds.
 pub const SWEEP_DURATION: f64 = 5.0;
-/// Seconds that it warms up for each rate, when the options do not say.
+/// The default `--warmup` for each rate of a sweep, in seconds.
 pub const SWEEP_WARMUP: f64 = 1.0;
 
 impl SweepOptions {
@@ -469,9 +471,9 @@ impl Common {
 }
 
 impl Producing {
-    /// How much of each request is made while the run goes on.
+    /// How much of each request is built during the run rather than before it.
     pub fn making(&self, common: &Common) -> Making {
-        // Stamps lie inside the values, and those of a compressed batch cannot be written over.
+        // Stamps lie inside the values, which cannot be overwritten in a compressed batch.
         let is_remade = common.verify && self.compression != Codec::None;
         if self.fresh || is_remade {
             Making::Fresh

@@ -1,4 +1,4 @@
-//! The value of a record that can be checked when it is read back.
+//! The *stamp*: a header in a record's value that lets a consumer verify the record.
 //!
 //! ```text
 //! | 0 magic u32 | 4 crc32c u32 of all that follows | 8 producer u64 | 16 sequence u64 |
@@ -23,10 +23,10 @@ pub const STAMP_BYTES: usize = PARTITION_AT + size_of::<u32>();
 
 const _: () = assert!(STAMP_BYTES == 36);
 
-/// What a checked message says of itself.
+/// The fields of a message's stamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
-    /// The connection of the run that made it.
+    /// The producer that made the message, which is one connection of one run.
     pub producer: u64,
     /// Its place among that producer's messages for this partition, from 0.
     pub sequence: u64,
@@ -49,7 +49,7 @@ pub enum PayloadError {
         /// What it begins with.
         magic: u32,
     },
-    /// Its checksum does not fit its bytes.
+    /// Its checksum does not match its bytes.
     Corrupt {
         /// The checksum it carries.
         expected: u32,
@@ -108,14 +108,14 @@ pub fn read(value: &[u8]) -> Result<Stamp, PayloadError> {
     })
 }
 
-/// Bytes to fill messages with: they differ, so that nothing on the way can fold them.
+/// Pseudo-random bytes for message values, so that nothing on the way can compress them.
 pub fn fill(bytes: usize) -> Vec<u8> {
     let mut filling = vec![0; bytes];
     fastrand::Rng::with_seed(1).fill(&mut filling);
     filling
 }
 
-/// Text to fill messages with: words of a small vocabulary, which codecs make smaller.
+/// Compressible text for message values, made of words from a small vocabulary.
 pub fn words(bytes: usize) -> Vec<u8> {
     const SYLLABLES: [&str; 16] = [
         "ka", "lo", "mi", "ten", "ra", "sil", "vo", "der", "um", "pra", "eth", "nor", "is", "ga",

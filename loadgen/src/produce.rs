@@ -1,8 +1,9 @@
-//! The producing engine: connections to the leaders, each with its flow of prebuilt requests.
+//! The producer engine. Each connection to a leader has a `Flow`, which tracks its requests.
 //!
-//! Closed loop: every connection keeps its requests in flight. Open loop: requests leave when the
-//! schedule says, or as soon after as a slot is free. A connection that is lost is made again, and
-//! its flow goes on where it was; a run ends well only when every request was acknowledged.
+//! In a closed loop (without `--rate`), every connection keeps its maximum of requests in flight.
+//! In an open loop, a request is sent at its scheduled time, or later when a slot becomes free. A
+//! lost connection is reopened and its requests are resent. A run succeeds only if every request
+//! was acknowledged.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -42,15 +43,15 @@ use transactions::{FEATURE_IMPLICIT, PRODUCE_IMPLICIT};
 
 /// How many writes one connection makes before the others get their turn.
 const WRITES_PER_TURN: usize = 16;
-/// How many different batches are prebuilt where they differ, at most, and of how many bytes
-/// together: what a processor's cache still holds.
+/// The maximum number of prebuilt batches with different keys. `PATTERN_BYTES_MAX` limits their
+/// total size, so that they fit in a CPU cache.
 const PATTERNS_MAX: usize = 64;
 const PATTERN_BYTES_MAX: usize = 1024 * 1024;
 /// The version of Produce from which batches may be compressed with zstd.
 const PRODUCE_ZSTD: i16 = 7;
 
-/// Runs `ringlog-loadgen produce`. An `Err` is a run that could not start; one that failed later
-/// says so in its report.
+/// Runs `ringlog-loadgen produce`. Returns `Err` if the run could not start. A later failure is
+/// recorded in the report.
 pub fn run(options: &ProduceOptions) -> Result<Report<ProduceOptions>, Error> {
     options.check()?;
     let mut poll = Poll::new().map_err(|error| Error::io("poll", error))?;
@@ -65,7 +66,7 @@ pub fn run(options: &ProduceOptions) -> Result<Report<ProduceOptions>, Error> {
     Ok(report.finish(&log))
 }
 
-/// What tells this run's messages from another's.
+/// The identity and clock of a run. The id distinguishes its messages from those of other runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Run {
     /// The upper bits of every producer id.
@@ -85,13 +86,14 @@ struct Lane {
     connection: Option<Connection>,
     flow: Flow,
     backoff: Backoff,
-    /// Since when there is no connection.
+    /// When the connection was lost, if it is down.
     down_since: Option<Instant>,
     /// The connection to the transaction coordinator, if the producer is transactional.
     coordination: Option<Coordination>,
-    /// The place of its next request in the schedule of all; of its next message when it lingers.
+    /// The index of this lane's next request in the run's schedule. With `--linger-ms`, it is the
+    /// index of the next message.
     next: u64,
-    /// When it sends next if it lingers, however few messages it has then.
+    /// With `--linger-ms`, the time at which the next request is sent even if it is not full.
     ready_at: Instant,
     /// Requests begun before measuring.
     begun_before: u64,
@@ -107,7 +109,7 @@ pub struct Producer {
     cluster: Option<Cluster>,
     setup: Rc<Setup>,
     lanes: Vec<Lane>,
-    /// What was counted.
+    /// The counters and latencies.
     pub tally: Tally,
     /// How long commits took.
     pub commits: Meter,
@@ -123,7 +125,7 @@ pub struct Producer {
 }
 
 impl Producer {
-    /// Connects everything. Without a cluster it speaks the bare protocol.
+    /// Opens all connections. Without a `cluster`, the producer uses the bare protocol.
     pub fn open(
         common: &Common,
         options: &Producing,
@@ -172,7 +174,7 @@ impl Producer {
         Ok(producer)
     }
 
-    /// Its latencies go there.
+    /// Attaches the HdrHistogram log to the producer's meters.
     pub fn log(&mut self, log: &Option<Rc<RefCell<HdrLog>>>) {
         self.tally.meter.track = hdr_log::track(log, "produce");
         if self.options.transactional.is_some() {
@@ -180,7 +182,7 @@ impl Producer {
         }
     }
 
-    /// How many poll tokens it uses, from 0 on.
+    /// How many poll tokens the producer uses, starting at 0.
     pub fn tokens(common: &Common, options: &Producing) -> usize {
         common.connections * if options.transactional.is_some() { 2 } else { 1 }
     }
@@ -289,7 +291,7 @@ impl Producer {
         report
     }
 
-    /// Fills and writes as much as there is room for.
+    /// Fills a connection's free slots with requests, and writes as much as the socket accepts.
     fn pump(&mut self, index: usize) -> Result<(), Error> {
         for _ in 0..WRITES_PER_TURN {
             self.fill(index);
@@ -337,7 +339,7 @@ impl Producer {
         }
     }
 
-    /// What a connection is to send now, if anything, and when that was meant to be sent.
+    /// If a request is due on this connection, returns its intended send time and message count.
     fn next_due(&mut self, index: usize, now: Instant) -> Option<(Intended, u64)> {
         let step = self.lanes.len() as u64;
         let lane = &mut self.lanes[index];
@@ -348,7 +350,7 @@ impl Producer {
             lane.next += step * u64::from(first <= now);
             return (first <= now).then_some((Intended::at(first), room));
         };
-        // The places in the schedule from its own on, every `step`th, that have come.
+        // Count this lane's messages that are due. The lane owns every `step`th schedule entry.
         let arrived = schedule.due(now).saturating_sub(lane.next).div_ceil(step);
         let full = schedule.at(lane.next + (room - 1) * step);
         lane.ready_at = full.min(first + linger);
@@ -399,7 +401,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends again what waits for it, over a new connection if need be.
+    /// Resends a lane's failed requests, over a new connection if necessary.
     fn mend(&mut self, index: usize) -> Result<(), Error> {
         let partitions = Rc::clone(&self.lanes[index].partitions);
         let leader = match &mut self.cluster {
@@ -433,14 +435,14 @@ impl Producer {
         }
     }
 
-    /// Looks after deadlines and backoffs.
+    /// Checks timeouts, and retries where a backoff has ended.
     fn look(&mut self, now: Instant) -> Result<(), Error> {
         self.look_at = now + TICK;
         for index in 0..self.lanes.len() {
             let lane = &self.lanes[index];
             let late =
                 |since: Instant| now.saturating_duration_since(since) > self.common.timeout();
-            // One that was lost with all of its answers in awaits none.
+            // At the end of the run, a lost connection without pending requests is not needed.
             let is_needed = !self.stopping || !lane.flow.is_idle();
             if is_needed && lane.down_since.is_some_and(late) {
                 let what = "a connection could not be made again";
@@ -464,7 +466,7 @@ impl Producer {
     /// Steps the connections whose requests have come due.
     fn pump_due(&mut self, schedule: Schedule, now: Instant) -> Result<Instant, Error> {
         if let Some(linger) = self.options.linger() {
-            // What came later may still wait for its batch.
+            // More recent messages may still be lingering, so they do not count as due.
             self.due = now.checked_sub(linger + TICK).map_or(0, |at| schedule.due(at));
             return self.pump_ready(now);
         }
@@ -477,8 +479,8 @@ impl Producer {
         Ok(schedule.at(due))
     }
 
-    /// Steps the connections that have lingered enough. One that has no room for another request
-    /// is stepped when an answer makes some.
+    /// Steps the connections whose linger time is over. A connection without a free slot is stepped
+    /// when a response frees one.
     fn pump_ready(&mut self, now: Instant) -> Result<Instant, Error> {
         let mut next = now + TICK;
         for index in 0..self.lanes.len() {
@@ -553,7 +555,7 @@ impl Engine for Producer {
     }
 }
 
-/// What the connections share.
+/// Builds the settings and prebuilt batches that all connections share.
 fn setup(common: &Common, options: &Producing, framing: Framing, run: Run) -> Setup {
     let making = options.making(common);
     let recipe = Recipe {

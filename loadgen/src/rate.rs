@@ -1,8 +1,8 @@
 //! The open-loop schedule: when each request of a run is meant to be sent.
 //!
-//! Invariant: the intended time of request `n` depends on the start and on `n` alone, never on
-//! how the earlier ones fared. Latency counted from it has no coordinated omission. Connection `c`
-//! of `C` sends the requests `c`, `c + C`, `c + 2C` and so on.
+//! Invariant: the intended time of request `n` depends only on the start time and on `n`, never on
+//! earlier responses. So latency that is counted from it has no coordinated omission. Connection
+//! `c` of `C` sends the requests `c`, `c + C`, `c + 2C` and so on.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Requests of so many messages that all together make `rate` messages a second.
+    /// A schedule that sends `rate` messages per second in requests of `messages_per_request`.
     pub fn new(start: Instant, rate: f64, messages_per_request: f64) -> Schedule {
         assert!(rate > 0.0, "the rate is checked with the options");
         assert!(messages_per_request > 0.0, "a request holds messages");

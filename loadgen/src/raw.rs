@@ -1,4 +1,4 @@
-//! Single frames, for experiments that speak over sockets of their own.
+//! Builds single request frames, for experiments that manage their own sockets.
 
 use ringlog_wire::api::{self, api_versions, fetch, produce};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
@@ -7,7 +7,7 @@ use ringlog_wire::{client, header};
 
 use crate::control::CLIENT_ID;
 
-/// Versions in which topics still have names.
+/// The versions of Produce and Fetch to use. Both still identify topics by name, not by id.
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;
 
@@ -17,7 +17,7 @@ fn frame<M: Message>(api: &api::Api, version: i16, correlation_id: i32, request:
     })
 }
 
-/// The question that every broker answers whatever its versions.
+/// An ApiVersions request of version 0, which every broker answers.
 pub fn api_versions(correlation_id: i32) -> Vec<u8> {
     let request = api_versions::ApiVersionsRequest::default();
     frame(&api_versions::API, 0, correlation_id, &request)
@@ -44,15 +44,15 @@ pub fn produce(topic: &str, partition: i32, records: usize, bytes: usize) -> Vec
     frame(&produce::API, PRODUCE_VERSION, 1, &request)
 }
 
-/// The error of the first partition in the answer to [`produce`], a frame's content; `None`: it
-/// cannot be read.
+/// The first partition's error code in the response to [`produce`]. `content` is the frame without
+/// its size prefix. Returns `None` if the response cannot be parsed.
 pub fn produce_error(content: &[u8]) -> Option<i16> {
     let (_, body) = header::parse_response(&produce::API, PRODUCE_VERSION, content).ok()?;
     let answer = produce::ProduceResponse::decode(PRODUCE_VERSION, body).ok()?;
     Some(answer.responses.first()?.partition_responses.first()?.error_code.code())
 }
 
-/// A Fetch request for partitions 0 to `partitions`, from their beginnings.
+/// A Fetch request for the partitions `0..partitions`, from offset 0.
 pub fn fetch(topic: &str, partitions: i32, bytes_max: i32) -> Vec<u8> {
     let partition = |partition| fetch::FetchPartition {
         partition,

@@ -1,4 +1,4 @@
-//! What a run found, for people and as one JSON object.
+//! The results of a run, as text and as one JSON object.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,32 +13,32 @@ use crate::hdr_log::HdrLog;
 use crate::machine::{Build, Host};
 use crate::meter::{Count, Meter, Second};
 
-/// Points of the curve for each factor of ten of what lies beyond.
+/// The points of the percentile curve per decade, such as from 99 % to 99.9 %.
 const POINTS_PER_DECADE: i32 = 12;
-/// Up to 99.999 %.
+/// The number of decades in the percentile curve, which ends at 99.999 %.
 const DECADES: i32 = 5;
 
 /// Percentiles of one kind of latency, in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Latency {
-    /// How many were measured.
+    /// The number of samples.
     pub count: u64,
     /// Their mean.
     pub mean_us: f64,
-    /// Half were at most this.
+    /// The median.
     pub p50_us: f64,
-    /// 90 % were at most this.
+    /// The 90th percentile.
     pub p90_us: f64,
-    /// 99 % were at most this.
+    /// The 99th percentile.
     pub p99_us: f64,
-    /// 99.9 % were at most this.
+    /// The 99.9th percentile.
     pub p999_us: f64,
-    /// 99.99 % were at most this.
+    /// The 99.99th percentile.
     pub p9999_us: f64,
-    /// All were at most this.
+    /// The maximum.
     pub max_us: f64,
-    /// The curve: percentile and latency. The points are even on a scale of what lies beyond, from
-    /// 0 to 99.999.
+    /// The percentile curve, as (percentile, latency) pairs from 0 to 99.999. The points are evenly
+    /// spaced on a logarithmic scale of `100 - percentile`.
     pub percentiles: Vec<(f64, f64)>,
 }
 
@@ -77,12 +77,12 @@ impl Latency {
     }
 }
 
-/// What one kind of work of a mixed run found.
+/// The results of one kind of work in a mixed run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Side {
     /// Messages answered while measuring.
     pub messages: u64,
-    /// Requests answered while measuring; end to end: batches that arrived.
+    /// Requests answered while measuring. For end-to-end results, the batches that arrived.
     pub requests: u64,
     /// Bytes of their record batches.
     pub bytes: u64,
@@ -92,7 +92,7 @@ pub struct Side {
     pub messages_per_second: f64,
     /// Millions of bytes of record batches a second.
     pub megabytes_per_second: f64,
-    /// `None` when nothing was answered.
+    /// The latencies, or `None` if nothing was answered.
     pub latency: Option<Latency>,
     /// What happened in each second that was measured.
     pub series: Vec<Second>,
@@ -131,12 +131,12 @@ impl Side {
     }
 }
 
-/// What transactions cost.
+/// The statistics of transaction commits.
 #[derive(Clone, Debug, Serialize)]
 pub struct Commits {
     /// Transactions committed while measuring.
     pub committed: u64,
-    /// From asking the coordinator to its answer.
+    /// The time from sending EndTxn to its successful response.
     pub latency: Option<Latency>,
 }
 
@@ -159,7 +159,8 @@ pub struct Report<Options> {
     pub messages_per_second: f64,
     /// Millions of bytes of record batches a second.
     pub megabytes_per_second: f64,
-    /// From the send (with a rate: the intended send) to the answer; `None` when nothing was.
+    /// The time from sending a request (with `--rate`, from its intended send time) to the
+    /// response. It is `None` if nothing was measured.
     pub latency: Option<Latency>,
     /// From the send to the arrival at the consumer.
     pub end_to_end_latency: Option<Latency>,
@@ -173,15 +174,14 @@ pub struct Report<Options> {
     pub reconnections: u64,
     /// Requests sent again.
     pub retries: u64,
-    /// Requests of the connection that was served least while measuring; of producers only.
+    /// The fewest requests that any producer connection began while measuring.
     pub served_least: Option<u64>,
-    /// Requests of the connection that was served most.
+    /// The most requests that any producer connection began while measuring.
     pub served_most: Option<u64>,
-    /// Requests that the rate asked for and that were never begun: the broker did not keep up.
-    /// With a linger: messages.
+    /// Requests that were due but never sent, because the broker did not keep up. With
+    /// `--linger-ms`, this counts messages.
     pub unsent: u64,
-    /// Requests that were still unanswered at the end, each with what it took until then among the
-    /// latencies.
+    /// Requests that were still unanswered at the end. Their waiting times count as latencies.
     pub unanswered: u64,
     /// Errors in answers, by Kafka's name, and lost connections.
     pub errors: BTreeMap<String, u64>,
@@ -208,9 +208,9 @@ pub struct Report<Options> {
     pub stopped: bool,
     /// Why the run failed, when it did.
     pub failure: Option<String>,
-    /// Where it ran.
+    /// The machine that ran the load generator.
     pub host: Host,
-    /// What ran.
+    /// The version of the load generator.
     pub loadgen: Build,
     /// The options of the run.
     pub options: Options,
@@ -314,7 +314,7 @@ pub fn time(micros: f64) -> String {
     }
 }
 
-/// A count with its thousands apart.
+/// Formats a count with commas between thousands.
 pub fn grouped(count: u64) -> String {
     let digits = count.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);

@@ -1,9 +1,8 @@
-//! Open loop at rising rates, to find the knee: the highest rate that is held within a bound of the
-//! 99th percentile.
+//! Runs an open loop at rising rates to find the *knee*: the highest rate that is sustained with
+//! the 99th percentile latency within a limit.
 //!
-//! Rates grow by a factor until one fails; then the space between the last that passed and the
-//! first that failed is halved a few times. Each rate is a run of its own, with connections of its
-//! own.
+//! The rate grows by a factor until it fails. The search then bisects a few times between the last
+//! rate that passed and the first that failed. Each rate is a separate run with new connections.
 
 use std::fmt::Write;
 
@@ -16,10 +15,10 @@ use crate::options::{ProduceOptions, SweepOptions};
 use crate::produce;
 use crate::report::{Latency, Report, grouped, time};
 
-/// A rate is held when this part of it was acknowledged.
+/// A rate counts as sustained ("held") if the acknowledged rate is at least this fraction of it.
 pub const HELD: f64 = 0.99;
 
-/// What one rate gave.
+/// The results at one rate.
 #[derive(Clone, Debug, Serialize)]
 pub struct Step {
     /// Messages a second that were asked for.
@@ -28,15 +27,15 @@ pub struct Step {
     pub messages_per_second: f64,
     /// Millions of bytes of record batches a second.
     pub megabytes_per_second: f64,
-    /// Half of the latencies were at most this.
+    /// The median latency, in microseconds.
     pub p50_us: f64,
-    /// 99 % were at most this.
+    /// The 99th percentile of latency, in microseconds.
     pub p99_us: f64,
-    /// 99.9 % were at most this.
+    /// The 99.9th percentile of latency, in microseconds.
     pub p999_us: f64,
-    /// All were at most this.
+    /// The highest latency, in microseconds.
     pub max_us: f64,
-    /// All of them.
+    /// The full latency distribution.
     pub latency: Latency,
     /// CPU seconds of this program's thread.
     pub cpu_seconds: f64,
@@ -55,21 +54,21 @@ pub struct Sweep {
     pub steps: Vec<Step>,
     /// The highest rate that was good; `None` when none was.
     pub knee: Option<f64>,
-    /// The bound.
+    /// The limit on the 99th percentile of latency, in microseconds.
     pub p99_max_us: f64,
     /// Whether Ctrl-C ended it early.
     pub stopped: bool,
     /// Why it failed, when it did.
     pub failure: Option<String>,
-    /// Where it ran.
+    /// The machine that ran the load generator.
     pub host: Host,
-    /// What ran.
+    /// The version of the load generator.
     pub loadgen: Build,
     /// The options.
     pub options: SweepOptions,
 }
 
-/// The rates to try: what to try next depends on how the ones before fared.
+/// The search for the knee, which chooses each rate from the results of the earlier ones.
 #[derive(Clone, Copy, Debug)]
 struct Search {
     good: Option<f64>,
@@ -92,7 +91,7 @@ impl Search {
         }
     }
 
-    /// The rate that was tried was good, or not. Returns what to try next, if anything.
+    /// Records whether the current rate passed, and returns the next rate to try, if any.
     fn tried(&mut self, is_good: bool) -> Option<f64> {
         match is_good {
             true => self.good = Some(self.next),

@@ -1,4 +1,4 @@
-//! What a run counts, whatever its workload, and how that becomes its report.
+//! The counters that all workloads share, and their conversion into a report.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ pub struct Tally {
     pub unanswered: u64,
     /// Where acknowledgements are kept.
     pub ack_log: Option<AckLog>,
-    /// Where this process's consumers meet its producers.
+    /// The end-to-end latency tracker, shared with the consumers of this process.
     pub arrivals: Option<Rc<RefCell<Arrivals>>>,
     /// The offset after the last acknowledged batch of each partition.
     pub ends: Vec<i64>,
@@ -78,7 +78,7 @@ impl Tally {
         Error::Broker(format!("{what} within {seconds} s; last: {last}"))
     }
 
-    /// The run ends without the answer to a request that was meant to be sent then.
+    /// Counts a request that is still unanswered at the end of the run.
     pub fn unanswered(&mut self, intended: &Intended) {
         self.unanswered += 1;
         self.meter.unanswered(Instant::now(), intended);
@@ -89,7 +89,7 @@ impl Tally {
         self.errors.values().sum()
     }
 
-    /// Time has passed.
+    /// Advances the time, and closes the meter's current second if it is over.
     pub fn tick(&mut self, now: Instant) {
         self.now = now;
         self.meter.tick(now, self.errors_count());

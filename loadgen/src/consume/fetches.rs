@@ -11,18 +11,18 @@ use crate::client::Connection;
 use crate::lane::Backoff;
 use crate::options::Consuming;
 
-/// Partitions that are asked for together, one fetch at a time.
+/// A group of partitions that are fetched together, with one fetch in flight at a time.
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) readers: Vec<Reader>,
     pub(super) correlation_id: i32,
     pub(super) busy: bool,
-    /// When what was not answered yet was first asked, over all reconnections.
+    /// When the unanswered fetch was first sent. Reconnecting does not reset this time.
     pub(super) asked: Option<Instant>,
 }
 
 impl Slot {
-    /// Since when it waits for an answer, if it does.
+    /// The time since which the slot has been waiting for a response, if it is waiting.
     pub(super) fn waits_since(&self) -> Option<Instant> {
         self.asked.filter(|_| !self.readers.iter().all(Reader::is_done))
     }
@@ -44,7 +44,8 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    /// What was asked is forgotten: it is asked again, from the positions reached.
+    /// Drops the connection and its requests. The fetches are later resent from the current
+    /// offsets.
     pub(super) fn disconnect(&mut self) {
         self.connection = None;
         self.answers.clear();
@@ -53,7 +54,7 @@ impl Lane {
         self.slots.iter_mut().for_each(|slot| slot.busy = false);
     }
 
-    /// Stands in for a lane that is being stepped.
+    /// An empty placeholder, used while the real lane is temporarily moved out.
     pub(super) fn empty() -> Lane {
         Lane {
             leader: -1,
@@ -70,7 +71,8 @@ impl Lane {
     }
 }
 
-/// The share of connection `index` among `count` that read the same leader's partitions.
+/// Builds the lane for connection `index` of the `count` connections that share a leader's
+/// partitions.
 pub(super) fn assign_partitions(
     leader: i32,
     readers: &[Reader],

@@ -1,7 +1,7 @@
 //! A consumer's position in one partition, and the processing of its batches.
 //!
-//! Without checks only the batch headers are looked at. With checks every batch's CRC, every
-//! message's stamp and the density of the offsets are.
+//! Without `--verify`, only batch headers are parsed. With it, the reader checks every batch's CRC
+//! and every message's stamp, and that offsets are consecutive.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -18,18 +18,18 @@ use crate::payload;
 /// What one consumer's messages are checked with.
 #[derive(Debug)]
 pub struct Checks {
-    /// Sequences and checksums.
+    /// The checker of sequences and checksums.
     pub checker: Checker,
-    /// Acknowledgements to hold against what is read.
+    /// The acknowledgement log to compare the messages with.
     pub acks: Option<AckCheck>,
 }
 
-/// What all readers of a run feed.
+/// The checkers and the latency tracker that all readers of a run report to.
 #[derive(Default)]
 pub struct Watch {
     /// One entry per consumer; empty when checking is off.
     pub checks: Vec<Checks>,
-    /// Where the producers of this process say what they sent.
+    /// The end-to-end latency tracker, shared with the producers of this process.
     pub arrivals: Option<Rc<RefCell<Arrivals>>>,
     codecs: Codecs,
 }
@@ -41,13 +41,13 @@ impl std::fmt::Debug for Watch {
 }
 
 impl Watch {
-    /// Checks with these.
+    /// Creates a `Watch` with the given checkers and latency tracker.
     pub fn new(checks: Vec<Checks>, arrivals: Option<Rc<RefCell<Arrivals>>>) -> Watch {
         Watch { checks, arrivals, codecs: Codecs::new() }
     }
 }
 
-/// The batch without its compression.
+/// Returns the batch decompressed.
 pub fn opened<'a>(batch: &Batch<'a>, codecs: &'a mut Codecs) -> Result<Batch<'a>, BatchError> {
     if batch.header().compression()? == Compression::None {
         return Ok(*batch);
@@ -56,7 +56,7 @@ pub fn opened<'a>(batch: &Batch<'a>, codecs: &'a mut Codecs) -> Result<Batch<'a>
     Ok(Batch::from_parts(header, codecs.body()))
 }
 
-/// What one answer brought.
+/// The amounts that one fetch response delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Taken {
     /// Messages at or after the position.
@@ -68,7 +68,7 @@ pub struct Taken {
 }
 
 impl Taken {
-    /// Adds what another partition of the same answer brought.
+    /// Adds the amounts of another partition of the same response.
     pub fn add(&mut self, other: Taken) {
         self.messages += other.messages;
         self.bytes += other.bytes;
@@ -87,18 +87,18 @@ pub struct Reader {
     pub start: i64,
     /// The next offset to read.
     pub position: i64,
-    /// Where reading ends, when it does.
+    /// The offset at which reading ends, if there is one.
     pub end: Option<i64>,
 }
 
 impl Reader {
-    /// Whether all that is to be read was read.
+    /// Whether the reader has reached its end offset.
     pub fn is_done(&self) -> bool {
         self.end.is_some_and(|end| self.position >= end)
     }
 
-    /// Takes the batches of one answer. The last one may be cut off: it comes again. Those of
-    /// `aborted` transactions are passed over. An error is a batch that cannot be.
+    /// Processes this partition's batches from one response. A truncated last batch is left for the
+    /// next fetch, and batches of `aborted` transactions are skipped. Fails on a malformed batch.
     pub fn take(
         &mut self,
         records: &[u8],
@@ -199,7 +199,8 @@ impl Reader {
     }
 }
 
-/// Whether a batch belongs to one of these transactions. The marker of one ends it.
+/// Whether a batch holds records of an aborted transaction. A marker removes its transaction from
+/// `aborted`.
 fn is_aborted(header: &BatchHeader, aborted: &mut Vec<AbortedTransaction>) -> bool {
     let offset = header.base_offset;
     let is_it = |transaction: &AbortedTransaction| {

@@ -1,4 +1,4 @@
-//! The connection to the coordinator of a producer's transactions, beside the one to the leader.
+//! A transactional producer's second connection, which goes to its transaction coordinator.
 
 use std::io::IoSlice;
 use std::time::Instant;
@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::lane::Backoff;
 use crate::meter::Intended;
 
-/// EndTxn as it is before a transaction has an epoch of its own.
+/// The highest EndTxn version that does not give each transaction a new producer epoch.
 const END_EXPLICIT_MAX: i16 = api::end_txn::VERSION_OF_EPOCHS_MIN - 1;
 
 /// One producer's transactions, and their coordinator.
@@ -26,7 +26,7 @@ pub(super) struct Coordination {
     output: Vec<u8>,
     written: usize,
     backoff: Backoff,
-    /// When the coordinator was first asked what it has not answered well yet.
+    /// When the pending request to the coordinator was first sent. Retries do not reset this time.
     asked_at: Option<Instant>,
 }
 
@@ -40,7 +40,8 @@ impl Coordination {
     }
 }
 
-/// The transactional id of a connection: all of a run's have the same length.
+/// The transactional id of a connection. All ids of a run have the same length, so that they can be
+/// written into prebuilt requests.
 pub(super) fn transactional_id(run: u64, index: usize) -> String {
     format!("loadgen-{run:012x}-{index:05}")
 }
@@ -51,8 +52,8 @@ impl Producer {
         Control::connect(&cluster.any()?.find_coordinator(id)?)
     }
 
-    /// A coordinator, and the producer's id and epoch. The first transaction of a cluster makes it
-    /// create what keeps them, which may take longer than an answer.
+    /// Connects to the coordinator and gets the producer's id and epoch. It retries on timeouts,
+    /// because a cluster's first transaction has to wait until `__transaction_state` is created.
     fn coordinated(&self, id: &str) -> Result<(Control, (i64, i16)), Error> {
         let deadline = Instant::now() + self.common.timeout();
         loop {
@@ -118,7 +119,7 @@ impl Producer {
         lane.coordination.as_ref().is_none_or(allows)
     }
 
-    /// Asks the coordinator what is to be asked now.
+    /// Sends the next request to the coordinator, if one is due.
     pub(super) fn coordinate(&mut self, index: usize) {
         let (now, stopping) = (self.tally.now, self.stopping);
         let lane = &mut self.lanes[index];
@@ -204,7 +205,7 @@ impl Producer {
         Ok(())
     }
 
-    /// Connects again to a coordinator that was lost, and asks again what was refused.
+    /// Reconnects to a lost coordinator, and retries a refused request after its backoff.
     pub(super) fn look_at_coordinator(&mut self, index: usize, now: Instant) -> Result<(), Error> {
         let Some(coordination) = &mut self.lanes[index].coordination else { return Ok(()) };
         let late = |since: Instant| now.saturating_duration_since(since) > self.common.timeout();

@@ -1,13 +1,13 @@
-//! The requests of one connection: filled, queued, sent, answered, and sent again when that helps.
+//! The Produce requests of one connection: building, queueing, sending, responses and retries.
 //!
 //! Invariants:
-//! * A slot is free, or queued to be written, or awaits its answer, or waits to be sent again.
-//!   Answers come in the order of the requests, so the first slot that awaits one gets it.
-//! * After a retriable error nothing new is filled until every answer under way is in; then all
-//!   that is left is sent again in the order in which it was filled. With an idempotent producer
-//!   the sequences stay as they were, so nothing is lost, repeated or reordered.
-//! * A partition's sequence counts its messages from 0, over all reconnections. The broker is told
-//!   it less what it was when the producer's epoch began.
+//! * Each request occupies a slot. A slot is free, queued for writing, awaiting its response, or
+//!   waiting for a retry. Responses arrive in request order.
+//! * After a retriable error, no new request is built until all responses in flight have arrived.
+//!   The failed requests are then resent in their original order. An idempotent producer keeps
+//!   their sequences, so nothing is lost, repeated or reordered.
+//! * A partition's sequence counts its messages from 0, across reconnections. The sequence sent to
+//!   the broker is relative to its value at the start of the producer's epoch.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -28,7 +28,7 @@ use crate::meter::{Intended, WallClock};
 use crate::options::Making;
 use crate::payload::Stamp;
 
-/// What all connections of a run share and nobody changes.
+/// The settings that all connections of a run share.
 #[derive(Debug)]
 pub struct Setup {
     /// How requests are framed.
@@ -43,7 +43,7 @@ pub struct Setup {
     pub making: Making,
     /// Whether messages carry stamps.
     pub verify: bool,
-    /// Whether the broker answers.
+    /// Whether the broker sends responses, which it does unless `acks` is 0.
     pub answered: bool,
     /// Whether retries are told apart from new batches by their sequences.
     pub idempotent: bool,
@@ -55,11 +55,11 @@ pub struct Setup {
 
 /// What the engine does with the end of a request.
 pub trait Outcome {
-    /// A partition's batch is where the broker says.
+    /// The broker acknowledged a partition's batch.
     fn acknowledged(&mut self, batch: &Acknowledged, intended: &Intended);
-    /// A partition's batch was not taken (this time).
+    /// The broker returned an error for a partition's batch, which may be retried.
     fn refused(&mut self, code: ErrorCode);
-    /// A request was answered; so many of its messages were taken.
+    /// A request is complete, with `messages` messages accepted.
     fn answered(&mut self, intended: &Intended, messages: u64, bytes: u64);
 }
 
@@ -79,14 +79,15 @@ struct SlotPart {
     done: bool,
 }
 
-/// A request that is under way, or could be.
+/// The storage for one request in flight.
 #[derive(Debug)]
 struct Slot {
     state: State,
     head: [u8; HEAD_BYTES_MAX],
     correlation_id: i32,
     template: usize,
-    /// The frame, when it is not the template's own: stamped, or what is left of a request.
+    /// The slot's own frame, if it differs from the template: stamped, newly built, or reduced for
+    /// a retry.
     own: Option<Frame>,
     parts: Vec<SlotPart>,
     /// Bytes of its batches.
@@ -116,7 +117,7 @@ pub struct Flow {
     producer: u64,
     /// Id and epoch of the idempotent producer.
     pub identity: Option<(i64, i16)>,
-    /// As long as the one in the templates.
+    /// This connection's transactional id. It has the same length as the id in the templates.
     pub transactional_id: Option<String>,
     failing: bool,
     /// Requests sent again.
@@ -124,7 +125,8 @@ pub struct Flow {
 }
 
 impl Flow {
-    /// `templates` are sent in rotation, beginning with `first_template`; `producer` marks stamps.
+    /// Creates a flow that sends `templates` round-robin, starting with `first_template`.
+    /// `producer` is the id that goes into the stamps.
     pub fn new(
         setup: Rc<Setup>,
         templates: Rc<Vec<Frame>>,
@@ -179,7 +181,7 @@ impl Flow {
         self.free.len() == self.slots.len()
     }
 
-    /// Whether an error was answered and requests wait to be sent again.
+    /// Whether requests are waiting for a retry, after an error or a lost connection.
     pub fn is_failing(&self) -> bool {
         self.failing
     }
@@ -234,7 +236,7 @@ impl Flow {
         self.templates[self.next_template].parts.iter().map(|part| part.partition)
     }
 
-    /// The producer goes on in another epoch, in which its sequences begin at 0 again.
+    /// Switches to a new producer epoch, in which the sequences sent to the broker restart at 0.
     pub fn begin_epoch(&mut self, id: i64, epoch: i16) {
         assert!(self.is_idle(), "what is under way belongs to the epoch before");
         if self.identity != Some((id, epoch)) {
@@ -257,7 +259,7 @@ impl Flow {
         slot.parts.clear();
         let parts = &self.templates[template].parts;
         let mut begun = 0;
-        // Fresh requests may have fewer messages than partitions: others have none each time.
+        // Rotate the partitions, because a fresh request may have too few messages for all of them.
         let shift = if fresh { self.order as usize } else { 0 };
         for place in 0..parts.len() {
             let part = &parts[(place + shift) % parts.len()];
@@ -287,7 +289,7 @@ impl Flow {
         messages
     }
 
-    /// Gives a slot the frame of its parts.
+    /// Builds the frame for a slot's parts.
     fn build(&mut self, at: usize, template: usize) {
         match self.setup.making {
             Making::Prebuilt => self.slots[at].own = None,
@@ -363,7 +365,7 @@ impl Flow {
         slot.own = Some(self.setup.framing.frame(batches));
     }
 
-    /// Puts this connection's transactional id into a frame of its own.
+    /// Writes this connection's transactional id into the slot's own frame.
     fn sign(&mut self, at: usize) {
         if let Some(id) = &self.transactional_id
             && let Some(own) = &mut self.slots[at].own
@@ -387,7 +389,7 @@ impl Flow {
         self.queue.push_back(at);
     }
 
-    /// What to write next, as far as one call takes it; returns how many slices.
+    /// Fills `out` with the bytes for the next vectored write, and returns the number of slices.
     pub fn slices<'a>(&'a self, out: &mut [IoSlice<'a>; SLICES_MAX]) -> usize {
         let head_bytes = self.setup.framing.head_bytes();
         let mut count = 0;
@@ -427,7 +429,7 @@ impl Flow {
         }
     }
 
-    /// One frame arrived, without its size.
+    /// Handles one response frame, given without its size prefix.
     pub fn answer(&mut self, content: &[u8], outcome: &mut impl Outcome) -> Result<(), Error> {
         let Some(at) = self.answers.pop_front() else {
             return Err(Error::protocol("an answer that nothing was asked for"));
@@ -511,7 +513,7 @@ impl Flow {
         self.free.push(at);
     }
 
-    /// The connection is gone: all that was under way waits to be sent again.
+    /// Handles a lost connection: all requests in flight now wait for a retry.
     pub fn lost(&mut self) {
         self.queue.clear();
         self.answers.clear();
@@ -524,7 +526,7 @@ impl Flow {
         self.failing = true;
     }
 
-    /// Queues all that waits, in the order in which it was filled.
+    /// Queues all requests that wait for a retry, in their original order.
     pub fn resubmit(&mut self) {
         assert!(self.is_quiet(), "what is under way comes first");
         self.failing = false;
@@ -538,7 +540,7 @@ impl Flow {
         }
     }
 
-    /// Makes the frame of a partly acknowledged request anew, of what is left.
+    /// Rebuilds a partly acknowledged request's frame with only the unacknowledged batches.
     fn reduce(&mut self, at: usize) {
         let slot = &mut self.slots[at];
         let frame = slot.own.as_ref().unwrap_or(&self.templates[slot.template]);
@@ -586,7 +588,7 @@ enum Judgement {
     Never,
 }
 
-/// The one place that says which answers are errors, and which of them pass.
+/// Classifies a partition's error code as success, retriable or fatal.
 fn judge(code: ErrorCode, retry_sequences: bool, transactional: bool) -> Judgement {
     match code {
         ErrorCode::None | ErrorCode::DuplicateSequenceNumber => Judgement::Taken,

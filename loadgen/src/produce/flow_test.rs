@@ -1,4 +1,4 @@
-//! A flow's states, one event at a time.
+//! Tests of a flow's state changes, one event at a time.
 
 use ringlog_wire::Uuid;
 use ringlog_wire::api::produce::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};

@@ -1,13 +1,13 @@
-//! Prebuilt Produce requests: everything but the correlation id stands before the run begins.
+//! Prebuilt Produce requests. Everything except the correlation id is encoded before the run.
 //!
 //! ```text
 //! Kafka: | 0 size i32 | 4 key i16 | 6 version i16 | 8 correlation id i32 | 12 client id, body ...
 //! bare:  | 0 size i32 | 4 correlation id i32 | 8 batches ...
 //! ```
 //!
-//! A frame is sent as two slices: its head, of which every request in flight has its own, and the
-//! rest, which requests share unless they are stamped. Stamped batches are copies of a pattern, in
-//! which the place of each value is computed once.
+//! A frame is sent as 2 slices. The head, up to the correlation id, is separate for each request in
+//! flight. The rest is shared between requests, unless they are stamped. A stamped batch is a copy
+//! of a *pattern*: a prebuilt batch whose value positions are computed once.
 
 use std::ops::Range;
 
@@ -22,12 +22,12 @@ use ringlog_wire::{Uuid, client, frame};
 use crate::control::CLIENT_ID;
 use crate::payload::{self, Stamp};
 
-/// The bytes of the longest head.
+/// The size in bytes of the longest frame head, which is Kafka's.
 pub const HEAD_BYTES_MAX: usize = 12;
 
 const BARE_HEAD_BYTES: usize = frame::SIZE_BYTES + size_of::<i32>();
 const KAFKA_HEAD_BYTES: usize = BARE_HEAD_BYTES + 2 * size_of::<i16>();
-/// What a request has beside its batches, about: more is made room for when it is needed.
+/// An estimate of a request's bytes outside its batches. It only sizes the initial buffer.
 const FRAME_OVERHEAD_BYTES: usize = 1024;
 const CRC: Range<usize> = 17..21;
 const _: () = assert!(KAFKA_HEAD_BYTES == HEAD_BYTES_MAX);
@@ -39,7 +39,7 @@ pub enum Framing {
     Kafka {
         /// The negotiated version.
         version: i16,
-        /// As the request spells it.
+        /// The value of `acks` in the request.
         acks: i16,
         /// How long the broker may take to replicate.
         timeout_ms: i32,
@@ -47,7 +47,7 @@ pub enum Framing {
         topic: String,
         /// The topic's id.
         topic_id: Uuid,
-        /// A transactional id, of which each connection puts its own in the place.
+        /// A placeholder transactional id, which each connection overwrites with its own.
         transactional_id: Option<String>,
     },
     /// Batches back to back, for the ceiling server.
@@ -77,7 +77,7 @@ pub struct Frame {
 }
 
 impl Framing {
-    /// How much of a frame is its head.
+    /// The size of a frame's head in bytes.
     pub fn head_bytes(&self) -> usize {
         match self {
             Framing::Kafka { .. } => KAFKA_HEAD_BYTES,
@@ -154,7 +154,7 @@ pub struct BatchStamp {
     pub timestamp_ms: i64,
     /// Producer id, epoch and the first sequence, of an idempotent producer.
     pub producer: Option<(i64, i16, i32)>,
-    /// The stamp of the first message; those that follow count its sequence up.
+    /// The stamp of the first message. Each following message gets the next sequence.
     pub messages: Option<Stamp>,
 }
 
@@ -166,7 +166,7 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// A batch that was just built. The values of a compressed one cannot be written over.
+    /// Wraps a newly built batch. The values of a compressed batch cannot be stamped.
     pub fn new(bytes: Vec<u8>) -> Pattern {
         let (batch, _) = Batch::parse(&bytes).expect("the batch was just built");
         let value =
@@ -180,7 +180,7 @@ impl Pattern {
         &self.bytes
     }
 
-    /// Writes the stamp into a copy of the batch, and its CRC anew.
+    /// Writes the stamp into `batch`, a copy of this pattern, and recomputes its CRC.
     pub fn stamp(&self, batch: &mut [u8], stamp: &BatchStamp) {
         assert!(batch.len() == self.bytes.len(), "every batch is a copy of the pattern");
         if let Some(mut message) = stamp.messages {

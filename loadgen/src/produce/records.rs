@@ -1,7 +1,7 @@
-//! Makes record batches: what prebuilt requests are made of, and what fresh ones hold.
+//! Builds the record batches for both prebuilt and fresh requests.
 //!
-//! Values differ from message to message. Without compression they are random bytes; with it they
-//! are words, which every codec makes smaller, as it does with text.
+//! Values differ from message to message. They are random bytes without compression, and
+//! compressible words with it.
 
 use std::time::Instant;
 
@@ -12,11 +12,12 @@ use crate::keys::{Keys, Sampler};
 use crate::meter::{Intended, WallClock};
 use crate::payload::{self, Stamp};
 
-/// Values begin anywhere in this many bytes of material, so that they repeat rarely.
+/// Each value is copied from a random position within this many bytes of generated data, so values
+/// rarely repeat.
 const MATERIAL_BYTES: usize = 64 * 1024;
-/// What a record has beside its key and its value, at most, or rarely more.
+/// An estimate of a record's bytes outside its key and value. It only sizes the initial buffer.
 const RECORD_OVERHEAD_BYTES: usize = 16;
-/// What Kafka's producers use where the codec has levels: gzip -1 is its 6, zstd 3.
+/// The default compression levels of Kafka's producer. Its gzip level of -1 means 6.
 const GZIP_LEVEL: i32 = 6;
 const ZSTD_LEVEL: i32 = 3;
 
@@ -29,11 +30,11 @@ pub struct Recipe {
     pub keys: Keys,
     /// How batches are compressed.
     pub compression: Compression,
-    /// Tells the messages' times.
+    /// The clock for the messages' timestamps.
     pub clock: WallClock,
 }
 
-/// One batch to make.
+/// The description of one batch to build.
 #[derive(Clone, Copy, Debug)]
 pub struct Order {
     /// How many messages.
@@ -44,13 +45,13 @@ pub struct Order {
     pub producer: Option<(i64, i16, i32)>,
     /// Whether it is part of a transaction.
     pub transactional: bool,
-    /// The stamp of the first message, when messages carry stamps; the sequence counts up, and the
-    /// time is each message's own.
+    /// The first message's stamp, if messages carry stamps. Each following message gets the next
+    /// sequence and its own send time.
     pub stamp: Option<Stamp>,
 }
 
 impl Order {
-    /// Messages of no producer, without stamps.
+    /// A batch without a producer id or stamps.
     pub fn plain(messages: u64, at: Instant) -> Order {
         let intended = Intended::at(at);
         Order { messages, intended, producer: None, transactional: false, stamp: None }
@@ -74,7 +75,7 @@ impl std::fmt::Debug for Maker {
 }
 
 impl Maker {
-    /// Makes by this recipe.
+    /// Creates a batch builder for `recipe`.
     pub fn new(recipe: Recipe) -> Maker {
         let bytes = MATERIAL_BYTES + recipe.message_bytes;
         let material = match recipe.compression {

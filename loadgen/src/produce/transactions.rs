@@ -1,11 +1,11 @@
-//! The transactions of one connection: what its coordinator is asked, and when.
+//! The transactions of one connection: which requests go to its coordinator, and when.
 //!
-//! A transaction takes so many requests. Before version 2 of Kafka's transactions a partition is
-//! added by the coordinator before the first request to it; from then on the request itself adds
-//! it, and every transaction has an epoch of its own (KIP-890).
+//! Each transaction contains a fixed number of Produce requests. Before transaction version 2, the
+//! client sends AddPartitionsToTxn before its first request to a partition. From version 2 on,
+//! Produce adds the partition itself, and every transaction has its own epoch (KIP-890).
 //!
-//! Invariant: the coordinator is asked one thing at a time, and a transaction is ended only when
-//! every request of it was acknowledged. No clock, no socket: the engine has them.
+//! Invariant: at most one request to the coordinator is in flight, and a transaction is ended only
+//! after all its Produce requests are acknowledged. This module uses no clock and no socket.
 
 use std::collections::BTreeSet;
 
@@ -16,9 +16,9 @@ use ringlog_wire::{ErrorCode, client, header};
 use crate::control::CLIENT_ID;
 use crate::error::Error;
 
-/// The version of `transaction.version` from which Produce adds partitions itself.
+/// The level of the `transaction.version` feature from which Produce adds partitions itself.
 pub const FEATURE_IMPLICIT: i16 = 2;
-/// The version of Produce that does.
+/// The first version of Produce that adds partitions to a transaction itself.
 pub const PRODUCE_IMPLICIT: i16 = 12;
 
 /// The versions that the coordinator speaks.
@@ -38,17 +38,17 @@ enum Question {
     End,
 }
 
-/// What an answer means.
+/// The meaning of a response from the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answered {
-    /// The partitions are in.
+    /// The partitions were added to the transaction.
     Added,
-    /// The transaction is committed; the producer's id and epoch of the next one, where these
-    /// change.
+    /// The transaction is committed. The value is the producer id and epoch for the next
+    /// transaction, if the coordinator returned them.
     Committed(Option<(i64, i16)>),
-    /// To be asked again after a pause.
+    /// Retry after a pause.
     Again(ErrorCode),
-    /// To be asked again, of another broker perhaps.
+    /// Look up the coordinator again, then retry.
     Elsewhere(ErrorCode),
 }
 
@@ -67,7 +67,7 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Each takes `requests` requests.
+    /// Creates the state for a producer that commits after every `requests` Produce requests.
     pub fn new(
         id: String,
         topic: String,
@@ -104,7 +104,7 @@ impl Transactions {
         self.left -= 1;
     }
 
-    /// Whether there is something to commit, or to be told by the coordinator.
+    /// Whether a transaction is open, or a request to the coordinator is pending.
     pub fn is_open(&self) -> bool {
         self.question.is_some() || self.left < self.requests || !self.added.is_empty()
     }
@@ -114,8 +114,9 @@ impl Transactions {
         self.is_in_flight
     }
 
-    /// What to ask next, if anything. `is_idle`: every request was acknowledged; `is_last`: no
-    /// other will be begun; `next`: the partitions of the next request.
+    /// Decides the next request to the coordinator, if any. `is_idle` means that all Produce
+    /// requests are acknowledged, and `is_last` that no more will follow. `next` has the partitions
+    /// of the next Produce request.
     pub fn plan_request(&mut self, is_idle: bool, is_last: bool, next: impl Iterator<Item = i32>) {
         if self.question.is_some() {
             return;
@@ -129,7 +130,7 @@ impl Transactions {
         }
     }
 
-    /// The request to send, if one is due.
+    /// Encodes the planned request into `out`, unless it is already in flight.
     pub fn ask(&mut self, producer_id: i64, producer_epoch: i16, out: &mut Vec<u8>) {
         if self.is_in_flight || self.question.is_none() {
             return;
@@ -167,7 +168,7 @@ impl Transactions {
         }
     }
 
-    /// The connection to the coordinator is gone: the question will be asked again.
+    /// Handles a lost connection to the coordinator. The pending request will be sent again.
     pub fn lost(&mut self) {
         self.is_in_flight = false;
     }
@@ -239,7 +240,7 @@ impl Transactions {
     }
 }
 
-/// Which errors pass. `None`: the producer cannot go on.
+/// Classifies a coordinator's error for a retry. `None` means that the error is fatal.
 fn judge(code: ErrorCode) -> Option<Answered> {
     match code {
         ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => {
