@@ -19,54 +19,56 @@ use crate::metadata::names::TOPIC_NAME_BYTES_MAX;
 use crate::partition::TopicName;
 use crate::slab::{Key, Slab};
 
-/// Sessions of one shard (`max.incremental.fetch.session.cache.slots`).
+/// The most fetch sessions that one shard caches (`max.incremental.fetch.session.cache.slots`).
 pub const SESSIONS_MAX: usize = 1000;
-/// Partitions of all sessions of one shard, about 200 bytes each.
+/// The most partitions that all sessions of one shard may cache together. Each takes about 200
+/// bytes.
 pub const PARTITIONS_MAX: usize = 1 << 18;
-/// A session idle for this long may be evicted for any new one, and a session this old for a larger
-/// one.
+/// Milliseconds until a session may be evicted. A session idle for this long may be evicted for any
+/// new session. A session this old may be evicted for a larger new session.
 pub const EVICT_AFTER_MS: i64 = 120_000;
 
-/// Asks for a new session.
+/// The session epoch with which a client asks for a new session.
 pub const EPOCH_FIRST: i32 = 0;
-/// Ends a session, or does without one.
+/// The session epoch with which a client ends its session, or fetches without a session.
 pub const EPOCH_LAST: i32 = -1;
 
 /// The cached high watermark of a partition that no response has included yet.
 const NEVER_SENT: i64 = -1;
 
-/// How a topic is named.
+/// How a fetch request identifies a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Named {
-    /// By its name, up to version 12.
+    /// By name, up to Fetch version 12.
     Name(Arc<str>),
-    /// By its id.
+    /// By topic id, from Fetch version 13.
     Id(Uuid),
 }
 
 /// The consumer's fetch parameters for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// The leader epoch that it believes in, -1 = none.
+    /// The leader epoch that the client believes is current, or -1 for none.
     pub leader_epoch: i32,
-    /// The first offset.
+    /// The offset to fetch from.
     pub offset: i64,
     /// The epoch of the last record read, -1 = none.
     pub last_fetched_epoch: i32,
     /// A follower's log start offset, -1 for a consumer.
     pub log_start: i64,
-    /// Most bytes.
+    /// The most bytes to return for this partition.
     pub bytes_max: usize,
 }
 
 /// The result of reading a partition for a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// Whether there are records.
+    /// Whether the read returned records.
     pub has_records: bool,
     /// Whether there is an error, or the reader's log has diverged.
     pub must_be_sent: bool,
-    /// Whether the reader is a follower that lags or is not in the ISR: each of its fetches counts.
+    /// Whether the reader is a follower that lags or is not in the ISR. Its partition must stay
+    /// active, so that the leader sees each fetch.
     pub is_catching_up: bool,
     /// The high watermark.
     pub high_watermark: i64,
@@ -77,15 +79,15 @@ pub struct Seen {
 /// One partition of a session.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Its topic, as it was known when it was named.
+    /// The partition's topic, as it was resolved when the client added the topic to the session.
     pub topic: Arc<TopicName>,
-    /// Its number.
+    /// The partition index.
     pub index: i32,
-    /// What is wanted of it.
+    /// The client's latest fetch parameters for the partition.
     pub wanted: Wanted,
     /// The high watermark and log start offset of the last response.
     told: (i64, i64),
-    /// Its place in the order of answers.
+    /// The partition's position in the order of a response. Lower values come first.
     turn: u64,
 }
 
@@ -96,8 +98,8 @@ impl Entry {
         seen.has_records || seen.must_be_sent || !known
     }
 
-    /// Whether the partition can become idle after this response. It cannot if it has records that
-    /// did not fit.
+    /// Whether the partition can become idle after this response. A partition with records that did
+    /// not fit into the response stays active.
     pub fn may_become_idle(&self, seen: &Seen) -> bool {
         let is_behind = self.wanted.offset < seen.high_watermark || seen.is_catching_up;
         !seen.has_records && !seen.must_be_sent && !is_behind
@@ -111,12 +113,13 @@ struct Member {
     places: HashMap<i32, u32>,
 }
 
-/// Who has a session.
+/// The kind of client that owns a session.
 #[derive(Clone, Copy, Debug)]
 pub struct Owner {
-    /// It names topics by id.
+    /// Whether the client identifies topics by id.
     pub by_id: bool,
-    /// It is a follower, and may evict a consumer's session: producers wait for its fetches.
+    /// Whether the client is a follower. A follower may evict a consumer's session, because
+    /// producers wait for the follower's fetches.
     pub is_follower: bool,
 }
 
@@ -133,37 +136,37 @@ pub struct FetchSession {
     free: Vec<u32>,
     active: BTreeSet<(u64, u32)>,
     turns: u64,
-    /// The fetch that is being answered.
+    /// The fetch request that is in progress on this session, if any.
     pub waiting: Option<Key>,
 }
 
 impl FetchSession {
-    /// Its number on the wire.
+    /// The session id that requests and responses carry.
     pub fn id(&self) -> i32 {
         self.id
     }
 
-    /// Whether its topics are named by id.
+    /// Whether the session identifies topics by id.
     pub fn is_by_id(&self) -> bool {
         self.owner.by_id
     }
 
-    /// How many partitions it has.
+    /// The number of partitions in the session.
     pub fn count(&self) -> usize {
         self.entries.len() - self.free.len()
     }
 
-    /// The partition in that place.
+    /// The partition in slot `place` of the session.
     pub fn entry(&self, place: u32) -> Option<&Entry> {
         self.entries.get(place as usize)?.as_ref()
     }
 
-    /// Where that partition is in the session.
+    /// The slot that holds the given partition.
     pub fn place_of(&self, named: &Named, index: i32) -> Option<u32> {
         self.topics.get(named)?.places.get(&index).copied()
     }
 
-    /// The partitions to look at, in the order of the answer.
+    /// The active partitions and their slots, in the order of the response.
     pub fn active(&self) -> impl Iterator<Item = (u32, &Entry)> {
         self.active.iter().filter_map(|&(_, place)| Some((place, self.entry(place)?)))
     }
@@ -249,7 +252,8 @@ impl FetchSession {
 pub struct Sessions {
     table: Slab<FetchSession>,
     by_id: HashMap<i32, Key>,
-    /// Of each session the most that it ever had, because forgotten ones keep their memory.
+    /// The cached partitions of all sessions. Each session counts with the most partitions that it
+    /// ever had, because the slots of forgotten partitions stay allocated.
     partitions: usize,
     sessions_max: usize,
     partitions_max: usize,
@@ -271,12 +275,12 @@ impl Sessions {
         Sessions { table, by_id, partitions: 0, sessions_max, partitions_max }
     }
 
-    /// How many there are.
+    /// The number of sessions.
     pub fn count(&self) -> usize {
         self.table.len()
     }
 
-    /// The session under that key.
+    /// The session with this key.
     pub fn get(&self, key: Key) -> Option<&FetchSession> {
         self.table.get(key)
     }
@@ -286,8 +290,8 @@ impl Sessions {
         self.table.get_mut(key)
     }
 
-    /// A session with these partitions, if there is room. `draw` gives random numbers. Its id
-    /// belongs to shard `shard` of `shards` alone.
+    /// Creates a session with the `asked` partitions, if there is room. `draw` supplies random
+    /// numbers. The session id modulo `shards` equals `shard`, so no two shards use the same id.
     pub fn create(
         &mut self,
         now_ms: i64,
@@ -345,7 +349,8 @@ impl Sessions {
         true
     }
 
-    /// The sessions that give way to one of `owner`.
+    /// The sessions that may be evicted for a session of `owner`: idle sessions, and all consumers'
+    /// sessions if `owner` is a follower.
     fn yielding(&self, now_ms: i64, owner: Owner) -> impl Iterator<Item = (Key, &FetchSession)> {
         let all = self.by_id.values().filter_map(|key| Some((*key, self.table.get(*key)?)));
         all.filter(move |(_, it)| {
@@ -353,13 +358,13 @@ impl Sessions {
         })
     }
 
-    /// The least recently used of those.
+    /// The least recently used session that may be evicted for a session of `owner`.
     fn evictable(&self, now_ms: i64, owner: Owner) -> Option<Key> {
         self.yielding(now_ms, owner).min_by_key(|(_, it)| (it.used_ms, it.id)).map(|(key, _)| key)
     }
 
-    /// Frees a slot by Kafka's rule: evict an idle session, or else an old one that is smaller than
-    /// the new one.
+    /// Frees a slot by Kafka's rule: evict an idle session, or else an old session that is smaller
+    /// than the new session.
     fn free_slot(&mut self, now_ms: i64, owner: Owner, size: usize) -> bool {
         if self.table.len() < self.sessions_max {
             return true;
@@ -375,7 +380,7 @@ impl Sessions {
         true
     }
 
-    /// Ends the session, whoever has it.
+    /// Removes the session with this key.
     pub fn remove(&mut self, key: Key) {
         if let Some(session) = self.table.remove(key) {
             self.by_id.remove(&session.id);
@@ -383,14 +388,14 @@ impl Sessions {
         }
     }
 
-    /// Ends the session with that id, if there is one.
+    /// Removes the session with this id, if it exists.
     pub fn close(&mut self, id: i32) {
         if let Some(key) = self.by_id.get(&id).copied() {
             self.remove(key);
         }
     }
 
-    /// The session that an incremental fetch goes on with.
+    /// Finds the session that an incremental fetch continues.
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
@@ -442,12 +447,13 @@ impl Sessions {
     }
 }
 
-/// Whether a name is longer than any topic's. The cache counts partitions, not bytes.
+/// Whether a name is too long for a topic. Such names are not cached, because the cache's limit
+/// counts partitions, not bytes.
 fn has_overlong_name(asked: &[Asked]) -> bool {
     asked.iter().any(|(_, topic, ..)| topic.name.len() > TOPIC_NAME_BYTES_MAX)
 }
 
-/// The epoch after this one.
+/// The session epoch that follows `epoch`. Epochs wrap around to 1.
 pub(crate) fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
 }

@@ -10,7 +10,7 @@
 //! - [`validate`], [`rules`], [`defaults`]: what a batch must satisfy, and the settings behind it.
 //! - [`fetch_session`], [`topics`], [`datadir`]: fetch sessions, where partitions are, and the
 //!   steps that open and close a data directory.
-//! - [`space`]: who gets the last free bytes of a volume.
+//! - [`space`]: which writers may use the last free bytes of a volume.
 #![forbid(unsafe_code)]
 
 pub mod cluster;

@@ -1,10 +1,10 @@
 //! One replica of a partition as a state machine: its log, its [`Role`], its high watermark and the
 //! requests that wait for them. Replication is in `leader.rs` and `follower.rs`.
 //!
-//! Invariants: only its shard touches it. Only a leader takes writes. The high watermark is the
-//! smallest durable offset of the in-sync replicas, and goes back only when a follower truncates. A
-//! write is acknowledged when it is durable here (acks = 1) or below the high watermark (acks =
-//! all). A single broker is a leader whose list of followers is empty.
+//! Invariants: only the owning shard touches a partition. Only a leader accepts writes. The high
+//! watermark is the smallest durable offset of the in-sync replicas, and goes back only when a
+//! follower truncates. A write is acknowledged when it is durable here (acks = 1) or below the high
+//! watermark (acks = all). A single broker is a leader whose list of followers is empty.
 
 pub mod early;
 mod follower;
@@ -39,9 +39,9 @@ pub use verification::{Guard, VERIFICATIONS_MAX, Verifications};
 /// A topic's name and id.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TopicName {
-    /// Its name.
+    /// The topic's name.
     pub name: Box<str>,
-    /// Its id (KIP-516).
+    /// The topic's id (KIP-516).
     pub id: Uuid,
 }
 
@@ -54,14 +54,14 @@ pub struct TopicPartition {
     pub index: i32,
 }
 
-/// What the metadata makes a node for one partition.
+/// A node's role for one partition, according to the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It serves clients and followers.
+    /// The node leads the partition, and serves clients and followers.
     Leader,
-    /// It keeps a replica, and another node or none leads.
+    /// The node has a replica, but another node leads or there is no leader.
     Follower,
-    /// It is not a replica, and has no log.
+    /// The node has no replica, and therefore no log.
     Elsewhere,
 }
 
@@ -85,18 +85,18 @@ enum State {
 /// Which acknowledgement a producer asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// 0: none.
+    /// `acks=0`: the producer gets no acknowledgement.
     None,
-    /// 1: the leader's.
+    /// `acks=1`: the write must be durable on the leader.
     Leader,
-    /// -1: every in-sync replica's.
+    /// `acks=-1`: the write must be durable on every in-sync replica.
     All,
 }
 
 /// Which records a reader wants to see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
-    /// Everything that is replicated.
+    /// All records below the high watermark.
     #[default]
     Uncommitted,
     /// Only records below the last stable offset, with the list of aborted transactions.
@@ -106,7 +106,7 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    /// What a request's level means: 1 is committed.
+    /// Converts a request's isolation level, in which 1 means read_committed.
     pub fn of(level: i8) -> Isolation {
         if level == 1 { Isolation::Committed } else { Isolation::Uncommitted }
     }
@@ -128,11 +128,11 @@ pub struct Waiter {
     pub what: WaitsFor,
     /// The shard on which the request waits.
     pub shard: usize,
-    /// The request there.
+    /// The request's key on that shard.
     pub request: Key,
     /// The partition's index among the entries of that request.
     pub entry: u32,
-    /// The first offset of what it wrote.
+    /// The offset of the first record of the write.
     pub base_offset: i64,
     /// The log append time in milliseconds, or -1 if the topic uses create time.
     pub log_append_time: i64,
@@ -143,7 +143,7 @@ pub struct Waiter {
 pub struct Watcher {
     /// The shard on which the fetch waits.
     pub shard: usize,
-    /// The fetch there.
+    /// The request's key on that shard.
     pub request: Key,
 }
 
@@ -152,18 +152,18 @@ pub struct Watcher {
 pub struct SessionWatcher {
     /// The shard that has the session.
     pub shard: usize,
-    /// The session there.
+    /// The session's key on that shard.
     pub session: Key,
-    /// The partition's place in it.
+    /// The partition's slot in the session.
     pub place: u32,
 }
 
 /// Events that [`Partition::advance`] found.
 #[derive(Debug, Default)]
 pub struct Advanced {
-    /// Waiters whose offset is reached, or which fail with the code.
+    /// The writes that are complete, each with its error code.
     pub acknowledged: Vec<(Waiter, ErrorCode)>,
-    /// Watchers to wake.
+    /// The waiting fetches to wake.
     pub woken: Vec<Watcher>,
     /// Fetch session entries to mark as changed.
     pub moved: Vec<SessionWatcher>,
@@ -174,19 +174,19 @@ pub struct Advanced {
 
 /// A replica on this node whose log is open.
 pub struct Partition<M: Memory> {
-    /// Its topic.
+    /// The topic's name and id.
     pub topic: Arc<TopicName>,
-    /// Its index in the topic.
+    /// The partition index.
     pub index: i32,
     /// The leader epoch in the metadata last applied, -1 before the first.
     pub leader_epoch: i32,
-    /// Its topic's rules.
+    /// The topic's settings for validating and replicating writes.
     pub rules: TopicRules,
-    /// Its records.
+    /// The replica's log.
     pub log: Log<M>,
     state: State,
     high_watermark: i64,
-    /// The durable offset of which waiting followers were last told.
+    /// The durable offset at the last `advance`. Waiting followers are woken when it grows.
     announced: i64,
     /// Writes with acks = 1 and with acks = all, sorted by their exclusive end offsets.
     leader_waiters: VecDeque<(i64, Waiter)>,
@@ -251,7 +251,7 @@ impl<M: Memory> Partition<M> {
         if let State::Leader(leader) = &mut self.state {
             leader.set_replicas(metadata);
         }
-        // Waiting fetches have to meet the new epoch and ISR, on a follower too.
+        // Waiting fetches must be checked against the new epoch and ISR, on a follower too.
         self.wake_all(out);
         self.advance(out);
         has_changed
@@ -330,8 +330,8 @@ impl<M: Memory> Partition<M> {
     /// Appends a client's checked batch under the present leader epoch.
     ///
     /// # Errors
-    /// Kafka's code; nothing was appended. INVALID_TXN_STATE for a batch whose transaction is to be
-    /// verified first.
+    /// Returns Kafka's error code, and nothing was appended. A batch whose transaction must be
+    /// verified first gets INVALID_TXN_STATE.
     pub fn append(
         &mut self,
         now_ms: i64,
@@ -367,7 +367,7 @@ impl<M: Memory> Partition<M> {
     /// `origin` gives the transaction version.
     ///
     /// # Errors
-    /// Kafka's code; nothing was appended.
+    /// Returns Kafka's error code. Nothing was appended.
     pub fn append_verified(
         &mut self,
         (guard, origin): (Guard, Origin),
@@ -388,7 +388,7 @@ impl<M: Memory> Partition<M> {
     /// Appends a checked batch of any origin. The caller has verified its transaction, if any.
     ///
     /// # Errors
-    /// Kafka's code; nothing was appended.
+    /// Returns Kafka's error code. Nothing was appended.
     pub fn append_from(
         &mut self,
         origin: Origin,
@@ -417,7 +417,7 @@ impl<M: Memory> Partition<M> {
     /// [`Partition::begin_offsets_verification`].
     ///
     /// # Errors
-    /// Kafka's code; nothing was appended.
+    /// Returns Kafka's error code. Nothing was appended.
     pub fn append_as_coordinator(
         &mut self,
         now_ms: i64,
@@ -431,8 +431,8 @@ impl<M: Memory> Partition<M> {
     /// here already, else the guard for [`Partition::check_offsets_verification`].
     ///
     /// # Errors
-    /// INVALID_PRODUCER_EPOCH for one that is fenced here, COORDINATOR_LOAD_IN_PROGRESS when too
-    /// many are being verified.
+    /// INVALID_PRODUCER_EPOCH if this partition has fenced the producer.
+    /// COORDINATOR_LOAD_IN_PROGRESS if the table of producers or of verifications is full.
     pub fn begin_offsets_verification(
         &mut self,
         producer_id: i64,
@@ -452,8 +452,8 @@ impl<M: Memory> Partition<M> {
     /// Checks that a transactional offset commit, verified under `guard`, may still be appended.
     ///
     /// # Errors
-    /// INVALID_TXN_STATE when the transaction has ended since: nobody would end what came now.
-    /// INVALID_PRODUCER_EPOCH for one that is fenced here.
+    /// INVALID_TXN_STATE if the transaction has ended since, because no marker would follow the
+    /// commit. INVALID_PRODUCER_EPOCH if this partition has fenced the producer.
     pub fn check_offsets_verification(
         &self,
         producer_id: i64,
@@ -475,11 +475,11 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    /// Ends a producer's transaction here, for a coordinator of that transaction version (rule 35
-    /// of `wire/PROTOCOL.md`).
+    /// Appends the marker that ends a producer's transaction. `version` is the coordinator's
+    /// transaction version (rule 35 of `wire/PROTOCOL.md`).
     ///
     /// # Errors
-    /// Kafka's code; nothing was appended.
+    /// Returns Kafka's error code. Nothing was appended.
     pub fn append_marker(
         &mut self,
         now_ms: i64,
@@ -499,7 +499,7 @@ impl<M: Memory> Partition<M> {
         Ok(appended)
     }
 
-    /// `waiter` is given back by [`Partition::advance`] once everything below `end` is
+    /// Registers a write. [`Partition::advance`] returns `waiter` once everything below `end` is
     /// acknowledged.
     pub fn wait(&mut self, acks: Acks, end: i64, waiter: Waiter) {
         let queue = match acks {
@@ -507,12 +507,13 @@ impl<M: Memory> Partition<M> {
             Acks::Leader => &mut self.leader_waiters,
             Acks::All => &mut self.all_waiters,
         };
-        // Nearly always the last. A duplicate waits for an offset that others already passed.
+        // A new waiter nearly always goes last. Only a duplicate batch waits for an earlier offset.
         let before = queue.iter().rposition(|(other, _)| *other <= end);
         queue.insert(before.map_or(0, |at| at + 1), (end, waiter));
     }
 
-    /// `watcher` is given back by [`Partition::advance`] when the high watermark next moves.
+    /// Registers a fetch. [`Partition::advance`] returns `watcher` when the high watermark next
+    /// moves.
     pub fn watch(&mut self, watcher: Watcher) {
         // A fetch that reuses the slot of an earlier one replaces its watcher.
         let same = |other: &&mut Watcher| {
@@ -559,13 +560,14 @@ impl<M: Memory> Partition<M> {
             State::Leader(leader) => leader.replicated_offset(durable, self.rules.min_isr),
             State::Follower(follower) => follower.replicated_offset(durable),
         };
-        // The durable offset goes back when a topic gets a stronger durability, and a follower's is
-        // unknown in a new epoch. Neither takes back what consumers have seen.
+        // The durable offset goes back when a topic gets a stronger durability, and a follower's
+        // offset is unknown in a new epoch. The high watermark must not go back in either case.
         let high_watermark = replicated.max(self.high_watermark);
         release(&mut self.leader_waiters, durable, out);
         release(&mut self.all_waiters, high_watermark, out);
         if self.is_under_min_isr() {
-            // Markers have no timeout, and their coordinator may have others to repeat.
+            // Fail waiting markers: they have no timeout, and their coordinator may have other
+            // markers to retry.
             self.all_waiters.retain(|&(_, waiter)| {
                 let is_marker = waiter.what == WaitsFor::Marker;
                 out.acknowledged
@@ -627,8 +629,8 @@ impl<M: Memory> Partition<M> {
         self.log.apply_retention(now_ms, self.high_watermark).inspect(|_| self.wake_all(out))
     }
 
-    /// Deletes every record before `before`, -1 = the high watermark; gives back the first offset
-    /// that is left. Whoever waits for more is woken: its offset may be gone (rule 64 of
+    /// Deletes every record below `before`, where -1 means the high watermark. Returns the new log
+    /// start offset. Waiting fetches are woken, because their offset may be gone (rule 64 of
     /// `wire/PROTOCOL.md`).
     ///
     /// # Errors
@@ -676,7 +678,7 @@ fn release(queue: &mut VecDeque<(i64, Waiter)>, reached: i64, out: &mut Advanced
     }
 }
 
-/// The place where the log's errors get their Kafka codes.
+/// Maps the log's append errors to Kafka's error codes.
 fn append_error(error: AppendError) -> ErrorCode {
     match error {
         AppendError::Producer(ProducerError::OutOfOrderSequence { .. }) => {
@@ -697,7 +699,7 @@ fn append_error(error: AppendError) -> ErrorCode {
     }
 }
 
-/// The place where the log's read errors get their Kafka codes.
+/// Maps the log's read errors to Kafka's error codes.
 pub fn read_error(error: ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,

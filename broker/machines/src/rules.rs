@@ -1,8 +1,8 @@
 //! A topic's effective settings, parsed once per metadata change so that the data path only
 //! compares numbers.
 //!
-//! Values in the image were checked when they were set ([`topic_config::check`]); one that an older
-//! or foreign log holds and that cannot be read counts as the default.
+//! Values in the image were checked when they were set ([`topic_config::check`]). If an older or
+//! foreign log holds a value that cannot be parsed, the default is used.
 
 use ringlog_storage::cleaner::Limits;
 use ringlog_storage::{CleanupPolicy, Compaction, Durability, FlushPolicy, LogConfig, Retention};
@@ -17,34 +17,36 @@ use crate::metadata::topic_config::{self, ConfigSources};
 
 const FLUSH_MESSAGES: &str = "flush.messages";
 
-/// What becomes of the compression of a produced batch (`compression.type`).
+/// Whether a produced batch is recompressed before it is stored (`compression.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recompress {
     /// `producer`: the batch is stored as it was sent.
     Never,
-    /// The batch is stored with this compression, at this level; rewritten if it came otherwise.
+    /// The batch is stored with this codec. A batch with another codec is recompressed at this
+    /// level.
     To(Compression, i32),
 }
 
-/// How far a compressed batch is looked into before it is taken (`ringlog.validation`).
+/// How thoroughly a compressed batch is validated before it is appended (`ringlog.validation`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Validation {
-    /// Every record, as Kafka does.
+    /// Check every record, as Kafka does.
     Records,
-    /// The header and the CRC only: for producers that are trusted not to lie in their batches.
+    /// Check only the header and the CRC. This is for producers that are trusted to send valid
+    /// batches.
     Header,
 }
 
 /// The rules for a partition's records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicRules {
-    /// `max.message.bytes`: largest batch as sent, bytes.
+    /// `max.message.bytes`: the maximum size in bytes of a batch as the producer sent it.
     pub message_bytes_max: usize,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
     /// `message.timestamp.before.max.ms`: how far a record's time may lie in the past.
     pub timestamp_before_max_ms: i64,
-    /// `message.timestamp.after.max.ms`: how far it may lie in the future.
+    /// `message.timestamp.after.max.ms`: how far a record's time may lie in the future.
     pub timestamp_after_max_ms: i64,
     /// `compression.type` and its level.
     pub recompress: Recompress,
@@ -117,7 +119,7 @@ impl Values<'_> {
         CleanupPolicy { delete: has("delete"), compact: has("compact") }
     }
 
-    /// A limit that negative values and the largest one switch off.
+    /// Reads a limit. A negative value or `i64::MAX` means no limit, and gives `None`.
     fn limit(&self, name: &str) -> Option<i64> {
         Some(self.number(name)).filter(|limit| (0..i64::MAX).contains(limit))
     }
@@ -238,12 +240,12 @@ pub struct CleanerSettings {
     pub backoff_ms: i64,
     /// `log.cleaner.io.max.bytes.per.second`, read and written together; at least 1.
     pub bytes_per_second: f64,
-    /// The memory of a round.
+    /// The memory limits of one round of compaction.
     pub limits: Limits,
 }
 
 impl CleanerSettings {
-    /// The settings of one of so many `shards` that are cleaning.
+    /// The settings of one shard, when `shards` shards share the cleaner's bandwidth and memory.
     pub fn of(sources: ConfigSources<'_>, shards: usize) -> CleanerSettings {
         let number = |name: &str| {
             let default = || double(broker_config::find(name)?.default?);

@@ -1,17 +1,19 @@
-//! How a volume's last free bytes are shared out. Three lines of defence keep the broker working
-//! on a disk that fills:
+//! Divides up the last free bytes of a volume. Three measures keep the broker working on a disk
+//! that fills up:
 //!
-//! 1. Producers are refused while the *margin* is still free. Committed offsets, transaction
-//!    markers, indexes, metadata and compaction use it.
-//! 2. When the margin is gone too, usually to another process, the *reserve* file shrinks a quarter
-//!    at a time.
-//! 3. Its last quarter is given up only for a change of metadata, DeleteRecords, a start or a stop.
+//! 1. Producers are refused while the *margin* is still free. The margin is left for committed
+//!    offsets, transaction markers, indexes, metadata and compaction.
+//! 2. When the margin is used up too, usually by another process, the *reserve* file shrinks in
+//!    steps of 25 %.
+//! 3. The last 25 % of the reserve is released only for a metadata change, DeleteRecords, a start
+//!    or a stop.
 
-/// The margin and the reserve are each one part in this many of a small volume.
+/// The margin and the reserve are each 1/16 of the volume, up to their maximum sizes.
 const VOLUME_SHARE: u64 = 16;
 /// The largest margin, in bytes: about the room to compact one segment of the default size.
 const MARGIN_BYTES_MAX: u64 = 1 << 30;
-/// The largest reserve, in bytes: recovery writes four small files for each of 4,000 partitions.
+/// The largest reserve, in bytes: enough for recovery to write 4 small files for each of 4,000
+/// partitions.
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 
 /// One measurement of a volume, in bytes.
@@ -19,7 +21,7 @@ const RESERVE_BYTES_MAX: u64 = 64 << 20;
 pub struct Usage {
     /// The size of the volume.
     pub total: u64,
-    /// What the broker can still fill.
+    /// The free bytes that the broker can still use.
     pub free: u64,
     /// The size of the reserve file.
     pub reserved: u64,
@@ -48,7 +50,8 @@ impl Usage {
         self.reserve_max() / 4
     }
 
-    /// Whether a cleaned segment may grow: it leaves the end of the margin to offsets and metadata.
+    /// Whether a cleaned segment may grow. The cleaner leaves the last part of the margin to
+    /// offsets and metadata.
     pub fn has_room_for_cleaner(&self) -> bool {
         self.free >= self.reserve_max() / 4
     }
@@ -59,7 +62,7 @@ impl Usage {
         if self.free < quarter / 2 {
             return self.reserved.saturating_sub(quarter).max(quarter).min(self.reserved);
         }
-        // More stays free than one release leaves, or the file would grow back at once.
+        // Keep more space free than one release frees, or the file would grow back at once.
         let spare = self.free.saturating_sub(2 * quarter);
         (self.reserved + spare).min(self.reserve_max())
     }

@@ -1,8 +1,7 @@
-//! What one shard knows of every topic, and where each partition is: the table that requests are
-//! placed by.
+//! One shard's table of all topics and of where each partition is. Requests are routed with it.
 //!
-//! Invariant: a name and an id that are in the table name the same topic; a partition that is
-//! [`Place::Open`] has its log in this shard's table of logs under that key.
+//! Invariant: the entries by name and by id agree. The key in a [`Place::Open`] identifies the
+//! partition's log in this shard's table of logs.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,24 +15,24 @@ use crate::slab::Key;
 /// Where a partition is, seen from this shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// Another shard owns it.
+    /// The shard with this index owns the partition.
     Remote(usize),
-    /// This shard's, and its log is being opened.
+    /// This shard owns the partition, and its log is being opened.
     Opening,
-    /// This shard's, and this node leads it; the log is under this key.
+    /// This shard owns the partition, and this node leads it. The key identifies its log.
     Open(Key),
-    /// This shard's, but this node does not lead it; the log is under this key.
+    /// This shard owns the partition, but this node does not lead it. The key identifies its log.
     Follower(Key),
-    /// It would be this shard's, but this node has no replica of it.
+    /// The partition maps to this shard, but this node has no replica of it.
     Elsewhere,
-    /// This shard's, and its log could not be opened.
+    /// This shard owns the partition, but its log could not be opened.
     Failed,
 }
 
 /// One topic.
 #[derive(Clone, Debug)]
 pub struct Topic {
-    /// Its two names.
+    /// The topic's name and id.
     pub name: Arc<TopicName>,
     /// Where each partition is, by index.
     pub places: Vec<Place>,
@@ -46,7 +45,7 @@ impl Topic {
     }
 }
 
-/// See the module's head.
+/// All topics that a shard knows, by id and by name.
 #[derive(Debug, Default)]
 pub struct Topics {
     by_id: FxHashMap<Uuid, Arc<Topic>>,
@@ -54,17 +53,17 @@ pub struct Topics {
 }
 
 impl Topics {
-    /// The topic of this name.
+    /// The topic with this name.
     pub fn named(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_id.get(self.by_name.get(name)?)
     }
 
-    /// The topic of this id.
+    /// The topic with this id.
     pub fn with_id(&self, id: Uuid) -> Option<&Arc<Topic>> {
         self.by_id.get(&id)
     }
 
-    /// The topic of this id, to be changed.
+    /// Mutable access to the topic with this id.
     pub fn with_id_mut(&mut self, id: Uuid) -> Option<&mut Topic> {
         self.by_id.get_mut(&id).map(Arc::make_mut)
     }
@@ -76,7 +75,7 @@ impl Topics {
         Arc::make_mut(self.by_id.entry(topic.name.id).or_insert(Arc::new(topic)))
     }
 
-    /// Takes a topic out.
+    /// Removes a topic and returns it.
     pub fn remove(&mut self, id: Uuid) -> Option<Arc<Topic>> {
         let topic = self.by_id.remove(&id)?;
         // The name may already stand for a new topic.

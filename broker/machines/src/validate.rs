@@ -1,13 +1,15 @@
 //! Validates a partition's produced records as Kafka does, before they are appended.
 //!
-//! Rules 14, 15, 17-20 of `wire/PROTOCOL.md`; in Kafka: `ProduceRequest.validateRecords`,
-//! `UnifiedLog.analyzeAndValidateRecords`, `LogValidator`, in this order: exactly one batch, valid
-//! for the request's version → its header, size and CRC → its records, decompressed if necessary
-//! (with `ringlog.validation=header`, compressed records are skipped) → new timestamps or
-//! recompression, if the topic asks for it.
+//! The checks implement rules 14, 15 and 17-20 of `wire/PROTOCOL.md`, which Kafka has in
+//! `ProduceRequest.validateRecords`, `UnifiedLog.analyzeAndValidateRecords` and `LogValidator`.
 //!
-//! Invariants: a batch that needs no change is not copied, and an uncompressed one is looked at
-//! once; memory is bounded by [`Codecs`]; a batch is taken or refused as a whole.
+//! First, the data must be exactly one batch that is valid for the request's version. Then its
+//! header, size and CRC are checked. Then its records are checked, decompressed if necessary
+//! (`ringlog.validation=header` skips compressed records). Finally, the batch gets new timestamps
+//! or is recompressed if the topic asks for it.
+//!
+//! Invariants: a batch that needs no change is not copied, and a valid uncompressed batch is
+//! scanned only once. Memory is bounded by [`Codecs`]. A batch is accepted or refused as a whole.
 
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, Compression, HEADER_BYTES};
 use ringlog_wire::batch::{
@@ -17,36 +19,36 @@ use ringlog_wire::error::ErrorCode;
 
 use crate::rules::{Recompress, TopicRules, Validation};
 
-/// Most records of one batch that a refusal names.
+/// The most invalid records of one batch that a refusal lists.
 pub const RECORD_PROBLEMS_MAX: usize = 100;
-/// The timestamp of a record that has none; no limit applies to it.
+/// The timestamp of a record without a timestamp. The topic's timestamp limits do not apply to it.
 const NO_TIMESTAMP: i64 = -1;
-/// In every format, the batch's length and its magic stand at the same places.
+/// The byte positions of a batch's length and magic, which are the same in every message format.
 const LENGTH_AT: usize = 8;
 const MAGIC_AT: usize = 16;
-/// The least length of any format's batch, bytes.
+/// The smallest valid length field of a batch in any message format, in bytes.
 const LENGTH_MIN_ANY: usize = 14;
 const _: () = assert!(LENGTH_AT + size_of::<i32>() == OVERHEAD_BYTES);
 /// The first Produce version that may carry zstd.
 const ZSTD_VERSION_MIN: i16 = 7;
 
-/// A refusal: the code, and what goes with it from Produce v8 on (KIP-467).
+/// Why a batch is refused: the error code, and the details that Produce v8+ returns (KIP-467).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// Kafka's code.
+    /// The error code of the response.
     pub code: ErrorCode,
-    /// Why, in a sentence; may be empty.
+    /// The error message, which may be empty.
     pub why: &'static str,
-    /// The records that are the reason, at most [`RECORD_PROBLEMS_MAX`].
+    /// The records that caused the refusal, at most [`RECORD_PROBLEMS_MAX`].
     pub records: Vec<RecordProblem>,
 }
 
-/// A record that is the reason for a refusal.
+/// A record that caused its batch to be refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordProblem {
-    /// Its index in the batch.
+    /// The record's index in the batch.
     pub index: i32,
-    /// What is wrong with it.
+    /// What is wrong with the record.
     pub why: String,
 }
 
@@ -59,17 +61,17 @@ impl From<(ErrorCode, &'static str)> for Refusal {
 /// The context in which a batch is validated.
 #[derive(Clone, Copy, Debug)]
 pub struct Around<'a> {
-    /// What its topic demands.
+    /// The settings of the batch's topic.
     pub rules: &'a TopicRules,
-    /// The Produce version that carries it.
+    /// The version of the Produce request that carries the batch.
     pub produce_version: i16,
-    /// Milliseconds since 1970.
+    /// The current time, in milliseconds since 1970.
     pub now_ms: i64,
-    /// Most records that a refusal may name; never more than [`RECORD_PROBLEMS_MAX`].
+    /// The most records that a refusal may list. [`RECORD_PROBLEMS_MAX`] applies as well.
     pub problems_max: usize,
 }
 
-/// Checks `records` and returns its one batch as it shall be stored.
+/// Validates `records`, and returns its single batch in the form in which it must be stored.
 ///
 /// # Errors
 /// Kafka's code for the first rule that is broken.
@@ -99,8 +101,9 @@ pub fn check<'a>(
     }
 }
 
-/// Rule 14 of `wire/PROTOCOL.md`: exactly one batch, of a format and a compression that the version
-/// may carry. What follows it and is no whole batch is passed over, as Kafka does.
+/// Checks that `records` is exactly one batch, in a format and compression that the request's
+/// version allows (rule 14 of `wire/PROTOCOL.md`). As in Kafka, trailing bytes that are not a whole
+/// batch are ignored.
 fn only_batch(records: &[u8], produce_version: i16) -> Result<Batch<'_>, Refusal> {
     let Some((first, rest)) = next_batch(records)? else {
         return Err((ErrorCode::InvalidRecord, "Expected one record batch, found none.").into());
@@ -121,7 +124,7 @@ fn only_batch(records: &[u8], produce_version: i16) -> Result<Batch<'_>, Refusal
 
 type BatchAndRest<'a> = (&'a [u8], &'a [u8]);
 
-/// The bytes of the batch at the start, whatever its format, and what follows. In Kafka:
+/// Splits `bytes` into the first batch, in any format, and the rest. Kafka does this in
 /// `ByteBufferLogInputStream`.
 fn next_batch(bytes: &[u8]) -> Result<Option<BatchAndRest<'_>>, Refusal> {
     let Some(&[a, b, c, d]) = bytes.get(LENGTH_AT..OVERHEAD_BYTES) else { return Ok(None) };
@@ -170,7 +173,7 @@ fn check_header_fields(header: &BatchHeader) -> Result<(), Refusal> {
     Err(refusal.into())
 }
 
-/// Looks at compressed records that stay as they are. Returns their largest timestamp.
+/// Validates a compressed batch that is stored unchanged. Returns its largest timestamp.
 #[cold]
 fn compressed(batch: &Batch<'_>, around: Around<'_>, codecs: &mut Codecs) -> Result<i64, Refusal> {
     if around.rules.validation == Validation::Header {
@@ -182,8 +185,8 @@ fn compressed(batch: &Batch<'_>, around: Around<'_>, codecs: &mut Codecs) -> Res
     Ok(summary.max_timestamp)
 }
 
-/// Rule 20 of `wire/PROTOCOL.md`: the records under the topic's own compression, checked on the
-/// way.
+/// Recompresses a batch with the topic's codec and validates its records (rule 20 of
+/// `wire/PROTOCOL.md`).
 #[cold]
 fn recompressed<'a>(
     batch: &Batch<'_>,
@@ -198,8 +201,9 @@ fn recompressed<'a>(
     Ok(stamped(Batch::from_parts(header, codecs.body()), around, summary.max_timestamp))
 }
 
-/// Rule 17 of `wire/PROTOCOL.md`, and Kafka's care for the header: the largest timestamp is what
-/// the records say, or the broker's time.
+/// Sets the header's timestamp type and largest timestamp as Kafka does (rule 17 of
+/// `wire/PROTOCOL.md`). The largest timestamp comes from the records, or is the broker's time with
+/// LogAppendTime.
 #[inline]
 fn stamped<'a>(batch: Batch<'a>, around: Around<'_>, max_timestamp: i64) -> Batch<'a> {
     let kind = around.rules.timestamp_type;
@@ -215,8 +219,8 @@ fn stamped<'a>(batch: Batch<'a>, around: Around<'_>, max_timestamp: i64) -> Batc
     Batch::from_parts(header, batch.body())
 }
 
-/// Rules 15 and 18 of `wire/PROTOCOL.md`, by what the walk found; only a batch that breaks one is
-/// looked at again, record by record.
+/// Checks rules 15 and 18 of `wire/PROTOCOL.md` against the `summary` of the records. Only a batch
+/// that seems to break a rule is scanned again, record by record.
 #[inline]
 fn check_records(
     batch: &Batch<'_>,
@@ -227,7 +231,7 @@ fn check_records(
     let rules = around.rules;
     let is_ours = is_marked(batch.header(), rules);
     let lacks_keys = rules.compacted && summary.null_keys > 0;
-    // Timestamps that wrapped round are looked at one by one.
+    // If timestamps overflowed, the summary is useless, so check each record.
     let has_wrapped = summary.min_timestamp > summary.max_timestamp;
     let is_off = rules.timestamp_type == TimestampType::CreateTime
         && (has_wrapped
@@ -236,7 +240,7 @@ fn check_records(
     if lacks_keys || is_off || is_ours { find_problems(batch, around, codecs) } else { Ok(()) }
 }
 
-/// Names the records that break a rule, if any does.
+/// Fails with a list of the records that break a rule, if there are any.
 #[cold]
 fn find_problems(
     batch: &Batch<'_>,
@@ -274,8 +278,8 @@ fn find_problems(
     Err(Refusal { code: code.expect("it was just matched"), why, records })
 }
 
-/// Rule 15 of `wire/PROTOCOL.md`: where the broker sets the time, a client must not say that it
-/// has. Where it does not, the mark is taken away ([`stamped`]).
+/// Whether a client has marked its batch as LogAppendTime on a LogAppendTime topic, which rule 15
+/// of `wire/PROTOCOL.md` forbids. On other topics, [`stamped`] removes the mark instead.
 fn is_marked(header: &BatchHeader, rules: &TopicRules) -> bool {
     let ours = TimestampType::LogAppendTime;
     rules.timestamp_type == ours && header.timestamp_type() == ours
@@ -324,7 +328,8 @@ fn problem_of(seen: &Seen, is_ours: bool, around: Around<'_>) -> Option<Problem>
     Some(Problem::TimestampOutOfRange { timestamp, low, high })
 }
 
-/// Differences wrap, as Kafka's do.
+/// Whether `timestamp` is within the topic's limits. As in Kafka, the subtraction wraps on
+/// overflow.
 fn is_timestamp_in_range(timestamp: i64, around: Around<'_>) -> bool {
     let age = around.now_ms.wrapping_sub(timestamp);
     age <= around.rules.timestamp_before_max_ms
@@ -342,7 +347,7 @@ fn check_stated_timestamps(header: &BatchHeader, around: Around<'_>) -> Result<(
     Ok(())
 }
 
-/// Kafka's code for a batch that cannot be read: the place where batch errors get their codes.
+/// Maps the errors of an unreadable batch to Kafka's error codes.
 fn refuse(error: BatchError) -> Refusal {
     let refusal = match error {
         BatchError::Crc { .. } => (ErrorCode::CorruptMessage, "The batch's CRC does not match."),

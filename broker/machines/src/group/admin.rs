@@ -18,7 +18,8 @@ use super::kind::Group;
 use super::records::{self, GroupRecord};
 use crate::coordinator::TopicsView;
 
-/// From this version a group that is not there is an error, and not "Dead".
+/// From this DescribeGroups version on, an unknown group gives GROUP_ID_NOT_FOUND instead of the
+/// state "Dead".
 const DESCRIBE_VERSION_NOT_FOUND: i16 = 6;
 
 impl Groups {

@@ -18,20 +18,22 @@ use super::records::{self, GroupRecord, OffsetCommitValue};
 use super::{Groups, classic};
 use crate::coordinator::{OPEN_TRANSACTIONS_BYTES, Ticket, TopicsView};
 
-/// From this version topics are named by their ids.
+/// From this OffsetCommit version on, topics are identified by id.
 const COMMIT_VERSION_TOPIC_IDS: i16 = 10;
 /// From this version on, an unknown group gives GROUP_ID_NOT_FOUND.
 const COMMIT_VERSION_GROUP_NOT_FOUND: i16 = 9;
-/// From this version topics are named by their ids, in transactions.
+/// From this TxnOffsetCommit version on, topics are identified by id.
 const TXN_VERSION_TOPIC_IDS: i16 = 6;
 
-/// What a new offset may take in memory beside its topic's name, twice, and its metadata.
+/// The estimated memory of a new offset in bytes, excluding its metadata and 2 copies of the topic
+/// name.
 const COMMIT_BYTES: usize = 768;
-/// What a new group with offsets may take in memory beside its id, and how often that is kept.
+/// The estimated memory of a new group with offsets is `GROUP_BYTES` bytes plus `GROUP_COPIES`
+/// copies of the group id.
 const GROUP_BYTES: usize = 2_048;
 const GROUP_COPIES: usize = 6;
 
-/// One partition's commit, of either request.
+/// One partition of an OffsetCommit or TxnOffsetCommit request.
 struct PartitionCommit {
     partition: i32,
     offset: i64,
@@ -39,11 +41,11 @@ struct PartitionCommit {
     metadata: Option<String>,
 }
 
-/// One topic's commits, of either request.
+/// One topic of an OffsetCommit or TxnOffsetCommit request.
 struct TopicCommit {
     name: String,
     id: Uuid,
-    /// The id that it has, whether the request says it or not.
+    /// The topic's id according to the metadata, even if the request gives only the name.
     known_id: Uuid,
     by_id: bool,
     partitions: Vec<PartitionCommit>,
@@ -205,7 +207,7 @@ impl Groups {
             for partition in partitions {
                 let at = partition.partition;
                 if bytes > room {
-                    // No more records than a batch holds are made, whatever a request repeats.
+                    // Stop building records once the batch is full, however long the request is.
                     codes.push((at, ErrorCode::UnknownServerError));
                     continue;
                 }
@@ -255,7 +257,7 @@ impl Groups {
         }
     }
 
-    /// The record of one partition's commit. What is new needs room in memory.
+    /// Builds the record for one partition's commit. A new offset must fit into the memory limit.
     fn make_commit(
         &self,
         context: &CommitContext,
@@ -272,7 +274,7 @@ impl Groups {
             let checked = group.any().check_commit_of(context.who, topic.known_id, asked.partition);
             checked.map_err(|error| error_for_client(context.who, error))?;
         }
-        // Also of a commit by name: the id tells it from offsets of a later topic of that name.
+        // Store the id even for a commit by name, to tell this topic from a later one of that name.
         let topic_id = topic.known_id;
         let topic = topic.name.as_str();
         let known = self.offsets.get(context.group_id, topic, asked.partition).is_some();
@@ -317,7 +319,7 @@ fn refuse(responses: &mut Vec<TopicResult>, asked: Vec<TopicCommit>, error: Erro
     merge(responses, refused.collect());
 }
 
-/// Puts what was decided after what was refused; partitions of one topic stand together.
+/// Appends `results` to the refusals in `responses`, keeping each topic's partitions together.
 fn merge(responses: &mut Vec<TopicResult>, results: Vec<TopicResult>) {
     let refused = responses.iter().enumerate();
     let refused: HashMap<(String, Uuid), usize> =
@@ -331,8 +333,8 @@ fn merge(responses: &mut Vec<TopicResult>, results: Vec<TopicResult>) {
     }
 }
 
-/// Looks up a topic and keeps only its existing partitions; false if none remain. No topic id is
-/// stored if the request identified the topic by name.
+/// Looks up a topic and keeps only its existing partitions. The other partitions get an error in
+/// `responses`. Returns false if no partition remains.
 fn keep_known(
     topic: &mut TopicCommit,
     topics: &dyn TopicsView,

@@ -2,8 +2,9 @@
 
 use super::consumer::ConsumerGroupConfig;
 
-/// How long a member's id may be, and a static member's name: they are kept in many tables and in
-/// each record of the member. Kafka's own ids are 36 bytes, or a client id and 37.
+/// The maximum length in bytes of a member id or an instance id. These ids are copied into many
+/// tables and into each record of the member. Kafka's own ids have 36 bytes, or 37 bytes plus the
+/// client id.
 pub(crate) const MEMBER_ID_BYTES_MAX: usize = 1 << 10;
 
 /// Settings of all groups of a broker.
@@ -15,20 +16,22 @@ pub struct GroupConfig {
     pub session_timeout_ms_max: i32,
     /// `group.initial.rebalance.delay.ms`: how long an empty group waits for more members.
     pub initial_rebalance_delay_ms: i32,
-    /// `group.max.size`: members of a classic group.
+    /// `group.max.size`: the most members that a classic group may have.
     pub members_max: usize,
-    /// `offset.metadata.max.bytes`: what a commit may say, in UTF-16 units, as Kafka counts.
+    /// `offset.metadata.max.bytes`: the maximum length of a commit's metadata. As in Kafka, it is
+    /// counted in UTF-16 units.
     pub offset_metadata_max: usize,
     /// `offsets.retention.minutes`, in milliseconds.
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_retention_check_ms: i64,
-    /// What a batch of the offsets topic may have (`max.message.bytes`). A commit or an assignment
-    /// that would not fit is refused, because a decision cannot be taken back.
+    /// The maximum size in bytes of a batch in the offsets topic (`max.message.bytes`). A commit or
+    /// assignment that would not fit is refused in advance, because a decision cannot be undone.
     pub batch_bytes_max: usize,
-    /// The approximate memory limit of one partition's groups and offsets. Above three quarters of
-    /// it, new ones get COORDINATOR_NOT_AVAILABLE while existing ones keep working. The runtime
-    /// adjusts it to what other partitions use ([`super::Groups::limit_bytes`]).
+    /// The approximate memory limit, in bytes, of one partition's groups and offsets. Above 75 % of
+    /// the limit, new groups and offsets get COORDINATOR_NOT_AVAILABLE while existing ones keep
+    /// working. The runtime adjusts the limit to the memory that other partitions use
+    /// ([`super::Groups::limit_bytes`]).
     pub memory_bytes_max: usize,
     /// Settings of consumer groups.
     pub consumer: ConsumerGroupConfig,
@@ -52,7 +55,8 @@ impl Default for GroupConfig {
 }
 
 impl GroupConfig {
-    /// How long a member that has no heartbeats yet waits for its first rebalance.
+    /// Milliseconds that a new member may wait for its first rebalance before it is removed. Such a
+    /// member sends no heartbeats yet, so its session timeout does not apply.
     pub const NEW_MEMBER_TIMEOUT_MS: i64 = 5 * 60 * 1_000;
 
     /// The memory use above which new groups, members and offsets are rejected.

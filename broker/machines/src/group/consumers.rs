@@ -4,7 +4,7 @@
 //! Invariants:
 //! - A consumer group applies its own records before it returns them. This module applies records
 //!   only during replay and when it deletes a group.
-//! - Each consumer group with something due has its first deadline among the partition's timers.
+//! - The earliest deadline of each consumer group is registered in the partition's timers.
 //! - A heartbeat creates or converts a group only if it is accepted; a rejected one changes
 //!   nothing.
 
@@ -24,11 +24,11 @@ use super::records::{self, GroupRecord};
 use super::timers::{Timer, Timers};
 use super::{Groups, Now};
 
-/// The minimum memory use of a new member, excluding its subscription.
+/// The minimum memory use of a new member in bytes, excluding its subscription.
 const NEW_MEMBER_BYTES: usize = 2_048;
 /// How many copies of a subscription the group's tables hold.
 const COPIES: usize = 4;
-/// What one text in a list takes beside its bytes.
+/// The memory overhead in bytes of one string in a list, excluding its contents.
 const TEXT_BYTES: usize = 64;
 
 /// A ConsumerGroupHeartbeat, and who sent it.
@@ -39,7 +39,7 @@ pub(super) struct HeartbeatCall {
 }
 
 impl HeartbeatCall {
-    /// About how many bytes of its subscription are kept.
+    /// The approximate memory in bytes of one stored copy of the request's subscription.
     fn subscription_bytes(&self) -> usize {
         let ConsumerGroupHeartbeatRequest {
             instance_id,
@@ -219,7 +219,8 @@ impl Groups {
         response
     }
 
-    /// A consumer group has become a classic group; the records that end it are handed out.
+    /// Replaces a consumer group with a classic group. `out` already has the old group's
+    /// tombstones.
     fn downgrade(&mut self, now_ms: i64, id: Arc<str>, downgrade: Downgrade, out: &mut Output) {
         self.remove_group(&id);
         let Downgrade { group, rebalance } = downgrade;
@@ -232,7 +233,8 @@ impl Groups {
         });
     }
 
-    /// [`Timer::Consumer`]. True when that may have taken a while.
+    /// Handles [`Timer::Consumer`]. Returns true if the group was resolving regular expressions,
+    /// which can be slow.
     pub(super) fn consumer_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) -> bool {
         let Some(Group::Consumer(group)) = self.groups.get(id) else { return false };
         let resolves = group.is_resolving();
@@ -240,7 +242,7 @@ impl Groups {
         resolves
     }
 
-    /// As ConsumerGroupDescribe shows a group.
+    /// Describes one group for ConsumerGroupDescribe.
     pub(super) fn describe_consumers(&self, now: Now<'_>, group_id: String) -> DescribedGroup {
         let refused = |error_code, message: String| {
             let group_id = group_id.clone();
@@ -284,7 +286,7 @@ impl Groups {
     }
 }
 
-/// Puts a consumer group's first deadline among the partition's timers.
+/// Registers a consumer group's earliest deadline in the partition's timers.
 pub(super) fn set_timer(timers: &mut Timers, id: &Arc<str>, group: &ConsumerGroup) {
     match group.next_deadline_ms() {
         Some(at_ms) => timers.set(Timer::Consumer(id.clone()), at_ms),
@@ -292,7 +294,7 @@ pub(super) fn set_timer(timers: &mut Timers, id: &Arc<str>, group: &ConsumerGrou
     }
 }
 
-/// The consumer group that a record is of, and whether it has a value.
+/// The id of the consumer group that a record belongs to, and whether the record has a value.
 fn group_of(record: &GroupRecord) -> Option<(&str, bool)> {
     let (id, has_value) = match record {
         GroupRecord::ConsumerGroupMetadata { key, value } => (&key.group_id, value.is_some()),

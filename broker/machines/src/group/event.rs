@@ -25,7 +25,7 @@ use ringlog_wire::api::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetComm
 use super::records::GroupRecord;
 use crate::coordinator::Ticket;
 
-/// Which groups are listed: those that pass all. Names are compared without case.
+/// The filters of ListGroups. A listed group must pass both filters. Case is ignored.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Filters {
     /// Group states in lower case; empty for all.
@@ -56,13 +56,13 @@ pub struct Client {
 /// A deleted topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedTopic {
-    /// Its name.
+    /// The topic's name.
     pub name: String,
-    /// Its id; offsets that were committed for another topic of this name stay.
+    /// The topic's id. Offsets that were committed for another topic of the same name are kept.
     pub id: Uuid,
 }
 
-/// What happens to the groups of a partition.
+/// An input to the group coordinator of one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     /// JoinGroup.
@@ -105,7 +105,7 @@ pub enum Event {
         to: Ticket,
         /// The request's sender.
         client: Client,
-        /// The request's version: from 1 members make their ids.
+        /// The request's version. From version 1 on, members generate their own ids.
         version: i16,
         /// The request.
         request: ConsumerGroupHeartbeatRequest,
@@ -114,7 +114,7 @@ pub enum Event {
     ConsumerDescribe {
         /// The request to answer.
         to: Ticket,
-        /// The group.
+        /// The group id.
         group_id: String,
     },
     /// OffsetCommit.
@@ -126,8 +126,8 @@ pub enum Event {
         /// The request.
         request: OffsetCommitRequest,
     },
-    /// TxnOffsetCommit of a producer that the partition's log would take: the runtime has checked
-    /// its epoch and its transaction, because what is decided here is not taken back.
+    /// TxnOffsetCommit. The runtime must already have checked the producer's epoch and transaction,
+    /// because the coordinator cannot undo a commit that the log refuses.
     TxnCommit {
         /// The request to answer.
         to: Ticket,
@@ -142,16 +142,16 @@ pub enum Event {
         to: Ticket,
         /// The request's version.
         version: i16,
-        /// Offsets in open transactions are UNSTABLE_OFFSET_COMMIT.
+        /// Whether to answer UNSTABLE_OFFSET_COMMIT for offsets in open transactions.
         require_stable: bool,
-        /// The group, and its topics; null is all.
+        /// The group and the requested topics. Null means all topics.
         group: OffsetFetchRequestGroup,
     },
     /// ListGroups.
     List {
         /// The request to answer.
         to: Ticket,
-        /// Which groups are wanted; the same for all coordinators.
+        /// The request's filters, which all coordinators share.
         filters: Arc<Filters>,
     },
     /// One group of a DescribeGroups.
@@ -160,14 +160,14 @@ pub enum Event {
         to: Ticket,
         /// The request's version: from 6 an unknown group is an error.
         version: i16,
-        /// The group.
+        /// The group id.
         group_id: String,
     },
     /// One group of a DeleteGroups.
     Delete {
         /// The request to answer.
         to: Ticket,
-        /// The group.
+        /// The group id.
         group_id: String,
     },
     /// OffsetDelete.
@@ -177,52 +177,53 @@ pub enum Event {
         /// The request.
         request: OffsetDeleteRequest,
     },
-    /// A marker is written to the partition's log; nobody waits here.
+    /// A transaction marker is written to the partition's log. This event gets no reply.
     EndTransaction {
-        /// The producer.
+        /// The id of the transaction's producer.
         producer_id: i64,
-        /// Its epoch.
+        /// The producer's epoch.
         producer_epoch: i16,
-        /// Commit, or abort.
+        /// True for a commit, false for an abort.
         committed: bool,
     },
-    /// Topics were deleted: so are their offsets.
+    /// Topics were deleted, so their offsets must be deleted too.
     TopicsDeleted(Vec<DeletedTopic>),
 }
 
-/// An answer.
+/// The group coordinator's response to a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
-    /// To JoinGroup.
+    /// The response to JoinGroup.
     Join(JoinGroupResponse),
-    /// To SyncGroup.
+    /// The response to SyncGroup.
     Sync(SyncGroupResponse),
-    /// To Heartbeat.
+    /// The response to Heartbeat.
     Heartbeat(HeartbeatResponse),
-    /// To LeaveGroup.
+    /// The response to LeaveGroup.
     Leave(LeaveGroupResponse),
-    /// To ConsumerGroupHeartbeat.
+    /// The response to ConsumerGroupHeartbeat.
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
-    /// To one group of a ConsumerGroupDescribe.
+    /// The result for one group of a ConsumerGroupDescribe.
     ConsumerDescribe(consumer_group_describe::DescribedGroup),
-    /// To OffsetCommit.
+    /// The response to OffsetCommit.
     Commit(OffsetCommitResponse),
-    /// To TxnOffsetCommit.
+    /// The response to TxnOffsetCommit.
     TxnCommit(TxnOffsetCommitResponse),
-    /// To one group of an OffsetFetch.
+    /// The result for one group of an OffsetFetch.
     Fetch(OffsetFetchResponseGroup),
-    /// To ListGroups.
+    /// The response to ListGroups.
     List(ListGroupsResponse),
-    /// To one group of a DescribeGroups.
+    /// The result for one group of a DescribeGroups.
     Describe(DescribedGroup),
-    /// To one group of a DeleteGroups.
+    /// The result for one group of a DeleteGroups.
     Delete(DeletableGroupResult),
-    /// To OffsetDelete.
+    /// The response to OffsetDelete.
     DeleteOffsets(OffsetDeleteResponse),
 }
 
 impl Response {
-    /// About how many bytes of memory it takes, where that may be many.
+    /// The approximate memory use in bytes. Contents are counted only for responses that can be
+    /// large.
     pub fn bytes(&self) -> usize {
         let more = match self {
             Response::Fetch(told) => told.topics.iter().map(fetched_bytes).sum(),
@@ -267,7 +268,7 @@ fn consumer_bytes(member: &consumer_group_describe::Member) -> usize {
         + assigned(&member.target_assignment)
 }
 
-/// What the runtime does once the records are durable, and all records before them.
+/// An action for the runtime to take once the step's records and all earlier records are durable.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// Answers a request.
@@ -282,9 +283,9 @@ pub enum Command {
 /// What a step decided.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Output {
-    /// For the log, as one batch; often none.
+    /// The records to append to the log as one batch. Often empty.
     pub records: Vec<GroupRecord>,
-    /// The records are a transaction's, of this producer id and epoch.
+    /// The producer id and epoch, if the records belong to a transaction.
     pub transactional: Option<(i64, i16)>,
     /// Commands to run, in order, once the records are durable.
     pub commands: Vec<Command>,

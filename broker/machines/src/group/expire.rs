@@ -15,18 +15,19 @@ use super::offsets::Committed;
 use super::records::{self, GroupRecord};
 use super::timers::Timer;
 
-/// The groups visited in one step of a sweep.
+/// The most groups that one step of a sweep visits.
 const GROUPS_PER_STEP: usize = 2_000;
-/// Topics whose deletion waits to be swept. Beyond it, their offsets stay until they expire.
+/// The most deleted topics that may wait for a sweep. The offsets of further deleted topics stay
+/// until they expire.
 const DELETED_TOPICS_MAX: usize = 10_000;
 
-/// The deleted topics that had one name.
+/// The deleted topics that had the same name.
 #[derive(Debug, Default)]
 struct Deleted {
-    /// The ids of the topics that had it.
+    /// The ids of the deleted topics.
     ids: Vec<Uuid>,
-    /// The last position in the log when the last of them was deleted. A topic made since may have
-    /// the name, and offsets committed by name do not say which of them they are of.
+    /// The log position at the latest of these deletions. A new topic may reuse the name, so an
+    /// offset without a topic id counts as deleted only if it was committed up to this position.
     position: i64,
 }
 
@@ -46,14 +47,14 @@ pub(super) struct Sweep {
     in_progress: bool,
     /// The sweep resumes after this group.
     after: Option<Arc<str>>,
-    /// The deleted topics that this walk looks for, by name.
+    /// The deleted topics whose offsets the current sweep removes, by name.
     topics: HashMap<String, Deleted>,
     /// The deleted topics for the next sweep, each with the log position of its deletion.
     topics_next: Vec<(i64, DeletedTopic)>,
 }
 
 impl Groups {
-    /// Topics were deleted; the walk begins with the next [`Timer::Sweep`], at once.
+    /// Queues deleted topics for the next sweep, and makes [`Timer::Sweep`] due immediately.
     pub(super) fn topics_deleted(&mut self, now_ms: i64, topics: Vec<DeletedTopic>) {
         let room = DELETED_TOPICS_MAX.saturating_sub(self.sweep.topics_next.len());
         let topics = topics.into_iter().map(|topic| (self.position, topic));
@@ -95,7 +96,7 @@ impl Groups {
                 ends.push(record);
             }
             if full {
-                // What is left of this group comes first in the next part.
+                // The next step starts with the rest of this group.
                 more = true;
                 break;
             }
@@ -162,7 +163,7 @@ impl Groups {
         self.offsets.pending(id, topic, at).all(|committed| deleted.has(committed))
     }
 
-    /// Offsets of deleted topics that only open transactions have.
+    /// Adds tombstones for offsets of deleted topics that exist only in open transactions.
     fn pending_of_deleted(&self, id: &str, ends: &mut Vec<GroupRecord>) {
         let open = self.offsets.open_of_group(id).into_iter().flatten();
         for (topic, partitions) in open {

@@ -10,7 +10,7 @@ use super::Groups;
 use super::offsets::Committed;
 use crate::coordinator::{ANSWER_BYTES_MAX, TopicsView};
 
-/// From this version topics are named by their ids.
+/// From this OffsetFetch version on, topics are identified by id.
 const VERSION_TOPIC_IDS: i16 = 10;
 
 /// The response for a partition without a committed offset, or with an error.
@@ -38,9 +38,9 @@ fn partition_bytes(told: &OffsetFetchResponsePartitions) -> usize {
     size_of_val(told) + told.metadata.as_ref().map_or(0, String::len)
 }
 
-/// Whether an offset's topic was deleted; `current_id` is of the topic that has its name now. Such
-/// an offset stays until it expires if the coordinator missed the deletion: it was loading, or the
-/// process died before the tombstones were written.
+/// Whether an offset's topic was deleted; `current_id` is the id of the topic that has the name
+/// now. Such an offset stays until it expires if the coordinator missed the deletion: it was
+/// loading, or the process died before the tombstones were written.
 fn is_of_deleted_topic(committed: &Committed, current_id: Option<Uuid>) -> bool {
     !committed.topic_id.is_zero() && Some(committed.topic_id) != current_id
 }
@@ -77,9 +77,9 @@ impl Groups {
         OffsetFetchResponseGroup { group_id, topics, error_code: ErrorCode::None }
     }
 
-    /// The topics asked for; those of unknown ids come last, as from Kafka. `None` if they would
-    /// take more than [`ANSWER_BYTES_MAX`]: a partition is asked for in four bytes, as often as
-    /// somebody likes, and its metadata told each time.
+    /// The offsets of the requested topics. As in Kafka, unknown topic ids come last. Returns
+    /// `None` if the response would exceed [`ANSWER_BYTES_MAX`]: a request can repeat a partition
+    /// for 4 bytes each time, and every repetition returns the offset's metadata again.
     fn fetch_topics(
         &self,
         group: &str,
@@ -125,7 +125,7 @@ impl Groups {
         Some(told)
     }
 
-    /// Everything that the group has committed, but for topics that were deleted.
+    /// All committed offsets of the group, except those of deleted topics.
     fn fetch_all(
         &self,
         group: &str,

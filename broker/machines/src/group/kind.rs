@@ -16,26 +16,26 @@ pub(crate) struct Committer<'a> {
     pub member_id: &'a str,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<&'a str>,
-    /// Its generation, or the member's epoch; negative for none.
+    /// The classic generation or the member epoch. A negative value means none.
     pub generation: i32,
-    /// In a transaction.
+    /// Whether the commit is part of a transaction.
     pub transactional: bool,
     /// The request's version.
     pub version: i16,
 }
 
-/// From when an offset's retention counts.
+/// The time at which an offset's retention period starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retention {
-    /// From its commit.
+    /// The period starts when the offset is committed.
     SinceCommit,
-    /// From a time, in milliseconds since 1970.
+    /// The period starts at this time, in milliseconds since 1970.
     Since(i64),
 }
 
 /// The operations common to both group types.
 pub(crate) trait AnyGroup {
-    /// Kafka's name of the kind.
+    /// Kafka's name for the group type.
     fn kind(&self) -> &'static str;
     /// Kafka's name of the state.
     fn state_name(&self) -> &'static str;
@@ -43,28 +43,28 @@ pub(crate) trait AnyGroup {
     fn protocol_type(&self) -> &str;
     /// Whether the group has no members.
     fn is_empty(&self) -> bool;
-    /// Members read the topic.
+    /// Whether any member subscribes to the topic.
     fn reads(&self, topic: &str) -> bool;
     /// Checks that the client may commit to this group.
     fn check_commit(&self, who: Committer) -> Result<(), ErrorCode>;
     /// Checks that the client may commit this partition.
     fn check_commit_of(&self, who: Committer, topic: Uuid, partition: i32)
     -> Result<(), ErrorCode>;
-    /// Whether somebody may fetch; `epoch` is -1 for a member of the classic protocol.
+    /// Checks that the client may fetch offsets. `epoch` is -1 for a classic-protocol member.
     fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode>;
-    /// Whether its offsets may be deleted one by one.
+    /// Checks that individual offsets of the group may be deleted.
     fn check_delete_offsets(&self) -> Result<(), ErrorCode>;
-    /// Whether it may be deleted.
+    /// Checks that the group may be deleted.
     fn check_delete(&self) -> Result<(), ErrorCode>;
     /// The tombstones that delete the group, excluding its offsets.
     fn tombstones(&self) -> Vec<GroupRecord>;
-    /// Whether its offsets expire while it is as it is.
+    /// When the retention of the group's offsets starts, or `None` if they cannot expire now.
     fn retention(&self) -> Option<Retention>;
-    /// About how many bytes it takes in memory.
+    /// The approximate memory use of the group, in bytes.
     fn bytes(&self) -> usize;
 }
 
-/// A group.
+/// A group of either type.
 #[allow(clippy::large_enum_variant, reason = "most groups are classic: a box for each costs more")]
 #[derive(Debug)]
 pub(crate) enum Group {
@@ -91,7 +91,7 @@ impl Group {
         }
     }
 
-    /// How ListGroups shows it.
+    /// The group's entry in a ListGroups response.
     pub fn listed(&self) -> ListedGroup {
         let any = self.any();
         ListedGroup {

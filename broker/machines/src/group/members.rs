@@ -18,9 +18,9 @@ use super::kind::Group;
 use super::{Groups, Now, records};
 use crate::coordinator::Ticket;
 
-/// Up to this version LeaveGroup names one member, and the answer has no list.
+/// Up to this LeaveGroup version, the request names 1 member and the response has no member list.
 const LEAVE_VERSION_ONE_MEMBER: i16 = 2;
-/// What a new group or member takes in memory at least, beside what it brings.
+/// The minimum memory use of a new group or member in bytes, excluding the data in its request.
 const NEW_MEMBER_BYTES: usize = 2_048;
 
 impl Groups {
@@ -66,7 +66,7 @@ impl Groups {
         }
         if !exists {
             let group = ClassicGroup::new(Arc::from(group_id.as_str()), Some(at.now_ms));
-            // Kafka writes a new group before anybody is in it.
+            // Like Kafka, write a new group's record before its first member joins.
             out.records.push(records::group(&group_id, Some(group.written_new())));
             self.position += 1;
             self.insert(Arc::from(group_id.as_str()), Group::Classic(Box::new(group)));

@@ -12,12 +12,12 @@
 //! * [`admin`]: lists, descriptions, deletions.
 //!
 //! Invariants:
-//! - No clock, no I/O, no random source: time and ids come in.
+//! - The coordinator has no clock, I/O or random source. The caller passes in the time and new ids.
 //! - A change applies in memory at once, but its response is sent only when its records are
 //!   durable. If the append fails, the caller discards the state and replays the log.
 //! - Replaying the log reproduces the state, except for rebalances in progress and pending member
 //!   ids, which Kafka does not store either.
-//! - Every ticket is answered once.
+//! - Every request (`Ticket`) is answered exactly once.
 //! - Memory is bounded by [`GroupConfig::memory_bytes_max`]; a member has at most one pending
 //!   JoinGroup and one pending SyncGroup.
 
@@ -58,7 +58,7 @@ use timers::{Timer, Timers};
 
 use crate::coordinator::{Ticket, TopicsView};
 
-/// Timers that one call of [`Groups::timer`] handles; the rest is due at once again.
+/// The most timers that one call of [`Groups::timer`] handles. The rest stay due for the next call.
 const TIMERS_PER_TURN: usize = 1_000;
 
 /// The time of an event, and the topics at that time.
@@ -86,7 +86,7 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// No groups, and nothing read yet.
+    /// Creates a coordinator without groups, ready to replay its log.
     pub fn new(config: GroupConfig) -> Groups {
         Groups {
             config,
@@ -222,7 +222,7 @@ impl Groups {
             match timer {
                 Timer::Sweep => {
                     self.sweep(now_ms, &mut out);
-                    // It fills a batch.
+                    // A sweep can fill a whole batch.
                     break;
                 }
                 Timer::Join(id) => self.on_classic(now_ms, &id, &mut out, ClassicGroup::join_due),
@@ -234,7 +234,8 @@ impl Groups {
                     self.on_classic(now_ms, &id, &mut out, due);
                 }
                 Timer::Consumer(id) if !out.records.is_empty() => {
-                    // It may fill a batch.
+                    // A consumer group's timer may need a whole batch, so defer it to the next
+                    // call.
                     self.timers.set(Timer::Consumer(id), now_ms);
                     break;
                 }
@@ -263,7 +264,7 @@ impl Groups {
             .flat_map(|group| match group {
                 Group::Classic(group) => group.end(timers),
                 Group::Consumer(group) => {
-                    // Its members are answered at once: nobody waits.
+                    // A consumer group answers immediately, so it has no pending requests.
                     timers.cancel(Timer::Consumer(group.id().into()));
                     Vec::new()
                 }
@@ -319,7 +320,7 @@ impl Groups {
         }
     }
 
-    /// The group that a commit is for. One that is not there is made: it only has offsets.
+    /// The id of the group that a commit is for. A missing group is created, only to store offsets.
     fn group_of_commit(&mut self, id: &str) -> Arc<str> {
         if let Some((id, _)) = self.groups.get_key_value(id) {
             return id.clone();

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - `open` has exactly the partitions and producers of `pending`.
-//! - No map in a map is empty.
+//! - No nested map is empty.
 //! - Between a transactional and a plain commit, the one later in the log wins, regardless of when
 //!   the marker arrives. A compacted log gives the same result.
 
@@ -13,27 +13,28 @@ use ringlog_wire::Uuid;
 
 use super::records::OffsetCommitValue;
 
-/// The memory overhead of an offset, excluding its metadata.
+/// The memory overhead of an offset in bytes, excluding its metadata.
 const OFFSET_OVERHEAD: usize = 160;
-/// The memory overhead of a topic of a group, excluding its name.
+/// The memory overhead in bytes of each topic of a group, excluding the topic's name.
 const TOPIC_OVERHEAD: usize = 160;
-/// The memory overhead of a group with offsets, excluding its id.
+/// The memory overhead in bytes of a group with offsets, excluding the group id.
 const GROUP_OVERHEAD: usize = 192;
 
 /// A committed offset.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Committed {
-    /// Where its record is in the log; in a running coordinator, how many records came before.
+    /// The position of the commit's record in the log. During replay this is the record's offset.
+    /// Afterwards the coordinator counts its own records.
     pub position: i64,
     /// The offset of the next record to read.
     pub offset: i64,
     /// The leader's epoch of the last record read, or -1.
     pub leader_epoch: i32,
-    /// What the client wants to remember with it.
+    /// The string that the client stored with the offset.
     pub metadata: String,
-    /// When it was committed, in milliseconds since 1970.
+    /// When the offset was committed, in milliseconds since 1970.
     pub commit_ms: i64,
-    /// When it is forgotten, in milliseconds since 1970; -1 leaves that to the broker's retention.
+    /// When the offset expires, in milliseconds since 1970. With -1 the broker's retention applies.
     pub expire_ms: i64,
     /// The topic's id, or zero.
     pub topic_id: Uuid,
@@ -55,7 +56,7 @@ impl Committed {
     }
 }
 
-/// Anything by topic and partition.
+/// A map from topic name and partition index to a value.
 pub(crate) type ByPartition<T> = BTreeMap<Arc<str>, BTreeMap<i32, T>>;
 type ByGroup<T> = BTreeMap<Arc<str>, ByPartition<T>>;
 
@@ -65,13 +66,13 @@ pub(crate) struct Offsets {
     committed: ByGroup<Committed>,
     pending: BTreeMap<i64, ByGroup<Committed>>,
     open: ByGroup<BTreeSet<i64>>,
-    /// Of `committed`.
+    /// The approximate memory use of `committed`, in bytes.
     bytes: usize,
-    /// Of `pending` and `open`.
+    /// The approximate memory use of `pending` and `open`, in bytes.
     open_bytes: usize,
 }
 
-/// What a thing takes in memory.
+/// Estimates a value's memory use in bytes.
 trait Weight {
     fn bytes(&self) -> usize;
 }
@@ -175,7 +176,7 @@ impl Offsets {
         self.open.get(group)
     }
 
-    /// What open transactions have for a partition.
+    /// The offsets that open transactions have written for a partition.
     pub fn pending(
         &self,
         group: &str,
@@ -188,7 +189,7 @@ impl Offsets {
         })
     }
 
-    /// About how many bytes they take in memory.
+    /// The approximate memory use of all offsets, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes + self.open_bytes
     }
@@ -198,7 +199,7 @@ impl Offsets {
         self.open_bytes
     }
 
-    /// An offset is committed, at once or with its transaction.
+    /// Stores an offset. With a `producer_id`, the offset is pending until the transaction ends.
     pub fn commit(
         &mut self,
         group: &Arc<str>,
@@ -228,7 +229,7 @@ impl Offsets {
         known.map_or_else(|| Arc::from(topic), |(name, _)| name.clone())
     }
 
-    /// An offset is forgotten, and so is what open transactions have for the partition.
+    /// Deletes a partition's committed offset and its pending offsets in open transactions.
     pub fn forget(&mut self, group: &str, topic: &str, partition: i32) {
         let key = (group, topic, partition);
         take(&mut self.committed, key, &mut self.bytes);

@@ -5,12 +5,12 @@ pub use ringlog_wire::records::group::{
     OffsetCommitValue,
 };
 
-/// What a record takes beside its key and value: length, attributes, deltas, at most.
+/// The most bytes that a record needs besides its key and value: lengths, attributes and deltas.
 const RECORD_OVERHEAD: usize = 32;
-/// What a batch takes beside its records.
+/// The size of a batch header in bytes.
 pub(crate) const BATCH_OVERHEAD: usize = 61;
 
-/// A committed offset; null forgets it.
+/// The record of a committed offset, or its tombstone if `value` is `None`.
 pub(crate) fn offset(
     group: &str,
     topic: &str,
@@ -21,12 +21,12 @@ pub(crate) fn offset(
     GroupRecord::OffsetCommit { key, value }
 }
 
-/// A classic group; null forgets it.
+/// The record of a classic group, or its tombstone if `value` is `None`.
 pub(crate) fn group(group: &str, value: Option<GroupMetadataValue>) -> GroupRecord {
     GroupRecord::GroupMetadata { key: GroupMetadataKey { group: group.to_owned() }, value }
 }
 
-/// About how many bytes a record takes in a batch, never less than it does.
+/// An upper bound on the bytes that a record takes in a batch.
 pub(crate) fn bytes(record: &GroupRecord) -> usize {
     let (mut key, mut value) = (Vec::new(), Vec::new());
     record.encode(&mut key, &mut value);

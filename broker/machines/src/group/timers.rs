@@ -5,10 +5,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-/// What becomes due.
+/// Identifies a timer by the action that is due when it expires.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Timer {
-    /// Expired offsets, empty groups and offsets of deleted topics are looked for.
+    /// The next search for expired offsets, empty groups and offsets of deleted topics.
     Sweep,
     /// The deadline for a group's members to rejoin.
     Join(Arc<str>),
@@ -16,7 +16,7 @@ pub(crate) enum Timer {
     Sync(Arc<str>),
     /// The session timeout of a member or a pending member id: group id, member id.
     Member(Arc<str>, Arc<str>),
-    /// The first of a consumer group's own timers.
+    /// The earliest of a consumer group's own timers.
     Consumer(Arc<str>),
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct Timers {
 }
 
 impl Timers {
-    /// Sets a timer, or sets it anew.
+    /// Sets a timer, replacing its earlier deadline if it has one.
     pub fn set(&mut self, timer: Timer, at_ms: i64) {
         match self.at.insert(timer.clone(), at_ms) {
             Some(old_ms) if old_ms == at_ms => return,
@@ -44,7 +44,7 @@ impl Timers {
         assert!(self.due.len() == self.at.len(), "a timer is in both maps");
     }
 
-    /// Forgets a timer, if there is one.
+    /// Cancels a timer if it is set.
     pub fn cancel(&mut self, timer: Timer) {
         if let Some(at_ms) = self.at.remove(&timer) {
             assert!(self.due.remove(&(at_ms, timer)), "a timer is in both maps");
@@ -61,12 +61,12 @@ impl Timers {
         Some(timer)
     }
 
-    /// When something is due next.
+    /// The earliest deadline.
     pub fn next_ms(&self) -> Option<i64> {
         self.due.first().map(|(at_ms, _)| *at_ms)
     }
 
-    /// How many there are.
+    /// The number of timers that are set.
     #[cfg(test)]
     pub fn count(&self) -> usize {
         self.due.len()

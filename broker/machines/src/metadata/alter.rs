@@ -1,8 +1,8 @@
-//! AlterConfigs and IncrementalAlterConfigs: checks and records. Codes, texts and order of the
-//! checks are those of Kafka 4.3.1's broker and controller, seen on running ones.
+//! Validates AlterConfigs and IncrementalAlterConfigs and builds their records. The error codes,
+//! messages and order of checks are those observed on a running Kafka 4.3.1 broker and controller.
 //!
-//! Invariants: a resource is changed whole or not at all; all the resources of a request that pass
-//! are written as one batch. Only what differs is written.
+//! Invariants: a resource is changed completely or not at all. All valid resources of a request are
+//! written as one batch. Only values that differ are written.
 //!
 //! Client metrics resources are rejected, because client telemetry is not served.
 
@@ -45,7 +45,7 @@ pub enum Op {
 }
 
 impl Op {
-    /// The operation of that number on the wire.
+    /// The operation that `code` represents on the wire.
     pub fn from_code(code: i8) -> Op {
         match code {
             0 => Op::Set,
@@ -65,7 +65,7 @@ pub type Change = (String, Op, Option<String>);
 pub struct ResourceChange {
     /// The resource type.
     pub kind: i8,
-    /// Its name in the metadata log; for a broker that is not this one, why it cannot be changed.
+    /// The resource's name in the metadata log, or an error message if it names another broker.
     pub name: Result<String, String>,
     /// The changes.
     pub changes: Vec<Change>,
@@ -89,8 +89,7 @@ fn refuse<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, Refusal> {
 }
 
 impl Controller {
-    /// Changes settings. `token` comes back with the reply, which has a result for each resource,
-    /// in the request's order.
+    /// Changes configs. The reply carries `token` and a result for each resource, in request order.
     pub fn alter_configs(&mut self, now_ms: i64, token: u64, ask: &ConfigChanges) -> Vec<Command> {
         let mut out = Vec::new();
         if let Some(code) = self.refusal() {
@@ -124,8 +123,8 @@ impl Controller {
         out
     }
 
-    /// The records that change one resource. `group_count` is how many groups have settings, with
-    /// those that the request has added so far.
+    /// The records that change one resource. `group_count` is the number of groups with configs,
+    /// including the groups that this request has added so far.
     fn plan_change(
         &self,
         replace: bool,
@@ -197,7 +196,8 @@ impl Controller {
             .map_err(|text| (ErrorCode::InvalidConfig, text))
     }
 
-    /// Checks the values of a broker, or with `""` of all, that depend on other settings.
+    /// Checks the broker settings whose validity depends on other settings. A `broker` of `""`
+    /// means the default for all brokers.
     fn check_broker_together(&self, broker: &str, next: &Configs) -> Result<(), String> {
         let sources = self.config_sources();
         for (name, value) in next.iter().filter(|(name, _)| broker_config::find(name).is_some()) {
@@ -222,7 +222,7 @@ impl Controller {
             ("log.local.retention.ms", "log.retention.ms"),
             ("log.local.retention.bytes", "log.retention.bytes"),
         ] {
-            // -1 is no limit, and -2 is the total one (KIP-405).
+            // -1 means no limit, and -2 means the same as the total limit (KIP-405).
             let (kept, limit) = (number(local), number(total));
             if limit >= 0 && (kept == -1 || kept > limit) {
                 return Err(format!("{local} ({kept}) must not exceed {total} ({limit})."));
@@ -236,7 +236,7 @@ impl Controller {
         Ok(())
     }
 
-    /// The name `""` is every broker.
+    /// Checks a broker's new configs. The name `""` means the default for all brokers.
     fn check_broker(
         &self,
         name: &str,
@@ -296,7 +296,7 @@ impl Controller {
     }
 }
 
-/// Whether a group may get its first setting while `group_count` others have some.
+/// Checks that a group may get its first config when `group_count` other groups have configs.
 fn check_room_for_group(id: &str, group_count: usize) -> Result<(), Refusal> {
     use group_config::{GROUPS_MAX, ID_BYTES_MAX};
     if id.len() > ID_BYTES_MAX {

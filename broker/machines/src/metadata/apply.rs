@@ -20,7 +20,7 @@ use super::image::{
 };
 use super::{features, names};
 
-/// PartitionChange's "the leader stays, and so does its epoch".
+/// The leader id in a PartitionChange record that leaves the leader and its epoch unchanged.
 const LEADER_UNCHANGED: i32 = -2;
 
 impl Image {
@@ -272,7 +272,7 @@ impl Image {
         }
     }
 
-    /// The name `""` is every topic.
+    /// Clears the eligible leader replicas of a topic, or of every topic if `name` is `""`.
     fn clear_elr(
         &mut self,
         name: &str,
@@ -363,8 +363,8 @@ impl Image {
 }
 
 impl PartitionImage {
-    /// The partition after a change: absent fields keep, a named leader (even the same) starts an
-    /// epoch.
+    /// The partition after a change. Absent fields keep their values. A record that names a leader
+    /// starts a new leader epoch, even if the leader is the same.
     fn changed_by(&self, record: &PartitionChangeRecord) -> PartitionImage {
         fn put<T: Clone>(field: &mut Vec<T>, change: &Option<Vec<T>>) {
             if let Some(change) = change {
@@ -393,8 +393,8 @@ impl PartitionImage {
         next
     }
 
-    /// The directories of a new replica list that came without any: known ones stay with their
-    /// replica.
+    /// The directories for a new replica list whose record has none. Existing replicas keep their
+    /// directories.
     fn directories_of(&self, replicas: &[i32]) -> Vec<Uuid> {
         let directory = |replica: &i32| {
             let at = self.replicas.iter().position(|old| old == replica);

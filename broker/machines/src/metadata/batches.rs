@@ -1,13 +1,14 @@
-//! Records as the batches that the metadata log holds (`broker/KRAFT.md` B1, B2).
+//! Encodes records as batches of the metadata log (`broker/KRAFT.md` B1, B2).
 //!
-//! Invariants: uncompressed, no producer, CreateTime; `partition_leader_epoch` is the raft epoch;
-//! control records never share a batch with others. Every record is written in the version that
-//! metadata.version 4.3-IV0 asks for, BrokerRegistrationChange in the lowest that holds it.
+//! Invariants: batches are uncompressed, have no producer and use CreateTime.
+//! `partition_leader_epoch` is the raft epoch. Control records never share a batch with other
+//! records. Every record is written in the version that metadata.version 4.3-IV0 requires, except
+//! that BrokerRegistrationChange uses the lowest version that can hold its fields.
 
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use ringlog_wire::records::{ControlRecord, MetadataRecord};
 
-/// Largest batch of the metadata log: what a Kafka node takes.
+/// The maximum size in bytes of a batch in the metadata log, which is what a Kafka node accepts.
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
 /// Most records written as one atomic batch, as in Kafka's controller.
 pub const BATCH_RECORDS_MAX: usize = 10_000;
@@ -19,7 +20,7 @@ pub struct Stamp {
     pub base_offset: i64,
     /// The raft epoch.
     pub epoch: i32,
-    /// Wall clock, milliseconds.
+    /// The wall-clock time, in milliseconds since 1970.
     pub now_ms: i64,
 }
 

@@ -1,16 +1,17 @@
-//! The records with which a node begins and ends its work (`broker/KRAFT.md` B3, and Kafka 4.3.1's
-//! own log).
+//! The records that a single node writes when it starts and stops. They follow `broker/KRAFT.md` B3
+//! and the log that Kafka 4.3.1 writes.
 //!
-//! A fresh log: LeaderChange, KRaftVersion, Voters · the bootstrap transaction · RegisterController
-//! · RegisterBroker (fenced) · unfence. A later start: LeaderChange · RegisterController ·
-//! RegisterBroker · unfence, and every partition of the node is led again. A clean stop: every
-//! partition without a leader, the broker fenced.
+//! The first start writes LeaderChange, KRaftVersion and Voters, then the bootstrap transaction,
+//! RegisterController and RegisterBroker (fenced), and finally unfences the broker. A later start
+//! writes LeaderChange, RegisterController and RegisterBroker, unfences the broker and makes it the
+//! leader of its partitions again. A clean stop leaves every partition without a leader and fences
+//! the broker.
 //!
 //! Invariant: every start gives every partition that the node leads a new leader epoch, so that
 //! (epoch, offset) never names two records even if a crash lost some (`durability = memory`).
 //!
-//! Unlike Kafka, a start after a crash does not first take the leader away and back: one change
-//! does both.
+//! After a crash, Kafka first removes a partition's leader and then elects it again. Ringlog does
+//! both with a single change.
 
 use ringlog_wire::Uuid;
 use ringlog_wire::records::control::{
@@ -37,15 +38,15 @@ pub struct Node {
     pub id: i32,
     /// The data directory's id, from `meta.properties`.
     pub directory: Uuid,
-    /// Random, for the broker's registration.
+    /// The random incarnation id for the broker's registration.
     pub incarnation: Uuid,
-    /// Random, for the controller's registration.
+    /// The random incarnation id for the controller's registration.
     pub controller_incarnation: Uuid,
     /// The advertised endpoint of each listener.
     pub endpoints: Vec<Endpoint>,
-    /// Where the quorum would reach this voter.
+    /// The endpoint of this node as a voter of the KRaft quorum.
     pub controller_endpoint: Endpoint,
-    /// Rack.
+    /// `broker.rack`.
     pub rack: Option<String>,
 }
 
@@ -60,7 +61,7 @@ pub fn leader_change(node: &Node) -> ControlRecord {
     })
 }
 
-/// The quorum's version: voters are in the log.
+/// The record of `kraft.version` 1, under which the set of voters is stored in the log.
 pub fn kraft_version() -> ControlRecord {
     ControlRecord::KRaftVersion(KRaftVersionRecord {
         kraft_version: KRAFT_VERSION_MAX,
@@ -68,7 +69,7 @@ pub fn kraft_version() -> ControlRecord {
     })
 }
 
-/// The one voter.
+/// The record that lists this node as the only voter.
 pub fn voters(node: &Node) -> ControlRecord {
     ControlRecord::KRaftVoters(VotersRecord {
         voters: vec![Voter {
@@ -95,8 +96,8 @@ pub fn feature_levels() -> impl Iterator<Item = MetadataRecord> {
     })
 }
 
-/// The bootstrap transaction: features, and the cluster's `min.insync.replicas`, which eligible
-/// leader replicas need in the log.
+/// The bootstrap transaction. It sets the feature levels and the cluster's `min.insync.replicas`,
+/// which must be in the log for eligible leader replicas to work.
 pub fn bootstrap_transaction(min_insync_replicas: &str) -> Vec<MetadataRecord> {
     let begin = BeginTransactionRecord { name: Some("Bootstrap records".into()) };
     let config = ConfigRecord {
@@ -164,7 +165,7 @@ fn registration_change(node: &Node, broker_epoch: i64) -> BrokerRegistrationChan
     BrokerRegistrationChangeRecord { broker_id: node.id, broker_epoch, ..Default::default() }
 }
 
-/// The broker is unfenced, and leads every partition that [`lead_again`] allows.
+/// The records that unfence the broker and make it lead each partition that [`lead_again`] allows.
 pub fn unfence(node: &Node, broker_epoch: i64, image: &Image) -> Vec<MetadataRecord> {
     let change = registration_change(node, broker_epoch);
     let unfenced = BrokerRegistrationChangeRecord { fenced: -1, ..change };
@@ -222,8 +223,8 @@ pub fn shut_down(node: &Node, broker_epoch: i64, image: &Image) -> Vec<MetadataR
         if partition.leader != node.id {
             continue;
         }
-        // With eligible leader replicas the last in-sync replica leaves too, and is remembered
-        // there. An ISR with other members stays as it is: any of them may lead next.
+        // With eligible leader replicas (ELR), the last in-sync replica moves from the ISR to the
+        // ELR. An ISR with other members stays unchanged, because any of them may lead next.
         let eligible = eligible && partition.isr == [node.id];
         records.push(MetadataRecord::PartitionChange(PartitionChangeRecord {
             partition_id,

@@ -34,9 +34,9 @@ pub struct Settings {
 pub struct Append {
     /// The offset of the batch's first record.
     pub base_offset: i64,
-    /// The offset after its last record.
+    /// The offset after the batch's last record.
     pub next_offset: i64,
-    /// The raft epoch, already in the batch.
+    /// The raft epoch, which the batch header also carries.
     pub epoch: i32,
     /// The whole batch.
     pub batch: Vec<u8>,
@@ -54,43 +54,42 @@ pub struct ProducerIds {
 /// The controller's response to a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
-    /// To [`super::Controller::create_topics`].
+    /// The reply to [`super::Controller::create_topics`].
     CreateTopics(CreateTopicsResponse),
-    /// To [`super::Controller::create_partitions`].
+    /// The reply to [`super::Controller::create_partitions`].
     CreatePartitions(CreatePartitionsResponse),
-    /// To [`super::Controller::delete_topics`].
+    /// The reply to [`super::Controller::delete_topics`].
     DeleteTopics(DeleteTopicsResponse),
-    /// To [`super::Controller::alter_configs`]: why not, resource by resource.
+    /// The reply to [`super::Controller::alter_configs`], with a result for each resource.
     AlterConfigs(Vec<Result<(), Refusal>>),
-    /// To [`super::Controller::describe_quorum`].
+    /// The reply to [`super::Controller::describe_quorum`].
     DescribeQuorum(DescribeQuorumResponse),
-    /// To [`super::Controller::update_features`].
+    /// The reply to [`super::Controller::update_features`].
     UpdateFeatures(UpdateFeaturesResponse),
-    /// To [`super::Controller::allocate_producer_ids`].
+    /// The reply to [`super::Controller::allocate_producer_ids`].
     ProducerIds(Result<ProducerIds, ErrorCode>),
-    /// To a change of one partition: the image shows whether it was made.
+    /// The reply to a change of one partition. The image shows whether the change was made.
     PartitionChanged,
 }
 
 /// An action for the node. Commands are executed in order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
-    /// Append to the metadata log, make it durable (flushed), then tell
-    /// [`super::Controller::committed`].
+    /// Append the batch to the metadata log, flush it, then call [`super::Controller::committed`].
     Append(Append),
     /// Publish this committed change to the shards.
     Publish(Delta),
-    /// Answer the request of that token.
+    /// Send this reply to the request that has this token.
     Reply(u64, Reply),
-    /// Every record of [`super::Controller::stop`] is durable; the clean marker names this broker
-    /// epoch.
+    /// Every record of [`super::Controller::stop`] is durable. The value is the broker epoch to
+    /// write into the clean-shutdown marker.
     Stopped(i64),
 }
 
 /// Why a node cannot be the controller of its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartError {
-    /// The log's voters are others than this node with this directory.
+    /// This node, with its directory id, is not the only voter that the log lists.
     Voters {
         /// The voters according to the log.
         voters: Vec<Voter>,

@@ -1,4 +1,4 @@
-//! What each setting is for, in a sentence or two: the documentation that DescribeConfigs tells.
+//! The short documentation of each setting that DescribeConfigs returns.
 
 use super::topic_config;
 

@@ -1,13 +1,13 @@
 //! Config value types: validation, error messages and canonical form, all as in Kafka.
 //!
-//! Source: `ConfigDef` of Kafka 4.3.1, asked while it ran. Invariant: a value that passed
+//! The behaviour was observed by calling `ConfigDef` of Kafka 4.3.1. Invariant: a value that passed
 //! [`check_value`] has a [`normal`] form.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 
-/// Longest value of a setting, bytes: Kafka's bound, so that it stays a string of every protocol
-/// version.
+/// The maximum length of a setting's value in bytes. It is Kafka's limit, and lets the value fit
+/// into a string of every protocol version.
 pub const VALUE_BYTES_MAX: usize = i16::MAX as usize;
 /// Largest 32-bit number.
 pub const INT_MAX: i32 = i32::MAX;
@@ -29,9 +29,9 @@ pub const DURABILITIES: &[&str] = &["memory", "written", "synced"];
 /// The type and valid values of a setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
-    /// 32 bits, within bounds.
+    /// A 32-bit integer between these inclusive bounds.
     Int(i32, i32),
-    /// 64 bits, within bounds.
+    /// A 64-bit integer between these inclusive bounds.
     Long(i64, i64),
     /// `compression.gzip.level`: 1 to 9, or -1.
     GzipLevel,
@@ -41,17 +41,17 @@ pub enum Kind {
     Boolean,
     /// One of these words.
     Word(&'static [&'static str]),
-    /// Any of these words, separated by commas; or none.
+    /// A comma-separated list of these words, which may be empty.
     Words(&'static [&'static str]),
     /// `*`, or partition:broker pairs.
     ThrottledReplicas,
-    /// Any number with a fraction.
+    /// Any floating-point number.
     Double,
-    /// Anything.
+    /// Any string.
     Text,
-    /// Anything, separated by commas.
+    /// A comma-separated list of any strings.
     List,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short,
     /// The name of a Java class; it is not looked up.
     Class,
@@ -66,7 +66,7 @@ pub fn trim(value: &str) -> &str {
     value.trim_matches(|character| character <= ' ')
 }
 
-/// True for a boolean that is set.
+/// Whether `value` is "true", ignoring case and surrounding whitespace.
 pub fn is_true(value: &str) -> bool {
     trim(value).eq_ignore_ascii_case("true")
 }
@@ -129,10 +129,12 @@ pub fn check_size(value: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads `max.connections.per.ip.overrides`: `127.0.0.1:200,::1:5`, the last colon parts them.
+/// Parses `max.connections.per.ip.overrides`, such as `127.0.0.1:200,::1:5`. The last colon of each
+/// item separates the address from the limit.
 ///
 /// # Errors
-/// Says what was found instead. Names of hosts are not looked up.
+/// Returns a message that quotes the invalid item. Host names are not resolved, so they are
+/// invalid.
 pub fn parse_overrides(text: &str) -> Result<HashMap<IpAddr, usize>, String> {
     let expected = "expected addresses with limits, as 127.0.0.1:200,10.0.0.7:5";
     let mut found = HashMap::new();
@@ -156,7 +158,7 @@ fn check_bounds(number: i64, low: i64, high: i64) -> Result<(), String> {
     }
 }
 
-/// The error is the value as Kafka shows it, and why.
+/// Checks a ratio from 0 to 1. The error holds the value as Kafka prints it, and the reason.
 fn check_ratio(text: &str) -> Result<(), (String, &'static str)> {
     const NO_NUMBER: &str = "Not a number of type DOUBLE";
     let ratio = parse_double(text).ok_or_else(|| (text.to_string(), NO_NUMBER))?;
@@ -165,7 +167,7 @@ fn check_ratio(text: &str) -> Result<(), (String, &'static str)> {
     } else if ratio > 1.0 {
         Err((java_double(ratio), "Value must be no more than 1"))
     } else if ratio.is_nan() {
-        // Kafka lets NaN pass; nothing could be done with it.
+        // Kafka accepts NaN, but the value would be unusable.
         Err((text.to_string(), NO_NUMBER))
     } else {
         Ok(())
@@ -199,8 +201,8 @@ fn check_throttled_replicas(text: &str) -> Result<(), Vec<&str>> {
     if text.is_empty() || text == "*" || parts.iter().all(pair) { Ok(()) } else { Err(parts) }
 }
 
-/// A number as Java reads it: `Infinity` and `NaN` have no other names, and `1d` is 1. Left out:
-/// the hexadecimal form.
+/// Parses a number as Java does: `Infinity` and `NaN` have only these spellings, and `1d` is 1. The
+/// hexadecimal form is not supported.
 fn parse_double(text: &str) -> Option<f64> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     if matches!(unsigned, "NaN" | "Infinity") {
@@ -227,7 +229,7 @@ fn java_double(number: f64) -> String {
 }
 
 impl Kind {
-    /// Kafka's number for the type, as DescribeConfigs says it.
+    /// The number that represents this type in a DescribeConfigs response.
     pub fn config_type(self) -> i8 {
         match self {
             Kind::Boolean => 1,
@@ -247,7 +249,7 @@ impl Kind {
         self.config_type() == 7
     }
 
-    /// A value in the form in which Kafka shows it; what cannot be read stays as it is.
+    /// The value in the form that Kafka shows. A value that cannot be parsed is only trimmed.
     pub fn normal(self, value: &str) -> String {
         let trimmed = trim(value);
         let number = |parsed: Option<String>| parsed.unwrap_or_else(|| trimmed.to_string());
@@ -269,7 +271,7 @@ impl Kind {
     }
 }
 
-/// The words of a list, without empty ones; not trimmed, as Kafka counts them.
+/// The non-empty items of a comma-separated list. As in Kafka, the items are not trimmed.
 pub fn list_items(value: &str) -> Vec<String> {
     value.split(',').filter(|word| !word.is_empty()).map(str::to_string).collect()
 }

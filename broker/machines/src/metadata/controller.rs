@@ -1,13 +1,13 @@
 //! The controller of a single-voter quorum: turns requests into metadata records and replies.
 //!
 //! Invariants:
-//! - `staged` is the fold of everything that was appended, `durable` of what the log called
-//!   durable; decisions are made on the first, shards see the second.
-//! - A reply waits until everything staged when it was decided is durable, even when it changed
-//!   nothing: an answer may rest on a record that is not safe yet.
-//! - Appends leave in offset order, and each is one batch: whole or absent after a crash.
-//! - After a failed append nothing more is written: what the log holds is not known until it is
-//!   opened again.
+//! - `staged` is the image after every appended record, and `durable` the image after every record
+//!   that the log has reported durable. Decisions use `staged`. Shards see only `durable`.
+//! - A reply waits until every record that was staged at the time of its decision is durable. This
+//!   holds even if the request changed nothing, because the reply may depend on those records.
+//! - Appends are issued in offset order. Each is one batch, so a crash keeps all of it or none.
+//! - After a failed append nothing more is written, because the log's contents are unknown until it
+//!   is opened again.
 
 use std::collections::VecDeque;
 
@@ -23,9 +23,9 @@ use super::fold::Fold;
 use super::image::{Image, Position, Voter};
 use super::topic_config::MIN_INSYNC_REPLICAS;
 
-/// Most replies that wait for their records to commit; further requests are rejected.
+/// The most replies that may wait for their records to commit. Further requests are rejected.
 pub const WAITING_MAX: usize = 4096;
-/// Producer ids handed out by one record.
+/// The number of producer ids that one ProducerIds record allocates.
 pub const PRODUCER_IDS_BLOCK: i64 = 1000;
 
 enum Records {
@@ -54,7 +54,7 @@ enum State {
     Failed,
 }
 
-/// The controller.
+/// A single node's controller, which validates metadata changes and writes the metadata log.
 pub struct Controller {
     pub(super) node: Node,
     pub(super) settings: Settings,
@@ -73,12 +73,13 @@ pub struct Controller {
 pub(super) struct TooLarge;
 
 impl Controller {
-    /// Takes over a log that was folded to its end (an empty fold for a fresh one) in a raft epoch
-    /// that no record and no vote has; `quorum-state` says so durably before the commands are
-    /// carried out.
+    /// Starts the controller on a log that `fold` has replayed to its end (`fold` is empty for a
+    /// new log). `epoch` must be a raft epoch that no record and no vote has used. The caller must
+    /// store it durably in `quorum-state` before it executes the returned commands.
     ///
     /// # Errors
-    /// When the log is another quorum's.
+    /// Fails if the log belongs to another quorum, or has an unsupported `kraft.version` or
+    /// `metadata.version`.
     pub fn start(
         now_ms: i64,
         node: Node,
@@ -195,8 +196,8 @@ impl Controller {
         self.waiting.drain(..).map(told).collect()
     }
 
-    /// A clean stop: partitions lose their leader, the broker is fenced; [`Command::Stopped`]
-    /// follows.
+    /// Begins a clean stop: the partitions lose their leader and the broker is fenced.
+    /// [`Command::Stopped`] follows when these records are durable.
     pub fn stop(&mut self, now_ms: i64) -> Vec<Command> {
         let mut out = Vec::new();
         if self.state != State::Serving {
@@ -217,7 +218,7 @@ impl Controller {
         }
     }
 
-    /// A block of producer ids.
+    /// Allocates a block of producer ids. The reply carries `token`.
     pub fn allocate_producer_ids(&mut self, now_ms: i64, token: u64) -> Vec<Command> {
         let mut out = Vec::new();
         if let Some(code) = self.refusal() {
@@ -264,8 +265,8 @@ impl Controller {
         out
     }
 
-    /// Writes a change of a partition that the caller has decided. One that does not apply to the
-    /// image, such as that of a deleted partition, is dropped.
+    /// Writes a partition change that the caller has decided. A change that does not apply to the
+    /// image, for example because the partition was deleted, is dropped.
     pub fn change_partition(
         &mut self,
         now_ms: i64,

@@ -1,8 +1,8 @@
-//! CreateTopics, and automatic creation: checks and records. Codes, texts and order of the checks
-//! are those of Kafka 4.3.1's controller, seen on a running one.
+//! Validates CreateTopics and automatic topic creation, and builds their records. The error codes,
+//! messages and order of checks are those observed on a running Kafka 4.3.1 controller.
 //!
-//! Invariants: all the topics of a request that pass are written as one batch; a topic refused
-//! changes nothing.
+//! Invariants: all valid topics of a request are written as one batch. A refused topic changes
+//! nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,21 +22,21 @@ use super::image::{Image, RESOURCE_TOPIC};
 use super::names::{self, METADATA_TOPIC};
 use super::topic_config::{self, ConfigSources, MIN_INSYNC_REPLICAS};
 
-/// Most partitions that one request may create.
+/// The most partitions that one request may create.
 pub const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
-/// Most partitions of the whole cluster.
+/// The most partitions that the whole cluster may have.
 pub const PARTITIONS_MAX: usize = 1_000_000;
 
 /// A topic that passed every check.
 struct Plan {
     topic: Uuid,
     configs: BTreeMap<String, String>,
-    /// The replicas of each partition, by number.
+    /// The replicas of each partition, by partition index.
     partitions: Vec<Vec<i32>>,
 }
 
 impl Controller {
-    /// Creates topics. `token` comes back with the reply, `ids` gives random topic ids.
+    /// Creates topics. The reply carries `token`. `ids` supplies random topic ids.
     pub fn create_topics(
         &mut self,
         now_ms: i64,
@@ -67,7 +67,7 @@ impl Controller {
         }
         let mut response = CreateTopicsResponse { throttle_time_ms: 0, topics };
         if request.validate_only {
-            // Kafka's controller checks the size even so.
+            // Like Kafka's controller, check the batch size even when only validating.
             if records.len() > super::batches::BATCH_RECORDS_MAX {
                 response = refuse_all(request, &too_large());
             }
@@ -179,7 +179,8 @@ impl Controller {
         }
     }
 
-    /// Topic, Config*, ClearElr if eligible leaders may change, Partition*: Kafka's order.
+    /// Appends a new topic's records in Kafka's order: Topic, its Configs, ClearElr if the topic
+    /// sets `min.insync.replicas`, and its Partitions.
     fn records_of(&self, name: &str, plan: Plan, out: &mut Vec<MetadataRecord>) {
         let topic_id = plan.topic;
         out.push(MetadataRecord::Topic(TopicRecord { name: name.to_string(), topic_id }));
@@ -272,7 +273,7 @@ fn check_configs(
     Ok(configs.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
 }
 
-/// Replicas as the request assigns them.
+/// Validates a topic's manual assignment, and returns the replicas of each partition.
 fn assigned(image: &Image, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, Refusal> {
     let given_twice = |what: &str| {
         let text =

@@ -19,7 +19,7 @@ enum Target {
 }
 
 impl Controller {
-    /// Deletes topics. `token` comes back with the reply.
+    /// Deletes topics. The reply carries `token`.
     pub fn delete_topics(
         &mut self,
         now_ms: i64,
@@ -40,7 +40,7 @@ impl Controller {
         let targets: Vec<_> = targets(request).collect();
         let twice = self.meant_twice(&targets);
         for (state, target) in targets {
-            // A topic that is meant by its id and by its name is refused once, under its name.
+            // A topic that is listed both by id and by name is refused once, under its name.
             if matches!(target, Ok(Target::Id(id)) if twice.contains(&id)) {
                 continue;
             }
@@ -133,7 +133,8 @@ fn request_states(request: &DeleteTopicsRequest) -> impl Iterator<Item = DeleteT
     request.topic_names.iter().map(named).chain(request.topics.iter().cloned())
 }
 
-/// Each name and each id once; what is named twice, in two ways at once or not at all is refused.
+/// Yields each distinct name and id once. An entry is refused if it is a duplicate, has both a name
+/// and an id, or has neither.
 fn targets(
     request: &DeleteTopicsRequest,
 ) -> impl Iterator<Item = (DeleteTopicState, Result<Target, Refusal>)> {

@@ -1,7 +1,7 @@
 //! The difference between two metadata images, so that readers visit only what changed.
 //!
 //! Invariant: every topic, partition and config resource that differs between the two images is
-//! listed. One that was changed and changed back may be listed too.
+//! listed. An item that was changed and changed back may be listed too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -111,8 +111,8 @@ impl Delta {
         topics
     }
 
-    /// Extends this delta by the one that follows it. What was created and deleted again in between
-    /// is dropped, so the result never has more keys than its two images.
+    /// Extends this delta with the next delta. Anything that was created and deleted again in
+    /// between is dropped, so the result never has more keys than its two images.
     pub(super) fn merge(&mut self, next: Delta) {
         assert!(self.new.applied == next.old.applied, "deltas are merged in order");
         self.new = next.new;
@@ -133,8 +133,8 @@ impl Delta {
         }
     }
 
-    /// Splits off the deletion of the topics whose names this delta gives to new topics, as a delta
-    /// to apply first. The image between the two keeps the position of the old one.
+    /// If this delta deletes a topic and creates another with the same name, splits the deletion
+    /// off into a delta that must be applied first. The intermediate image keeps the old position.
     pub(super) fn split_off_replaced_topics(&mut self) -> Option<Delta> {
         let is_replaced = |topic: &&Arc<TopicImage>| self.new.topic_ids.contains_key(&topic.name);
         let replaced: Vec<_> = self.deleted_topics().filter(is_replaced).collect();

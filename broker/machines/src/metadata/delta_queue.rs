@@ -17,9 +17,9 @@ use super::delta::Delta;
 #[derive(Debug)]
 pub struct DeltaQueue {
     shards: usize,
-    /// Shards that have yet to apply the delta in flight; 0 if none is in flight.
+    /// The number of shards that have not applied the delta in flight yet. 0 if none is in flight.
     shards_behind: usize,
-    /// Everything that was published and not yet sent.
+    /// All deltas that were published but not sent yet, merged into one.
     backlog: Option<Delta>,
     sent_offset: i64,
     applied_offset: i64,

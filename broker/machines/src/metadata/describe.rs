@@ -27,21 +27,21 @@ pub struct Synonym {
 /// One effective setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its name.
+    /// The setting's name.
     pub name: String,
-    /// Its value; `None` if it is unset or sensitive.
+    /// The effective value, or `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// It cannot be changed while the broker runs.
+    /// Whether the setting cannot be changed while the broker runs.
     pub read_only: bool,
     /// Where the value comes from.
     pub source: Source,
-    /// Whether its value is hidden.
+    /// Whether the value is hidden.
     pub is_sensitive: bool,
     /// Every source that has a value, highest precedence first.
     pub synonyms: Vec<Synonym>,
-    /// Kafka's number for its type.
+    /// Kafka's number for the setting's type.
     pub config_type: i8,
-    /// Its documentation.
+    /// The setting's documentation.
     pub documentation: Option<String>,
 }
 
@@ -155,8 +155,8 @@ impl ConfigSources<'_> {
             .collect()
     }
 
-    /// This broker's settings, all or those named: what means something here, and whatever else
-    /// was set while it ran.
+    /// This broker's settings, limited to `wanted`: those that Ringlog knows, and any others that
+    /// were set dynamically.
     pub fn describe_broker(&self, wanted: &Wanted<'_>) -> Vec<Entry> {
         let node = self.node_id.to_string();
         let dynamic = [self.dynamic(&node), self.dynamic("")];
@@ -198,8 +198,8 @@ impl ConfigSources<'_> {
     }
 }
 
-/// The kind of a broker setting whose value may be shown. Passwords may not, nor may settings of
-/// unknown names, which could be passwords.
+/// The type of a broker setting, or `None` if its value must be hidden. Passwords are hidden, and
+/// so are unknown settings, which could be passwords.
 fn shown_kind(name: &str) -> Option<Kind> {
     broker_config::kind_of(name).filter(|kind| *kind != Kind::Password)
 }

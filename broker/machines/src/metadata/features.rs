@@ -4,16 +4,17 @@
 //! build does not know is refused, never read with records missing.
 //!
 //! Kafka 4.3.1 also gives a fresh cluster share.version 1 and streams.version 1. This build serves
-//! neither group type, so it does not say so; `kafka-features` can raise them after a change to
-//! Kafka.
+//! neither group type, so it does not enable them. `kafka-features` can raise them after a
+//! migration to Kafka.
 
 use super::image::{FeatureRange, Image};
 
 /// The feature that gates record and request versions.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// Its level as 4.3-IV0.
+/// The `metadata.version` level that this build's controller writes: 4.3-IV0.
 pub const METADATA_VERSION_LEVEL: i16 = 30;
-/// The quorum's own feature: kept in control records, not in FeatureLevel records.
+/// The feature of the KRaft quorum. Its level is stored in control records, not FeatureLevel
+/// records.
 pub const KRAFT_VERSION: &str = "kraft.version";
 
 /// The feature that enables eligible leader replicas (KIP-966).
@@ -42,7 +43,7 @@ pub const SUPPORTED: &[(&str, i16, i16)] = &[
     (TRANSACTION_VERSION, 0, 2),
 ];
 
-/// The registration's form of [`SUPPORTED`].
+/// [`SUPPORTED`] in the form that a node's registration uses.
 pub fn supported() -> Vec<FeatureRange> {
     SUPPORTED.iter().map(|&(name, min, max)| FeatureRange { name: name.into(), min, max }).collect()
 }
@@ -64,7 +65,7 @@ fn supports_as_broker(name: &str, level: i16) -> bool {
     supported_as_broker().iter().any(|it| it.name == name && (it.min..=it.max).contains(&level))
 }
 
-/// True when this build can fold a log at that metadata.version.
+/// Whether this build can replay a log with this `metadata.version` level.
 pub fn knows_metadata_version(level: i16) -> bool {
     supports_as_broker(METADATA_VERSION, level)
 }

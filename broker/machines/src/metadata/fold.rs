@@ -1,9 +1,10 @@
-//! How records become an [`Image`] (`broker/KRAFT.md` B4, B5): batch by batch, in the log's order.
+//! Replays the metadata log into an [`Image`], batch by batch in log order (`broker/KRAFT.md` B4,
+//! B5). Applying a record to the image is called folding it.
 //!
 //! Invariants:
 //! - Offsets only grow. A record that this build does not know is an error, never skipped.
-//! - Between BeginTransaction and EndTransaction the published image stays what it was before;
-//!   AbortTransaction goes back to it.
+//! - Between BeginTransaction and EndTransaction, the published image does not change.
+//!   AbortTransaction restores the image from before the transaction.
 //! - An error leaves the fold unusable: the log and this build disagree, and the node must not go
 //!   on.
 
@@ -19,10 +20,10 @@ use super::delta::{ChangedKeys, Delta};
 use super::features;
 use super::image::{Image, Position, Voter};
 
-/// Why a log cannot be folded.
+/// Why the metadata log cannot be replayed.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FoldError {
-    /// The bytes at this offset are no record that this build knows.
+    /// The bytes at this offset are not a record that this build knows.
     Record {
         /// The record's offset.
         offset: i64,
@@ -33,64 +34,64 @@ pub enum FoldError {
     Batch {
         /// The batch's base offset, or the one expected there.
         offset: i64,
-        /// What is wrong with it.
+        /// What is wrong with the batch.
         error: BatchError,
     },
-    /// Offsets went back.
+    /// A record's offset is not greater than the previous record's offset.
     Order {
         /// The record's offset.
         offset: i64,
-        /// The last one before it.
+        /// The offset of the last applied record.
         applied: i64,
     },
-    /// A record of a topic that is not there.
+    /// A record refers to a topic that does not exist.
     NoTopic {
         /// The record's offset.
         offset: i64,
         /// The topic's id.
         topic: Uuid,
     },
-    /// A ClearElr record for a topic that is not there.
+    /// A ClearElr record names a topic that does not exist.
     NoTopicNamed {
         /// The record's offset.
         offset: i64,
         /// The topic's name.
         topic: String,
     },
-    /// A change to a partition that is not there.
+    /// A record changes a partition that does not exist.
     NoPartition {
         /// The record's offset.
         offset: i64,
         /// The topic's id.
         topic: Uuid,
-        /// The partition.
+        /// The partition index.
         partition: i32,
     },
     /// A change to a broker that is not registered under that epoch.
     NoBroker {
         /// The record's offset.
         offset: i64,
-        /// The broker.
+        /// The broker's id.
         broker: i32,
-        /// The epoch it names.
+        /// The broker epoch in the record.
         epoch: i64,
     },
-    /// Not as many directories as replicas.
+    /// A partition has different numbers of replicas and directories.
     Directories {
         /// The record's offset.
         offset: i64,
-        /// Replicas.
+        /// The number of replicas.
         replicas: usize,
-        /// Directories.
+        /// The number of directories.
         directories: usize,
     },
-    /// Producer ids went back.
+    /// A ProducerIds record would lower the next producer id.
     ProducerIds {
         /// The record's offset.
         offset: i64,
-        /// The next one before it.
+        /// The next producer id before this record.
         next: i64,
-        /// The next one it names.
+        /// The next producer id according to this record.
         found: i64,
     },
     /// A topic created twice under one name or id.
@@ -100,14 +101,15 @@ pub enum FoldError {
         /// The topic's name.
         topic: String,
     },
-    /// A metadata.version outside of what this build folds.
+    /// A record sets a `metadata.version` that this build cannot replay.
     MetadataVersion {
         /// The record's offset.
         offset: i64,
         /// The level.
         level: i16,
     },
-    /// Begin inside a transaction, or End or Abort outside of one.
+    /// BeginTransaction appears inside a metadata transaction, or EndTransaction or
+    /// AbortTransaction outside one.
     Transaction {
         /// The record's offset.
         offset: i64,
@@ -170,7 +172,7 @@ impl fmt::Display for FoldError {
 impl std::error::Error for FoldError {}
 
 /// Replays metadata records into an image. Inside a metadata transaction it also keeps the image
-/// before it.
+/// from before the transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fold {
     image: Image,
@@ -205,7 +207,8 @@ impl Fold {
         Some(Delta { old, new, keys: std::mem::take(&mut self.changed) })
     }
 
-    /// Goes on from a later snapshot's image. Returns the delta to it, if this fold makes deltas.
+    /// Continues from a later snapshot's image. Returns the delta to that image, if this fold makes
+    /// deltas.
     pub fn skip_to(&mut self, snapshot: Image) -> Option<Delta> {
         let old = std::mem::replace(self, Fold::new(snapshot)).delta_base?;
         let new = self.delta_base.insert(Arc::new(self.published().clone()));
@@ -217,18 +220,19 @@ impl Fold {
         self.before.as_deref().unwrap_or(&self.image)
     }
 
-    /// The image with every record: what a controller decides on.
+    /// The image with every record applied, including an open transaction's. A controller decides
+    /// on this image.
     pub fn staged(&self) -> &Image {
         &self.image
     }
 
-    /// True between Begin and End.
+    /// Whether a metadata transaction is open.
     pub fn in_transaction(&self) -> bool {
         self.before.is_some()
     }
 
-    /// Folds every batch in `bytes` that is not folded yet: whole batches, ascending, as the log
-    /// gives them. CRCs were checked by the log.
+    /// Applies every batch in `bytes` that is not applied yet. `bytes` must hold whole batches in
+    /// ascending order, whose CRCs the log has already checked.
     pub fn apply_batches(&mut self, mut bytes: &[u8]) -> Result<(), FoldError> {
         while !bytes.is_empty() {
             let offset = self.image.applied.offset + 1;
@@ -278,7 +282,7 @@ impl Fold {
                     quorum.voters = message.voters.iter().map(voter).collect();
                 }
                 ControlRecord::SnapshotHeader(_) | ControlRecord::SnapshotFooter(_) => {}
-                // Producers' transactions end in other topics; a marker here means nothing.
+                // Producers' transactions never write to this log, so their markers are ignored.
                 ControlRecord::Abort(_) | ControlRecord::Commit(_) => {}
             }
         }

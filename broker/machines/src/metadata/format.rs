@@ -29,7 +29,7 @@ pub fn bootstrap_checkpoint(now_ms: i64) -> Vec<u8> {
     bytes
 }
 
-/// The metadata log's first snapshot: who votes.
+/// The metadata log's first snapshot, which lists the voters.
 pub fn quorum_checkpoint(now_ms: i64, node: &Node) -> Vec<u8> {
     let at = |base_offset| Stamp { base_offset, epoch: EPOCH, now_ms };
     let quorum = [header(now_ms), bootstrap::kraft_version(), bootstrap::voters(node)];

@@ -17,22 +17,24 @@ use Kind::*;
 pub const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 /// Milliseconds between the heartbeats of a member of a consumer group.
 pub const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
-/// Fewest milliseconds between two target assignments of a consumer group.
+/// The minimum milliseconds between two target assignments of a consumer group.
 pub const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
 
-/// Most groups with settings of their own. Settings never expire, so they need a limit.
+/// The most groups that may have settings of their own. Settings never expire, so they need a
+/// limit.
 pub const GROUPS_MAX: usize = 10_000;
-/// Longest id of a group with settings, in bytes: with [`GROUPS_MAX`] the ids take 10 MB at most.
+/// The maximum length in bytes of the id of a group with settings. Together with [`GROUPS_MAX`], it
+/// limits the ids to 10 MB.
 pub const ID_BYTES_MAX: usize = 1000;
 
 /// One setting of a group.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct GroupSetting {
-    /// Kafka's name.
+    /// Kafka's name for the setting.
     pub name: &'static str,
-    /// Its type and valid values.
+    /// The setting's type and valid values.
     pub kind: Kind,
-    /// Its value where neither the group nor the broker sets one.
+    /// The value that applies if neither the group nor the broker sets one.
     pub default: &'static str,
 }
 
@@ -70,7 +72,7 @@ pub const SETTINGS: &[GroupSetting] = &[
     setting("streams.session.timeout.ms", Int(1, INT_MAX), "45000"),
 ];
 
-/// The setting of that name.
+/// The group setting with this name.
 pub fn find(name: &str) -> Option<&'static GroupSetting> {
     SETTINGS.iter().find(|setting| setting.name == name)
 }
@@ -84,7 +86,7 @@ pub fn configured_groups(image: &Image) -> impl Iterator<Item = &str> {
 /// Checks all the settings that a group is to have.
 ///
 /// # Errors
-/// Says which name or value is wrong, for the user.
+/// Returns a message for the user that says which name or value is wrong.
 pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Result<(), String> {
     for (name, value) in configs {
         let setting = find(name).ok_or_else(|| format!("Unknown group config name: {name}"))?;
@@ -108,7 +110,7 @@ pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Resu
 /// minimum and maximum. Settings without such bounds pass.
 ///
 /// # Errors
-/// Names the bound that is exceeded, for the user.
+/// Returns a message for the user that names the exceeded bound.
 pub fn check_bounds(sources: ConfigSources<'_>, name: &str, value: &str) -> Result<(), String> {
     match (number(value), bound(sources, name, "min"), bound(sources, name, "max")) {
         (Some(value), Some((bound, min)), _) if value < min => {
@@ -121,9 +123,9 @@ pub fn check_bounds(sources: ConfigSources<'_>, name: &str, value: &str) -> Resu
     }
 }
 
-/// The milliseconds of a `consumer.*` setting for a group: its own, else the broker's; `None` if
-/// neither sets it. The group's value is held within the broker's bounds, which may have been
-/// narrowed since it was set.
+/// A group's value of a `consumer.*` setting in milliseconds, or else the broker's value. Returns
+/// `None` if neither sets it. The group's value is clamped to the broker's bounds, which may have
+/// been narrowed since the value was set.
 pub fn millis(sources: ConfigSources<'_>, group_id: &str, name: &str) -> Option<i32> {
     let own = sources.image.configs_of(RESOURCE_GROUP, group_id).and_then(|own| own.get(name));
     let Some(own) = own else { return number(sources.broker_value(&format!("group.{name}"))?) };
@@ -131,7 +133,8 @@ pub fn millis(sources: ConfigSources<'_>, group_id: &str, name: &str) -> Option<
     Some(number(own)?.min(max).max(min))
 }
 
-/// Name and value of a bound: `group.consumer.min.X` for `consumer.X` and the side `min`.
+/// The name and value of a setting's bound. For example, `consumer.X` with `side` "min" gives
+/// `group.consumer.min.X`.
 fn bound(sources: ConfigSources<'_>, name: &str, side: &str) -> Option<(String, i32)> {
     let rest = name.strip_prefix("group.").unwrap_or(name).strip_prefix("consumer.")?;
     let bound = format!("group.consumer.{side}.{rest}");

@@ -1,11 +1,11 @@
-//! CreatePartitions: a topic gets more partitions. Codes, texts and order of the checks are those
-//! of Kafka 4.3.1's controller, seen on a running one.
+//! Validates CreatePartitions and builds its records. The error codes, messages and order of checks
+//! are those observed on a running Kafka 4.3.1 controller.
 //!
-//! Invariants: all the topics of a request that pass are written as one batch; a topic refused
-//! changes nothing; the partitions that are there keep their numbers.
+//! Invariants: all valid topics of a request are written as one batch. A refused topic changes
+//! nothing. Existing partitions keep their indexes.
 //!
-//! Unlike Kafka, more partitions than one batch holds are refused with POLICY_VIOLATION, as by
-//! CreateTopics: Kafka's controller fails with UNKNOWN_SERVER_ERROR.
+//! A request for more partitions than one batch holds is refused with POLICY_VIOLATION, as in
+//! CreateTopics. Kafka's controller fails with UNKNOWN_SERVER_ERROR instead.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use super::controller::Controller;
 use super::create::{self, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX};
 
 impl Controller {
-    /// Adds partitions to topics. `token` comes back with the reply.
+    /// Adds partitions to topics. The reply carries `token`.
     pub fn create_partitions(
         &mut self,
         now_ms: i64,
@@ -53,8 +53,8 @@ impl Controller {
         out
     }
 
-    /// Adds one topic's new partitions to the records, or says why not. `all` is how many the
-    /// cluster has.
+    /// Validates one topic and appends its new partitions to `records`. `all` is the cluster's
+    /// current partition count.
     fn grow(
         &self,
         topic: &CreatePartitionsTopic,
@@ -94,7 +94,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Replicas as the request assigns them to the partitions from `first` on.
+    /// Validates the manual assignment of the partitions from `first` on, and returns their
+    /// replicas.
     fn assigned_after(
         &self,
         first: i32,

@@ -2,15 +2,17 @@
 
 use ringlog_wire::Uuid;
 
-/// Ids whose upper half is zero and whose lower half is below this are Kafka's own.
+/// Kafka reserves the ids below this value, when an id is read as a 128-bit number.
 const RESERVED_IDS: u128 = 100;
-/// How many draws may be turned down (one in 64 begins with a dash) before the source is broken.
+/// The most ids to draw before the random source counts as broken. A working source is rejected
+/// about 1 time in 64, when the id begins with a dash.
 const DRAWS_MAX: usize = 64;
 
-/// A random id that is not Kafka's own, does not look like a flag, and is not `taken`.
+/// A random id that Kafka does not reserve, that does not begin with a dash like a command-line
+/// flag, and that is not `taken`.
 ///
 /// # Panics
-/// When the source gives nothing else.
+/// If `source` yields no usable id in `DRAWS_MAX` attempts.
 pub fn draw(source: &mut dyn FnMut() -> Uuid, taken: impl Fn(&Uuid) -> bool) -> Uuid {
     for _ in 0..DRAWS_MAX {
         let id = source();

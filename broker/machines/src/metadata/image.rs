@@ -5,7 +5,8 @@
 //! - A topic is in `topics` under its id and in `topic_ids` under its name, or in neither.
 //! - A partition has as many directories as replicas.
 //! - A clone shares all topics, partitions and configs; a change copies only what it touches.
-//! - It holds all that the log says, served or not, because its snapshot replaces the log.
+//! - The image holds everything in the log, even for features that Ringlog does not serve, because
+//!   its snapshot replaces the log.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,15 +19,16 @@ use super::map::PersistentMap;
 use super::names;
 use super::security::SecurityImage;
 
-/// `Config` records' number for a topic's settings.
+/// The resource type of a topic in `Config` records.
 pub const RESOURCE_TOPIC: i8 = 2;
-/// `Config` records' number for a broker's settings; the name `""` is every broker.
+/// The resource type of a broker in `Config` records. The name `""` means all brokers.
 pub const RESOURCE_BROKER: i8 = 4;
-/// `Config` records' number for a group's settings.
+/// The resource type of a group in `Config` records.
 pub const RESOURCE_GROUP: i8 = 32;
-/// No leader.
+/// The leader id of a partition that has no leader.
 pub const NO_LEADER: i32 = -1;
-/// A directory that is not known: the partition is on its way from an old metadata version.
+/// The directory id of a replica whose directory is unknown, because its record is from an older
+/// metadata version.
 pub const DIRECTORY_MIGRATING: Uuid = Uuid::ZERO;
 
 /// A place in the metadata log.
@@ -34,7 +36,7 @@ pub const DIRECTORY_MIGRATING: Uuid = Uuid::ZERO;
 pub struct Position {
     /// The offset of a record; -1 before the first.
     pub offset: i64,
-    /// The raft epoch it was written in.
+    /// The raft epoch in which the record was written.
     pub epoch: i32,
 }
 
@@ -46,21 +48,21 @@ impl Position {
 /// The metadata of the cluster at one offset of its log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Image {
-    /// From `meta.properties`: the log does not say it.
+    /// The cluster id. It comes from `meta.properties`, because the log does not contain it.
     pub cluster_id: Arc<str>,
-    /// The last record folded in.
+    /// The position of the last applied record.
     pub applied: Position,
     /// Topics by id.
     pub topics: PersistentMap<Uuid, Arc<TopicImage>>,
-    /// Ids by name.
+    /// Topic ids by topic name.
     pub topic_ids: PersistentMap<Arc<str>, Uuid>,
-    /// Settings by kind and name of the resource; no resource is here without a setting.
+    /// Settings by resource type and resource name. A resource without settings has no entry.
     pub configs: PersistentMap<(i8, String), Arc<BTreeMap<String, String>>>,
     /// Registered brokers.
     pub brokers: BTreeMap<i32, BrokerImage>,
     /// Registered controllers.
     pub controllers: BTreeMap<i32, ControllerImage>,
-    /// Finalised feature levels; a feature at level 0 is not here.
+    /// The finalized feature levels. A feature at level 0 has no entry.
     pub features: BTreeMap<String, i16>,
     /// The first producer id that was never handed out.
     pub next_producer_id: i64,
@@ -74,9 +76,9 @@ pub struct Image {
 /// Data derived from an image, updated with each record so that no request scans all topics.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Indexes {
-    /// Partitions of all topics.
+    /// The total number of partitions of all topics.
     pub partition_count: usize,
-    /// Groups that have configs.
+    /// The number of groups that have configs.
     pub configured_group_count: usize,
     /// [`names::collision_key`] and name of each topic whose name can collide with another.
     pub collision_keys: PersistentMap<(String, Arc<str>), ()>,
@@ -87,18 +89,18 @@ pub(super) struct Indexes {
 /// A topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicImage {
-    /// Its name.
+    /// The topic's name.
     pub name: Arc<str>,
-    /// Its id: a topic created again under the same name has another.
+    /// The topic's id. A topic that is recreated under the same name gets a new id.
     pub id: Uuid,
-    /// Its partitions by number.
+    /// The topic's partitions, by index.
     pub partitions: PersistentMap<i32, PartitionImage>,
 }
 
 /// A partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionImage {
-    /// Node ids, the preferred leader first.
+    /// The node ids of the replicas, with the preferred leader first.
     pub replicas: Vec<i32>,
     /// The log directory of each replica.
     pub directories: Vec<Uuid>,
@@ -108,11 +110,11 @@ pub struct PartitionImage {
     pub removing: Vec<i32>,
     /// Replicas that a reassignment adds.
     pub adding: Vec<i32>,
-    /// Node id, or [`NO_LEADER`].
+    /// The leader's node id, or [`NO_LEADER`].
     pub leader: i32,
-    /// Grows with every election.
+    /// The leader epoch, which increases with every election.
     pub leader_epoch: i32,
-    /// Grows with every change.
+    /// The partition epoch, which increases with every change to the partition.
     pub partition_epoch: i32,
     /// 1 after an unclean election, until the leader says it has recovered.
     pub leader_recovery_state: i8,
@@ -146,7 +148,7 @@ pub struct Endpoint {
 /// The levels of a feature that a node supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeatureRange {
-    /// The feature.
+    /// The feature's name.
     pub name: String,
     /// Lowest level.
     pub min: i16,
@@ -159,25 +161,25 @@ pub struct FeatureRange {
 pub struct BrokerImage {
     /// Node id.
     pub id: i32,
-    /// The epoch of its registration.
+    /// The broker epoch of this registration.
     pub epoch: i64,
-    /// Random per start of the process.
+    /// A random id that changes with every start of the broker's process.
     pub incarnation: Uuid,
-    /// Where clients reach it.
+    /// The addresses at which clients reach the broker.
     pub endpoints: Vec<Endpoint>,
-    /// The feature levels that it supports.
+    /// The feature levels that the broker supports.
     pub features: Vec<FeatureRange>,
-    /// Rack.
+    /// The broker's rack, if it has one.
     pub rack: Option<String>,
-    /// True while it may not lead.
+    /// Whether the broker is fenced. A fenced broker may not lead partitions.
     pub fenced: bool,
     /// True from the start of a controlled shutdown until its next registration.
     pub in_controlled_shutdown: bool,
-    /// Its log directories' ids.
+    /// The ids of the broker's log directories.
     pub directories: Vec<Uuid>,
     /// Directories that take no new replicas; `None` until the broker has reported them.
     pub cordoned_directories: Option<Vec<Uuid>>,
-    /// Left from a migration from ZooKeeper (KIP-866).
+    /// A flag from the migration from ZooKeeper (KIP-866), kept so that snapshots preserve it.
     pub is_migrating_zk_broker: bool,
 }
 
@@ -193,13 +195,13 @@ impl BrokerImage {
 pub struct ControllerImage {
     /// Node id.
     pub id: i32,
-    /// Random per start of the process.
+    /// A random id that changes with every start of the controller's process.
     pub incarnation: Uuid,
-    /// Where the quorum and brokers reach it.
+    /// The addresses at which the quorum and the brokers reach the controller.
     pub endpoints: Vec<Endpoint>,
-    /// The feature levels that it supports.
+    /// The feature levels that the controller supports.
     pub features: Vec<FeatureRange>,
-    /// Left from a migration from ZooKeeper (KIP-866).
+    /// A flag from the migration from ZooKeeper (KIP-866), kept so that snapshots preserve it.
     pub zk_migration_ready: bool,
 }
 
@@ -208,18 +210,20 @@ pub struct ControllerImage {
 pub struct Voter {
     /// Node id.
     pub id: i32,
-    /// The directory of its metadata log: a wiped disk is another voter.
+    /// The id of the voter's metadata log directory. With a wiped disk, a node is a different
+    /// voter.
     pub directory: Uuid,
-    /// Listener, host and port where it is reached.
+    /// The listener name, host and port of each of the voter's endpoints.
     pub endpoints: Vec<(String, String, u16)>,
-    /// The levels of `kraft.version` that it supports.
+    /// The levels of `kraft.version` that the voter supports.
     pub kraft_versions: RangeInclusive<i16>,
 }
 
-/// The quorum as the log's control records tell it.
+/// The state of the quorum according to the log's control records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuorumImage {
-    /// 0: static voters, 1: voters in the log. `None` while the log has not said.
+    /// 0 means static voters, and 1 means that the log lists the voters. `None` if no record set
+    /// it.
     pub kraft_version: Option<i16>,
     /// The latest voters.
     pub voters: Vec<Voter>,
@@ -246,17 +250,17 @@ impl Image {
         }
     }
 
-    /// The topic of that id.
+    /// The topic with this id.
     pub fn topic(&self, id: Uuid) -> Option<&Arc<TopicImage>> {
         self.topics.get(&id)
     }
 
-    /// The topic of that name.
+    /// The topic with this name.
     pub fn topic_named(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.topics.get(self.topic_ids.get(name)?)
     }
 
-    /// The partition.
+    /// The partition with this topic id and index.
     pub fn partition(&self, topic_id: Uuid, partition: i32) -> Option<&PartitionImage> {
         self.topics.get(&topic_id)?.partitions.get(&partition)
     }
@@ -266,7 +270,7 @@ impl Image {
         self.topic_ids.values().filter_map(|id| self.topics.get(id))
     }
 
-    /// How many partitions there are.
+    /// The total number of partitions of all topics.
     pub fn partition_count(&self) -> usize {
         self.indexes.partition_count
     }

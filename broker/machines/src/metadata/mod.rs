@@ -1,5 +1,5 @@
-//! The node's metadata: a fold over Kafka's metadata log, and the controller of a quorum of one
-//! that writes it.
+//! The node's metadata: the image built by replaying Kafka's metadata log, and the single-voter
+//! controller that writes the log.
 //!
 //! ```text
 //! log bytes ──replay──▶ Fold ──▶ Delta ──▶ DeltaQueue ──▶ every shard
@@ -7,12 +7,13 @@
 //! ```
 //!
 //! Invariants:
-//! - Everything here is pure: time and random ids are arguments; what is to be done comes back as
+//! - Everything here is pure. Time and random ids are arguments, and actions are returned as
 //!   [`Command`]s.
-//! - An [`Image`] is the fold of the log's records up to its position, and of nothing else. What
-//!   the log does not say (which shard owns a partition) is computed ([`placement`]).
-//! - A change costs what it changes: images share their entries, and a [`Delta`] lists the rest.
-//! - A request is answered after its records are durable and folded, never before.
+//! - An [`Image`] depends only on the log's records up to its position. Which shard owns a
+//!   partition is not in the log, and is computed instead ([`placement`]).
+//! - The cost of a change is proportional to its size: images share their unchanged entries, and a
+//!   [`Delta`] lists the changed ones.
+//! - A request is answered only after its records are durable and applied.
 
 pub mod alter;
 mod apply;

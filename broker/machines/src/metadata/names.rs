@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-/// Longest topic name.
+/// The maximum length of a topic name in bytes, as in Kafka.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
-/// The metadata log's own topic: nobody creates it.
+/// The name of the metadata log's topic, which clients may not create.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// Its id (`broker/KRAFT.md` A6).
+/// The fixed topic id of the metadata log (`broker/KRAFT.md` A6).
 pub const METADATA_TOPIC_ID: ringlog_wire::Uuid = ringlog_wire::Uuid(1u128.to_be_bytes());
-/// Where share groups keep their state: they are not served.
+/// The topic in which Kafka stores the state of share groups. Ringlog does not serve share groups.
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 /// Whether a name is one of the coordinators' own topics.
@@ -17,16 +17,16 @@ pub fn is_internal(name: &str) -> bool {
     matches!(name, "__consumer_offsets" | "__transaction_state" | SHARE_STATE_TOPIC)
 }
 
-/// Why a name cannot be a topic's.
+/// Why a topic name is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NameError<'a> {
-    /// No characters.
+    /// The name is empty.
     Empty,
-    /// `.` or `..`, which would be directories.
+    /// The name is `.` or `..`, which have a special meaning in paths.
     Dots(&'a str),
-    /// More than [`TOPIC_NAME_BYTES_MAX`].
+    /// The name is longer than [`TOPIC_NAME_BYTES_MAX`].
     Long(&'a str),
-    /// A character beside letters, digits, `.`, `_`, `-`.
+    /// The name has a character other than ASCII letters, digits, `.`, `_` and `-`.
     Character(&'a str),
 }
 

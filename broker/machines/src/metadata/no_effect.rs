@@ -10,7 +10,7 @@ use super::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use super::{broker_config, topic_config};
 use crate::coordinator;
 
-/// Most settings that one warning names: a single request may set thousands.
+/// The most settings that one warning lists. A single request may set thousands.
 const NAMED_MAX: usize = 10;
 
 const NO_SECURITY: &str = "has no effect: TLS and SASL are not served";
@@ -18,7 +18,7 @@ const NO_GROUP_TYPE: &str = "has no effect: share and streams groups are not ser
 const UNUSED: &str = "has no effect in this broker";
 const UNKNOWN: &str = "has no effect: Kafka 4.3 has no broker setting of this name";
 
-/// Why a topic setting has no effect; `None` if the broker behaves as it says.
+/// Why a topic setting has no effect, or `None` if the broker honours the setting.
 fn of_topic(name: &str) -> Option<&'static str> {
     match name {
         "compression.lz4.level"
@@ -31,7 +31,7 @@ fn of_topic(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Why a broker setting has no effect; `None` if the broker behaves as it says.
+/// Why a broker setting has no effect, or `None` if the broker honours the setting.
 pub fn of_broker(name: &str) -> Option<&'static str> {
     if let Some(setting) = topic_config::with_broker_name(name) {
         return of_topic(setting.name);
@@ -47,7 +47,7 @@ pub fn of_broker(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Lines for the log about settings without effect that `delta` sets or changes: one per reason.
+/// Warnings about the settings without effect that `delta` sets or changes, one line per reason.
 pub fn warnings(delta: &Delta) -> Vec<String> {
     let mut by_reason = BTreeMap::<&str, Vec<String>>::new();
     for key @ (kind, resource) in delta.changed_configs() {

@@ -1,29 +1,28 @@
 //! Which shard owns a partition.
 //!
-//! The metadata log knows nodes only: a replica is a `node.id`, so that the log stays Kafka's and
-//! the number of shards may change between two starts. Inside the node, a partition's home is
-//! computed, never stored.
+//! The metadata log assigns replicas to nodes, never to shards. The log therefore keeps Kafka's
+//! format, and the number of shards may change between two starts. A partition's shard is computed
+//! and never stored.
 //!
 //! Invariants:
-//! - [`shard_of`] depends on its arguments alone, so every shard computes the same home without
-//!   asking.
-//! - Consecutive partitions of a topic live on consecutive shards: a topic of `shards × k`
-//!   partitions puts exactly `k` on each. Where it starts is a hash of the topic's id, so topics of
-//!   one partition spread too.
+//! - [`shard_of`] depends only on its arguments, so all shards compute the same owner.
+//! - Consecutive partitions of a topic are on consecutive shards, so a topic of `shards × k`
+//!   partitions puts exactly `k` on each. A hash of the topic id selects the shard of partition 0,
+//!   so topics with a single partition are spread too.
 
 use ringlog_wire::Uuid;
 
-/// The shard that owns a partition, of `shards` in this node.
+/// The shard that owns a partition, on a node with `shards` shards.
 ///
 /// # Panics
-/// On zero shards or a negative partition: both are checked where they enter.
+/// If `shards` is 0 or `partition` is negative. Callers have validated both.
 pub fn shard_of(topic_id: Uuid, partition: i32, shards: usize) -> usize {
     assert!(shards > 0, "a node has at least one shard");
     assert!(partition >= 0, "a partition's number is not negative");
     (first_shard(topic_id, shards) + partition as usize % shards) % shards
 }
 
-/// Where partition 0 of a topic lives.
+/// The shard that owns partition 0 of a topic.
 fn first_shard(topic_id: Uuid, shards: usize) -> usize {
     let bits = u128::from_be_bytes(topic_id.0);
     let mixed = mix((bits >> 64) as u64 ^ mix(bits as u64));

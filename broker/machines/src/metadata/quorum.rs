@@ -12,7 +12,7 @@ use super::controller::Controller;
 use super::names::METADATA_TOPIC;
 
 impl Controller {
-    /// Describes the quorum. `token` comes back with the reply.
+    /// Describes the quorum. The reply carries `token`.
     pub fn describe_quorum(
         &mut self,
         now_ms: i64,

@@ -1,6 +1,6 @@
-//! Where a partition's replicas may be: what AlterPartitionReassignments checks, with the codes and
-//! words of Kafka 4.3.1's controller. One node keeps every replica, so nothing ever moves: a
-//! request for what is there already succeeds, and nothing is written.
+//! Validates AlterPartitionReassignments, with the error codes and messages of Kafka 4.3.1's
+//! controller. A single node holds every replica, so nothing ever moves. A request for the current
+//! assignment succeeds and writes nothing.
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableReplicaAssignment;
@@ -9,11 +9,11 @@ use super::command::Refusal;
 use super::create;
 use super::image::{Image, PartitionImage};
 
-/// Ok for a partition that is to stay where it is; `replicas` are node ids.
+/// Succeeds if `replicas`, a list of node ids, is the partition's current assignment.
 ///
 /// # Errors
-/// Kafka's code and words for replicas that cannot be; for those that could be with more than one
-/// node, INVALID_REPLICA_ASSIGNMENT.
+/// An invalid assignment gets Kafka's code and message. An assignment that is valid but would move
+/// replicas gets INVALID_REPLICA_ASSIGNMENT.
 pub fn check_move(
     image: &Image,
     index: i32,

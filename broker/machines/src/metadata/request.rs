@@ -1,4 +1,4 @@
-//! What a broker asks of the controller.
+//! The requests that a broker sends to the controller.
 
 use ringlog_wire::api::create_partitions::CreatePartitionsRequest;
 use ringlog_wire::api::create_topics::CreateTopicsRequest;
@@ -13,7 +13,7 @@ use super::command::{Command, Reply};
 use super::controller::Controller;
 use crate::partition::TopicPartition;
 
-/// What a shard asks of the controller.
+/// A request from a shard to the controller.
 #[derive(Debug)]
 pub enum ControlAsk {
     /// Create topics.
@@ -24,19 +24,19 @@ pub enum ControlAsk {
     DeleteTopics(DeleteTopicsRequest),
     /// Change settings.
     AlterConfigs(ConfigChanges),
-    /// Say how the quorum stands.
+    /// Describe the state of the quorum.
     DescribeQuorum(DescribeQuorumRequest),
-    /// Set feature levels, as a request of that version says it.
+    /// Set feature levels. The number is the request's API version.
     UpdateFeatures(i16, UpdateFeaturesRequest),
-    /// Producer ids that nobody has.
+    /// Allocate a block of unused producer ids.
     ProducerIds,
-    /// A new epoch for that partition.
+    /// Start a new leader epoch for this partition.
     LeadAgain(TopicPartition),
     /// Change a partition's leader, replicas or ISR.
     ChangePartition(Box<PartitionChangeRecord>),
 }
 
-/// The controller's answer, or Kafka's code for a controller that takes no requests.
+/// The controller's reply, or an error code if the controller is not accepting requests.
 pub type ControlAnswer = Result<Reply, ErrorCode>;
 
 impl ControlAsk {

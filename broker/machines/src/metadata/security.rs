@@ -6,7 +6,7 @@ use ringlog_wire::records::MetadataRecord;
 
 use super::map::PersistentMap;
 
-/// What a record sets or removes, in the order of Kafka's snapshots.
+/// Identifies the item that a record sets or removes. Keys sort in the order of Kafka's snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
     /// The entity as sorted pairs of type and name, and the quota's name.
@@ -17,7 +17,7 @@ enum Key {
     Token(String),
 }
 
-/// The latest record of everything that has not been removed.
+/// The latest record of each ACL, quota, credential and token that has not been removed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SecurityImage(PersistentMap<Key, MetadataRecord>);
 

@@ -28,15 +28,16 @@ use super::fold::{Fold, FoldError};
 use super::format::{footer, header};
 use super::image::{BrokerImage, ControllerImage, Image, PartitionImage, Position, Voter};
 
-/// Records in one batch: with three strings of 32 KiB in each, it is still within Kafka's 8 MiB.
+/// The most records in one batch of a snapshot. Even with 3 strings of 32 KiB in each record, a
+/// batch stays within Kafka's limit of 8 MiB.
 const BATCH_RECORDS: usize = 64;
 
 /// Names a snapshot by the part of the log that it replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
-    /// The offset after the last record that it contains; 0 for the bootstrap snapshot.
+    /// The offset after the snapshot's last record, or 0 for the bootstrap snapshot.
     pub end_offset: i64,
-    /// The raft epoch of that record.
+    /// The raft epoch of the snapshot's last record.
     pub epoch: i32,
 }
 
@@ -46,12 +47,12 @@ impl SnapshotId {
         SnapshotId { end_offset: image.applied.offset + 1, epoch: image.applied.epoch }
     }
 
-    /// The name of its file.
+    /// The name of the snapshot's file.
     pub fn file_name(self) -> String {
         format!("{:020}-{:010}.checkpoint", self.end_offset, self.epoch)
     }
 
-    /// The id in a file's name; `None` unless it is the name of a finished snapshot.
+    /// Parses a file name. Returns `None` unless it is the name of a finished snapshot.
     pub fn parse(name: &str) -> Option<SnapshotId> {
         let (end, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
         let id = SnapshotId { end_offset: end.parse().ok()?, epoch: epoch.parse().ok()? };

@@ -1,18 +1,19 @@
 //! When the metadata log gets a snapshot, and when old snapshots and the records before them are
 //! deleted: the rules of Kafka's `SnapshotGenerator` and `KafkaRaftLog.maybeClean`.
 //!
-//! Invariants: the newest snapshot is never deleted, and the log is kept from the oldest one on.
+//! Invariants: the newest snapshot is never deleted, and the log is kept from the oldest snapshot's
+//! end offset on.
 
 use std::collections::VecDeque;
 
 use super::snapshot::SnapshotId;
 
-/// Kafka's settings.
+/// Kafka's settings for taking and deleting metadata snapshots.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotSettings {
     /// `metadata.log.max.record.bytes.between.snapshots`.
     pub bytes_between: u64,
-    /// `metadata.log.max.snapshot.interval.ms`; 0 switches snapshots by time off.
+    /// `metadata.log.max.snapshot.interval.ms`. 0 disables time-based snapshots.
     pub interval_ms: i64,
     /// `metadata.max.retention.bytes`, for the log and all snapshots; negative is no limit.
     pub retention_bytes: i64,
@@ -23,11 +24,11 @@ pub struct SnapshotSettings {
 /// A durable snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotFile {
-    /// Which one.
+    /// The snapshot's id.
     pub id: SnapshotId,
-    /// Its size.
+    /// The size of the file in bytes.
     pub bytes: u64,
-    /// When it was written, by the wall clock.
+    /// When the snapshot was written, in wall-clock milliseconds.
     pub written_ms: i64,
 }
 
@@ -35,7 +36,7 @@ pub struct SnapshotFile {
 #[derive(Debug)]
 pub struct SnapshotSchedule {
     settings: SnapshotSettings,
-    /// Oldest first.
+    /// The durable snapshots, oldest first.
     files: VecDeque<SnapshotFile>,
     /// Bytes appended to the log since the last snapshot was begun.
     new_bytes: u64,
@@ -49,12 +50,13 @@ impl SnapshotSchedule {
         SnapshotSchedule { settings, files: files.into(), new_bytes: 0, writing: None }
     }
 
-    /// The log has so many more bytes that are in no snapshot.
+    /// Notes that `bytes` more bytes were appended to the log.
     pub fn appended(&mut self, bytes: u64) {
         self.new_bytes += bytes;
     }
 
-    /// Whether the snapshot `id` is to be written now. If so, [`SnapshotSchedule::ended`] follows.
+    /// Whether the snapshot `id` must be written now. If so, the caller must call
+    /// [`SnapshotSchedule::ended`] afterwards.
     pub fn begin(&mut self, now_ms: i64, id: SnapshotId) -> bool {
         let newest = self.files.back();
         if self.writing.is_some() || newest.is_some_and(|newest| newest.id >= id) {
@@ -68,7 +70,8 @@ impl SnapshotSchedule {
         self.writing.is_some()
     }
 
-    /// The snapshot is durable, or could not be written (`None`) and is still due.
+    /// Notes that the snapshot is durable. `None` means that writing failed, so a snapshot is still
+    /// due.
     pub fn ended(&mut self, file: Option<SnapshotFile>) {
         let covered = self.writing.take().expect("a snapshot was begun");
         match file {
@@ -77,8 +80,8 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Gives up the oldest snapshot if it is too old, or if all of them and a log of `log_bytes`
-    /// are too large together.
+    /// Removes and returns the oldest snapshot if it is too old, or if all snapshots plus a log of
+    /// `log_bytes` exceed the size limit. The newest snapshot is never removed.
     pub fn take_expired(&mut self, now_ms: i64, log_bytes: u64) -> Option<SnapshotId> {
         let oldest = self.files.front().filter(|_| self.files.len() > 1)?;
         let bytes = log_bytes + self.files.iter().map(|file| file.bytes).sum::<u64>();

@@ -1,8 +1,8 @@
-//! Topic settings: Kafka 4.3's names, defaults and checks, and one of ours (`ringlog.durability`).
+//! Topic settings: Kafka 4.3's names, defaults and checks, plus Ringlog's own `ringlog.durability`
+//! and `ringlog.validation`.
 //!
-//! Source: `LogConfig` of Kafka 4.3.1, printed from the running class; the words of every refusal
-//! are its own. Invariant: a value in the metadata image has passed [`check`], so reading one back
-//! cannot fail for its form.
+//! The table and the error messages were printed from Kafka 4.3.1's running `LogConfig` class.
+//! Invariant: a value in the metadata image has passed [`check`], so it can always be parsed.
 
 use super::config_value::{
     CODECS, DURABILITIES, INT_MAX, Kind, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
@@ -18,17 +18,17 @@ pub const VALIDATION: &str = "ringlog.validation";
 /// The setting whose topic-level change clears eligible leader replicas.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-/// One setting.
+/// The definition of one topic setting.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Setting {
-    /// Kafka's name of it on a topic.
+    /// The setting's name on a topic.
     pub name: &'static str,
-    /// Its type and valid values.
+    /// The setting's type and valid values.
     pub kind: Kind,
-    /// Its default.
+    /// The value that applies if no source sets one.
     pub default: &'static str,
-    /// Its broker-level synonyms, highest precedence first, each with the factor that converts its
-    /// unit.
+    /// The broker-level synonyms, highest precedence first. Each has the factor that converts its
+    /// value to this setting's unit.
     pub brokers: &'static [(&'static str, i64)],
 }
 
@@ -104,7 +104,7 @@ pub const INTERNAL_SEGMENT_BYTES: Setting = Setting {
     brokers: &[],
 };
 
-/// The settings that are shown of a topic that has `own`.
+/// The settings to show for a topic whose own configs are `own`.
 pub fn shown(own: Option<&BTreeMap<String, String>>) -> impl Iterator<Item = &'static Setting> {
     let is_set = own.is_some_and(|own| own.contains_key(INTERNAL_SEGMENT_BYTES.name));
     SETTINGS.iter().chain(is_set.then_some(&INTERNAL_SEGMENT_BYTES))
@@ -115,8 +115,8 @@ pub fn with_broker_name(name: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.brokers.iter().any(|(broker, _)| *broker == name))
 }
 
-/// Where a value comes from, under Kafka's numbers (`ConfigSource` of DescribeConfigs and
-/// CreateTopics).
+/// Where a value comes from. The numbers are Kafka's `ConfigSource` codes in DescribeConfigs and
+/// CreateTopics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub enum Source {
@@ -137,15 +137,15 @@ pub enum Source {
 /// A setting and its effective value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effective {
-    /// The setting.
+    /// The setting's name.
     pub name: &'static str,
-    /// Its value.
+    /// The effective value.
     pub value: String,
     /// The source of the value.
     pub source: Source,
 }
 
-/// The setting of that name.
+/// The topic setting with this name.
 pub fn find(name: &str) -> Option<&'static Setting> {
     if name == INTERNAL_SEGMENT_BYTES.name {
         return Some(&INTERNAL_SEGMENT_BYTES);
@@ -168,7 +168,7 @@ pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Resu
     check_together(sources, configs)
 }
 
-/// Rules that tie settings to each other, and what this broker does not do.
+/// Checks the rules that involve several settings, and rejects tiered storage.
 fn check_together(
     sources: ConfigSources<'_>,
     configs: &BTreeMap<&str, &str>,
@@ -231,13 +231,14 @@ impl ConfigSources<'_> {
         Effective { name, value: setting.default.to_string(), source: Source::Default }
     }
 
-    /// Every setting of a topic: what CreateTopics (v5+) answers.
+    /// Every effective setting of a topic, as CreateTopics (v5+) returns them.
     pub fn effective_all(&self, topic: Option<&BTreeMap<String, String>>) -> Vec<Effective> {
         shown(topic).map(|setting| self.effective(topic, setting)).collect()
     }
 }
 
-/// A broker's hours or minutes as the topic's milliseconds; what is no number is kept as it stands.
+/// Converts a broker setting in hours or minutes to milliseconds. A value that is negative or not a
+/// number is returned unchanged.
 fn in_units(value: &str, unit: i64) -> String {
     match trim(value).parse::<i64>() {
         Ok(number) if unit > 1 && number >= 0 => number.saturating_mul(unit).to_string(),

@@ -1,10 +1,10 @@
-//! UpdateFeatures: other feature levels, within what this build can work at. Codes, texts and order
-//! of the checks are those of Kafka 4.3.1's controller, seen on a running one.
+//! UpdateFeatures: changes feature levels within the ranges that this build supports. The error
+//! codes, messages and order of checks are those observed on a running Kafka 4.3.1 controller.
 //!
-//! Invariants: all updates of a request are made, or none; a level is always one that this build
-//! supports, so the broker can start on what it has written; `metadata.version` never falls (Kafka
-//! refuses that too wherever records would be lost), and the quorum's own `kraft.version` never
-//! changes: this build needs 1.
+//! Invariants: all updates of a request are applied, or none. Only supported levels are written, so
+//! the broker can always start on its own log. `metadata.version` is never lowered (Kafka refuses
+//! that too wherever records would be lost). `kraft.version` never changes, because this build
+//! needs level 1.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use super::features::{ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, SUPPORTED};
 use super::image::{Image, RESOURCE_BROKER};
 use super::topic_config::MIN_INSYNC_REPLICAS;
 
-/// The lowest metadata.version whose records can tell eligible leader replicas (4.0-IV1).
+/// The lowest `metadata.version` whose records can hold eligible leader replicas (4.0-IV1).
 const ELR_METADATA_VERSION: i16 = 23;
 
 /// The kind of level change that a request allows.
@@ -33,8 +33,7 @@ enum Direction {
 }
 
 impl Controller {
-    /// Sets feature levels, as the request of that version says it. `token` comes back with the
-    /// reply.
+    /// Sets feature levels. `version` is the request's API version. The reply carries `token`.
     pub fn update_features(
         &mut self,
         now_ms: i64,
@@ -67,14 +66,15 @@ impl Controller {
         out
     }
 
-    /// The records that bring every feature to its level, or why one cannot go there.
+    /// The records that set every feature to its requested level, or the reason why an update
+    /// fails.
     fn plan_features(
         &self,
         version: i16,
         request: &UpdateFeaturesRequest,
     ) -> Result<Vec<MetadataRecord>, String> {
         let image = self.staged.staged();
-        // Of a feature that is named twice the last one counts, as in Kafka.
+        // If a feature is listed twice, the last entry counts, as in Kafka.
         let updates: BTreeMap<&str, (i16, Direction)> = request
             .feature_updates
             .iter()
@@ -121,7 +121,8 @@ impl Controller {
         Ok(records)
     }
 
-    /// Eligible leader replicas need `min.insync.replicas` in the log, one for the whole cluster.
+    /// Adds the records that make `min.insync.replicas` a cluster-wide config without per-broker
+    /// values, as eligible leader replicas require.
     fn settle_min_insync(&self, image: &Image, records: &mut Vec<MetadataRecord>) {
         let setting = |resource_name: &str, value: Option<String>| {
             MetadataRecord::Config(ConfigRecord {

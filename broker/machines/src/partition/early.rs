@@ -1,12 +1,14 @@
-//! Idempotent producers whose batches a log did not take: it was not open, had no memory or
-//! disk space, or failed.
+//! Keeps an idempotent producer's batches in order after a log has refused a batch because the log
+//! was not open, had no memory or disk space, or had failed.
 //!
-//! A log takes any sequence from a producer that it does not know, as Kafka's does: what it knew
-//! may have been deleted. So of two batches in flight the first could be refused while the log is
-//! being opened and the second be taken just after it. The first would never be taken again, and
-//! librdkafka would report it as delivered, for what follows it is. Here the second has to wait.
+//! As in Kafka, a log accepts any sequence number from an unknown producer, because the producer's
+//! earlier batches may have been deleted. With two batches in flight, the first could be refused
+//! while the log opens and the second accepted just afterwards. The first would then never be
+//! accepted, yet librdkafka would report it as delivered because a later batch was. This module
+//! makes the second batch wait for the first.
 //!
-//! Invariant: at most [`PRODUCERS_MAX`] are remembered, each for [`REMEMBERED_MS`] at most.
+//! Invariant: at most [`PRODUCERS_MAX`] refusals are remembered, each for at most
+//! [`REMEMBERED_MS`].
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -17,12 +19,14 @@ use ringlog_wire::batch::BatchHeader;
 
 use crate::partition::TopicPartition;
 
-/// How long a refusal is remembered: longer than clients retry (`delivery.timeout.ms`).
+/// Milliseconds for which a refusal is remembered. This is longer than clients retry by default
+/// (`delivery.timeout.ms`).
 const REMEMBERED_MS: i64 = 300_000;
-/// A full disk refuses every new producer of every partition at once; this many take 6 MiB.
+/// The most refusals to remember, which take 6 MiB. The limit is high because a full disk refuses
+/// every new producer of every partition at once.
 const PRODUCERS_MAX: usize = 100_000;
 
-/// The first batch of a producer that was refused.
+/// A producer's first refused batch.
 #[derive(Clone, Copy, Debug)]
 struct Refused {
     epoch: i16,
@@ -35,7 +39,7 @@ struct Refused {
 pub struct EarlyProducers(HashMap<(TopicPartition, i64), Refused>);
 
 impl EarlyProducers {
-    /// The log of `of` could not take a batch of this header.
+    /// Notes that the log of partition `of` refused the batch with this header.
     pub fn refused(&mut self, of: TopicPartition, header: &BatchHeader, now_ms: i64) {
         if header.producer_id >= 0 {
             let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
@@ -71,7 +75,8 @@ impl EarlyProducers {
         }
     }
 
-    /// Whether a batch for an open log has one before it that was refused and has not come again.
+    /// Whether a batch must wait because an earlier batch of its producer was refused and has not
+    /// been retried yet.
     pub fn must_wait(&mut self, of: TopicPartition, header: &BatchHeader) -> bool {
         if self.0.is_empty() || header.producer_id < 0 {
             return false;
@@ -91,13 +96,14 @@ impl EarlyProducers {
     }
 }
 
-/// The same for partitions that this broker's metadata lacks so far: in a cluster, a client may
-/// learn of them first. They have no owner yet, so the connection's shard remembers the refusal.
+/// Like `EarlyProducers`, for partitions that are not in this broker's metadata yet. In a cluster,
+/// a client may learn of a partition before the broker does. Such a partition has no owning shard
+/// yet, so the connection's shard remembers the refusal.
 #[derive(Debug, Default)]
 pub struct UnknownPartitions(EarlyProducers);
 
 impl UnknownPartitions {
-    /// A request names a topic by its id, or else by its name.
+    /// The table key of a partition. If the request has no topic id, a hash of the name stands in.
     fn key((name, id): (&str, Uuid), index: i32) -> TopicPartition {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(name);
         TopicPartition {
@@ -106,14 +112,14 @@ impl UnknownPartitions {
         }
     }
 
-    /// These records were refused. `topic` is the name and id in their request.
+    /// Notes that `records` were refused. `topic` is the name and id from their request.
     pub fn refused(&mut self, topic: (&str, Uuid), index: i32, records: &[u8], now_ms: i64) {
         if let Ok(header) = BatchHeader::parse(records) {
             self.0.refused(Self::key(topic, index), &header, now_ms);
         }
     }
 
-    /// Whether these records follow refused ones that have not come again on this shard.
+    /// Whether `records` follow a refused batch that has not been retried on this shard yet.
     #[inline]
     pub fn is_overtaking(&mut self, topic: (&str, Uuid), index: i32, records: &[u8]) -> bool {
         !self.0.0.is_empty()

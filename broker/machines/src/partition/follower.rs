@@ -19,9 +19,9 @@ pub(super) struct Follower {
     pub(super) leader_id: i32,
     /// The high watermark in the leader's last answer that found no divergence.
     leader_high_watermark: i64,
-    /// The log start offset in that answer.
+    /// The log start offset in the same answer.
     pub(super) leader_log_start: i64,
-    /// What has to be done to the log before it can follow.
+    /// The truncation that the log needs before this replica can fetch again.
     truncation: Option<Truncation>,
 }
 
@@ -30,7 +30,8 @@ impl Follower {
         Follower { leader_id, leader_high_watermark: 0, leader_log_start: 0, truncation: None }
     }
 
-    /// How much of what is durable here is known to be on every in-sync replica.
+    /// The offset below which this replica's durable records are known to be on every in-sync
+    /// replica.
     #[inline]
     pub(super) fn replicated_offset(&self, own_durable: i64) -> i64 {
         self.leader_high_watermark.min(own_durable)
@@ -42,11 +43,11 @@ impl Follower {
 pub struct FetchPosition {
     /// The leader epoch in the follower's metadata.
     pub leader_epoch: i32,
-    /// The end of its log. Everything below is durable.
+    /// The follower's log end offset. Everything below it is durable.
     pub offset: i64,
-    /// The newest leader epoch in its log, -1 if there is none.
+    /// The newest leader epoch in the follower's log, or -1 if there is none.
     pub last_epoch: i32,
-    /// Its log start offset.
+    /// The follower's log start offset.
     pub log_start: i64,
 }
 
@@ -61,8 +62,8 @@ pub enum FollowerError {
     NewerEpoch(i32),
     /// The log refused a batch.
     Append(AppendError),
-    /// The log is empty, and begins inside the leader's first batch or very far before it. It has
-    /// to restart at that batch's base offset, and then to repeat the fetch.
+    /// The log is empty, and its start offset lies inside the leader's first batch or very far
+    /// before it. The log must restart at the given base offset, and the fetch must be repeated.
     StartsAt(i64),
 }
 
@@ -95,7 +96,7 @@ impl<M: Memory> Partition<M> {
         Some(self.position()).filter(|end| self.log.durable_offset() >= end.offset)
     }
 
-    /// Where the log ends, durable or not.
+    /// The position of the log's end, including records that are not durable yet.
     pub fn position(&self) -> FetchPosition {
         let (offset, log_start) = (self.log.end_offset(), self.log.log_start_offset());
         let last_epoch = self.log.epochs().latest().map_or(-1, |latest| latest.epoch);
@@ -119,7 +120,7 @@ impl<M: Memory> Partition<M> {
     }
 
     /// Notes the leader's offsets from its answer to the fetch at `position`, which found no
-    /// divergence. This replica's follow in [`Partition::advance`].
+    /// divergence. [`Partition::advance`] then moves this replica's own offsets.
     pub fn leader_answered(
         &mut self,
         position: FetchPosition,
@@ -162,9 +163,10 @@ impl<M: Memory> Partition<M> {
         Ok(())
     }
 
-    /// The headers of the whole batches among `bytes`, the answer to the fetch at `position`, if
-    /// [`Log::adopt_as_follower`](ringlog_storage::Log::adopt_as_follower) can take them where they
-    /// are: `start` bytes into a chunk.
+    /// The headers of the whole batches in `bytes`, which answer the fetch at `position` and begin
+    /// `start` bytes into a chunk. Returns `None` unless
+    /// [`Log::adopt_as_follower`](ringlog_storage::Log::adopt_as_follower) can take the batches
+    /// without a copy.
     pub fn adoptable(
         &self,
         now_ms: i64,
@@ -185,8 +187,9 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    /// What the owner has to give to [`Log::truncate`](ringlog_storage::Log::truncate), which
-    /// blocks. The new log gets a new `Partition`.
+    /// The truncation that the caller must pass to
+    /// [`Log::truncate`](ringlog_storage::Log::truncate), which blocks. The truncated log gets a
+    /// new `Partition`.
     pub fn requested_truncation(&self) -> Option<Truncation> {
         match &self.state {
             State::Follower(follower) => follower.truncation,

@@ -6,8 +6,8 @@
 //!   diverged.
 //! - The high watermark waits for every replica that the controller may have in the in-sync set
 //!   (ISR): those of the metadata, and those of an undecided proposal.
-//! - It stands still while the ISR is below `min.insync.replicas`, so the replicas that left last
-//!   remain eligible leaders (KIP-966).
+//! - The high watermark does not move while the ISR is below `min.insync.replicas`, so the replicas
+//!   that left last remain eligible leaders (KIP-966).
 
 use ringlog_storage::Memory;
 use ringlog_storage::epochs::EpochEnd;
@@ -19,28 +19,28 @@ use crate::metadata::{BrokerImage, PartitionImage};
 /// An offset or broker epoch of a follower that has not fetched in this leader epoch.
 const UNKNOWN: i64 = -1;
 
-/// How long the high watermark waits for a follower that is about to join the ISR and does not
-/// fetch: twice the wait of one fetch.
+/// Milliseconds for which the high watermark waits for a follower that is about to join the ISR but
+/// has stopped catching up. This is twice the default wait of a follower's fetch.
 const JOINING_MS_MAX: i64 = 1000;
 
 /// What the leader knows of one follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Replica {
-    /// Its node id.
+    /// The follower's node id.
     pub id: i32,
-    /// Whether the metadata has it in the ISR.
+    /// Whether the follower is in the ISR according to the metadata.
     pub is_in_sync: bool,
-    /// It holds everything below this offset durably; -1 before its first fetch.
+    /// The follower holds everything below this offset durably. -1 before its first fetch.
     pub durable_offset: i64,
-    /// Its log start offset; -1 before its first fetch.
+    /// The follower's log start offset, or -1 before its first fetch.
     pub log_start: i64,
     broker_epoch: i64,
-    /// It keeps up but is not in the ISR. The high watermark waits for it, because under a steady
-    /// load it would never reach it otherwise.
+    /// Whether the follower keeps up but is not in the ISR yet. The high watermark waits for such a
+    /// follower, which could otherwise never reach the high watermark under a steady load.
     is_joining: bool,
-    /// When it last had all that the leader had.
+    /// When the follower last had all of the leader's records.
     caught_up_ms: Option<i64>,
-    /// The time of its last fetch, and the leader's durable offset then.
+    /// The time of the follower's last fetch, and the leader's durable offset at that time.
     last_fetch: Option<(i64, i64)>,
 }
 
@@ -83,18 +83,18 @@ impl Replica {
 /// A follower's fetch of one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct FollowerFetch<'a> {
-    /// Its node id.
+    /// The follower's node id.
     pub replica_id: i32,
-    /// Its broker epoch (KIP-903); -1 before Fetch v15.
+    /// The follower's broker epoch (KIP-903), or -1 before Fetch v15.
     pub broker_epoch: i64,
-    /// Its registration in the leader's metadata.
+    /// The follower's registration in the leader's metadata.
     pub broker: Option<&'a BrokerImage>,
-    /// Where its log ends.
+    /// Where the follower's log ends.
     pub position: FetchPosition,
 }
 
 impl FollowerFetch<'_> {
-    /// Whether the controller would take its broker into an ISR.
+    /// Whether the controller would accept the follower's broker into an ISR.
     fn is_eligible(&self) -> bool {
         self.broker.is_some_and(|broker| {
             let is_current = [UNKNOWN, broker.epoch].contains(&self.broker_epoch);
@@ -108,11 +108,11 @@ impl FollowerFetch<'_> {
 pub struct IsrChange {
     /// The leader's epoch.
     pub leader_epoch: i32,
-    /// The partition epoch that it is based on.
+    /// The partition epoch that the proposal is based on.
     pub partition_epoch: i32,
     /// Node id and broker epoch of each member besides the leader.
     pub followers: Vec<(i32, i64)>,
-    /// Tells it from earlier proposals with the same content.
+    /// A counter that distinguishes this proposal from earlier proposals with the same content.
     attempt: u64,
 }
 
@@ -126,7 +126,7 @@ pub struct Leader {
     followers: Vec<Replica>,
     /// The members of the undecided proposal, if there is one.
     proposed: Option<Vec<(i32, i64)>>,
-    /// Whether [`Partition::take_isr_change`] has handed that out.
+    /// Whether [`Partition::take_isr_change`] has already returned the proposal.
     is_sent: bool,
     attempts: u64,
 }
@@ -149,14 +149,14 @@ impl Leader {
         let replica = |&id: &i32| {
             let is_in_sync = metadata.isr.contains(&id);
             let known = self.followers.iter().find(|follower| follower.id == id);
-            // One that has left the ISR may come back with less than it had.
+            // A follower that has left the ISR may return with fewer records, so forget its offset.
             let known = known.filter(|known| is_in_sync || !known.is_in_sync);
             Replica { is_in_sync, ..known.copied().unwrap_or(Replica::new(id)) }
         };
         let followers = metadata.replicas.iter().filter(|id| **id != metadata.leader);
         self.followers = followers.map(replica).collect();
         if metadata.partition_epoch != self.partition_epoch {
-            // The controller has either taken the proposal, or will refuse it for its epoch.
+            // The controller has accepted the proposal, or will refuse it for its stale epoch.
             (self.partition_epoch, self.proposed) = (metadata.partition_epoch, None);
         }
     }
@@ -318,8 +318,9 @@ impl<M: Memory> Partition<M> {
         self.state = State::Leader(Leader { is_sent: false, start_offset, ..before });
     }
 
-    /// Where a follower whose last record is of `epoch` must cut its log before it fetches `offset`
-    /// (KIP-595): (epoch, end offset). -1 is not checked.
+    /// Checks a fetch at `offset` from a follower whose last record has leader epoch `epoch`
+    /// (KIP-595). If the logs diverge, returns the epoch and end offset to truncate to. An `epoch`
+    /// of -1 is not checked.
     pub fn diverging(&self, epoch: i32, offset: i64) -> Option<(i32, i64)> {
         if epoch < 0 {
             return None;
@@ -328,15 +329,15 @@ impl<M: Memory> Partition<M> {
         (end.epoch < epoch || end.end_offset < offset).then_some((end.epoch, end.end_offset))
     }
 
-    /// Where the largest epoch at or below `epoch` ends; `None` when there is none, or none that
-    /// new (rule 52 of `wire/PROTOCOL.md`). The present epoch is known from its first moment,
-    /// before its first batch.
+    /// Where the largest epoch at or below `epoch` ends. Returns `None` if there is no such epoch
+    /// or `epoch` is too new (rule 52 of `wire/PROTOCOL.md`). The current epoch counts as known
+    /// even before its first batch.
     pub fn end_of_epoch(&self, epoch: i32) -> Option<EpochEnd> {
         let end_offset = self.log.end_offset();
         let written = self.log.epochs().latest().map_or(-1, |latest| latest.epoch);
         match epoch {
             e if e == self.leader_epoch => Some(EpochEnd { epoch, end_offset }),
-            // The present one has no batch yet: the one before it ends where the log does.
+            // The current epoch has no batch yet, so the previous epoch ends at the log's end.
             e if (written + 1..self.leader_epoch).contains(&e) => {
                 Some(EpochEnd { epoch: if written < 0 { e } else { written }, end_offset })
             }

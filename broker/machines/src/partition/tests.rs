@@ -1,4 +1,4 @@
-//! A partition alone: one log on a simulated disk.
+//! Tests of a single replica, with one log on a simulated disk.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 

@@ -1,6 +1,6 @@
 //! Verification of transactions (KIP-890). Before a transaction's first batch is appended, its
-//! coordinator confirms that the partition is part of it: otherwise no marker would ever end it
-//! (rules 33 and 34 of `wire/PROTOCOL.md`).
+//! coordinator confirms that the partition is part of the transaction. Otherwise no marker would
+//! ever end the transaction here (rules 33 and 34 of `wire/PROTOCOL.md`).
 //!
 //! Invariant: an answer is valid only with the guard of its request. The guard is dropped when the
 //! transaction gets its first batch or ends, so a late answer cannot open a transaction.
@@ -13,7 +13,7 @@ use ringlog_wire::error::ErrorCode;
 
 use crate::slab::Key;
 
-/// Most pending or rejected verifications of one partition.
+/// The most pending or rejected verifications that one partition remembers.
 pub const VERIFICATIONS_MAX: usize = 10_000;
 
 /// The sequence number of offset commits, which are not numbered.
@@ -27,7 +27,7 @@ pub struct Guard(u64);
 struct Verification {
     guard: Guard,
     epoch: i16,
-    /// The lowest sequence seen: if that batch is retried, no later one may overtake it.
+    /// The lowest sequence number seen. If that batch is retried, no later batch may overtake it.
     sequence_min: i32,
     /// The request in flight to the coordinator.
     in_flight: Option<Key>,
@@ -89,11 +89,11 @@ impl Verifications {
         }
     }
 
-    /// Whether a batch may be appended on an answer that was asked for under `guard`.
+    /// Whether a batch whose transaction was verified under `guard` may be appended.
     ///
     /// # Errors
-    /// INVALID_TXN_STATE when the guard is gone, OUT_OF_ORDER_SEQUENCE_NUMBER when one before it
-    /// still has to come.
+    /// INVALID_TXN_STATE if the guard is gone. OUT_OF_ORDER_SEQUENCE_NUMBER if an earlier batch of
+    /// the producer has not been appended yet.
     pub fn check(&self, header: &BatchHeader, guard: Guard) -> Result<(), ErrorCode> {
         self.check_at(header.producer_id, header.base_sequence, guard)
     }

@@ -23,7 +23,7 @@ use crate::coordinator::{OPEN_TRANSACTIONS_BYTES, Ticket};
 
 /// The topic that a group's offsets are in.
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
-/// A record beside its topics and partitions, and a topic beside its name: bytes, at most.
+/// An upper bound in bytes on a transaction's record, excluding its id, topics and partitions.
 const RECORD_OVERHEAD: usize = 128;
 
 /// The producer identity that a request claims for a transactional id.
@@ -88,7 +88,7 @@ impl Transactions {
             producer_epoch: request.producer_epoch,
         };
         let wanted = by_topic([(CONSUMER_OFFSETS.to_owned(), offsets_partition)]);
-        // Only clients of the first transaction version ask for it.
+        // Only clients of transaction version 1 send AddOffsetsToTxn.
         let added = self.add(now_ms, claim, &wanted, 0, out);
         let error_code = fenced_since(2, version, added.err().unwrap_or(ErrorCode::None));
         let response = AddOffsetsToTxnResponse { throttle_time_ms: 0, error_code };
@@ -123,7 +123,7 @@ impl Transactions {
         }
     }
 
-    /// Adds what a partition's leader asked for, and answers it.
+    /// Adds the partitions that a partition leader requested, and answers the leader.
     pub(super) fn add_for(&mut self, now_ms: i64, id: &str, parked: Parked, out: &mut Output) {
         let Parked { to, producer_id, producer_epoch, partitions, .. } = parked;
         let claim = Claim { transactional_id: id, producer_id, producer_epoch };
@@ -144,7 +144,7 @@ impl Transactions {
             self.find(claim.transactional_id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
         let claimed = (claim.producer_id, claim.producer_epoch);
         if transaction.state.is_prepared() && claimed == transaction.identity_after() {
-            // It may have a new producer id already, which is not the markers'.
+            // The producer may already use a new producer id, which differs from the markers' id.
             return Err(ErrorCode::ConcurrentTransactions);
         }
         if transaction.producer_id != claim.producer_id {

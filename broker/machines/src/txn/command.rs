@@ -14,9 +14,9 @@ use crate::coordinator::Ticket;
 /// The records and commands that one step produces.
 #[derive(Debug, Default)]
 pub struct Output {
-    /// Appended to the log, as one batch.
+    /// The records to append to the log as one batch.
     pub records: Vec<TransactionRecord>,
-    /// Carried out when the records, and everything before them, are durable.
+    /// The commands to execute once these records and all earlier records are durable.
     pub commands: Vec<Command>,
 }
 
@@ -29,57 +29,58 @@ impl Output {
 /// An action for the runtime.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
-    /// A request is answered.
+    /// Answer a request.
     Reply {
         /// The request to answer.
         to: Ticket,
         /// The response.
         response: Response,
     },
-    /// Markers are to be written. Each partition's outcome comes back as one
-    /// [`super::Event::MarkerWritten`], whatever it is, and not before it is certain that nothing
-    /// of this command can still be written there: a late marker would end the next transaction.
+    /// Write a transaction's markers. The runtime must report each partition's outcome, good or
+    /// bad, with one [`super::Event::MarkerWritten`]. It may do so only when this command can no
+    /// longer write to the partition, because a late marker would end the next transaction.
     WriteMarkers {
         /// The transactional id.
         transactional_id: String,
         /// The producer's id.
         producer_id: i64,
-        /// The markers' epoch.
+        /// The producer epoch that the markers carry.
         producer_epoch: i16,
         /// The coordinator's epoch.
         coordinator_epoch: i32,
-        /// Committed or aborted.
+        /// True for a commit, false for an abort.
         committed: bool,
-        /// How the epoch is judged at the partition: 0, or 2 when it must be a new one (rule 35 of
-        /// `wire/PROTOCOL.md`).
+        /// Selects how the partition checks the producer epoch: 0, or 2 if the marker must carry a
+        /// new epoch (rule 35 of `wire/PROTOCOL.md`).
         transaction_version: i8,
         /// The partitions that need the marker.
         partitions: Vec<(String, i32)>,
     },
 }
 
-/// An answer.
+/// The transaction coordinator's response to a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
-    /// To [`super::Event::InitProducerId`].
+    /// The response to [`super::Event::InitProducerId`].
     InitProducerId(InitProducerIdResponse),
-    /// To [`super::Event::AddPartitions`]: one transaction of the response.
+    /// The result for one transaction of an [`super::Event::AddPartitions`].
     AddPartitions(AddPartitionsToTxnResult),
-    /// To [`super::Event::AddOffsets`].
+    /// The response to [`super::Event::AddOffsets`].
     AddOffsets(AddOffsetsToTxnResponse),
-    /// To [`super::Event::EndTxn`].
+    /// The response to [`super::Event::EndTxn`].
     EndTxn(EndTxnResponse),
-    /// To [`super::Event::Verify`]: each partition that was asked about, in that order, with the
-    /// coordinator's code. What a producer is told of it, `api/produce/verify.rs` says.
+    /// The response to [`super::Event::Verify`]: the coordinator's error code for each partition,
+    /// in request order. `api/produce/verify.rs` translates the codes for the producer.
     Verify(Vec<(String, i32, ErrorCode)>),
-    /// To [`super::Event::Describe`].
+    /// The response to [`super::Event::Describe`].
     Describe(TransactionState),
-    /// To [`super::Event::List`]: what this partition has.
+    /// The response to [`super::Event::List`], with the transactions of this partition only.
     List(ListTransactionsResponse),
 }
 
 impl Response {
-    /// About how many bytes of memory it takes, where that may be many.
+    /// The approximate memory use in bytes. Contents are counted only for `Describe`, which can be
+    /// large.
     pub fn bytes(&self) -> usize {
         let Response::Describe(told) = self else { return size_of::<Response>() };
         let topics = told.topics.iter();

@@ -1,58 +1,59 @@
 //! The coordinator's settings, by Kafka's names, and its limits.
 
-/// Partitions of one transaction, at most.
+/// The most partitions that one transaction may have.
 pub const PARTITIONS_PER_TRANSACTION_MAX: usize = 50_000;
-/// Bytes of one transaction's record, at most: its topics and partitions are in it.
+/// The maximum size in bytes of a transaction's record, which lists its topics and partitions.
 pub const RECORD_BYTES_MAX: usize = 384 * 1024;
-/// Bytes of the records that one pass of the timer makes, roughly: they are one batch, which must
+/// The approximate limit in bytes on the records of one timer call. They form one batch, which must
 /// stay below `max.message.bytes`.
 pub const TIMER_BYTES_MAX: usize = 512 * 1024;
-/// Transactional ids that one pass of the timer looks at.
+/// The most transactional ids that one timer call handles.
 pub const TIMER_IDS_MAX: usize = 1024;
-/// Produce requests that wait for one transaction's markers, at most.
+/// The most produce requests that may wait for one transaction's markers.
 pub const PARKED_PER_TRANSACTION_MAX: usize = 64;
-/// A marker that could not be written is tried again after this, in milliseconds.
+/// Milliseconds until a marker that could not be written is retried.
 pub const MARKER_RETRY_MS: i64 = 50;
-/// A timed-out transaction whose abort needs a producer id that is not there waits this long, in
-/// milliseconds.
+/// Milliseconds until the abort of a timed-out transaction is retried, if the abort needs a new
+/// producer id and none is available.
 pub const PRODUCER_ID_RETRY_MS: i64 = 100;
-/// What a transactional id costs beside its name and partitions, roughly, in bytes.
+/// The approximate memory of a transactional id in bytes, excluding its name and partitions.
 pub(super) const ENTRY_BYTES: usize = 320;
-/// What a topic of a transaction costs beside its name, roughly, in bytes.
+/// The approximate memory of a transaction's topic in bytes, excluding the topic's name.
 pub(super) const TOPIC_BYTES: usize = 96;
-/// What a partition of a transaction costs, roughly, in bytes.
+/// The approximate memory of one partition of a transaction, in bytes.
 pub(super) const PARTITION_BYTES: usize = 16;
 
-// Four bytes a partition leave room for the topics' names.
+// At 4 bytes per partition, the largest transaction leaves room in its record for topic names.
 const _: () = assert!(8 * PARTITIONS_PER_TRANSACTION_MAX < 2 * RECORD_BYTES_MAX);
-// One record more than the bytes of a pass must still fit Kafka's default max.message.bytes.
+// A timer call can exceed its limit by one record, and must still fit the default
+// max.message.bytes.
 const _: () = assert!(RECORD_BYTES_MAX + TIMER_BYTES_MAX < 1_000_000);
 
-/// Settings. Times are in milliseconds and at least 1.
+/// The transaction coordinator's settings. Times are in milliseconds and at least 1.
 #[derive(Clone, Debug)]
 pub struct TxnConfig {
-    /// `transaction.max.timeout.ms`: a producer may not ask for more.
+    /// `transaction.max.timeout.ms`: the longest transaction timeout that a producer may request.
     pub transaction_max_timeout_ms: i32,
-    /// `transactional.id.expiration.ms`: an id that is idle for so long is forgotten.
+    /// `transactional.id.expiration.ms`: a transactional id that is idle for this long is deleted.
     pub transactional_id_expiration_ms: i64,
     /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`: timed-out transactions are
-    /// aborted at multiples of this.
+    /// aborted at multiples of this interval.
     pub transaction_abort_timed_out_transaction_cleanup_interval_ms: i64,
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`: idle ids are forgotten at
-    /// multiples of this.
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`: idle ids are deleted at
+    /// multiples of this interval.
     pub transaction_remove_expired_transaction_cleanup_interval_ms: i64,
     /// `add.partitions.to.txn.retry.backoff.max.ms`: how long a produce request that adds its
-    /// partition waits for the markers of the transaction before.
+    /// partition waits for the markers of the previous transaction.
     pub add_partitions_to_txn_retry_backoff_max_ms: i64,
-    /// The finalized level of the feature `transaction.version`, 0 to 2. It decides what the
-    /// coordinator's own aborts do; a client's requests decide for themselves by their versions.
+    /// The finalized level of the feature `transaction.version`, 0 to 2. It applies to the
+    /// coordinator's own aborts. For a client's request, the request's API version decides instead.
     pub transaction_version: i16,
-    /// Transactional ids of one partition, at most. A new one beyond gets
-    /// COORDINATOR_NOT_AVAILABLE until others expire.
+    /// The most transactional ids of one partition. Further ids get COORDINATOR_NOT_AVAILABLE until
+    /// others expire.
     pub transactional_ids_max: usize,
-    /// Bytes of one partition's state, at most, roughly. What would grow it beyond gets
-    /// COORDINATOR_NOT_AVAILABLE. The runtime moves it with what other partitions leave
-    /// ([`super::Transactions::limit_bytes`]).
+    /// The approximate memory limit of one partition's state, in bytes. A request that would exceed
+    /// it gets COORDINATOR_NOT_AVAILABLE. The runtime adjusts the limit to the memory that other
+    /// partitions use ([`super::Transactions::limit_bytes`]).
     pub state_bytes_max: usize,
 }
 

@@ -70,7 +70,7 @@ impl Transactions {
         );
     }
 
-    /// Ends a transaction. The id and epoch that the producer goes on with are returned.
+    /// Ends a transaction. Returns the producer id and epoch that the producer must use next.
     fn try_end_txn(
         &mut self,
         now_ms: i64,
@@ -97,12 +97,12 @@ impl Transactions {
         self.end(now_ms, &id, end, ids, out)
     }
 
-    /// Decides a transaction: PREPARE_*, and the markers go out. The id and epoch that the producer
-    /// goes on with are returned.
+    /// Moves a transaction to PREPARE_* and sends its markers. Returns the producer id and epoch
+    /// that the producer must use next.
     ///
     /// # Errors
     ///
-    /// A new producer id is needed and there is none at hand. Nothing has changed.
+    /// Fails without a change if a new producer id is needed and none is available.
     pub(super) fn end(
         &mut self,
         now_ms: i64,

@@ -12,10 +12,10 @@ use ringlog_wire::error::ErrorCode;
 use super::state::State;
 use crate::coordinator::Ticket;
 
-/// Partitions that a transaction cannot have, by topic, and why.
+/// The error code of each partition that cannot be added to a transaction, by topic and index.
 pub type Refused = BTreeMap<String, BTreeMap<i32, ErrorCode>>;
 
-/// What happens to a coordinator.
+/// An input to the transaction coordinator.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A producer asks for its id and epoch.
@@ -27,7 +27,7 @@ pub enum Event {
         /// The request.
         request: InitProducerIdRequest,
     },
-    /// Partitions are added to a transaction, or looked up in it.
+    /// AddPartitionsToTxn: add partitions to a transaction, or verify that they are part of it.
     AddPartitions {
         /// The request to answer.
         to: Ticket,
@@ -35,11 +35,11 @@ pub enum Event {
         version: i16,
         /// One transaction of the request; versions 0 to 3 have one only.
         transaction: AddPartitionsToTxnTransaction,
-        /// Partitions that cannot be added, and why: unknown, or forbidden. One is enough to add
-        /// none (rule 37 of `wire/PROTOCOL.md`).
+        /// The partitions that are unknown or forbidden, with their error codes. If there is any,
+        /// no partition is added (rule 37 of `wire/PROTOCOL.md`).
         refused: Refused,
     },
-    /// A group's offsets become part of a transaction.
+    /// AddOffsetsToTxn: add a group's offsets to a transaction.
     AddOffsets {
         /// The request to answer.
         to: Ticket,
@@ -47,10 +47,10 @@ pub enum Event {
         version: i16,
         /// The request.
         request: AddOffsetsToTxnRequest,
-        /// The partition of `__consumer_offsets` that is the group's.
+        /// The partition of `__consumer_offsets` that stores the group's offsets.
         offsets_partition: i32,
     },
-    /// A transaction is to end.
+    /// EndTxn: commit or abort a transaction.
     EndTxn {
         /// The request to answer.
         to: Ticket,
@@ -59,24 +59,26 @@ pub enum Event {
         /// The request.
         request: EndTxnRequest,
     },
-    /// A partition's leader asks at Produce, or a group's coordinator at TxnOffsetCommit.
+    /// A request to verify that partitions are part of a transaction. A partition's leader sends it
+    /// for a Produce, and a group coordinator for a TxnOffsetCommit.
     Verify {
         /// The request to answer.
         to: Ticket,
-        /// Whose transaction.
+        /// The transactional id.
         transactional_id: String,
         /// The producer's id.
         producer_id: i64,
-        /// Its epoch.
+        /// The producer's epoch.
         producer_epoch: i16,
-        /// The partitions.
+        /// The topic name and index of each partition to verify.
         partitions: Vec<(String, i32)>,
-        /// Add them (Produce v12+, TxnOffsetCommit v5+), or only look whether they were added.
+        /// Whether to add the partitions (Produce v12+, TxnOffsetCommit v5+) instead of only
+        /// checking that they were added.
         add: bool,
     },
-    /// A partition has a marker, or could not be given it.
+    /// The outcome of writing a marker to one partition.
     MarkerWritten {
-        /// Whose marker.
+        /// The transactional id.
         transactional_id: String,
         /// The marker's producer id.
         producer_id: i64,
@@ -88,9 +90,10 @@ pub enum Event {
         coordinator_epoch: i32,
         /// The partition's topic.
         topic: String,
-        /// The partition.
+        /// The partition index.
         partition: i32,
-        /// The outcome. UNKNOWN_TOPIC_OR_PARTITION: there is no such partition where it was sought.
+        /// The outcome. UNKNOWN_TOPIC_OR_PARTITION means that the marker's recipient does not know
+        /// the partition.
         result: ErrorCode,
     },
     /// One id of a DescribeTransactions request.
@@ -104,20 +107,20 @@ pub enum Event {
     List {
         /// The request to answer.
         to: Ticket,
-        /// Which ones are wanted; the same for all coordinators.
+        /// The request's filters, which all coordinators share.
         filters: Arc<Filters>,
     },
-    /// Topics are gone: their partitions need no marker.
+    /// Topics were deleted, so their partitions need no marker.
     TopicsDeleted {
-        /// Their names.
+        /// The names of the deleted topics.
         topics: Vec<String>,
     },
 }
 
-/// Which transactions are listed: those that pass all.
+/// The filters of ListTransactions. A listed transaction must pass all of them.
 #[derive(Clone, Debug, Default)]
 pub struct Filters {
-    /// States; without a set, all.
+    /// The states to list. `None` means all states.
     pub states: Option<HashSet<State>>,
     /// Producer ids; empty for all.
     pub producer_ids: HashSet<i64>,
@@ -127,8 +130,7 @@ pub struct Filters {
     pub id: Option<IdFilter>,
 }
 
-/// The states of those names, as [`Filters::states`] has them, and the names that no state has,
-/// each once.
+/// Parses state names for [`Filters::states`]. Also returns the unknown names, without duplicates.
 pub fn states_named(names: Vec<String>) -> (Option<HashSet<State>>, Vec<String>) {
     if names.is_empty() {
         return (None, Vec::new());

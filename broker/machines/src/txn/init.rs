@@ -17,7 +17,7 @@ use super::state::{
 use super::{NO_PRODUCER_ID_AVAILABLE, ProducerIds, fenced_since};
 use crate::coordinator::Ticket;
 
-/// What a producer says it has: its id and epoch.
+/// The current producer id and epoch that a producer claims to have, if it sent any.
 type Expected = Option<(i64, i16)>;
 
 impl Transactions {
@@ -83,8 +83,8 @@ impl Transactions {
                 Err(ErrorCode::ProducerFenced)
             }
             State::Ongoing => {
-                // The epoch of this abort is given to nobody: the client asks again, and that
-                // gives it the one after.
+                // No producer gets the epoch of this abort. The client retries, and then gets the
+                // following epoch.
                 let version = self.config.transaction_version;
                 let end = Ending { committed: false, version, fence: true };
                 self.end(now_ms, &id, end, ids, out)?;
@@ -114,15 +114,15 @@ impl Transactions {
     }
 }
 
-/// True when a producer with that id may go on. Its epoch is looked at later.
+/// Whether the claimed producer id is valid for this transactional id. The epoch is checked later.
 fn holds(transaction: &Transaction, (producer_id, producer_epoch): (i64, i16)) -> bool {
     transaction.producer_epoch == NO_PRODUCER_EPOCH
         || transaction.producer_id == producer_id
-        // Its epochs were used up, and the answer with the new id was lost.
+        // The epochs were used up, and the response with the new producer id was lost.
         || transaction.previous_producer_id == producer_id && producer_epoch >= EPOCH_EXHAUSTED
 }
 
-/// The id and epoch that come next.
+/// The producer id and epoch that InitProducerId returns next.
 fn next(
     before: &Transaction,
     expected: Expected,

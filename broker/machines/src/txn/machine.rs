@@ -1,7 +1,8 @@
 //! The transactional ids of one partition, and their deadlines.
 //!
-//! Invariants: an id is in `deadlines` exactly when its entry has a deadline, and with that one.
-//! `bytes` is the sum over the entries. Markers exist exactly while an id is PREPARE_*.
+//! Invariants: an id is in `deadlines` exactly when its entry has a deadline, and both hold the
+//! same time. `bytes` is the sum over the entries. An entry has markers exactly while it is
+//! PREPARE_*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +49,7 @@ pub(super) struct Entry {
 }
 
 impl Transactions {
-    /// A coordinator that knows nothing yet.
+    /// Creates an empty coordinator, ready to replay its log.
     pub fn new(config: TxnConfig) -> Transactions {
         Transactions {
             config,
@@ -61,7 +62,8 @@ impl Transactions {
         }
     }
 
-    /// Takes in the next record of the log. Records that a key's later one replaces may be missing.
+    /// Replays the log's next record. Compaction may have removed earlier records with the same
+    /// key.
     ///
     /// # Errors
     ///
@@ -77,8 +79,8 @@ impl Transactions {
         Ok(())
     }
 
-    /// The log is read: deadlines count from now on, and decided transactions get their markers
-    /// again. `coordinator_epoch` is the leader epoch of the partition.
+    /// Ends the replay: sets the deadlines, and sends the markers of decided transactions again.
+    /// `coordinator_epoch` is the leader epoch of the partition.
     pub fn loaded(&mut self, now_ms: i64, coordinator_epoch: i32) -> Output {
         self.coordinator_epoch = coordinator_epoch;
         let mut out = Output::default();
@@ -131,7 +133,7 @@ impl Transactions {
             if due_ms > now_ms || bytes >= TIMER_BYTES_MAX {
                 break;
             }
-            // A record is not larger than its entry's state, but for a few bytes that are counted.
+            // The entry's memory estimate is an upper bound on the size of its record.
             bytes += self.entries[&id].bytes;
             self.due(now_ms, &id, producer_ids, &mut out);
         }
@@ -159,12 +161,13 @@ impl Transactions {
         }
     }
 
-    /// When [`Transactions::timer`] has something to do, in the milliseconds of the events.
+    /// When [`Transactions::timer`] must be called next, on the same clock as the events' `now_ms`.
     pub fn next_deadline_ms(&self) -> Option<i64> {
         self.deadlines.first().map(|(due_ms, _)| *due_ms)
     }
 
-    /// Forgets everything. Whoever still waits here is returned, to be told NOT_COORDINATOR.
+    /// Drops all state. Returns the pending requests, which the caller must answer with
+    /// NOT_COORDINATOR.
     pub fn unload(&mut self) -> Vec<Ticket> {
         let entries = std::mem::take(&mut self.entries);
         self.deadlines.clear();
@@ -173,22 +176,22 @@ impl Transactions {
         entries.into_values().flat_map(waiting).collect()
     }
 
-    /// How many transactional ids there are.
+    /// The number of transactional ids.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// True when there is none.
+    /// Whether there are no transactional ids.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Every transactional id with what is known of it, in order.
+    /// Every transactional id with its state, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Transaction)> {
         self.entries.iter().map(|(id, entry)| (&**id, &entry.transaction))
     }
 
-    /// About how many bytes it takes.
+    /// The approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -209,12 +212,12 @@ impl Transactions {
         self.config.transaction_version = image.feature_level(TRANSACTION_VERSION);
     }
 
-    /// True when the state may grow by so much.
+    /// Whether the state may grow by `bytes` without exceeding its limit.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         self.bytes.saturating_add(bytes) <= self.config.state_bytes_max
     }
 
-    /// A transactional id's name as it is kept, and what is known of it.
+    /// Looks up a transactional id. Returns the stored copy of its name, and its state.
     pub(super) fn find(&self, id: &str) -> Option<(Arc<str>, &Transaction)> {
         let (id, entry) = self.entries.get_key_value(id)?;
         Some((id.clone(), &entry.transaction))
@@ -252,7 +255,7 @@ impl Transactions {
         }
     }
 
-    /// An id's next deadline, as its state has it.
+    /// Sets a transactional id's next deadline according to its state.
     pub(super) fn set_deadline(&mut self, id: &Arc<str>, now_ms: i64) {
         let config = &self.config;
         let Some(entry) = self.entries.get(id) else { return };
@@ -287,12 +290,12 @@ impl Transactions {
     }
 }
 
-/// What an id costs in memory, roughly. Its record is smaller.
+/// The approximate memory of a transactional id in bytes. Its log record is smaller than this.
 pub(super) fn entry_bytes(id: &str, partitions: &TopicPartitions) -> usize {
     ENTRY_BYTES + 2 * id.len() + partitions_bytes(partitions)
 }
 
-/// What partitions cost in memory, roughly. Their share of the record is smaller.
+/// The approximate memory of a transaction's partitions in bytes. They take less in the log record.
 pub(super) fn partitions_bytes(partitions: &TopicPartitions) -> usize {
     let of_topic = |(topic, indexes): (&String, &BTreeSet<i32>)| {
         TOPIC_BYTES + topic.len() + PARTITION_BYTES * indexes.len()
@@ -300,7 +303,7 @@ pub(super) fn partitions_bytes(partitions: &TopicPartitions) -> usize {
     partitions.iter().map(of_topic).sum()
 }
 
-/// The first pass at or after a time, when passes are at multiples of an interval.
+/// Rounds `at_ms` up to a multiple of `interval_ms`, which is when the periodic checks run.
 fn next_pass(at_ms: i64, interval_ms: i64) -> i64 {
     let interval_ms = interval_ms.max(1);
     let over_ms = at_ms.rem_euclid(interval_ms);

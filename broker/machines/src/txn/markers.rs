@@ -1,7 +1,7 @@
 //! Sends and retries the commit or abort markers of a decided transaction.
 //!
-//! Every partition gets the marker, or is known to be gone, before COMPLETE_* is written. What
-//! failed is gathered and tried again after a pause, for as long as it takes.
+//! COMPLETE_* is written only when every partition has its marker or is known to be deleted. Failed
+//! markers are collected and retried after a pause, without a limit on the attempts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,15 +22,16 @@ pub(super) struct Markers {
     pub(super) left: TopicPartitions,
     /// The partitions whose marker must be retried.
     failed: TopicPartitions,
-    /// The partitions that were unknown at the last attempt. One counts as deleted only after two
-    /// such attempts in a row, because its shard may not have learned of it yet.
+    /// The partitions that were unknown at the last attempt. A partition counts as deleted only
+    /// after two such attempts in a row, because its shard may not have learned of it yet.
     unknown: TopicPartitions,
     retry_at_ms: Option<i64>,
     /// The requests waiting for the transaction to complete, oldest first.
     parked: VecDeque<Parked>,
 }
 
-/// A partition's leader that waits for the markers, to add its partitions to the next transaction.
+/// A partition leader's request to add partitions to the next transaction. It waits until the
+/// current transaction's markers are written.
 #[derive(Debug)]
 pub(super) struct Parked {
     pub(super) to: Ticket,
@@ -69,7 +70,7 @@ fn insert(partitions: &mut TopicPartitions, topic: &str, partition: i32) -> bool
 }
 
 impl Transactions {
-    /// Sends the markers of these partitions, or of all that have none.
+    /// Sends markers to the partitions in `only`, or else to all partitions that still need one.
     pub(super) fn send_markers(
         &mut self,
         id: &Arc<str>,
@@ -170,7 +171,8 @@ impl Transactions {
         }
     }
 
-    /// A deadline of a PREPARE_* id has come.
+    /// Handles the deadline of a PREPARE_* transaction: times out waiting requests and retries
+    /// markers.
     pub(super) fn markers_due(&mut self, now_ms: i64, id: &Arc<str>, out: &mut Output) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let Some(markers) = &mut entry.markers else { return };
@@ -183,7 +185,7 @@ impl Transactions {
         if markers.retry_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
             markers.retry_at_ms = None;
             let failed = std::mem::take(&mut markers.failed);
-            // Nothing may have failed that is not done since.
+            // `failed` may be empty, if all of its partitions have been completed since.
             self.send_markers(id, Some(&failed), out);
         }
         self.set_deadline(id, now_ms);
@@ -200,7 +202,7 @@ impl Transactions {
         }
     }
 
-    /// Lets a partition's leader wait for the markers.
+    /// Queues a partition leader's request until the markers are written.
     pub(super) fn park(&mut self, now_ms: i64, id: &str, parked: Parked, out: &mut Output) {
         let entry = self.entries.get_key_value(id).map(|(id, _)| id.clone());
         let id = entry.expect("only who waits for a transaction is parked");

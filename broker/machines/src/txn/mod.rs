@@ -9,20 +9,20 @@
 //! query     DescribeTransactions, ListTransactions
 //! ```
 //!
-//! A pure state machine: events and the time come in, records and commands go out. It applies its
-//! own decision at once; the commands of an [`Output`] are carried out when its records, and all
-//! before them, are durable. If they cannot be, the machine is thrown away and rebuilt from the
-//! log.
+//! The coordinator is a pure state machine: it takes events and the time, and returns records and
+//! commands. It applies each decision at once. The commands of an [`Output`] are executed when its
+//! records and all earlier records are durable. If the append fails, the machine is dropped and
+//! rebuilt from the log.
 //!
-//! Promises: a transaction's partitions all get the decision that its PREPARE_* record says. A
-//! producer whose epoch is not the last one is refused. Every ticket is answered exactly once.
-//! The records replayed in order give the same [`Transaction`]s, but for `last_producer_epoch`,
-//! which Kafka's record has no place for.
+//! Guarantees: all partitions of a transaction get the decision in its PREPARE_* record. A producer
+//! with an outdated epoch is refused. Every request (`Ticket`) is answered exactly once. Replaying
+//! the records gives the same [`Transaction`]s, except for `last_producer_epoch`, which Kafka's
+//! record has no field for.
 //!
-//! Facts follow Kafka 4.3.1 (kafka.coordinator.transaction). Different on purpose: a change needs
-//! no pending state, so a request that follows one in flight is judged by its outcome instead of
-//! being told CONCURRENT_TRANSACTIONS; a produce request that adds its partition waits here for
-//! the markers instead of asking again; and memory has limits.
+//! The behaviour follows Kafka 4.3.1 (kafka.coordinator.transaction), with three deliberate
+//! differences. A change has no pending state, so a request that follows a change in flight sees
+//! its outcome instead of getting CONCURRENT_TRANSACTIONS. A produce request that adds its
+//! partition waits here for the markers instead of retrying. Memory use is limited.
 
 mod add;
 mod command;
@@ -51,14 +51,14 @@ pub use state::{State, Transaction};
 use ringlog_wire::error::ErrorCode;
 pub use ringlog_wire::records::TransactionRecord;
 
-/// Where producer ids come from: the next one, or nothing when none is at hand.
+/// A source of new producer ids. It returns `None` if no id is available right now.
 pub type ProducerIds<'a> = &'a mut dyn FnMut() -> Option<i64>;
 
-/// No producer id is at hand: Kafka's code for it, which clients retry.
+/// Kafka's error code for when no producer id is available. Clients retry it.
 const NO_PRODUCER_ID_AVAILABLE: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
 
-/// Clients whose request is older than PRODUCER_FENCED know only INVALID_PRODUCER_EPOCH (rule 42 of
-/// `wire/PROTOCOL.md`).
+/// Maps PRODUCER_FENCED to INVALID_PRODUCER_EPOCH for request versions below `first`, whose clients
+/// do not know the newer code (rule 42 of `wire/PROTOCOL.md`).
 fn fenced_since(first: i16, version: i16, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::ProducerFenced if version < first => ErrorCode::InvalidProducerEpoch,

@@ -1,4 +1,4 @@
-//! A transactional id as a record of `__transaction_state`, and back.
+//! Converts the state of a transactional id to and from a record of `__transaction_state`.
 //!
 //! The previous and next producer id and the client's transaction version are tagged fields,
 //! written only when set. `next_producer_epoch` (two-phase commit) is ignored and never written, as
@@ -12,11 +12,11 @@ use super::state::{NO_PRODUCER_EPOCH, State, TopicPartitions, Transaction};
 /// Why a replayed record is invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplayError {
-    /// No such state.
+    /// The record has a state number that this build does not know.
     UnknownState {
         /// The transactional id.
         transactional_id: String,
-        /// Its number.
+        /// The unknown state number.
         id: i8,
     },
 }
@@ -30,19 +30,19 @@ impl std::fmt::Display for ReplayError {
 
 impl std::error::Error for ReplayError {}
 
-/// The record that forgets an id.
+/// The tombstone that deletes a transactional id.
 pub(super) fn tombstone(id: &str) -> TransactionRecord {
     let key = TransactionLogKey { transactional_id: id.to_owned() };
     TransactionRecord::TransactionLog { key, value: None }
 }
 
-/// The record that says what is known of an id.
+/// The record that stores a transactional id's state.
 pub(super) fn record_of(id: &str, transaction: &Transaction) -> TransactionRecord {
     let key = TransactionLogKey { transactional_id: id.to_owned() };
     TransactionRecord::TransactionLog { key, value: Some(value_of(transaction)) }
 }
 
-/// What a record's value says of an id.
+/// Reads a transactional id's state from a record's value.
 pub(super) fn transaction_of(
     transactional_id: &str,
     value: &TransactionLogValue,
@@ -79,7 +79,7 @@ fn value_of(transaction: &Transaction) -> TransactionLogValue {
         topic: topic.clone(),
         partition_ids: indexes.iter().copied().collect(),
     };
-    // Kafka: null before the first transaction, a list from then on.
+    // As in Kafka, the partition list is null in the state Empty.
     let partitions = transaction.partitions.iter().map(schema).collect();
     TransactionLogValue {
         producer_id: transaction.producer_id,

@@ -6,16 +6,18 @@
 //!   └──┴──init──────┴──add──────────────────────────────────────────────────────┘
 //! ```
 //!
-//! Invariants: a change is a whole new [`Transaction`]; nothing is changed in place. Partitions
-//! are only there while ONGOING or PREPARE_*. An epoch never goes back under one producer id.
+//! Invariants: a transition creates a new [`Transaction`] and changes nothing in place. A
+//! transaction has partitions only while ONGOING or PREPARE_*. A producer id's epoch never
+//! decreases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// No producer id.
+/// The value that means "no producer id".
 pub const NO_PRODUCER_ID: i64 = -1;
-/// No epoch.
+/// The value that means "no producer epoch".
 pub const NO_PRODUCER_EPOCH: i16 = -1;
-/// From this epoch on, a producer gets a new id: the last epoch is kept for fencing.
+/// A producer at this epoch or above gets a new producer id, because the last epoch is reserved for
+/// fencing.
 pub const EPOCH_EXHAUSTED: i16 = i16::MAX - 1;
 /// From this transaction version on, each transaction has an epoch of its own (KIP-890).
 pub const EPOCH_BUMP_SINCE: i16 = 2;
@@ -27,17 +29,17 @@ pub type TopicPartitions = BTreeMap<String, BTreeSet<i32>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(i8)]
 pub enum State {
-    /// There was no transaction yet under this producer.
+    /// The producer has not begun a transaction yet.
     Empty = 0,
-    /// It is open.
+    /// The transaction is open.
     Ongoing = 1,
-    /// It is committed; the markers are being written.
+    /// The commit is decided, and its markers are being written.
     PrepareCommit = 2,
-    /// It is aborted; the markers are being written.
+    /// The abort is decided, and its markers are being written.
     PrepareAbort = 3,
-    /// It is committed everywhere.
+    /// The transaction is committed, and all markers are written.
     CompleteCommit = 4,
-    /// It is aborted everywhere.
+    /// The transaction is aborted, and all markers are written.
     CompleteAbort = 5,
     /// The id is expiring. Never stored, because expiration is a single step here.
     Dead = 6,
@@ -58,12 +60,12 @@ impl State {
         State::PrepareEpochFence,
     ];
 
-    /// The state with a number.
+    /// The state that this number represents in Kafka's records.
     pub fn from_id(id: i8) -> Option<State> {
         State::ALL.into_iter().find(|&state| state as i8 == id)
     }
 
-    /// The state with a name, as tools write it.
+    /// The state with this name, as Kafka's tools spell it.
     pub fn from_name(name: &str) -> Option<State> {
         State::ALL.into_iter().find(|state| state.name() == name)
     }
@@ -88,36 +90,39 @@ impl State {
     }
 }
 
-/// What is known of a transactional id.
+/// The stored state of a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
     /// The transaction's state.
     pub state: State,
     /// The producer's id.
     pub producer_id: i64,
-    /// The id that the producer had before the last change; the same one mostly, -1 at first.
+    /// The producer id before the last transition. It usually equals `producer_id`, and is -1 at
+    /// first.
     pub previous_producer_id: i64,
     /// The id that the producer gets when the markers are written; -1 when it keeps its own.
     pub next_producer_id: i64,
-    /// The producer's epoch; while PREPARE_*, that of the markers. -1 before the first answer.
+    /// The producer's epoch, or the markers' epoch during PREPARE_*. It is -1 until the first
+    /// InitProducerId is answered.
     pub producer_epoch: i16,
-    /// The epoch before, when its holder may still ask for the next one; -1 otherwise. As in
-    /// Kafka it is not in the log, so a retry that spans a restart is fenced.
+    /// The previous epoch, while a producer may still retry with it, or else -1. As in Kafka, it is
+    /// not stored in the log, so a retry that spans a restart is fenced.
     pub last_producer_epoch: i16,
     /// `transaction.timeout.ms` of the producer.
     pub timeout_ms: i32,
     /// The partitions of the transaction.
     pub partitions: TopicPartitions,
-    /// When the transaction began, -1 before the first one.
+    /// When the transaction began, in milliseconds. -1 before the first transaction.
     pub start_ms: i64,
-    /// When the id changed last.
+    /// When the state last changed, in milliseconds.
     pub update_ms: i64,
-    /// The transaction version of the last change of a transaction, 0 or 2.
+    /// The transaction version (0 or 2) with which partitions were last added or the last end was
+    /// decided.
     pub client_version: i16,
 }
 
 impl Transaction {
-    /// A transactional id that was never seen.
+    /// The initial state of a new transactional id.
     pub fn new(producer_id: i64, timeout_ms: i32, now_ms: i64) -> Transaction {
         Transaction {
             state: State::Empty,
@@ -139,7 +144,7 @@ impl Transaction {
         self.producer_epoch >= EPOCH_EXHAUSTED
     }
 
-    /// How many partitions it has.
+    /// The number of partitions in the transaction.
     pub fn partition_count(&self) -> usize {
         self.partitions.values().map(BTreeSet::len).sum()
     }
@@ -149,7 +154,7 @@ impl Transaction {
         Transaction { state, previous_producer_id, update_ms: now_ms, ..self.clone() }
     }
 
-    /// The producer begins anew under an id and epoch.
+    /// The state after InitProducerId has assigned a producer id and epoch.
     pub(super) fn initialized(&self, given: Given, timeout_ms: i32, now_ms: i64) -> Transaction {
         Transaction {
             producer_id: given.producer_id,
@@ -162,7 +167,7 @@ impl Transaction {
         }
     }
 
-    /// Partitions are added; the first ones begin a transaction.
+    /// The state after partitions are added. The first partitions begin a transaction.
     pub(super) fn with_partitions(
         &self,
         added: &TopicPartitions,
@@ -180,7 +185,7 @@ impl Transaction {
         new
     }
 
-    /// The transaction is decided. `next_producer_id` is -1 unless the epochs are used up.
+    /// The PREPARE_* state for `end`. `next_producer_id` is -1 unless the epochs are used up.
     pub(super) fn prepared(&self, end: Ending, next_producer_id: i64, now_ms: i64) -> Transaction {
         let state = if end.committed { State::PrepareCommit } else { State::PrepareAbort };
         let mut new = self.moved(state, now_ms);
@@ -200,7 +205,7 @@ impl Transaction {
         new
     }
 
-    /// Every marker is written.
+    /// The COMPLETE_* state, after every marker is written.
     pub(super) fn completed(&self, now_ms: i64) -> Transaction {
         assert!(self.state.is_prepared(), "only a decided transaction completes");
         let state = match self.state {
@@ -229,7 +234,7 @@ impl Transaction {
     }
 }
 
-/// What InitProducerId gives.
+/// The producer id and epochs that InitProducerId assigns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Given {
     pub(super) producer_id: i64,
@@ -247,7 +252,7 @@ pub(super) struct Ending {
     pub(super) fence: bool,
 }
 
-/// Partitions as pairs, in order.
+/// Flattens partitions into sorted pairs of topic name and index.
 pub fn pairs(partitions: &TopicPartitions) -> Vec<(String, i32)> {
     let of_topic = |(topic, indexes): (&String, &BTreeSet<i32>)| {
         indexes.iter().map(|&index| (topic.clone(), index)).collect::<Vec<_>>()
@@ -255,7 +260,7 @@ pub fn pairs(partitions: &TopicPartitions) -> Vec<(String, i32)> {
     partitions.iter().flat_map(of_topic).collect()
 }
 
-/// Pairs by topic.
+/// Groups pairs of topic name and index by topic.
 pub fn by_topic(pairs: impl IntoIterator<Item = (String, i32)>) -> TopicPartitions {
     let mut partitions = TopicPartitions::new();
     for (topic, index) in pairs {
@@ -264,7 +269,7 @@ pub fn by_topic(pairs: impl IntoIterator<Item = (String, i32)>) -> TopicPartitio
     partitions
 }
 
-/// Takes one partition out. True when it was there.
+/// Removes one partition. Returns whether it was present.
 pub(super) fn take(partitions: &mut TopicPartitions, topic: &str, index: i32) -> bool {
     let Some(indexes) = partitions.get_mut(topic) else { return false };
     let was_there = indexes.remove(&index);

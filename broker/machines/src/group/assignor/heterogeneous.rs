@@ -9,14 +9,14 @@ use ringlog_wire::Uuid;
 
 use super::{GroupSpec, Partitions, still_subscribed};
 
-/// How often the topics are gone through. Groups whose members overlap without being the same need
-/// several rounds; each halves the imbalance or so.
+/// The most balancing passes over all topics. Groups with overlapping but unequal subscriptions
+/// need several passes. Each pass roughly halves the imbalance.
 const ROUNDS_MAX: usize = 16;
 
 struct Builder<'a> {
     group: &'a GroupSpec,
     ids: Vec<&'a String>,
-    /// Per topic, its subscribers, ascending.
+    /// The subscribers of each topic, as ascending indexes into `ids`.
     subscribers: BTreeMap<Uuid, Vec<usize>>,
     /// The assigned member of each partition, by topic.
     owners: BTreeMap<Uuid, Vec<Option<usize>>>,
@@ -61,7 +61,7 @@ impl<'a> Builder<'a> {
         Builder { group, ids, subscribers, owners, sizes }
     }
 
-    /// Topics by partitions per subscriber, most first; then fewest subscribers; then id.
+    /// Sorts topics by most partitions per subscriber, then by fewest subscribers, then by id.
     fn in_order(&self, topics: impl Iterator<Item = Uuid>) -> Vec<Uuid> {
         let mut topics: Vec<Uuid> = topics.collect();
         topics.sort_by(|a, b| {
@@ -112,13 +112,13 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Moves partitions of one topic between its subscribers; says how many.
+    /// Moves partitions of one topic between its subscribers. Returns the number of moves.
     fn balance_topic(&mut self, topic: Uuid) -> usize {
         let mut balancer = Balancer::new(&self.subscribers[&topic], &self.sizes);
         if balancer.imbalance <= 1 {
             return 0;
         }
-        // What each member has of this topic when we begin; only that moves.
+        // Only the partitions that each member has at the start of this call may move.
         let mut of_member: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for (partition, owner) in self.owners[&topic].iter().enumerate() {
             let owner = owner.expect("all partitions are assigned by now");
@@ -167,7 +167,7 @@ struct Balancer {
     most_start: usize,
     most_end: usize,
     most_load: i64,
-    /// One more than the place of the next of the most loaded; 0 when there is none.
+    /// The index in `sorted` of the next most loaded member, plus 1. 0 means that none is left.
     most_next: usize,
 }
 
@@ -209,7 +209,7 @@ impl Balancer {
     fn next_most_loaded(&mut self, sizes: &[i64]) -> Option<usize> {
         if self.most_next <= self.most_start {
             if self.most_end <= self.most_start && self.most_start > 0 {
-                // Everybody in the range has been excluded: it begins anew with the next.
+                // Every member in the range was excluded, so the range restarts at the next member.
                 self.most_load = sizes[self.sorted[self.most_start - 1]];
             } else {
                 self.most_load -= 1;

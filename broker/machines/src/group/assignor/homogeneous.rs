@@ -1,5 +1,6 @@
-//! `uniform` where all members are subscribed to the same topics: no two members differ by more
-//! than one partition, and a partition moves only when its member has too many or is gone.
+//! The `uniform` assignor for members that all subscribe to the same topics. The partition counts
+//! of any two members differ by at most 1. A partition moves only if its member has too many
+//! partitions or has left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +72,7 @@ fn unassigned(group: &GroupSpec, subscribed: &BTreeSet<Uuid>) -> Vec<(Uuid, i32)
     free
 }
 
-/// Takes away what is more than `most`, and returns it.
+/// Keeps at most `most` partitions, and returns the partitions that were removed.
 fn cut_to(partitions: &mut Partitions, most: usize) -> Vec<(Uuid, i32)> {
     let mut left = most;
     let mut surplus = Vec::new();

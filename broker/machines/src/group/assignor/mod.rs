@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_wire::Uuid;
 
-/// Partitions, by topic. A topic without partitions does not stand in it.
+/// Partition indexes by topic id. A topic without partitions has no entry.
 pub type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
 
 /// What an assignor knows of a member.
@@ -25,9 +25,9 @@ pub type Partitions = BTreeMap<Uuid, BTreeSet<i32>>;
 pub struct MemberSpec {
     /// A static member's instance id.
     pub instance_id: Option<String>,
-    /// The topics that it is subscribed to, those that exist.
+    /// The existing topics that the member subscribes to.
     pub subscribed: BTreeSet<Uuid>,
-    /// The target so far.
+    /// The member's previous target assignment.
     pub assigned: Partitions,
 }
 
@@ -36,23 +36,24 @@ pub struct MemberSpec {
 pub struct GroupSpec {
     /// The members, by id.
     pub members: BTreeMap<String, MemberSpec>,
-    /// Whether all of them are subscribed to the same topics.
+    /// Whether all members subscribe to the same topics.
     pub homogeneous: bool,
-    /// How many partitions each topic has that a member is subscribed to.
+    /// The partition count of each topic that a member subscribes to.
     pub topics: BTreeMap<Uuid, i32>,
 }
 
-/// A way to assign.
+/// A server-side strategy for assigning partitions to members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Spreads partitions evenly over members, and moves as few as it can.
+    /// Spreads partitions evenly over the members, and moves as few partitions as possible.
     Uniform,
-    /// Gives each member a range of each topic, the same of topics with as many partitions.
+    /// Gives each member a range of each topic's partitions. A member gets the same range of topics
+    /// that have the same partition count and subscribers.
     Range,
 }
 
 impl Assignor {
-    /// All of them, Kafka's default first.
+    /// All assignors, with Kafka's default first.
     pub const ALL: [Assignor; 2] = [Assignor::Uniform, Assignor::Range];
 
     /// The name that clients and `group.consumer.assignors` use.
@@ -63,7 +64,7 @@ impl Assignor {
         }
     }
 
-    /// The assignor of that name.
+    /// The assignor with this name, if there is one.
     pub fn named(name: &str) -> Option<Assignor> {
         Assignor::ALL.into_iter().find(|assignor| assignor.name() == name)
     }
@@ -83,8 +84,7 @@ impl Assignor {
     }
 }
 
-/// What is left of a member's target when topics that it is not subscribed to, and partitions that
-/// do not exist, are taken away.
+/// The member's previous target, without unsubscribed topics and partitions that no longer exist.
 fn still_subscribed(group: &GroupSpec, member: &MemberSpec) -> Partitions {
     let mut kept = Partitions::new();
     for (topic, partitions) in &member.assigned {

@@ -1,5 +1,6 @@
-//! `range`: members in order, each with a run of each topic's partitions. Static members stand
-//! first, by instance id, so that a restart does not move their ranges; then the others, by id.
+//! The `range` assignor: each member in turn gets a contiguous range of each topic's partitions.
+//! Static members come first, sorted by instance id, so that a restart does not move their ranges.
+//! The other members follow, sorted by member id.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +8,13 @@ use ringlog_wire::Uuid;
 
 use super::{GroupSpec, MemberSpec, Partitions};
 
-/// How far a topic has been given out.
+/// The progress of assigning one topic's partitions.
 struct Cut {
-    /// What each subscriber has at least.
+    /// The minimum number of partitions for each subscriber.
     quota: i32,
-    /// How many of the next subscribers have one more.
+    /// How many of the remaining subscribers get 1 partition more than `quota`.
     extra: i32,
-    /// The first partition that nobody has yet.
+    /// The first partition that is not assigned yet.
     next: i32,
 }
 

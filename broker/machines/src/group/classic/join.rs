@@ -16,7 +16,8 @@ use crate::group::config::MEMBER_ID_BYTES_MAX;
 use crate::group::event::Client;
 use crate::group::timers::Timer;
 
-/// From this version a member must know its id before it is let in.
+/// From this JoinGroup version on, a new dynamic member first gets its id with MEMBER_ID_REQUIRED,
+/// and must join again with that id.
 const VERSION_MEMBER_ID_REQUIRED: i16 = 4;
 
 /// A JoinGroup request being processed.
@@ -28,8 +29,8 @@ pub(crate) struct Joining {
 }
 
 impl Joining {
-    /// Takes the request in as Kafka does: version 0 has one timeout for both, and a protocol
-    /// counts once.
+    /// Normalizes the request as Kafka does. Version 0 uses the session timeout as the rebalance
+    /// timeout, and duplicate protocols are dropped.
     pub fn new(to: Ticket, client: Client, version: i16, mut request: JoinGroupRequest) -> Joining {
         if version == 0 {
             request.rebalance_timeout_ms = request.session_timeout_ms;
@@ -39,7 +40,7 @@ impl Joining {
         Joining { to, client, version, request }
     }
 
-    /// About what the member will take in memory.
+    /// The approximate memory that the new member will use, in bytes.
     pub fn bytes(&self) -> usize {
         protocols_bytes(&self.request.protocols)
             + self.client.id.len()
@@ -82,7 +83,7 @@ fn count(
 }
 
 impl ClassicGroup {
-    /// A member joins, or joins again.
+    /// Handles a JoinGroup from a new or returning member.
     pub fn join(&mut self, turn: &mut Turn, join: Joining, ids: &mut dyn FnMut() -> Uuid) {
         let id = join.request.member_id.clone();
         if !self.has_room_for(&id, turn.config) {
@@ -148,7 +149,7 @@ impl ClassicGroup {
         let request = &join.request;
         if let Some(id) = self.pending_joins.get(&*request.member_id).cloned() {
             if request.group_instance_id.is_some() {
-                // Ids are given out ahead to dynamic members only.
+                // Only dynamic members are given an id before they join.
                 let error = ErrorCode::UnknownServerError;
                 return turn.join_error(join.to, &request.member_id, error);
             }
@@ -177,7 +178,7 @@ impl ClassicGroup {
                 let response = self.generation_for(&request.member_id);
                 turn.join_reply(join.to, response);
             }
-            // A leader that joins again wants a rebalance: what it assigns has changed.
+            // A leader rejoins to request a rebalance, because the input of its assignment changed.
             State::CompletingRebalance | State::Stable => self.update_and_rebalance(turn, join),
             State::Empty => {
                 turn.join_error(join.to, &request.member_id, ErrorCode::UnknownMemberId);
@@ -228,8 +229,8 @@ impl ClassicGroup {
             sync: None,
         };
         self.add(member, &request.protocol_type);
-        // A new member cannot heartbeat yet, so only this timeout detects its failure. A live one
-        // will retry.
+        // A new member cannot send heartbeats yet, so only this timeout detects its failure. A
+        // member that is alive will retry.
         let due_ms = turn.now_ms + GroupConfig::NEW_MEMBER_TIMEOUT_MS;
         turn.timers.set(Timer::Member(self.id.clone(), id), due_ms);
         self.rebalance_or_complete(turn);
@@ -242,7 +243,7 @@ impl ClassicGroup {
         self.rebalance_or_complete(turn);
     }
 
-    /// Puts a member in.
+    /// Adds a member to the group and its indexes, without starting a rebalance.
     pub(super) fn add(&mut self, member: Member, protocol_type: &str) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.to_owned());

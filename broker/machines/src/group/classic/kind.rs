@@ -10,7 +10,7 @@ use super::{ClassicGroup, Member, State, Turn};
 use crate::group::consumer::{ClassicMember, ClassicSnapshot};
 
 impl ClassicGroup {
-    /// What a consumer group can be made from.
+    /// A snapshot of the group, from which a consumer group can be built.
     pub fn snapshot(&self) -> ClassicSnapshot {
         let tell = |member: &Member| ClassicMember {
             member_id: member.id.to_string(),
@@ -45,7 +45,7 @@ impl ClassicGroup {
         self.end(turn.timers);
     }
 
-    /// The stable group that a consumer group leaves behind.
+    /// Builds the stable classic group that replaces a downgraded consumer group.
     pub fn downgraded(id: Arc<str>, group: ClassicSnapshot, now_ms: i64) -> ClassicGroup {
         let ClassicSnapshot { generation, protocol_type, protocol_name, members, .. } = group;
         assert!(!members.is_empty(), "somebody is left");

@@ -7,32 +7,32 @@ use ringlog_wire::api::join_group::JoinGroupRequestProtocol;
 
 use crate::coordinator::Ticket;
 
-/// The memory overhead of a member, excluding its strings and bytes.
+/// The memory overhead of a member in bytes, excluding its strings and byte arrays.
 const MEMBER_OVERHEAD: usize = 512;
-/// The memory overhead of a protocol, excluding its name and metadata.
+/// The memory overhead of a protocol in bytes, excluding its name and metadata.
 const PROTOCOL_OVERHEAD: usize = 64;
 
 /// A member's identity, protocols, assignment and pending requests.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Member {
-    /// Its id; also its key in the group.
+    /// The member id, which is also the member's key in the group.
     pub id: Arc<str>,
     /// The `group.instance.id` of a static member.
     pub instance_id: Option<String>,
-    /// The client id from its request header.
+    /// The client id from the member's request header.
     pub client_id: String,
-    /// Where it connects from.
+    /// The address that the member connects from.
     pub client_host: String,
-    /// How long a rebalance waits for it.
+    /// How long a rebalance waits for the member to rejoin.
     pub rebalance_timeout_ms: i32,
-    /// How long it may be silent.
+    /// How long the member may go without a heartbeat before it is removed.
     pub session_timeout_ms: i32,
     /// The supported protocols in order of preference, without duplicates.
     pub protocols: Vec<JoinGroupRequestProtocol>,
     /// The member's most recent assignment.
     pub assignment: Vec<u8>,
-    /// Whether it has yet to complete a rebalance; until then a pending request does not keep it
-    /// alive.
+    /// Whether the member has not completed a rebalance yet. A pending request does not keep such a
+    /// member alive.
     pub is_new: bool,
     /// The pending JoinGroup.
     pub join: Option<Ticket>,
@@ -55,7 +55,7 @@ impl Member {
             .find(|name| candidates.contains(name))
     }
 
-    /// About how many bytes it takes in memory.
+    /// The approximate memory use of the member, in bytes.
     pub fn bytes(&self) -> usize {
         MEMBER_OVERHEAD
             + 2 * self.id.len()
@@ -67,7 +67,7 @@ impl Member {
     }
 }
 
-/// About how many bytes protocols take in memory.
+/// The approximate memory use of `protocols`, in bytes.
 pub(crate) fn protocols_bytes(protocols: &[JoinGroupRequestProtocol]) -> usize {
     let each = |known: &JoinGroupRequestProtocol| {
         PROTOCOL_OVERHEAD + 2 * known.name.len() + known.metadata.len()

@@ -11,13 +11,14 @@
 //! ```
 //!
 //! Invariants:
-//! - `joining` is the number of members whose JoinGroup waits, `instances` names the static ones.
+//! - `joining` is the number of members with a pending JoinGroup. `instances` maps the instance id
+//!   of each static member to its member id.
 //! - The members have at least one protocol in common; `supported` counts them by protocol.
-//! - The leader is a member; without members there is none.
+//! - The leader is a member. A group without members has no leader.
 //! - A group is written to the log when it becomes Stable or Empty, and when a static member of a
 //!   Stable group is replaced. A Stable or Empty group therefore survives a restart unchanged.
 //!
-//! Absent on purpose: Kafka's state Dead. A group that is deleted is gone, at once.
+//! Kafka's state Dead is absent on purpose: a deleted group is removed immediately.
 
 mod join;
 mod kind;
@@ -45,26 +46,26 @@ use super::event::{Output, Response};
 use super::timers::{Timer, Timers};
 use crate::coordinator::Ticket;
 
-/// The memory overhead of a group, excluding its members.
+/// The memory overhead of a group in bytes, excluding its members.
 const GROUP_OVERHEAD: usize = 768;
-/// The memory overhead of a name in one of the group's sets, excluding its bytes.
+/// The memory overhead in bytes of a name in one of the group's sets, excluding the name itself.
 const NAME_OVERHEAD: usize = 128;
 
 /// The state of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum State {
-    /// Without members.
+    /// The group has no members.
     Empty,
-    /// Members join.
+    /// The group waits for its members to join.
     PreparingRebalance,
-    /// The leader's assignment is awaited.
+    /// The group waits for the leader's assignment.
     CompletingRebalance,
     /// The assignment is complete.
     Stable,
 }
 
 impl State {
-    /// Kafka's name.
+    /// Kafka's name for the state.
     pub fn name(self) -> &'static str {
         match self {
             State::Empty => "Empty",
@@ -77,13 +78,13 @@ impl State {
 
 /// The context of one step of a classic group.
 pub(crate) struct Turn<'a> {
-    /// The time.
+    /// The current time in milliseconds.
     pub now_ms: i64,
-    /// The settings.
+    /// The broker's group settings.
     pub config: &'a GroupConfig,
     /// All groups' timers.
     pub timers: &'a mut Timers,
-    /// What is decided.
+    /// Collects the records and replies that the step produces.
     pub out: &'a mut Output,
 }
 
@@ -132,16 +133,16 @@ pub(crate) struct ClassicGroup {
     pending_syncs: BTreeSet<Arc<str>>,
     joining: usize,
     supported: BTreeMap<String, usize>,
-    /// The topics that the members read, where they can be known.
+    /// The topics that the members subscribe to, or `None` if their metadata does not tell.
     subscribed: Option<BTreeSet<String>>,
-    /// The rebalance that is being prepared began with an empty group.
+    /// Whether the group was empty when the current rebalance began.
     from_empty: bool,
     newcomers: bool,
     initial_wait: Option<InitialWait>,
 }
 
 impl ClassicGroup {
-    /// A group that nobody is in. `since_ms` is none for one that only has offsets.
+    /// Creates an empty group. `since_ms` is `None` for a group that only stores offsets.
     pub fn new(id: Arc<str>, since_ms: Option<i64>) -> ClassicGroup {
         ClassicGroup {
             id,
@@ -204,7 +205,8 @@ impl ClassicGroup {
         self.members.len() == self.joining && self.pending_joins.is_empty()
     }
 
-    /// Whether members read a topic; unknown is yes for consumers, no for others.
+    /// Whether a member subscribes to `topic`. If the subscriptions are unknown, the answer is true
+    /// for the protocol type "consumer" and false for other types.
     pub fn reads(&self, topic: &str) -> bool {
         match &self.subscribed {
             Some(topics) => topics.contains(topic),
@@ -217,7 +219,7 @@ impl ClassicGroup {
         self.subscribed.is_some()
     }
 
-    /// How long a rebalance may take.
+    /// The group's rebalance timeout, which is the longest timeout of any member.
     fn rebalance_timeout_ms(&self) -> i64 {
         let longest = self.members().map(|member| member.rebalance_timeout_ms).max();
         i64::from(longest.unwrap_or(0).max(0))
@@ -274,7 +276,7 @@ impl ClassicGroup {
         turn.timers.set(Timer::Member(self.id.clone(), member.id.clone()), due_ms);
     }
 
-    /// About how many bytes it takes in memory.
+    /// The approximate memory use of the group, in bytes.
     pub fn bytes(&self) -> usize {
         let pending = self.pending_joins.iter().map(|id| NAME_OVERHEAD + 2 * id.len());
         let subscribed = self.subscribed.iter().flatten().map(|name| NAME_OVERHEAD + name.len());

@@ -10,7 +10,7 @@ use crate::group::records;
 use crate::group::timers::Timer;
 
 impl ClassicGroup {
-    /// A rebalance begins, or the one that is under way may be complete now.
+    /// Starts a rebalance, or completes the join phase of the current rebalance if all have joined.
     pub(super) fn rebalance_or_complete(&mut self, turn: &mut Turn) {
         if self.state == State::PreparingRebalance {
             self.complete_if_all_joined(turn);
@@ -19,7 +19,8 @@ impl ClassicGroup {
         }
     }
 
-    /// A group that was empty always waits out the initial delay.
+    /// Completes the join phase if all members have joined. A group that was empty always waits for
+    /// the whole initial delay instead.
     pub(super) fn complete_if_all_joined(&mut self, turn: &mut Turn) {
         let may = self.state == State::PreparingRebalance && !self.from_empty;
         if may && self.all_joined() {
@@ -58,7 +59,7 @@ impl ClassicGroup {
         turn.timers.set(Timer::Join(self.id.clone()), due_ms);
     }
 
-    /// [`Timer::Join`].
+    /// Handles [`Timer::Join`]: extends the initial delay, or ends the join phase.
     pub fn join_due(&mut self, turn: &mut Turn) {
         if self.state != State::PreparingRebalance {
             return;
@@ -112,7 +113,8 @@ impl ClassicGroup {
         turn.timers.set(Timer::Sync(self.id.clone()), due_ms);
     }
 
-    /// A leader that did not come back is replaced by somebody who did. False when nobody did.
+    /// Replaces a leader that has not rejoined with a member that has. Returns false if no member
+    /// has rejoined.
     fn elect_leader_among_joined(&mut self) -> bool {
         let Some(leader) = &self.leader else { return false };
         if self.members[leader].join.is_some() {
@@ -137,8 +139,8 @@ impl ClassicGroup {
         self.subscribed = self.read_subscriptions();
     }
 
-    /// The protocol that most members prefer among those that all support. Kafka leaves open which
-    /// one wins when votes are equal; here it is the first by name.
+    /// The protocol that most members prefer, among the protocols that all members support. Kafka
+    /// does not define how a tie is broken. Here the first name in sort order wins.
     pub(super) fn select_protocol(&self) -> String {
         let everybody = self.members.len();
         let common = self.supported.iter().filter(|(_, count)| **count == everybody);
@@ -152,7 +154,8 @@ impl ClassicGroup {
         (*name).to_owned()
     }
 
-    /// The topics that all members read, if this is a group of consumers that say so.
+    /// The union of the members' subscribed topics. Returns `None` if the protocol type is not
+    /// "consumer" or a subscription cannot be parsed.
     pub(super) fn read_subscriptions(&self) -> Option<BTreeSet<String>> {
         if self.protocol_type.as_deref() != Some(CONSUMER) {
             return None;

@@ -10,7 +10,7 @@ use super::{ClassicGroup, State, Turn};
 use crate::group::records;
 use crate::group::timers::Timer;
 
-/// From this version a leader can be told that it need not assign.
+/// From this JoinGroup version on, the response can tell a leader to skip the assignment.
 const VERSION_SKIP_ASSIGNMENT: i16 = 9;
 
 impl ClassicGroup {
@@ -41,15 +41,15 @@ impl ClassicGroup {
                 self.joining -= 1;
                 turn.join_reply(to, response);
             }
-            // A leader that is still assigning knows only the old id, whose assignment would be
-            // lost.
+            // A leader that is still assigning knows only the old id, so the new id would get no
+            // assignment.
             State::Stable | State::CompletingRebalance => self.prepare_rebalance(turn),
             State::PreparingRebalance => self.complete_if_all_joined(turn),
             State::Empty => unreachable!("an empty group has no static members"),
         }
     }
 
-    /// Whether the group can still be written with the member's new id and metadata.
+    /// Whether the group's record still fits into a batch with the member's new id and metadata.
     fn replacement_fits(&self, turn: &Turn, join: &Joining, old: &str, new: &str) -> bool {
         let record = records::group(&self.id, Some(self.written()));
         let chosen = self.protocol_name.as_deref().unwrap_or_default();
@@ -61,7 +61,7 @@ impl ClassicGroup {
         bytes + records::BATCH_OVERHEAD <= turn.config.batch_bytes_max
     }
 
-    /// Gives a member a new id. Whoever waits under the old one is fenced.
+    /// Gives a member a new id. Requests pending under the old id get FENCED_INSTANCE_ID.
     fn rename(&mut self, turn: &mut Turn, old_id: &str, new_id: &Arc<str>) {
         let Some(mut member) = self.members.remove(old_id) else {
             unreachable!("a static name belongs to a member")

@@ -12,7 +12,7 @@ use ringlog_wire::Reader;
 /// The protocol type of consumers.
 pub(crate) const CONSUMER: &str = "consumer";
 
-/// The topics, or `None` when the bytes are something else.
+/// The subscribed topics, or `None` if `metadata` is not a valid subscription.
 pub(crate) fn topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
     let mut input = Reader::new(metadata);
     if input.i16().ok()? < 0 {

@@ -11,7 +11,8 @@ use crate::group::records;
 use crate::group::timers::Timer;
 
 impl ClassicGroup {
-    /// Handles a SyncGroup; the leader's carries all assignments. `room` is their memory limit.
+    /// Handles a SyncGroup. The leader's request carries all assignments, which may use at most
+    /// `room` bytes of memory.
     pub fn sync(&mut self, turn: &mut Turn, to: Ticket, request: SyncGroupRequest, room: usize) {
         if let Err(error) = self.check_sync(&request) {
             return turn.sync_error(to, error);
@@ -68,7 +69,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The leader's assignment makes the group stable, once it is in the log.
+    /// Stores the leader's assignment, writes the group to the log and makes the group stable.
     fn assign(&mut self, turn: &mut Turn, request: SyncGroupRequest, room: usize) {
         let parts = request.assignments.into_iter();
         let mut parts: HashMap<String, Vec<u8>> =

@@ -9,12 +9,12 @@ use super::member::{Epochs, Member};
 use super::{ConsumerGroup, ConsumerGroupConfig, Refusal};
 use crate::group::config::MEMBER_ID_BYTES_MAX;
 
-/// The version from which on a member makes its own id (KIP-1082).
+/// From this ConsumerGroupHeartbeat version on, a member generates its own id (KIP-1082).
 const OWN_MEMBER_ID_VERSION: i16 = 1;
 
 impl ConsumerGroup {
-    /// Whether a heartbeat is well formed: asked before the group is looked up. INVALID_REQUEST or
-    /// UNSUPPORTED_ASSIGNOR if it is not.
+    /// Checks that a heartbeat is well formed, before the group is looked up. Fails with
+    /// INVALID_REQUEST or UNSUPPORTED_ASSIGNOR.
     pub fn check_heartbeat(
         version: i16,
         request: &ConsumerGroupHeartbeatRequest,
@@ -49,7 +49,7 @@ impl ConsumerGroup {
         Err(Refusal::new(ErrorCode::UnsupportedAssignor, message))
     }
 
-    /// GROUP_MAX_SIZE_REACHED if one more member would be too many.
+    /// Fails with GROUP_MAX_SIZE_REACHED if the member is new and the group is full.
     pub(super) fn check_size(
         &self,
         member_id: &str,
@@ -141,7 +141,7 @@ pub(super) fn unknown_instance(instance_id: &str) -> Refusal {
     Refusal::new(ErrorCode::UnknownMemberId, message)
 }
 
-/// FENCED_INSTANCE_ID if another member has taken the instance id over.
+/// Fails with FENCED_INSTANCE_ID if another member has taken over the instance id.
 pub(super) fn instance_not_fenced(
     member: &Member,
     received_id: &str,
@@ -157,7 +157,7 @@ pub(super) fn instance_not_fenced(
     Err(Refusal::new(ErrorCode::FencedInstanceId, message))
 }
 
-/// UNRELEASED_INSTANCE_ID if the member has not left.
+/// Fails with UNRELEASED_INSTANCE_ID if the member that holds the instance id has not left.
 pub(super) fn instance_released(
     member: &Member,
     received_id: &str,

@@ -21,7 +21,7 @@ use super::step::Context;
 use super::timers::TimerKind;
 use super::{Answer, Client, ConsumerGroup, MigrationPolicy, Refusal, check, migrate};
 
-/// The JoinGroup version from which on a dynamic member has its id before it joins.
+/// From this JoinGroup version on, a dynamic member must obtain its id before it can join.
 const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 
 /// A classic member's parsed JoinGroup.
@@ -34,9 +34,10 @@ struct Join<'a> {
 }
 
 impl ConsumerGroup {
-    /// JoinGroup to a group that has members. (An empty group is ended by its
-    /// [`ConsumerGroup::tombstones`], and a classic group begins.) INCONSISTENT_GROUP_PROTOCOL,
-    /// GROUP_MAX_SIZE_REACHED, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID.
+    /// Handles a JoinGroup for a group that has members. (An empty group is instead deleted with
+    /// its [`ConsumerGroup::tombstones`] and replaced by a classic group.) Fails with
+    /// INCONSISTENT_GROUP_PROTOCOL, GROUP_MAX_SIZE_REACHED, UNKNOWN_MEMBER_ID or
+    /// FENCED_INSTANCE_ID.
     pub fn classic_join(
         &mut self,
         at: &Context<'_>,
@@ -116,7 +117,8 @@ impl ConsumerGroup {
         self.timers.set(&member.id, TimerKind::Sync, now_ms + sync_ms);
     }
 
-    /// The last member of the new protocol, a static one, comes back with the classic protocol.
+    /// Downgrades the group because its last consumer-protocol member, a static member, rejoins
+    /// with the classic protocol.
     fn join_and_downgrade(
         &mut self,
         at: &Context<'_>,
@@ -150,8 +152,9 @@ impl ConsumerGroup {
         Ok(Answer { records, response, downgrade: Some(downgrade) })
     }
 
-    /// SyncGroup: the member fetches its assignment. UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
-    /// ILLEGAL_GENERATION, INCONSISTENT_GROUP_PROTOCOL, REBALANCE_IN_PROGRESS.
+    /// Handles a SyncGroup, with which a member fetches its assignment. Fails with
+    /// UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, ILLEGAL_GENERATION, INCONSISTENT_GROUP_PROTOCOL or
+    /// REBALANCE_IN_PROGRESS.
     pub fn classic_sync(
         &mut self,
         at: &Context<'_>,
@@ -184,8 +187,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// Heartbeat: REBALANCE_IN_PROGRESS in the answer asks the member to join again. Refused:
-    /// UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, ILLEGAL_GENERATION.
+    /// Handles a classic Heartbeat. REBALANCE_IN_PROGRESS in the response asks the member to
+    /// rejoin. Fails with UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID or ILLEGAL_GENERATION.
     pub fn classic_heartbeat(
         &mut self,
         at: &Context<'_>,
@@ -210,7 +213,7 @@ impl ConsumerGroup {
         Ok(response)
     }
 
-    /// LeaveGroup, of some members at once (up to version 2, of one).
+    /// Handles a LeaveGroup, which can name several members (only 1 up to version 2).
     pub fn classic_leave(
         &mut self,
         at: &Context<'_>,
@@ -274,7 +277,7 @@ impl ConsumerGroup {
         self.timers.set(&member.id, TimerKind::Session, at_ms);
     }
 
-    /// Whether another member still has something that the target gives to this one.
+    /// Whether another member still owns a partition that the target assigns to `member`.
     fn is_waiting(&self, member: &Member) -> bool {
         let target = self.target.get(&member.id).into_iter().flatten();
         target.flat_map(|(topic, of)| of.iter().map(move |p| (*topic, *p))).any(
@@ -303,7 +306,7 @@ fn read_join<'a>(
         Some(TopicPartitions { topic_id, partitions: topic.partitions.clone() })
     });
     let owned = owned.collect();
-    // Version 0 has no rebalance timeout: it was the session timeout then.
+    // Version 0 has no rebalance timeout, so the session timeout is used instead.
     let rebalance_timeout_ms = match request.rebalance_timeout_ms {
         -1 => request.session_timeout_ms,
         timeout_ms => timeout_ms,

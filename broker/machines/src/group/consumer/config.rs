@@ -4,22 +4,22 @@ use crate::coordinator::TopicsView;
 use crate::group::assignor::Assignor;
 use crate::metadata::group_config::{ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 
-/// `group.consumer.migration.policy`: what kind of group may become the other kind while members
-/// are in it.
+/// `group.consumer.migration.policy`: in which directions a group with members may convert between
+/// a classic group and a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MigrationPolicy {
-    /// Both ways. Kafka's default.
+    /// Groups may convert in both directions. This is Kafka's default.
     Bidirectional,
     /// Classic groups may become consumer groups.
     Upgrade,
     /// Consumer groups may become classic groups.
     Downgrade,
-    /// Neither.
+    /// Groups may not convert in either direction.
     Disabled,
 }
 
 impl MigrationPolicy {
-    /// The policy of that name, whatever its case.
+    /// The policy with this name, ignoring case.
     pub fn named(name: &str) -> Option<MigrationPolicy> {
         match name.to_ascii_lowercase().as_str() {
             "bidirectional" => Some(MigrationPolicy::Bidirectional),
@@ -48,25 +48,26 @@ pub struct ConsumerGroupConfig {
     pub session_timeout_ms: i32,
     /// `group.consumer.heartbeat.interval.ms`, or the group's `consumer.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i32,
-    /// `group.consumer.max.size`: members of a group.
+    /// `group.consumer.max.size`: the most members that a consumer group may have.
     pub members_max: usize,
-    /// `group.consumer.assignors`, the default first; at least one.
+    /// `group.consumer.assignors`: at least 1 assignor. The first is the default.
     pub assignors: Vec<Assignor>,
     /// `group.consumer.migration.policy`.
     pub migration_policy: MigrationPolicy,
-    /// `group.consumer.assignment.interval.ms`: at most one target in that time. 0 is no limit.
+    /// `group.consumer.assignment.interval.ms`: the minimum time between two computations of the
+    /// target assignment. 0 means no minimum.
     pub assignment_interval_ms: i32,
-    /// `group.consumer.regex.refresh.interval.ms`: after this time expressions are resolved again,
-    /// even if no topic was created.
+    /// `group.consumer.regex.refresh.interval.ms`: after this time, regular expressions are
+    /// resolved again, even if no topic was created.
     pub regex_refresh_interval_ms: i64,
-    /// What a batch of the offsets topic may have in bytes (`max.message.bytes`).
+    /// The maximum size in bytes of a batch in the offsets topic (`max.message.bytes`).
     pub batch_bytes_max: usize,
     /// `group.max.size`: a group with more members does not become a classic group.
     pub classic_members_max: usize,
 }
 
 impl ConsumerGroupConfig {
-    /// These settings, overridden by what the metadata says for one group now.
+    /// These settings with the group's own overrides from the current metadata applied.
     pub fn for_group(&self, group_id: &str, metadata: &dyn TopicsView) -> ConsumerGroupConfig {
         let millis = |name, default| metadata.group_millis(group_id, name).unwrap_or(default);
         ConsumerGroupConfig {

@@ -63,19 +63,21 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether [`ConsumerGroup::timer`] is to resolve expressions, which may take its time.
+    /// Whether regular expressions are being resolved, which can make the next
+    /// [`ConsumerGroup::timer`] call slow.
     pub fn is_resolving(&self) -> bool {
         self.resolving.is_some()
     }
 
-    /// When [`ConsumerGroup::timer`] has something to do next.
+    /// The time at which [`ConsumerGroup::timer`] must be called next.
     pub fn next_deadline_ms(&self) -> Option<i64> {
         let resolving = self.resolving.as_ref().map(|resolving| resolving.since_ms);
         [resolving, self.timers.next_ms()].into_iter().flatten().min()
     }
 
-    /// Does what is due: members whose time is up are fenced, all at once and with one new epoch,
-    /// or expressions are resolved. What does not fit into one batch stays due.
+    /// Fences all members whose timers have expired, with a single new group epoch. If none has
+    /// expired, continues to resolve regular expressions. Members whose records do not fit into one
+    /// batch stay due for the next call.
     pub fn timer(&mut self, at: &Context<'_>) -> Answer<()> {
         let due = self.pop_due(at);
         if due.is_empty() {
@@ -121,7 +123,7 @@ impl ConsumerGroup {
     }
 }
 
-/// The delay before fencing is retried when its records did not fit into a batch.
+/// Milliseconds until fencing is retried after its records did not fit into a batch.
 const RETRY_MS: i64 = 1_000;
-/// What a record without a value takes in a batch beside the names in its key.
+/// The bytes that a tombstone takes in a batch, excluding the names in its key.
 const RECORD_BYTES: usize = 48;

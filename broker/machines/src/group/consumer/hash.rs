@@ -7,20 +7,21 @@
 //! group  XXH3-64 of each topic's hash, by the topic's name; 0 when there is no topic
 //! ```
 //!
-//! Numbers are little-endian, the id's two longs too. A name is its UTF-16 units, little-endian,
-//! and then their number as an i32. (The id is read as two big-endian longs first.)
+//! Numbers are little-endian. The topic id is read as two big-endian longs, which are then hashed
+//! as little-endian. A name is hashed as its little-endian UTF-16 units, followed by their count as
+//! an i32.
 
 use ringlog_wire::Uuid;
 use twox_hash::XxHash3_64;
 
 use crate::coordinator::TopicsView;
 
-/// A topic, as far as a change of it concerns a group.
+/// The properties of a topic that go into the hash.
 pub(super) struct Topic<'a> {
     pub id: Uuid,
     pub name: &'a str,
     pub partitions: i32,
-    /// Knows the racks of its replicas.
+    /// The metadata, which supplies the racks of the topic's replicas.
     pub view: &'a dyn TopicsView,
 }
 
@@ -51,7 +52,7 @@ fn put_string(bytes: &mut Vec<u8>, text: &str) {
     bytes.extend((units as i32).to_le_bytes());
 }
 
-/// The hash of a group's topics, which come in the order of their names.
+/// The hash of a group's topics. `topics` must be sorted by name.
 pub(super) fn of_group<'a>(topics: impl Iterator<Item = Topic<'a>>) -> i64 {
     let mut bytes = Vec::new();
     for topic in topics {

@@ -18,14 +18,14 @@ use super::timers::TimerKind;
 use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig, Refusal, check, records};
 use crate::group::assignor::Partitions;
 
-/// A step that has been decided.
+/// The result of a heartbeat or join, computed but not yet applied to the group.
 pub(super) struct Decided {
     pub records: Vec<GroupRecord>,
-    /// The member after it.
+    /// The member's state after the step.
     pub member: Member,
     /// Whether the member's assignment changed.
     pub assignment_changed: bool,
-    /// The member's current assignment was written.
+    /// Whether `records` contains a new current assignment for the member.
     pub reconciled: bool,
     pub resolve: Option<Resolving>,
 }
@@ -37,11 +37,12 @@ pub(super) struct MemberUpdate<'a> {
     pub owned: Option<&'a [TopicPartitions]>,
     /// Records that must precede the update's own.
     pub records: Vec<GroupRecord>,
-    /// Any change of the expression begins an epoch, be it resolved or not.
+    /// Whether any change of the regular expression starts a new group epoch, even if the
+    /// expression is not resolved yet.
     pub regex_bumps: bool,
 }
 
-/// The subscription's part of a step.
+/// The result of applying a member's subscription, which is the first part of a step.
 pub(super) struct Subscribed {
     pub records: Vec<GroupRecord>,
     pub bumped: Bumped,
@@ -122,7 +123,7 @@ impl ConsumerGroup {
         Ok(Answer { records, response, downgrade: None })
     }
 
-    /// Writes what changes, from the subscription to the member's assignment.
+    /// Computes the records of an update: subscription, group epoch, target and current assignment.
     pub(super) fn decide(
         &self,
         at: &Context<'_>,
@@ -141,7 +142,7 @@ impl ConsumerGroup {
         Ok(Decided { records, member, assignment_changed, reconciled, resolve })
     }
 
-    /// Writes what changes of the subscription, and the group's epoch.
+    /// Computes the records for a changed subscription and for the new group epoch.
     pub(super) fn subscribe(
         &self,
         at: &Context<'_>,
@@ -183,7 +184,7 @@ impl ConsumerGroup {
         goal.reconcile(member)
     }
 
-    /// Applies a decided step, and sets its timers but for the member's session.
+    /// Applies a decided step and updates the rebalance timer. The caller sets the session timer.
     pub(super) fn apply_step(
         &mut self,
         at: &Context<'_>,
@@ -248,8 +249,9 @@ impl ConsumerGroup {
         Ok(existing.clone())
     }
 
-    /// A static member joins: as a new one, or in the place of one that has left for a while. A
-    /// member of the classic protocol, whichever side it is on, is replaced without having left.
+    /// Handles the join of a static member, which is either new or replaces a member that has left
+    /// temporarily. If the old or the new member uses the classic protocol, the old member is
+    /// replaced even though it has not left.
     pub(super) fn joining_static_member(
         &self,
         id: &str,
@@ -305,8 +307,8 @@ impl ConsumerGroup {
         Ok(Answer { records: fenced.records, response, downgrade: fenced.downgrade })
     }
 
-    /// UNKNOWN_SERVER_ERROR, as Kafka answers RECORD_LIST_TOO_LARGE, if the log would not take the
-    /// records: what is decided here cannot be taken back later.
+    /// Checks that the records fit into one batch, because an applied step cannot be undone. Fails
+    /// with UNKNOWN_SERVER_ERROR, which is also Kafka's answer to RECORD_LIST_TOO_LARGE.
     pub(super) fn check_batch(
         &self,
         records: &[GroupRecord],
@@ -320,11 +322,11 @@ impl ConsumerGroup {
     }
 }
 
-/// About how many bytes the records take in a batch, rather more than less.
+/// A generous estimate of the size in bytes of a batch with these records.
 pub(super) fn batch_bytes(records: &[GroupRecord]) -> usize {
-    /// A record's lengths, deltas and attributes.
+    /// The bytes allowed for a record's lengths, deltas and attributes.
     const RECORD_OVERHEAD: usize = 24;
-    /// A batch's header.
+    /// The size of a batch header in bytes.
     const BATCH_OVERHEAD: usize = 61;
     let mut bytes = Vec::new();
     for record in records {
@@ -335,8 +337,8 @@ pub(super) fn batch_bytes(records: &[GroupRecord]) -> usize {
     bytes.len() + records.len() * RECORD_OVERHEAD + BATCH_OVERHEAD
 }
 
-/// A static member that has left and means to come back keeps its partitions; those that it was to
-/// give up are free.
+/// The state of a static member after it leaves temporarily. The member keeps its assigned
+/// partitions, and releases the partitions that were pending revocation.
 fn after_static_leave(member: &Member) -> Member {
     let mut gone = member.clone();
     gone.epoch = LEAVE_GROUP_STATIC_EPOCH;

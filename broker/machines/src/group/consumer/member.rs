@@ -8,29 +8,29 @@ use ringlog_wire::records::group::{
     ConsumerGroupMemberMetadataValue, TopicPartitions,
 };
 
-/// The epoch of a member that leaves, and of one whose assignment has been deleted.
+/// The epoch of a member that leaves, or whose assignment record has been deleted.
 pub const LEAVE_GROUP_EPOCH: i32 = -1;
-/// The epoch of a static member that leaves for a while.
+/// The epoch of a static member that leaves temporarily.
 pub const LEAVE_GROUP_STATIC_EPOCH: i32 = -2;
 
-/// Partitions, and the epoch at which the member was given each.
+/// For each topic and partition, the member epoch at which the partition was assigned.
 pub type Epochs = BTreeMap<Uuid, BTreeMap<i32, i32>>;
 
 /// A member's reconciliation state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// It has what the target of its epoch gives it.
+    /// The member has all partitions that the target of its epoch assigns to it.
     Stable,
-    /// It must first give partitions up.
+    /// The member must revoke partitions before it can move to the target epoch.
     UnrevokedPartitions,
-    /// It is in the target's epoch, and waits for partitions that other members have.
+    /// The member is at the target epoch, and waits for partitions that other members still own.
     UnreleasedPartitions,
-    /// A state of a later Kafka, found in the log.
+    /// A state that a later Kafka version wrote to the log.
     Unknown,
 }
 
 impl MemberState {
-    /// Kafka's number.
+    /// The number that represents the state in Kafka's records.
     pub const fn number(self) -> i8 {
         match self {
             MemberState::Stable => 0,
@@ -40,7 +40,7 @@ impl MemberState {
         }
     }
 
-    /// The state of a number; any other number is [`MemberState::Unknown`].
+    /// The state that `number` represents. An unknown number gives [`MemberState::Unknown`].
     pub const fn of_number(number: i8) -> MemberState {
         match number {
             0 => MemberState::Stable,
@@ -54,11 +54,12 @@ impl MemberState {
 /// A member's metadata and current assignment, as stored in the log.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
-    /// Its id.
+    /// The member id.
     pub id: String,
-    /// Its epoch; [`LEAVE_GROUP_STATIC_EPOCH`] for a static member that is away.
+    /// The member epoch, or [`LEAVE_GROUP_STATIC_EPOCH`] for a static member that left temporarily.
     pub epoch: i32,
-    /// The epoch before; a heartbeat with it is answered too, for the answer may have been lost.
+    /// The previous member epoch. A heartbeat with this epoch is accepted too, because the response
+    /// with the new epoch may have been lost.
     pub previous_epoch: i32,
     /// How far the member has reconciled with its target assignment.
     pub state: MemberState,
@@ -66,17 +67,17 @@ pub struct Member {
     pub instance_id: Option<String>,
     /// The member's rack.
     pub rack_id: Option<String>,
-    /// For how long it may take to give partitions up, in milliseconds; -1 before it has said so.
+    /// Milliseconds that the member may take to revoke partitions, or -1 if not yet reported.
     pub rebalance_timeout_ms: i32,
-    /// The client id of its last heartbeat.
+    /// The client id of the member's last heartbeat.
     pub client_id: String,
-    /// The address of its last heartbeat, as Java prints it: "/127.0.0.1".
+    /// The address of the member's last heartbeat, as Java prints it: "/127.0.0.1".
     pub client_host: String,
-    /// The topics that it names.
+    /// The topics that the member subscribes to by name.
     pub topics: BTreeSet<String>,
-    /// The expression that it subscribes by; `None` and empty both mean none.
+    /// The regular expression that the member subscribes to. `None` and "" both mean none.
     pub regex: Option<String>,
-    /// The assignor that it would like.
+    /// The server-side assignor that the member prefers.
     pub assignor: Option<String>,
     /// The partitions assigned to the member.
     pub assigned: Epochs,
@@ -108,33 +109,33 @@ impl Member {
         }
     }
 
-    /// Whether it speaks the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub fn is_classic(&self) -> bool {
         self.classic.is_some()
     }
 
-    /// Its expression, if it has one.
+    /// The member's regular expression, if it has one.
     pub fn regex(&self) -> Option<&str> {
         self.regex.as_deref().filter(|regex| !regex.is_empty())
     }
 
-    /// Whether it has arrived at that target.
+    /// Whether the member is stable at `target_epoch`.
     pub fn is_reconciled_to(&self, target_epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == target_epoch
     }
 
-    /// Whether it is a static member that has left for a while.
+    /// Whether this is a static member that has left temporarily.
     pub fn is_away(&self) -> bool {
         self.epoch == LEAVE_GROUP_STATIC_EPOCH
     }
 
-    /// The size of its classic-protocol metadata.
+    /// The size in bytes of the member's classic-protocol metadata.
     pub fn classic_bytes(&self) -> usize {
         let said = self.classic.iter().flat_map(|classic| &classic.supported_protocols);
         said.map(|protocol| protocol.name.len() + protocol.metadata.len()).sum()
     }
 
-    /// Goes to an epoch, and remembers the one before.
+    /// Moves the member to `epoch`, and remembers the previous epoch.
     pub fn enter_epoch(&mut self, epoch: i32) {
         self.previous_epoch = self.epoch;
         self.epoch = epoch;
@@ -145,7 +146,7 @@ impl Member {
         self.held_since(topic, partition).is_some()
     }
 
-    /// The epoch at which the member was given a partition that it has.
+    /// The epoch at which the partition was assigned to the member, if the member still holds it.
     pub fn held_since(&self, topic: Uuid, partition: i32) -> Option<i32> {
         let of = |epochs: &Epochs| epochs.get(&topic).and_then(|of| of.get(&partition)).copied();
         of(&self.assigned).or_else(|| of(&self.revoking))
@@ -173,7 +174,7 @@ impl Member {
         self.revoking = epochs(&value.partitions_pending_revocation, value.member_epoch);
     }
 
-    /// Its assignment's record has been deleted.
+    /// Applies the tombstone of the member's current assignment record.
     pub fn clear_assignment(&mut self) {
         self.epoch = LEAVE_GROUP_EPOCH;
         self.previous_epoch = LEAVE_GROUP_EPOCH;
@@ -208,7 +209,8 @@ impl Member {
     }
 }
 
-/// A record of an older Kafka has no epochs: the member's epoch stands for them.
+/// Reads the assignment epochs of a record. Records of older Kafka versions have none, so the
+/// member epoch is used instead.
 fn epochs(topics: &[TopicPartitions], member_epoch: i32) -> Epochs {
     let mut all = Epochs::new();
     for topic in topics {

@@ -1,6 +1,6 @@
-//! A classic group becomes a consumer group when a member joins with the new protocol, and a
-//! consumer group a classic group when the last such member has gone
-//! (`group.consumer.migration.policy`).
+//! Online migration between the two kinds of group (`group.consumer.migration.policy`). A classic
+//! group becomes a consumer group when a member joins with the consumer protocol. A consumer group
+//! becomes a classic group when the last such member has left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,7 +53,8 @@ impl ConsumerGroup {
         Ok((group, records))
     }
 
-    /// Whether only classic members are left when these have gone, and may be a classic group.
+    /// Whether the group must be downgraded when the members `ids` leave: only classic members
+    /// remain, and the settings allow the downgrade.
     pub(super) fn becomes_classic_without(&self, at: &Context<'_>, ids: &BTreeSet<String>) -> bool {
         let classic = ids.iter().filter(|id| self.members[*id].is_classic()).count();
         let left = self.members.len() - ids.len();
@@ -63,7 +64,8 @@ impl ConsumerGroup {
             && left <= at.config.classic_members_max
     }
 
-    /// Whether only classic members are left when this one has been replaced by another.
+    /// Whether the group must be downgraded when a classic member replaces `replaced`: only classic
+    /// members remain, and the settings allow the downgrade.
     pub(super) fn becomes_classic_with(&self, at: &Context<'_>, replaced: &Member) -> bool {
         !replaced.is_classic()
             && self.classic.members == self.members.len() - 1
@@ -71,9 +73,10 @@ impl ConsumerGroup {
             && self.members.len() <= at.config.classic_members_max
     }
 
-    /// The classic group of the members that stay, and of one that joins in the place of the
-    /// static member with its instance id. `ends`: the records that come before it. `None` if what
-    /// members have said cannot be read, or if the change is larger than a batch may be.
+    /// Builds the classic group from the members that stay. `joining` replaces the static member
+    /// with the same instance id. `ends` are the records that precede the classic group's record in
+    /// the batch. Returns `None` if a member's metadata cannot be parsed or the batch would be too
+    /// large.
     pub(super) fn downgraded(
         &self,
         at: &Context<'_>,
@@ -116,11 +119,11 @@ impl ConsumerGroup {
     }
 }
 
-/// What a classic group's record takes besides its members and its id.
+/// The bytes allowed for a classic group's record, excluding its members and the group id.
 const GROUP_BYTES: usize = 256;
 
-/// What a member takes in its group's record, rather more than less: it may lead, and its protocol
-/// may be the group's.
+/// A generous estimate of a member's bytes in its group's record. It allows for the record also
+/// naming this member as the leader, and its protocol as the group's protocol.
 fn about_bytes(member: &ClassicMember) -> usize {
     let protocol = |protocol: &ClassicProtocol| protocol.name.len() + protocol.metadata.len();
     let protocols: usize = member.protocols.iter().map(protocol).sum();
@@ -149,7 +152,7 @@ fn cannot_upgrade(classic: &ClassicSnapshot, why: &str) -> Refusal {
     Refusal::new(ErrorCode::GroupIdNotFound, message)
 }
 
-/// A classic member with its part of the last generation, in which it is stable.
+/// Converts a classic member into a stable member with its assignment of the last generation.
 fn upgraded(
     at: &Context<'_>,
     classic: &ClassicSnapshot,
@@ -234,7 +237,7 @@ fn pairs(epochs: &Epochs) -> impl Iterator<Item = (Uuid, i32)> + '_ {
     epochs.iter().flat_map(|(topic, of)| of.keys().map(|&partition| (*topic, partition)))
 }
 
-/// Partitions as a classic member is told them. Topics that are gone are left out.
+/// Encodes partitions as a classic member's assignment. Deleted topics are left out.
 pub(super) fn assignment_bytes(
     partitions: &Partitions,
     version: i16,

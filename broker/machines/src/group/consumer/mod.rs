@@ -18,8 +18,8 @@
 //! * No two members have one partition (`assigned` or `revoking`).
 //! * A step that is refused changes nothing.
 //!
-//! Not done: nothing measures rebalances; assigning happens in the step, not on another thread
-//! (Kafka's `group.consumer.assignor.offload.enable`).
+//! Not done: there are no rebalance metrics, and the assignor runs inside the step instead of on
+//! another thread (Kafka's `group.consumer.assignor.offload.enable`).
 
 mod check;
 mod classic;
@@ -69,7 +69,7 @@ pub(crate) struct Resolved {
     timestamp: i64,
 }
 
-/// By how many members' names, and by how many expressions, a topic is subscribed to.
+/// How many members subscribe to a topic by name, and how many regular expressions match it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Subscribers {
     by_name: usize,
@@ -80,7 +80,7 @@ pub(crate) struct Subscribers {
 #[derive(Debug, Default)]
 struct ClassicCounts {
     members: usize,
-    /// How many of them support each protocol, by its name.
+    /// The number of classic members that support each protocol, by protocol name.
     protocols: BTreeMap<String, usize>,
 }
 
@@ -88,17 +88,18 @@ struct ClassicCounts {
 #[derive(Debug)]
 pub struct ConsumerGroup {
     id: String,
-    /// Whether a record of it has been applied.
+    /// Whether any record of this group has been applied.
     recorded: bool,
     epoch: i32,
     metadata_hash: i64,
     target_epoch: i32,
-    /// When the target was made, in milliseconds since 1970; 0 when it never was.
+    /// When the target assignment was computed, in milliseconds since 1970. 0 means never.
     target_ms: i64,
     members: BTreeMap<String, Member>,
     target: BTreeMap<String, Partitions>,
     resolved: BTreeMap<String, Resolved>,
-    /// Whether the log has a record that Kafka wrote before 4.1, to be deleted.
+    /// Whether the log has a partition metadata record from Kafka before 4.1, which must be
+    /// deleted.
     has_partition_metadata: bool,
 
     // Indexes derived from the members.
@@ -109,11 +110,11 @@ pub struct ConsumerGroup {
     regexes: BTreeMap<String, usize>,
     assignors: BTreeMap<String, usize>,
     classic: ClassicCounts,
-    /// About how many bytes all of this takes.
+    /// The approximate memory use of the members, targets and indexes, in bytes.
     bytes: usize,
 
     // State that is not stored in the log.
-    /// The topics' version that `metadata_hash` was last compared at.
+    /// The version of the topic metadata against which `metadata_hash` was last checked.
     compared_version: Option<i64>,
     resolving: Option<Resolving>,
     timers: Timers,
@@ -122,18 +123,18 @@ pub struct ConsumerGroup {
 /// A group's state, as DescribeGroups and ListGroups name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
-    /// No members.
+    /// The group has no members.
     Empty,
-    /// The target is of an older epoch than the group.
+    /// The target assignment is older than the group epoch.
     Assigning,
-    /// Members are on their way to the target.
+    /// Some members have not reached their target assignment yet.
     Reconciling,
-    /// Every member has what the target gives it.
+    /// Every member has its target assignment.
     Stable,
 }
 
 impl GroupState {
-    /// Kafka's name.
+    /// Kafka's name for the state.
     pub const fn name(self) -> &'static str {
         match self {
             GroupState::Empty => "Empty",
@@ -145,7 +146,7 @@ impl GroupState {
 }
 
 impl ConsumerGroup {
-    /// A group without members, of which the log knows nothing.
+    /// Creates an empty group that has no records in the log yet.
     pub fn new(id: &str) -> ConsumerGroup {
         ConsumerGroup {
             id: id.to_string(),
@@ -171,27 +172,28 @@ impl ConsumerGroup {
         }
     }
 
-    /// Its id.
+    /// The group id.
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// Whether the log knows it: a group made for a heartbeat that was refused is to be forgotten.
+    /// Whether the group has records in the log. A group that was created for a refused heartbeat
+    /// has none, and the caller must drop it.
     pub fn is_recorded(&self) -> bool {
         self.recorded
     }
 
-    /// Its epoch.
+    /// The group epoch.
     pub fn epoch(&self) -> i32 {
         self.epoch
     }
 
-    /// The epoch of its target assignment.
+    /// The epoch of the target assignment.
     pub fn target_epoch(&self) -> i32 {
         self.target_epoch
     }
 
-    /// Its members, by id.
+    /// The members, by member id.
     pub fn members(&self) -> &BTreeMap<String, Member> {
         &self.members
     }
@@ -201,7 +203,7 @@ impl ConsumerGroup {
         &self.target
     }
 
-    /// Whether it has no members.
+    /// Whether the group has no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }

@@ -5,7 +5,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::member::Member;
 use super::{ConsumerGroup, Refusal};
 
-/// The OffsetCommit version that tells a member's epoch.
+/// The first OffsetCommit version that carries a member epoch.
 const COMMIT_WITH_EPOCH_VERSION: i16 = 9;
 
 /// Which partitions a client may commit.
@@ -18,14 +18,14 @@ pub enum CommitCheck<'a> {
     HeldSince {
         /// The committing member.
         member: &'a Member,
-        /// The epoch that it knows.
+        /// The stale epoch that the member sent.
         epoch: i32,
     },
 }
 
 impl CommitCheck<'_> {
-    /// Whether a partition may be committed. STALE_MEMBER_EPOCH, or ILLEGAL_GENERATION for a
-    /// member of the classic protocol, if not.
+    /// Checks that a partition may be committed. Fails with STALE_MEMBER_EPOCH, or with
+    /// ILLEGAL_GENERATION for a classic-protocol member.
     pub fn partition(&self, topic: &str, id: Uuid, partition: i32) -> Result<(), Refusal> {
         let CommitCheck::HeldSince { member, epoch } = self else { return Ok(()) };
         let message = match member.held_since(id, partition) {
@@ -50,8 +50,8 @@ fn stale(member: &Member) -> ErrorCode {
 }
 
 impl ConsumerGroup {
-    /// Whether a member may commit offsets: OffsetCommit in a version, or TxnOffsetCommit.
-    /// UNKNOWN_MEMBER_ID, UNSUPPORTED_VERSION, STALE_MEMBER_EPOCH, ILLEGAL_GENERATION.
+    /// Checks that a member may commit offsets with OffsetCommit or TxnOffsetCommit. Fails with
+    /// UNKNOWN_MEMBER_ID, UNSUPPORTED_VERSION, STALE_MEMBER_EPOCH or ILLEGAL_GENERATION.
     pub fn check_commit(
         &self,
         member_id: &str,
@@ -89,8 +89,8 @@ impl ConsumerGroup {
         Err(Refusal::new(stale(member), message))
     }
 
-    /// Whether a member may fetch offsets; `None` and a negative epoch is whoever does not say who
-    /// it is. UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH, ILLEGAL_GENERATION.
+    /// Checks that a member may fetch offsets. A client that sends no member id and a negative
+    /// epoch always may. Fails with UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH or ILLEGAL_GENERATION.
     pub fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), Refusal> {
         if member_id.is_none() && epoch < 0 {
             return Ok(());

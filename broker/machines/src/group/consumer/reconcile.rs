@@ -7,7 +7,7 @@
 //!                               (its old epoch)
 //! ```
 //!
-//! Invariant: a member is given a partition only when nobody has it.
+//! Invariant: a member is given a partition only when no other member owns the partition.
 
 use std::collections::BTreeSet;
 
@@ -18,19 +18,19 @@ use super::Refusal;
 use super::member::{Epochs, Member, MemberState};
 use crate::group::assignor::Partitions;
 
-/// What a member is reconciled to.
+/// The inputs for reconciling one member.
 pub(super) struct Goal<'a> {
     /// The target's epoch.
     pub epoch: i32,
     /// The member's part of the target.
     pub target: &'a Partitions,
-    /// The topics that the member is subscribed to, those that exist.
+    /// The existing topics that the member subscribes to.
     pub subscribed: BTreeSet<Uuid>,
-    /// Whether its subscription has changed in this step.
+    /// Whether the member's subscription changed in this step.
     pub subscription_changed: bool,
     /// The partitions that the member reports as owned; `None` means unchanged.
     pub owned: Option<&'a [TopicPartitions]>,
-    /// Whether some member has a partition.
+    /// Tells whether any member owns a given partition.
     pub is_held: &'a dyn Fn(Uuid, i32) -> bool,
 }
 
@@ -62,7 +62,7 @@ impl Goal<'_> {
                 let mut known = member.clone();
                 known.epoch = self.epoch;
                 let mut next = self.next(&known);
-                // The epoch before is the one that the member knows.
+                // The previous epoch must be the last epoch that the member was told.
                 next.previous_epoch = member.epoch;
                 next
             }
@@ -78,8 +78,8 @@ impl Goal<'_> {
         })
     }
 
-    /// Takes topics away that the member is no longer subscribed to, and leaves the rest to the
-    /// next target.
+    /// Revokes the partitions of topics that the member no longer subscribes to. All other changes
+    /// wait for the next target.
     fn drop_unsubscribed(&self, member: &Member) -> Member {
         let mut next = member.clone();
         next.assigned.retain(|topic, of| {
@@ -96,7 +96,7 @@ impl Goal<'_> {
         if self.owns_any(&next.revoking) {
             next.state = MemberState::UnrevokedPartitions;
         } else {
-            // The member has given them up already.
+            // The member has already released these partitions.
             next.revoking = member.revoking.clone();
         }
         next

@@ -124,13 +124,14 @@ pub(super) fn remove_member(group: &str, member: &str, records: &mut Vec<GroupRe
 }
 
 impl ConsumerGroup {
-    /// The tombstones that end the group: DeleteGroups, a classic member that joins when the group
-    /// is empty, a downgrade.
+    /// The tombstones that delete the group. They are written for DeleteGroups, for a downgrade,
+    /// and when a classic member joins the empty group.
     pub fn tombstones(&self) -> Vec<GroupRecord> {
         self.tombstones_with_replaced(None)
     }
 
-    /// `replaced`: a member id, and the one that has taken its place in records not applied yet.
+    /// Like `tombstones`. `replaced` holds an old member id and the new id that replaces it in
+    /// records that are not applied yet.
     pub(super) fn tombstones_with_replaced(
         &self,
         replaced: Option<(&str, &str)>,

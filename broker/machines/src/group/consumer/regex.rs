@@ -1,29 +1,29 @@
-//! Regular expressions in RE2's syntax, as Kafka's broker takes them, on the `regex` crate, which
-//! like RE2 matches in time linear in the text.
+//! Compiles regular expressions in RE2's syntax, which Kafka's broker accepts, with the `regex`
+//! crate. Like RE2, the crate matches in time linear in the text.
 //!
-//! The two differ in details, which [`translated`] evens out: RE2's `\Q...\E`, ASCII-only `\d`,
-//! `\w`, `\s` and `\b`, a `{` that begins no count, `[` and doubled punctuation inside classes
-//! (which the crate would read as set operations), and no `x` flag.
+//! The two syntaxes differ in details, which [`translated`] converts: RE2's `\Q...\E`, ASCII-only
+//! `\d`, `\w`, `\s` and `\b`, a `{` that begins no count, `[` and doubled punctuation inside
+//! classes (which the crate would read as set operations), and no `x` flag.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use ::regex::{Regex, RegexBuilder};
 
-/// How long an expression may be.
+/// The maximum length of a regular expression, in bytes.
 pub(super) const REGEX_BYTES_MAX: usize = 4 << 10;
-/// How large an expression may become when it is compiled, in bytes: the first that is enough says
-/// what a match may cost. The last has room for any expression that is only names.
+/// Size limits for a compiled expression in bytes, tried in order. The first limit that suffices
+/// gives the estimated cost of a match. The last limit fits any expression that only lists names.
 const PROGRAM_BYTES: [usize; 3] = [2 << 10, 16 << 10, 192 << 10];
-/// About how many bytes of a program one state takes.
+/// The approximate size of one state of a compiled expression, in bytes.
 const STATE_BYTES: usize = 32;
-/// How many classes of Unicode an expression may name: to make one without regard to case takes the
-/// crate a millisecond.
+/// The most Unicode classes (`\p`, `\P`) in an expression. The `regex` crate needs about 1 ms to
+/// build each case-insensitive class.
 const UNICODE_CLASSES_MAX: usize = 16;
-/// How long `[:alpha:]` and its like may be; none is longer.
+/// An upper bound, in bytes, on the length of a named class such as `[:alpha:]`.
 const CLASS_NAME_BYTES_MAX: usize = 32;
 /// The size limit of the lazy DFA's cache, in bytes.
 const DFA_BYTES_MAX: usize = 1 << 20;
-/// How often RE2 lets something be repeated by a count.
+/// The largest count that RE2 accepts in a repetition such as `a{n,m}`.
 const REPEAT_MAX: u32 = 1000;
 
 /// A compiled expression.
@@ -39,7 +39,7 @@ impl Expression {
         self.regex.is_match(name)
     }
 
-    /// How many steps it may take at worst to say so: each letter against each state.
+    /// The worst-case number of steps to match `name`: each byte against each state.
     pub fn steps(&self, name: &str) -> usize {
         (1 + name.len()) * self.states
     }
@@ -58,7 +58,7 @@ pub(super) fn compile(pattern: &str) -> Result<Expression, String> {
             Ok(regex) => return Ok(Expression { regex, states: program_bytes / STATE_BYTES }),
             Err(::regex::Error::CompiledTooBig(_)) => {}
             Err(error) => {
-                // The last line says what; those before it draw where.
+                // The last line describes the error. The earlier lines only show its position.
                 let text = error.to_string();
                 let last = text.lines().last().unwrap_or_default();
                 return Err(last.trim_start_matches("error: ").to_string());
@@ -88,7 +88,7 @@ fn translated(pattern: &str) -> Result<String, String> {
                 group(rest, &mut out)?
             }
             ')' => {
-                // `a)(b` is no expression, though it would become one within parentheses.
+                // `a)(b` is invalid, but would become valid once `compile` wraps it in a group.
                 depth = depth.checked_sub(1).ok_or("unopened group")?;
                 out.push(')');
                 1
@@ -131,7 +131,7 @@ fn escape(text: &str, in_class: bool, out: &mut String) -> Result<usize, String>
             out.push_str(&format!("[{not}{set}]"));
         }
         'b' | 'B' if !in_class => out.push_str(&format!("(?-u:\\{letter})")),
-        // The crate's own anchors at word boundaries are no escapes of RE2's.
+        // In RE2, `\<` and `\>` are literals. The crate would read them as word boundaries.
         '<' | '>' => out.push(letter),
         _ => {
             out.push('\\');
@@ -165,7 +165,7 @@ fn class(text: &str, out: &mut String) -> Result<usize, String> {
             continue;
         }
         at += class_letter(rest, out)?;
-        // A range, unless the hyphen is the last of the class or what comes before it is a set.
+        // A hyphen starts a range, unless it ends the class or follows a set such as `\d`.
         let letter = rest.strip_prefix('\\').and_then(|escaped| escaped.chars().next());
         let is_set = letter.is_some_and(|letter| "dDsSwWpP".contains(letter));
         let range = text[at..].strip_prefix('-').filter(|end| !end.starts_with(']'));
@@ -177,8 +177,8 @@ fn class(text: &str, out: &mut String) -> Result<usize, String> {
     Err("missing closing ]".to_string())
 }
 
-/// Where the `:]` is that ends the name which `text` begins with. The search is bounded: a search
-/// to the end of the text at each `[:` would take quadratic time.
+/// The position of the `:]` that ends the class name at the start of `text`. The search is bounded,
+/// because searching to the end of the text at each `[:` would take quadratic time.
 fn class_name_end(text: &str) -> Option<usize> {
     let near = &text.as_bytes()[..text.len().min(CLASS_NAME_BYTES_MAX)];
     near.windows(2).position(|pair| pair == b":]")
@@ -199,7 +199,7 @@ fn class_letter(text: &str, out: &mut String) -> Result<usize, String> {
     Ok(letter.len_utf8())
 }
 
-/// Translates the brace that `text` begins with: a count, or a brace; returns its length.
+/// Translates the repeat count or literal brace at the start of `text`; returns its length.
 fn repetition(text: &str, out: &mut String) -> Result<usize, String> {
     let Some(count) = count(text) else {
         out.push_str("\\{");
@@ -216,8 +216,8 @@ fn repetition(text: &str, out: &mut String) -> Result<usize, String> {
     Ok(count.len())
 }
 
-/// The `{n}`, `{n,}` or `{n,m}` that `text` begins with. Read once, and no further than it goes: a
-/// search for the end of the text at each `{` would take quadratic time.
+/// The `{n}`, `{n,}` or `{n,m}` at the start of `text`. Only the count itself is scanned, because
+/// searching to the end of the text at each `{` would take quadratic time.
 fn count(text: &str) -> Option<&str> {
     let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
     let mut end = 1 + digits(&text[1..]);

@@ -14,7 +14,7 @@ use super::{ConsumerGroup, Resolved, Subscribers};
 use crate::group::assignor::Partitions;
 
 impl ConsumerGroup {
-    /// Applies one record. A record of another kind of group is none of ours and changes nothing.
+    /// Applies one record. Records of other group types are ignored.
     pub fn replay(&mut self, record: &GroupRecord) {
         match record {
             GroupRecord::ConsumerGroupMetadata { value: Some(value), .. } => {
@@ -186,9 +186,9 @@ impl ConsumerGroup {
     }
 }
 
-/// What a map's entry or a string takes besides what is in it.
+/// The memory overhead in bytes of a map entry or a string, excluding its contents.
 const ENTRY_BYTES: usize = 64;
-/// What a partition takes that a member has: its epoch, and its owner.
+/// The memory in bytes of one assigned partition: its epoch and its entry in the owner index.
 const PARTITION_BYTES: usize = 64;
 
 fn texts<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
@@ -196,7 +196,7 @@ fn texts<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
 }
 
 fn member_bytes(member: &Member) -> usize {
-    // The id is in several tables; each partition's owner is named by a pointer to one of them.
+    // The member id is copied into several tables. The owner index shares a single copy.
     let id = member.id.len() + ENTRY_BYTES;
     let partitions = pairs(&member.assigned).chain(pairs(&member.revoking)).count();
     let optional = [&member.instance_id, &member.rack_id, &member.regex, &member.assignor];

@@ -14,20 +14,20 @@ use super::step::Context;
 use super::target::Change;
 use super::{ConsumerGroup, Refusal, Resolved, records, regex};
 
-/// Expressions are not resolved more often than this.
+/// The minimum time between two resolutions of a group's regular expressions, in milliseconds.
 const REFRESH_MS_MIN: i64 = 10_000;
-/// What is done in one turn, in steps ([`regex::Expression::steps`]): about ten milliseconds if
-/// each is taken, and few are.
+/// The matching budget of one timer call, in steps ([`regex::Expression::steps`]). It takes about
+/// 10 ms in the worst case, and usually much less.
 const STEPS_PER_TURN: usize = 4_000_000;
 
-/// What a step does to the group's expressions.
+/// The effect of a step on the group's regular expressions.
 #[derive(Default)]
 pub(super) struct RegexChange {
     /// Whether the member's expression changed.
     pub changed: bool,
     /// Whether the new expression is already resolved, or absent.
     pub resolved: bool,
-    /// Expressions are to be resolved.
+    /// The resolution to start, if the expressions must be resolved.
     pub resolve: Option<Resolving>,
 }
 
@@ -43,7 +43,7 @@ impl ConsumerGroup {
         let (old, new) = (change.before.regex(), change.after.regex());
         let mut result = RegexChange::default();
         let mut refresh = false;
-        // Null and empty are two things here, as they are for Kafka.
+        // As in Kafka, a change between null and the empty string counts as a change.
         if change.before.regex != change.after.regex {
             result.changed = true;
             if let Some(old) = old
@@ -98,13 +98,14 @@ impl ConsumerGroup {
         (refresh && !resolving.todo.is_empty()).then_some(resolving)
     }
 
-    /// One turn of resolving; the records, already applied, once the last expression is resolved.
+    /// Does one turn's share of the resolution. When the last expression is resolved, applies and
+    /// returns the resulting records.
     pub(super) fn resolve_turn(&mut self, at: &Context<'_>) -> Vec<GroupRecord> {
         let Some(mut resolving) = self.resolving.take() else { return Vec::new() };
         let now = at.topics.version();
         let (version, begun_ms) = resolving.begun.get_or_insert((now, at.now_ms));
         if *version != now {
-            // Where the topics change meanwhile some may be missed: version 0 resolves all again.
+            // Topics that changed meanwhile may be missed. Version 0 forces a new resolution.
             *version = 0;
         }
         let (version, begun_ms) = (*version, *begun_ms);
@@ -124,7 +125,7 @@ impl ConsumerGroup {
             }
         }
         let records = self.resolved_records(at, resolving.done, version, begun_ms);
-        // What the log would not take is tried again with a later heartbeat, as Kafka does.
+        // As in Kafka, if the records do not fit into a batch, a later heartbeat tries again.
         if self.check_batch(&records, at.config).is_err() {
             return Vec::new();
         }
@@ -175,5 +176,5 @@ fn validate(pattern: &str) -> Result<(), Refusal> {
     }
 }
 
-/// How much of an expression an error message shows.
+/// The most bytes of a regular expression that an error message quotes.
 const SHOWN_BYTES_MAX: usize = 1024;

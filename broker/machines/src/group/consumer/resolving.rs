@@ -6,41 +6,41 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::regex;
 use super::step::Context;
 
-/// What it takes to compile one byte of an expression, in steps.
+/// The cost of compiling 1 byte of a regular expression, in matching steps.
 const COMPILE_STEPS_PER_BYTE: usize = 1_000;
 
-/// Expressions on their way to topics.
+/// A resolution in progress: the regular expressions that are waiting, being matched, and done.
 #[derive(Clone, Debug)]
 pub(super) struct Resolving {
-    /// When it was asked for.
+    /// When the resolution was requested.
     pub since_ms: i64,
     pub todo: BTreeSet<String>,
     pub current: Option<Current>,
     pub done: BTreeMap<String, BTreeSet<String>>,
-    /// The topics' version, and the time, when the first was resolved.
+    /// The version of the topic metadata and the time at which matching began.
     pub begun: Option<(i64, i64)>,
 }
 
-/// The expression whose turn it is.
+/// The regular expression that is being matched.
 #[derive(Clone, Debug)]
 pub(super) struct Current {
     pub pattern: String,
-    /// `None` stands for no topic.
+    /// `None` if the pattern does not compile. Such a pattern matches no topic.
     regex: Option<regex::Expression>,
     pub topics: BTreeSet<String>,
-    /// How many topics have been held against it.
+    /// The number of topic names that have been tested so far.
     position: usize,
 }
 
 impl Current {
     pub fn new(pattern: String, steps: &mut usize) -> Current {
         *steps = steps.saturating_sub(pattern.len() * COMPILE_STEPS_PER_BYTE);
-        // It was compiled when its member subscribed; a log of Kafka's may have another one.
+        // Ringlog validates a pattern on subscription, but one from Kafka's log may not compile.
         let regex = regex::compile(&pattern).ok();
         Current { pattern, regex, topics: BTreeSet::new(), position: 0 }
     }
 
-    /// Goes through the topics while there are steps left; whether that was all of them.
+    /// Tests topic names until `steps` is used up. Returns true if all names have been tested.
     pub fn advance(&mut self, at: &Context<'_>, steps: &mut usize) -> bool {
         let Some(regex) = &self.regex else { return true };
         for name in at.topics.names().skip(self.position) {

@@ -2,48 +2,47 @@
 
 use ringlog_wire::records::group::ClassicProtocol;
 
-/// A classic group, as far as it becomes a consumer group or was one.
+/// A classic group that is about to become a consumer group, or that results from a downgrade.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClassicSnapshot {
-    /// Its id.
+    /// The group id.
     pub group_id: String,
-    /// Its generation; the consumer group's epoch.
+    /// The generation, which corresponds to the consumer group's epoch.
     pub generation: i32,
-    /// The type of its protocol; only "consumer" becomes a consumer group.
+    /// The protocol type. Only a group of type "consumer" can become a consumer group.
     pub protocol_type: Option<String>,
-    /// The protocol that its members have agreed on.
+    /// The protocol that the members have agreed on.
     pub protocol_name: Option<String>,
-    /// Its members, with what they have.
+    /// The members and their assignments.
     pub members: Vec<ClassicMember>,
 }
 
 /// A member of a classic group.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClassicMember {
-    /// Its id.
+    /// The member id.
     pub member_id: String,
     /// A static member's instance id.
     pub instance_id: Option<String>,
-    /// Its client id.
+    /// The member's client id.
     pub client_id: String,
-    /// Its address.
+    /// The address that the member connects from.
     pub client_host: String,
-    /// How long it may take to join again, in milliseconds.
+    /// How long a rebalance waits for the member to rejoin, in milliseconds.
     pub rebalance_timeout_ms: i32,
-    /// How long it may be silent, in milliseconds.
+    /// How long the member may go without a heartbeat, in milliseconds.
     pub session_timeout_ms: i32,
-    /// The protocols that it can, the best first, and its subscription in each.
+    /// The member's protocols in order of preference, each with its serialized subscription.
     pub protocols: Vec<ClassicProtocol>,
-    /// What it has, as a serialized assignment; empty for a member that has never synced.
+    /// The member's serialized assignment. It is empty if the member has never synced.
     pub assignment: Vec<u8>,
 }
 
-/// What a consumer group leaves behind when it becomes a classic group: a stable group, whose
-/// members have what the target gave them.
+/// The result of a downgrade: a stable classic group whose members have their target assignments.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Downgrade {
-    /// The group; its record has still to be written.
+    /// The classic group. The caller must still write its record.
     pub group: ClassicSnapshot,
-    /// Its members have to join again, for the target was not of the last epoch.
+    /// Whether the members must rejoin, because the target assignment is out of date.
     pub rebalance: bool,
 }

@@ -7,12 +7,12 @@ use super::config::ConsumerGroupConfig;
 use super::snapshot::Downgrade;
 use crate::coordinator::TopicsView;
 
-/// When and where a step happens.
+/// The time, metadata and settings that a step works with.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
     /// The time, in milliseconds since 1970.
     pub now_ms: i64,
-    /// The topics.
+    /// The current topic metadata.
     pub topics: &'a dyn TopicsView,
     /// The settings of this group.
     pub config: &'a ConsumerGroupConfig,
@@ -21,9 +21,9 @@ pub struct Context<'a> {
 /// Why a request is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// The code.
+    /// The error code of the response.
     pub code: ErrorCode,
-    /// The reason in words, where the protocol has room for it.
+    /// The error message, for responses that can carry one.
     pub message: String,
 }
 
@@ -33,14 +33,15 @@ impl Refusal {
     }
 }
 
-/// What a step decided. Without `downgrade` the group has applied the records already.
+/// The result of a step. Unless `downgrade` is set, the group has already applied the records.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer<R> {
     /// Records to append, as one batch.
     pub records: Vec<GroupRecord>,
-    /// To be sent once the records are durable.
+    /// The response to send once the records are durable.
     pub response: R,
-    /// The group becomes a classic group: `records` end it, what is here takes its place.
+    /// The classic group that replaces this group, if any. `records` then delete the consumer
+    /// group.
     pub downgrade: Option<Downgrade>,
 }
 

@@ -8,15 +8,15 @@ use super::member::Member;
 use super::{ConsumerGroup, Subscribers, hash};
 use crate::coordinator::TopicsView;
 
-/// Subscribers, by topic.
+/// The subscriber counts, by topic name.
 pub(super) type Subscriptions = BTreeMap<String, Subscribers>;
 
-/// A group's subscriptions, for the time after a change.
+/// A group's subscriptions as they will be after a pending change.
 pub(super) struct After {
     pub topics: Subscriptions,
-    /// Members, by expression.
+    /// The number of members that subscribe to each regular expression.
     pub regexes: BTreeMap<String, usize>,
-    /// How many members there are.
+    /// The number of members.
     pub members: usize,
 }
 
@@ -37,14 +37,14 @@ impl After {
         }
     }
 
-    /// What an expression stands for has changed.
+    /// Records that a regular expression now matches the topics `new` instead of `old`.
     pub fn resolve(&mut self, old: &BTreeSet<String>, new: &BTreeSet<String>) {
         self.take(old, |subscribers| &mut subscribers.by_regex);
         self.add(new, |subscribers| &mut subscribers.by_regex);
     }
 
-    /// Whether all members are subscribed to the same topics. By an expression and by names is not
-    /// the same, even if it comes to the same topics.
+    /// Whether all members have the same subscription. A subscription by regular expression and a
+    /// subscription by name count as different, even if they cover the same topics.
     pub fn is_homogeneous(&self) -> bool {
         match self.regexes.values().next() {
             None => self.topics.values().all(|topic| topic.by_name == self.members),
@@ -55,7 +55,7 @@ impl After {
         }
     }
 
-    /// The hash of the topics that exist.
+    /// The metadata hash of the subscribed topics that exist.
     pub fn hash(&self, view: &dyn TopicsView) -> i64 {
         let existing = self.topics.keys().filter_map(|name| {
             let (id, partitions) = view.named(name)?;
@@ -66,7 +66,7 @@ impl After {
 }
 
 impl ConsumerGroup {
-    /// The subscriptions as they are.
+    /// The current subscriptions.
     pub(super) fn subscriptions(&self) -> After {
         After {
             topics: self.topics.clone(),
@@ -75,8 +75,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The subscriptions when `new`, a member already or one that joins, has taken the place of
-    /// `old`.
+    /// The subscriptions after `new` replaces `old`. `new` may be an existing or a joining member.
     pub(super) fn subscriptions_with(&self, old: &Member, new: &Member) -> After {
         let mut after = self.subscriptions();
         after.take(&old.topics, |subscribers| &mut subscribers.by_name);
@@ -100,7 +99,7 @@ impl ConsumerGroup {
         after
     }
 
-    /// The subscriptions without these members, and without the expressions that only they had.
+    /// The subscriptions after `members` leave. `regexes` are the expressions that only they use.
     pub(super) fn subscriptions_without(
         &self,
         members: &[&Member],
@@ -131,8 +130,8 @@ impl ConsumerGroup {
         self.regexes.get(regex).copied().unwrap_or(0)
     }
 
-    /// The topics that a member is subscribed to, those that exist, with their partitions. An
-    /// expression that is not resolved yet stands for nothing.
+    /// The existing topics that a member subscribes to, with their partition counts. A regular
+    /// expression that is not resolved yet matches no topic.
     pub(super) fn subscribed_topics(
         &self,
         member: &Member,

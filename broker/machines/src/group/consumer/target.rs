@@ -10,7 +10,7 @@ use super::subscription::After;
 use super::{ConsumerGroup, records};
 use crate::group::assignor::{Assignor, GroupSpec, MemberSpec, Partitions};
 
-/// A member that changes: as it is, and as it will be.
+/// A member's state before and after a change.
 #[derive(Clone, Copy)]
 pub(super) struct Change<'a> {
     pub before: &'a Member,
@@ -20,17 +20,17 @@ pub(super) struct Change<'a> {
 /// The group's epoch after a step, and what the assignor must know of its subscriptions.
 pub(super) struct Bumped {
     pub epoch: i32,
-    /// Whether all members are subscribed to the same topics; `None`: as the group stands.
+    /// Whether all members have the same subscription. `None` if the step did not compute it.
     pub homogeneous: Option<bool>,
 }
 
 impl ConsumerGroup {
-    /// Whether topics have changed since the hash was compared.
+    /// Whether the topic metadata has changed since the group's hash was last checked.
     pub(super) fn is_hash_old(&self, at: &Context<'_>) -> bool {
         self.compared_version != Some(at.topics.version())
     }
 
-    /// A new group epoch where the subscription or a topic of it has changed.
+    /// Starts a new group epoch if the subscription or a subscribed topic has changed.
     pub(super) fn bump_epoch(
         &self,
         at: &Context<'_>,
@@ -50,8 +50,8 @@ impl ConsumerGroup {
         Bumped { epoch, homogeneous }
     }
 
-    /// Writes the next epoch if `bump`, or if the topics' hash is another. Returns the group's
-    /// epoch.
+    /// Writes the next group epoch if `bump` is set or the topic hash has changed. Returns the
+    /// group's epoch.
     pub(super) fn write_epoch(
         &self,
         at: &Context<'_>,
@@ -69,7 +69,7 @@ impl ConsumerGroup {
         epoch
     }
 
-    /// Whether it is too soon for another target.
+    /// Whether the assignment interval has not yet passed since the target was computed.
     pub(super) fn is_target_fresh(&self, at: &Context<'_>) -> bool {
         let interval_ms = i64::from(at.config.assignment_interval_ms);
         // A timestamp in the future came from a process with a wrong clock.
@@ -106,14 +106,14 @@ impl ConsumerGroup {
         (bumped.epoch, own)
     }
 
-    /// Whether a static member takes the place of another.
+    /// Whether `member` is a static member that replaces a member with the same instance id.
     fn replaced_by(&self, member: &Member) -> bool {
         let instance = member.instance_id.as_ref();
         let holder = instance.and_then(|instance| self.static_members.get(instance));
         holder.is_some_and(|holder| *holder != member.id)
     }
 
-    /// The target of a member; of a static member that replaces another, the other's.
+    /// The target of a member. A static member that replaces another inherits that member's target.
     pub(super) fn target_of(&self, member: &Member) -> Partitions {
         let id = match &member.instance_id {
             None => Some(&member.id),
@@ -147,7 +147,8 @@ impl ConsumerGroup {
         spec
     }
 
-    /// The assignor that most members want; without any, or if it is not to be had, the default.
+    /// The assignor that most members prefer. Falls back to the default if no member has a
+    /// preference or the preferred assignor is not configured.
     fn preferred_assignor(&self, at: &Context<'_>, change: Change<'_>) -> Assignor {
         let mut wanted: BTreeMap<&str, usize> =
             self.assignors.iter().map(|(name, count)| (name.as_str(), *count)).collect();
@@ -164,7 +165,7 @@ impl ConsumerGroup {
         preferred.filter(|assignor| at.config.assignors.contains(assignor)).unwrap_or(default)
     }
 
-    /// The name of the assignor in force, for descriptions.
+    /// The assignor name that ConsumerGroupDescribe reports.
     pub(super) fn assignor_name(&self, default: Assignor) -> &str {
         let most = self.assignors.iter().rev().max_by_key(|(_, count)| **count);
         most.map_or(default.name(), |(name, _)| name)

@@ -9,7 +9,7 @@ pub(super) enum TimerKind {
     Session,
     /// The member must revoke partitions and leave this epoch.
     Rebalance {
-        /// The epoch.
+        /// The epoch that the member must leave.
         epoch: i32,
     },
     /// A classic-protocol member must rejoin.
@@ -39,14 +39,14 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// Sets a timer, in place of the member's last of that kind.
+    /// Sets a timer, replacing the member's earlier timer of the same kind.
     pub fn set(&mut self, member: &str, kind: TimerKind, at_ms: i64) {
         self.cancel(member, kind);
         self.of_member.entry(member.to_string()).or_default()[kind.slot()] = Some((at_ms, kind));
         self.due.insert((at_ms, member.to_string(), kind));
     }
 
-    /// Sets a timer unless there is one.
+    /// Sets a timer unless the member already has a timer of this kind.
     pub fn set_if_absent(&mut self, member: &str, kind: TimerKind, at_ms: i64) {
         let slots = self.of_member.get(member);
         if slots.is_none_or(|slots| slots[kind.slot()].is_none()) {
@@ -54,7 +54,7 @@ impl Timers {
         }
     }
 
-    /// Takes a timer back.
+    /// Cancels the member's timer of this kind.
     pub fn cancel(&mut self, member: &str, kind: TimerKind) {
         let Some(slots) = self.of_member.get_mut(member) else { return };
         if let Some((at_ms, kind)) = slots[kind.slot()].take() {
@@ -65,7 +65,7 @@ impl Timers {
         }
     }
 
-    /// Takes all of a member's timers back.
+    /// Cancels all of a member's timers.
     pub fn cancel_all(&mut self, member: &str) {
         let slots = self.of_member.remove(member).unwrap_or_default();
         for (at_ms, kind) in slots.into_iter().flatten() {
@@ -73,12 +73,12 @@ impl Timers {
         }
     }
 
-    /// When the next is due.
+    /// The earliest deadline.
     pub fn next_ms(&self) -> Option<i64> {
         self.due.first().map(|(at_ms, _, _)| *at_ms)
     }
 
-    /// Takes out one that is due.
+    /// Removes and returns the earliest expired timer.
     pub fn pop(&mut self, now_ms: i64) -> Option<(String, TimerKind)> {
         if self.next_ms()? > now_ms {
             return None;

@@ -1,11 +1,11 @@
-//! Seeded histories of a group that members of both protocols come to: it becomes a consumer group
-//! and a classic group again, members stall, leave and die, the coordinator restarts. What holds:
+//! Seeded simulation of a group with members of both protocols. The group is upgraded and
+//! downgraded, members stall, leave and die, and the coordinator restarts. The checks are:
 //!
 //! - *replay*: replaying the log, whole or compacted, reproduces the state;
-//! - *one answer*: every ticket is answered once ([`Bench`] looks);
+//! - *one answer*: every ticket is answered once ([`Bench`] checks this);
 //! - *epochs grow*: a group with members never goes back to an earlier generation, whatever its
-//!   kind, but for what a restart forgets;
-//! - *it settles*: left alone, everybody is in, and each partition has one owner.
+//!   kind, except for generations that a restart loses;
+//! - *it settles*: without further faults, every member joins and each partition has one owner.
 //!
 //! `RINGLOG_SEED=n cargo test -p ringlog-machines group::tests::both` replays one history.
 

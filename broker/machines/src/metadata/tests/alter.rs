@@ -1,5 +1,5 @@
-//! AlterConfigs and IncrementalAlterConfigs: each check with the code and words that Kafka 4.3.1
-//! answered (one broker with id 1, topics `t1` and `t2` there).
+//! AlterConfigs and IncrementalAlterConfigs. Each check expects the code and message that Kafka
+//! 4.3.1 returned, on one broker with id 1 and the topics `t1` and `t2`.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 

@@ -1,4 +1,4 @@
-//! A fresh log, a restart, a clean stop; and when replies leave.
+//! The controller on a new log, after a restart and at a clean stop, and the timing of its replies.
 
 use std::sync::Arc;
 

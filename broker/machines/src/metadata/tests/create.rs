@@ -1,5 +1,5 @@
-//! CreateTopics: each check with the code and words that Kafka 4.3.1 answered (one broker, `first`
-//! and `d.e` there).
+//! CreateTopics. Each check expects the code and message that Kafka 4.3.1 returned, on one broker
+//! with the topics `first` and `d.e`.
 
 use super::*;
 use crate::metadata::topic_config;

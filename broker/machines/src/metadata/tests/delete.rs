@@ -1,4 +1,4 @@
-//! DeleteTopics: who is meant, and what is written.
+//! DeleteTopics: how topics are identified, and which records are written.
 
 use super::*;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};

@@ -1,4 +1,4 @@
-//! DescribeConfigs: values, sources and synonyms as Kafka 4.3.1 told them.
+//! DescribeConfigs: values, sources and synonyms as Kafka 4.3.1 returned them.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 

@@ -1,4 +1,4 @@
-//! Records that make a change, and records that cannot be true.
+//! Replaying valid metadata records, and rejecting inconsistent ones.
 
 use super::*;
 use crate::metadata::fold::FoldError;

@@ -1,6 +1,6 @@
-//! The metadata log of a real Apache Kafka 4.3.1, folded: formatted `--standalone`, three topics
-//! and one deleted, stopped, started, a fourth topic and an idempotent producer, killed, started,
-//! stopped.
+//! Replays the metadata log of a real Apache Kafka 4.3.1. That node was formatted `--standalone`,
+//! got three topics of which one was deleted, and was restarted. It then got a fourth topic and an
+//! idempotent producer, and was killed, started and stopped.
 
 use super::*;
 use crate::metadata::Position;

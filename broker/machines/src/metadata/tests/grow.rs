@@ -1,5 +1,5 @@
-//! CreatePartitions: each check with the code and words that Kafka 4.3.1 answered (one broker; `pa`
-//! of two partitions there), and what is written.
+//! CreatePartitions and the records that it writes. Each check expects the code and message that
+//! Kafka 4.3.1 returned, on one broker with the topic `pa` of 2 partitions.
 
 use super::*;
 use ringlog_wire::api::create_partitions::{

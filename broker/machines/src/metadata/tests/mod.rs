@@ -1,4 +1,4 @@
-//! Tests of the metadata, and what they share: one node, its clock, its ids.
+//! The metadata tests and their shared fixture: one node with its clock and ids.
 
 mod alter;
 mod controller;

@@ -1,4 +1,4 @@
-//! DescribeQuorum: the quorum of one, and what is no quorum.
+//! DescribeQuorum for the single voter, and for requests that do not name the metadata partition.
 
 use super::*;
 use ringlog_wire::ErrorCode;

@@ -1,4 +1,5 @@
-//! Topic settings against what Kafka 4.3.1's `LogConfig.validate` said to the same values.
+//! Compares the validation of topic settings with the results of Kafka 4.3.1's
+//! `LogConfig.validate`.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! UpdateFeatures: each check with the code and words that Kafka 4.3.1 answered, and what is
-//! written. Each log that comes of it can be started on.
+//! UpdateFeatures and the records that it writes. Each check expects the code and message that
+//! Kafka 4.3.1 returned. A node must be able to start on each resulting log.
 
 use super::*;
 use ringlog_wire::ErrorCode;

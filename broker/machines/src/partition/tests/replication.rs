@@ -1,4 +1,4 @@
-//! Three replicas of one partition, each on its own simulated disk, against each other.
+//! Replication between three replicas of one partition, each on its own simulated disk.
 
 use ringlog_storage::sim::{Crash, Random};
 

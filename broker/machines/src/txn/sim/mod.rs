@@ -7,9 +7,10 @@
 //! checks      crashes, and the invariants
 //! ```
 //!
-//! Invariants: the partitions of a transaction all get the same decision, once. An answered commit
-//! is committed. Once a new instance has its answer, no older one gets anything done. The log
-//! replayed, whole or compacted, is the live state. Every ticket is answered exactly once.
+//! Invariants: all partitions of a transaction get the same decision, once. An acknowledged commit
+//! is committed. Once a new producer instance has its response, no older instance can change
+//! anything. Replaying the log, whole or compacted, gives the live state. Every request is answered
+//! exactly once.
 //!
 //! `RINGLOG_SEED=n cargo test -p ringlog-machines --lib txn::sim` replays one, `RINGLOG_SEEDS=n`
 //! sets how many run.

@@ -1,4 +1,4 @@
-//! Limits, and records that are not ours.
+//! The coordinator's limits, and the replay of records that Ringlog did not write.
 
 use ringlog_wire::records::txn::TransactionLogKey;
 

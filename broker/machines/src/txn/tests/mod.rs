@@ -1,4 +1,4 @@
-//! Tables of (state, event) and the exact outcome, in words.
+//! Table-driven tests: each case gives a state, an event and the exact outcome in this text format.
 //!
 //! ```text
 //! records    id: State producer/epoch [partitions] v<transaction version>, then what is unusual

@@ -1,4 +1,4 @@
-//! Subscriptions by expression.
+//! Subscriptions by regular expression.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 

@@ -1,9 +1,10 @@
-//! Seeded histories: members of both protocols that join, leave, die, stall, lose answers and
-//! change their minds; topics that come, grow and go; a coordinator that crashes and reads its log.
+//! Seeded simulation of a consumer group. Members of both protocols join, leave, die, stall, lose
+//! responses and change their subscriptions. Topics are created, grown and deleted. The coordinator
+//! crashes and replays its log.
 //!
-//! A member owns a partition from the answer that gives it until it no longer lists it in a
-//! heartbeat that has arrived, or is fenced. Never two owners of a partition; epochs only grow;
-//! when things have been quiet for a while, everybody has exactly what the target gives.
+//! A member owns a partition from the response that assigns it until the member is fenced, or until
+//! a heartbeat arrives that no longer lists the partition. The checks are: no partition has two
+//! owners, epochs only grow, and after a quiet period every member has exactly its target.
 //!
 //! `RINGLOG_SEED=n cargo test -p ringlog-machines consumer::tests::sim` replays one history,
 //! `RINGLOG_SEEDS=n` sets how many are tried.

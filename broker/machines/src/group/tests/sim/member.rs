@@ -1,5 +1,5 @@
-//! A member as clients behave: it joins, assigns if it leads, syncs, heartbeats, commits; and it
-//! goes on with stale knowledge after a stall.
+//! A simulated member that behaves like a real client: it joins, assigns if it is the leader,
+//! syncs, sends heartbeats and commits. After a stall it continues with stale state.
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::join_group::{
