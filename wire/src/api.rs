@@ -1,5 +1,5 @@
-//! Kafka's APIs, one module each, and the list of those that are served. The others are sent to
-//! controllers.
+//! Kafka's APIs, one module each, and the list of the APIs that Ringlog serves. The APIs that are
+//! not in the list are requests that Ringlog sends to controllers.
 //!
 //! Invariant: [`API_LIST`] is what ApiVersions advertises and what a request's prefix is checked
 //! against. The two differ in one place: Produce is advertised from version 0, because librdkafka
@@ -139,7 +139,7 @@ pub const API_LIST: &[Api] = &[
     describe_topic_partitions::API,
 ];
 
-/// The API of a key, if it is served.
+/// The API with this key, if it is served.
 #[inline]
 pub fn find(key: i16) -> Option<&'static Api> {
     API_LIST.iter().find(|api| api.key == key)

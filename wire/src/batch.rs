@@ -1,5 +1,5 @@
-//! Record batches, format v2: what producers send, what the log keeps, what consumers get. The
-//! bytes are the same everywhere.
+//! Record batches in format v2. Producers send them, the log stores them and consumers receive
+//! them, all with the same bytes.
 //!
 //! ```text
 //! |  0 base offset i64        |  8 batch length i32      | 12 partition leader epoch i32 |
@@ -14,9 +14,9 @@
 //!                6 base timestamp is the delete horizon
 //! ```
 //!
-//! Invariants: base offset and leader epoch lie outside the CRC, so the log stamps them in place
-//! ([`encode_offset_and_epoch`]). A [`Batch`] is as long as its header says and its format is 2;
-//! that its CRC and its records are right is known only after [`Batch::verify_crc`] and
+//! Invariants: the base offset and leader epoch are outside the CRC, so the log can set them in
+//! place ([`encode_offset_and_epoch`]). A [`Batch`] has the length that its header states, and has
+//! format 2. Its CRC and records are known to be valid only after [`Batch::verify_crc`] and
 //! [`Batch::walk`].
 
 mod builder;
@@ -56,13 +56,14 @@ const PRODUCER_EPOCH_AT: usize = PRODUCER_ID_AT + size_of::<i64>();
 const BASE_SEQUENCE_AT: usize = PRODUCER_EPOCH_AT + size_of::<i16>();
 const RECORDS_COUNT_AT: usize = BASE_SEQUENCE_AT + size_of::<i32>();
 
-/// The bytes of a batch before its records.
+/// The size of a batch header in bytes.
 pub const HEADER_BYTES: usize = RECORDS_COUNT_AT + size_of::<i32>();
-/// The bytes that the batch length does not count.
+/// The bytes at the start of a batch that its length field does not count: the base offset and the
+/// length itself.
 pub const OVERHEAD_BYTES: usize = LENGTH_AT + size_of::<i32>();
 /// The only format that is written: v2.
 pub const MAGIC: i8 = 2;
-/// "No producer id": the batch is not idempotent.
+/// The producer id of a batch that is not idempotent.
 pub const NO_PRODUCER_ID: i64 = -1;
 
 const LENGTH_MIN: i32 = (HEADER_BYTES - OVERHEAD_BYTES) as i32;
@@ -78,19 +79,19 @@ const DELETE_HORIZON: i16 = 0x40;
 /// Whose clock the timestamps are from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer's, record by record.
+    /// Each record has the timestamp that its producer set.
     #[default]
     CreateTime,
-    /// The broker's: the batch's max timestamp holds for every record.
+    /// Every record has the broker's append time, which is the batch's max timestamp.
     LogAppendTime,
 }
 
-/// A batch's header, as numbers.
+/// The decoded header of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// The first record's offset; 0 from a producer.
     pub base_offset: i64,
-    /// The bytes after this field.
+    /// The number of bytes in the batch after this field.
     pub batch_length: i32,
     /// The epoch of the leader that appended the batch.
     pub partition_leader_epoch: i32,
@@ -100,15 +101,15 @@ pub struct BatchHeader {
     pub crc: u32,
     /// Compression and flags.
     pub attributes: i16,
-    /// The last offset less the base offset; kept when compaction removes records.
+    /// The last offset minus the base offset. It does not change when compaction removes records.
     pub last_offset_delta: i32,
-    /// What the records' timestamp deltas are added to.
+    /// The timestamp to which the records' timestamp deltas are added.
     pub base_timestamp: i64,
     /// The largest timestamp, or the append time.
     pub max_timestamp: i64,
-    /// The idempotent producer, or -1.
+    /// The id of the idempotent producer, or -1.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i16,
     /// The first record's sequence number, or -1.
     pub base_sequence: i32,
@@ -175,7 +176,7 @@ impl BatchHeader {
         head
     }
 
-    /// The whole batch's bytes, header included.
+    /// The size of the whole batch in bytes, including the header.
     #[inline]
     pub fn size(&self) -> usize {
         assert!(self.batch_length >= LENGTH_MIN, "parse has checked the length");
@@ -194,7 +195,7 @@ impl BatchHeader {
         self.last_offset().wrapping_add(1)
     }
 
-    /// This header before `body`: the length and the CRC are theirs.
+    /// This header with its length and CRC computed for `body`.
     pub fn sealed(mut self, body: &[u8]) -> BatchHeader {
         let length = i32::try_from(HEADER_BYTES - OVERHEAD_BYTES + body.len());
         self.batch_length = length.expect("a batch is limited below 2 GiB");
@@ -203,8 +204,8 @@ impl BatchHeader {
         self
     }
 
-    /// Timestamps of this type, the largest of them `max_timestamp`. The CRC is not right any more:
-    /// see [`BatchHeader::sealed`].
+    /// This header with a new timestamp type and max timestamp. The CRC is stale until
+    /// [`BatchHeader::sealed`] is called.
     pub fn stamped(mut self, kind: TimestampType, max_timestamp: i64) -> BatchHeader {
         self.attributes = match kind {
             TimestampType::CreateTime => self.attributes & !LOG_APPEND_TIME,
@@ -227,7 +228,8 @@ impl BatchHeader {
         }
     }
 
-    /// True for batches of the broker's own: transaction markers, leader changes, snapshots' ends.
+    /// Whether this is a control batch, such as a transaction marker, a leader change, or a
+    /// snapshot's header or footer.
     #[inline]
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL != 0
@@ -239,19 +241,20 @@ impl BatchHeader {
         self.attributes & TRANSACTIONAL != 0
     }
 
-    /// True when the base timestamp is the time after which tombstones may go (set by compaction).
+    /// Whether compaction has set the base timestamp to the time after which tombstones may be
+    /// removed.
     #[inline]
     pub fn has_delete_horizon(&self) -> bool {
         self.attributes & DELETE_HORIZON != 0
     }
 
-    /// True when the producer numbers its batches.
+    /// Whether the batch comes from an idempotent or transactional producer.
     #[inline]
     pub fn has_producer_id(&self) -> bool {
         self.producer_id != NO_PRODUCER_ID
     }
 
-    /// Whose clock the timestamps are from.
+    /// Whether the timestamps come from the producer or from the broker.
     #[inline]
     pub fn timestamp_type(&self) -> TimestampType {
         match self.attributes & LOG_APPEND_TIME {
@@ -261,7 +264,7 @@ impl BatchHeader {
     }
 }
 
-/// One whole batch: a header, and exactly as many bytes after it as it says.
+/// One complete batch: a header, and a body of exactly the length that the header states.
 #[derive(Clone, Copy, Debug)]
 pub struct Batch<'a> {
     header: BatchHeader,
@@ -269,7 +272,7 @@ pub struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// The batch at the start of `bytes`, and what follows it.
+    /// Parses the batch at the start of `bytes`. Also returns the bytes that follow it.
     #[inline]
     pub fn parse(bytes: &'a [u8]) -> Result<(Batch<'a>, &'a [u8]), BatchError> {
         let header = BatchHeader::parse(bytes)?;
@@ -279,13 +282,13 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// The header, as numbers.
+    /// The decoded header.
     #[inline]
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// A batch put together from its parts; the header is [`BatchHeader::sealed`] over the body.
+    /// Builds a batch from a body and a header that was [`BatchHeader::sealed`] over that body.
     pub fn from_parts(header: BatchHeader, body: &'a [u8]) -> Batch<'a> {
         assert!(header.size() == HEADER_BYTES + body.len(), "the header says how long the body is");
         Batch { header, body }
@@ -297,7 +300,7 @@ impl<'a> Batch<'a> {
         self.body
     }
 
-    /// Compares the stored CRC with the bytes'.
+    /// Checks the stored CRC against the CRC of the bytes.
     #[inline]
     pub fn verify_crc(&self) -> Result<(), BatchError> {
         let head = crc32c::crc32c(&self.header.encode()[ATTRIBUTES_AT..]);
@@ -309,19 +312,19 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// The records, one after the other. Compressed records give one error.
+    /// An iterator over the records. For a compressed batch it yields a single error.
     pub fn records(&self) -> RecordIter<'a> {
         RecordIter::new(&self.header, self.body())
     }
 
-    /// Checks every record's framing: lengths within bounds, offset deltas 0, 1, 2 and so on, the
-    /// body used up to its last byte. The records must not be compressed.
+    /// Validates the framing of every record: lengths are within bounds, offset deltas count up
+    /// from 0, and no bytes are left over. The records must not be compressed.
     #[inline]
     pub fn walk(&self) -> Result<WalkSummary, BatchError> {
         walk_records(&self.header, self.body())
     }
 
-    /// As [`Batch::walk`], and compressed records are opened.
+    /// Like [`Batch::walk`], but decompresses the records if necessary.
     #[inline]
     pub fn walk_opened(&self, codecs: &mut Codecs) -> Result<WalkSummary, BatchError> {
         match self.header.compression()? {
@@ -352,9 +355,9 @@ impl<'a> Batch<'a> {
         }
     }
 
-    /// Walks the records, and compresses them anew on the way: the same header but for the
-    /// compression, the length and the CRC, and a body of at most `bytes_max` bytes, which is
-    /// [`Codecs::body`] until the next batch.
+    /// Validates the records while recompressing them into a body of at most `bytes_max` bytes. The
+    /// returned header differs only in its compression, length and CRC. The new body is available
+    /// from [`Codecs::body`] until the next batch is processed.
     pub fn recompress(
         &self,
         codecs: &mut Codecs,
@@ -394,8 +397,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Stamps base offset and leader epoch into a batch's first sixteen bytes. Both are outside the
-/// CRC.
+/// Writes the base offset and leader epoch into a batch's first 16 bytes. Both are outside the CRC.
 #[inline]
 pub fn encode_offset_and_epoch(first: &mut [u8; 16], base_offset: i64, leader_epoch: i32) {
     first[BASE_OFFSET_AT..LENGTH_AT].copy_from_slice(&base_offset.to_be_bytes());

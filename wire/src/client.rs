@@ -17,7 +17,7 @@ pub fn encode_request(
     out
 }
 
-/// As [`encode_request`], at the end of `out`.
+/// Like [`encode_request`], but appends the frame to `out`.
 pub fn encode_request_into(
     api: &Api,
     version: i16,

@@ -6,30 +6,30 @@
 //!            uvarint count, then per field: uvarint tag, uvarint size, the bytes; tags ascend
 //! ```
 //!
-//! Invariants: a [`Reader`] gives out only bytes that are there. A count is compared with the bytes
-//! that remain before anything is made of it (an element takes at least one byte), and what a
-//! message's owned form may allocate is an allowance, [`ALLOWANCE_MULTIPLE`] times its bytes, spent
-//! before each allocation.
+//! Invariants: a [`Reader`] never reads beyond its input. Before a count is used, it is compared
+//! with the remaining bytes, because an element takes at least 1 byte. Decoding an owned message
+//! may allocate at most [`ALLOWANCE_MULTIPLE`] times the input's length, and each allocation is
+//! charged to this allowance first.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use crate::uuid::Uuid;
 
-/// What decoding may allocate, in multiples of the input's length. The densest honest message (an
-/// array of one-letter names, 24 bytes of memory for two on the wire) needs 13.
+/// The memory that decoding may allocate, as a multiple of the input's length. The densest valid
+/// message needs 13: an array of 1-letter names, with 24 bytes of memory for 2 on the wire.
 pub const ALLOWANCE_MULTIPLE: usize = 16;
-/// What decoding may allocate however short the input is.
+/// The bytes that decoding may always allocate, however short the input is.
 pub const ALLOWANCE_BYTES_MIN: usize = 16 * 1024;
-/// The longest string: what the classic length can say. Kafka's readers allow no more in the
-/// compact form.
+/// The maximum length of a string in bytes, which is the range of the classic i16 length. Kafka
+/// applies the same limit to compact strings.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
-/// The longest varint that fits 32 bits.
+/// The maximum length in bytes of a 32-bit varint.
 pub const VARINT_BYTES_MAX: usize = 5;
-/// The longest varint that fits 64 bits.
+/// The maximum length in bytes of a 64-bit varint.
 pub const VARLONG_BYTES_MAX: usize = 10;
 
-/// Why bytes are not the message they were taken for.
+/// Why bytes cannot be decoded as the expected message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeError {
     /// The input ends inside a field.
@@ -38,9 +38,9 @@ pub enum DecodeError {
     Length(i64),
     /// A count of elements that the remaining bytes cannot hold.
     Count {
-        /// Elements announced.
+        /// The announced number of elements.
         count: u64,
-        /// Bytes that remain.
+        /// The number of bytes that remain.
         remaining: usize,
     },
     /// The message would take more memory than its length allows.
@@ -49,9 +49,9 @@ pub enum DecodeError {
     Varint,
     /// A string that is not UTF-8.
     NotUtf8,
-    /// A null where the version has none.
+    /// A field is null, but is not nullable in this version.
     Null,
-    /// Tags out of order, or a tagged field whose size is not its content's.
+    /// Tags are out of order, or a tagged field's size does not match its content.
     Tag(u32),
     /// Bytes left over after the message.
     Trailing(usize),
@@ -92,7 +92,7 @@ impl std::error::Error for DecodeError {}
 /// The result of decoding.
 pub type Result<T> = std::result::Result<T, DecodeError>;
 
-/// Takes a message apart, from the front.
+/// Decodes the fields of a message in order, from a byte slice.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
         Reader { rest: bytes, allowance }
     }
 
-    /// What has not been read yet.
+    /// The bytes that have not been read yet.
     #[inline]
     pub fn rest(&self) -> &'a [u8] {
         self.rest
@@ -132,7 +132,7 @@ impl<'a> Reader<'a> {
         self.rest.len()
     }
 
-    /// Ends the reading: the message must be all there was.
+    /// Ends the reading. Fails if any bytes remain.
     pub fn finish(self) -> Result<()> {
         if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::Trailing(self.rest.len())) }
     }
@@ -203,7 +203,8 @@ impl<'a> Reader<'a> {
         Err(DecodeError::Varint)
     }
 
-    /// A length as written: `None` is null. Flexible lengths are one more than they mean.
+    /// Reads a length, or `None` for null. A flexible length is stored plus 1. `wide` selects a
+    /// classic i32 instead of a classic i16.
     #[inline]
     pub(crate) fn length(&mut self, flexible: bool, wide: bool) -> Result<Option<usize>> {
         let length = match (flexible, wide) {
@@ -234,18 +235,19 @@ impl<'a> Reader<'a> {
         Ok(Some(std::str::from_utf8(bytes).map_err(|_| DecodeError::NotUtf8)?))
     }
 
-    /// A string or null of which only people make anything, as far as it is UTF-8.
+    /// Reads a nullable string that is only shown to people. The string is cut at its first invalid
+    /// UTF-8 byte.
     #[inline]
     pub fn words_or_null(&mut self, flexible: bool) -> Result<Option<&'a str>> {
         let bytes = self.text_or_null(flexible)?;
         Ok(bytes.map(|bytes| bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid())))
     }
 
-    /// A string or null; what is not UTF-8 is replaced, as Java does.
+    /// Reads a nullable string. Invalid UTF-8 is replaced, as Java does.
     pub fn any_string_or_null(&mut self, flexible: bool) -> Result<Option<Cow<'a, str>>> {
         let text = self.text_or_null(flexible)?.map(String::from_utf8_lossy);
         match text {
-            // Each bad byte has become three.
+            // Each invalid byte can become a replacement character of 3 bytes.
             Some(text) if text.len() > STRING_BYTES_MAX => Err(DecodeError::NotUtf8),
             text => Ok(text),
         }
@@ -286,7 +288,8 @@ impl<'a> Reader<'a> {
         self.count_or_null(flexible)?.ok_or(DecodeError::Null)
     }
 
-    /// Asks for `count` elements of `size` bytes of memory; to be called before they are allocated.
+    /// Charges `count` elements of `size` bytes to the memory allowance. Call it before allocating
+    /// them.
     #[inline]
     pub fn charge(&mut self, count: usize, size: usize) -> Result<()> {
         let bytes = count.saturating_mul(size);
@@ -294,9 +297,9 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Walks a struct's tagged fields; `each` is given a reader over exactly that field and returns
-    /// whether it knows the tag. A known field must be read to its end; an unknown one is passed
-    /// over.
+    /// Reads a struct's tagged fields. `each` gets a tag and a reader over exactly that field, and
+    /// returns whether it knows the tag. A known field must be read to its end. An unknown field is
+    /// skipped.
     #[inline]
     pub fn tags(
         &mut self,
@@ -308,7 +311,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Not generic: there would be one for each of hundreds of structs.
+    /// This function is not generic, to avoid a copy of its code for each of hundreds of structs.
     fn tags_some(
         &mut self,
         count: u32,
@@ -332,14 +335,14 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Passes over a struct's tagged fields.
+    /// Skips a struct's tagged fields.
     #[inline]
     pub fn skip_tags(&mut self) -> Result<()> {
         self.tags(|_, _| Ok(false))
     }
 }
 
-/// Puts a message together, at the end of a byte vector.
+/// Encodes the fields of a message by appending them to a byte vector.
 pub trait Writer {
     /// Appends bytes as they are.
     fn put(&mut self, bytes: &[u8]);
@@ -417,7 +420,7 @@ pub trait Writer {
         self.put_uvarlong((value << 1 ^ value >> 63) as u64);
     }
 
-    /// A length or count, or null. `wide` tells a classic i32 from a classic i16.
+    /// Writes a length or count, or null. `wide` selects a classic i32 instead of a classic i16.
     #[inline]
     fn put_length(&mut self, flexible: bool, wide: bool, length: Option<usize>) {
         const FITS: &str = "the caller keeps lengths within the protocol's";
@@ -440,8 +443,9 @@ pub trait Writer {
         self.put_length(flexible, true, count);
     }
 
-    /// A string, or null. It ends at [`STRING_BYTES_MAX`], between characters: an error's words may
-    /// quote what a client sent, and must not stop the broker or its clients.
+    /// Writes a string or null. The string is cut at a character boundary to at most
+    /// [`STRING_BYTES_MAX`], because an error message may quote a client's input, and its length
+    /// must not break the broker or its clients.
     #[inline]
     fn put_string(&mut self, flexible: bool, value: Option<&str>) {
         let value = value.map(|text| &text[..text.floor_char_boundary(STRING_BYTES_MAX)]);
@@ -449,7 +453,7 @@ pub trait Writer {
         self.put(value.unwrap_or_default().as_bytes());
     }
 
-    /// A tagged field's content, its size before it.
+    /// Writes a tagged field's size and content.
     #[inline]
     fn put_bytes_sized(&mut self, content: &[u8]) {
         self.put_uvarint(u32::try_from(content.len()).expect("a tagged field is small"));

@@ -1,57 +1,57 @@
-//! What members of classic groups of the type "consumer" tell each other through the broker: their
-//! subscriptions (the metadata of JoinGroup) and assignments (of SyncGroup).
+//! The messages that members of classic groups of type "consumer" exchange through the broker:
+//! subscriptions (the metadata in JoinGroup) and assignments (in SyncGroup).
 //!
 //! ```text
 //! | i16 version | message, never flexible |
 //! ```
 //!
-//! The broker looks inside for two ends: which topics a group reads, and members that move between
-//! the classic and the new protocol.
+//! The broker parses them for two purposes: to learn which topics a group subscribes to, and to
+//! convert members between the classic and the consumer protocol.
 //!
-//! Invariant: a later version is read as the last one known, as Kafka does: versions only grow.
+//! Invariant: as in Kafka, a newer version is read as the last known version, because versions only
+//! add fields.
 
 use crate::codec::{DecodeError, Reader, Result, Writer};
 use crate::message::{Message, messages};
 
-/// The protocol type of such groups.
+/// The protocol type of classic groups whose members are consumers.
 pub const PROTOCOL_TYPE: &str = "consumer";
-/// The last version known, of both messages.
+/// The last known version of both messages.
 pub const VERSION_MAX: i16 = 3;
 
 messages! {
-    /// What a member wants. v1: what it owns.  v2: since when.  v3: its rack.
+    /// A member's subscription. v1: owned partitions.  v2: generation.  v3: rack.
     ConsumerProtocolSubscription, flexible 32767 {
-        /// The topics it wants.
+        /// The topics that the member subscribes to.
         topics: Vec<String> => 0+;
-        /// Whatever its assignor wants to tell, or null.
+        /// Opaque data of the client-side assignor, or null.
         user_data: Option<Vec<u8>> => 0+, null 0+;
-        /// The partitions it owns.
+        /// The partitions that the member owns.
         owned_partitions: Vec<TopicPartition> => 1+ ignorable;
-        /// The generation it got them in, or -1.
+        /// The generation in which the member got its partitions, or -1.
         generation_id: i32 => 2+ ignorable, default -1;
-        /// Where it is, or null.
+        /// The member's rack, or null.
         rack_id: Option<String> => 3+ ignorable, null 3+;
     }
 
-    /// What a member is to own.
+    /// The partitions that a member should own.
     ConsumerProtocolAssignment, flexible 32767 {
-        /// Topic by topic.
+        /// The assigned partitions, by topic.
         assigned_partitions: Vec<TopicPartition> => 0+;
-        /// Whatever the assignor wants to tell, or null.
+        /// Opaque data of the client-side assignor, or null.
         user_data: Option<Vec<u8>> => 0+, null 0+;
     }
 
     /// Partitions of a topic.
     TopicPartition, flexible 32767 {
-        /// The topic.
+        /// The topic's name.
         topic: String => 0+;
-        /// Its partitions.
+        /// The partition indexes.
         partitions: Vec<i32> => 0+;
     }
 }
 
-/// The version that bytes begin with, as it is read: at most [`VERSION_MAX`]. An error when it is
-/// negative.
+/// Reads the version at the start of `bytes`, capped at [`VERSION_MAX`]. Fails if it is negative.
 pub fn read_version(bytes: &[u8]) -> Result<i16> {
     version(&mut Reader::new(bytes))
 }
@@ -84,7 +84,7 @@ impl ConsumerProtocolSubscription {
         read(bytes)
     }
 
-    /// The version, at most [`VERSION_MAX`], and the message.
+    /// Encodes the version, capped at [`VERSION_MAX`], followed by the message.
     pub fn to_bytes(&self, version: i16) -> Vec<u8> {
         write(self, version)
     }
@@ -96,7 +96,7 @@ impl ConsumerProtocolAssignment {
         read(bytes)
     }
 
-    /// The version, at most [`VERSION_MAX`], and the message.
+    /// Encodes the version, capped at [`VERSION_MAX`], followed by the message.
     pub fn to_bytes(&self, version: i16) -> Vec<u8> {
         write(self, version)
     }

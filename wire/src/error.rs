@@ -1,12 +1,12 @@
-//! Kafka's error codes, all of them up to 4.3.1, with Kafka's names: the one place where a code is
-//! spelled.
+//! All of Kafka's error codes up to 4.3.1, with Kafka's names. Their numbers appear only here.
 //!
-//! Invariant: the numbers are Kafka's and never change; a code that this build does not know is
-//! kept apart by [`UnknownCode`], and read as [`ErrorCode::UnknownServerError`] inside messages.
+//! Invariant: the numbers are Kafka's and never change. Converting a number that this build does
+//! not know gives [`UnknownCode`]. Inside a message, such a number is read as
+//! [`ErrorCode::UnknownServerError`].
 
 use std::fmt;
 
-/// A number that is no error code of Kafka 4.3.
+/// A number that is not an error code of Kafka 4.3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownCode(pub i16);
 
@@ -20,7 +20,7 @@ impl std::error::Error for UnknownCode {}
 
 macro_rules! error_codes {
     ($($(#[$meta:meta])* $code:literal $variant:ident $name:ident)*) => {
-        /// What went wrong, as Kafka numbers it.
+        /// An error code of Kafka's protocol.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ErrorCode {$(
@@ -33,7 +33,7 @@ macro_rules! error_codes {
             /// Every code, ascending.
             pub const ALL: &[ErrorCode] = &[$(ErrorCode::$variant),*];
 
-            /// Kafka's name.
+            /// Kafka's name for the code.
             pub const fn name(self) -> &'static str {
                 match self {$(
                     ErrorCode::$variant => stringify!($name),
@@ -55,7 +55,7 @@ macro_rules! error_codes {
 }
 
 impl ErrorCode {
-    /// The number.
+    /// The number that represents the code on the wire.
     #[inline]
     pub const fn code(self) -> i16 {
         self as i16

@@ -4,27 +4,28 @@
 //! | 0 size i32 | 4 header | .. body |          size counts what follows it
 //! ```
 //!
-//! Invariant: a size is compared with the receiver's maximum before anything waits, or is kept, for
-//! it.
+//! Invariant: a frame's size is checked against the receiver's maximum before the receiver waits
+//! for the frame or reserves memory for it.
 
 use std::fmt;
 
 use crate::codec::Writer;
 
-/// The bytes of the size itself.
+/// The length of the size prefix in bytes.
 pub const SIZE_BYTES: usize = size_of::<i32>();
-/// Kafka's `socket.request.max.bytes`: no frame is larger unless the configuration says so.
+/// The default maximum size of a frame in bytes: Kafka's default `socket.request.max.bytes`.
 pub const FRAME_BYTES_MAX: u32 = 100 * 1024 * 1024;
 
-/// The largest frame that has a size, its own bytes left out.
+/// The largest size in bytes that the size prefix can express. The prefix itself is not counted.
 pub const SIZE_MAX: usize = i32::MAX as usize;
 
-/// The peer does not speak Kafka, or sends more than it may: the connection cannot go on.
+/// An invalid frame size. The peer does not speak Kafka or sends too much, so the connection must
+/// be closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameError {
     /// A negative size.
     Negative(i32),
-    /// More than the receiver takes.
+    /// The size exceeds the receiver's maximum.
     TooLarge {
         /// The announced size.
         size: u32,
@@ -46,7 +47,8 @@ impl fmt::Display for FrameError {
 
 impl std::error::Error for FrameError {}
 
-/// The whole frame's bytes, size included, once `head` holds the size; `None` until then.
+/// The length of the whole frame in bytes, including the size prefix. Returns `None` until `head`
+/// holds the complete prefix.
 #[inline]
 pub fn frame_size(head: &[u8], max: u32) -> Result<Option<usize>, FrameError> {
     let Some(size) = head.first_chunk::<SIZE_BYTES>() else { return Ok(None) };
@@ -58,16 +60,16 @@ pub fn frame_size(head: &[u8], max: u32) -> Result<Option<usize>, FrameError> {
     }
 }
 
-/// Leaves room for the size at the end of `out`; give what it returns to [`end`].
+/// Reserves the size prefix at the end of `out`. Pass the returned position to [`end`].
 pub fn begin(out: &mut Vec<u8>) -> usize {
     let start = out.len();
     out.put_i32(0);
     start
 }
 
-/// Fills in the size of the frame begun at `start`, which ends where `out` ends. `outside_bytes` of
-/// it are record slices that are sent between the bytes of `out` and lie elsewhere. Whoever cannot
-/// rule out that they are more than [`SIZE_MAX`] asks before.
+/// Fills in the size of the frame that begins at `start` and ends where `out` ends. `outside_bytes`
+/// counts the frame's record slices, which are not in `out` but are sent between its bytes. Panics
+/// if the size exceeds [`SIZE_MAX`], so the caller must check first if it can.
 pub fn end(out: &mut [u8], start: usize, outside_bytes: usize) {
     let size = out.len() - start - SIZE_BYTES + outside_bytes;
     let size = i32::try_from(size).expect("an answer is limited below 2 GiB");

@@ -6,9 +6,9 @@
 //! response v0: | 0 correlation id i32 |          v1: the same, then tagged fields
 //! ```
 //!
-//! Invariants: the flexible versions of an API use request v2 and response v1, all others v1 and
-//! v0; ApiVersions always answers with v0, so that a client can read it before it knows the broker.
-//! The first eight bytes can be read without knowing the API.
+//! Invariants: the flexible versions of an API use request header v2 and response header v1. All
+//! other versions use v1 and v0. ApiVersions always answers with v0, so that a client can read it
+//! before it knows the broker's versions. The first 8 bytes can be read without knowing the API.
 
 use crate::api::{self, Api};
 use crate::codec::{Reader, Result, Writer};
@@ -17,26 +17,26 @@ use crate::frame;
 /// What every request starts with, whatever its API and version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestPrefix {
-    /// The API.
+    /// The API key.
     pub key: i16,
-    /// Its version.
+    /// The API version.
     pub version: i16,
-    /// Repeated in the response.
+    /// The client's id for this request, which the response repeats.
     pub correlation_id: i32,
 }
 
-/// The bytes of a [`RequestPrefix`].
+/// The encoded size of a [`RequestPrefix`] in bytes.
 pub const PREFIX_BYTES: usize = size_of::<i16>() * 2 + size_of::<i32>();
 const _: () = assert!(PREFIX_BYTES == 8);
 
 /// A request's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestHeader<'a> {
-    /// The API.
+    /// The API key.
     pub key: i16,
-    /// Its version.
+    /// The API version.
     pub version: i16,
-    /// Repeated in the response.
+    /// The client's id for this request, which the response repeats.
     pub correlation_id: i32,
     /// The name that the client gives itself.
     pub client_id: Option<&'a str>,
@@ -50,8 +50,9 @@ pub fn parse_prefix(bytes: &[u8]) -> Result<RequestPrefix> {
 }
 
 impl<'a> RequestHeader<'a> {
-    /// Reads the header of a request to `api` from a frame's content (without the size), and gives
-    /// the body. The prefix has told the API and a version that it serves.
+    /// Reads the header of a request to `api` from a frame's content (without the size). Returns
+    /// the header and the body. The caller must have checked from the prefix that `api` serves this
+    /// version.
     #[inline]
     pub fn parse(api: &Api, bytes: &'a [u8]) -> Result<(RequestHeader<'a>, &'a [u8])> {
         let mut input = Reader::new(bytes);
@@ -87,7 +88,7 @@ pub fn response_is_flexible(api: &Api, version: i16) -> bool {
     api.is_flexible(version) && api.key != api::api_versions::API.key
 }
 
-/// A response header: five bytes at most, for those who keep bytes rather than write into a vector.
+/// A response header as an array and its used length, for callers that do not write into a vector.
 #[inline]
 pub fn response_header_bytes(api: &Api, version: i16, correlation_id: i32) -> ([u8; 5], usize) {
     let mut bytes = [0; 5];
@@ -95,8 +96,8 @@ pub fn response_header_bytes(api: &Api, version: i16, correlation_id: i32) -> ([
     (bytes, if response_is_flexible(api, version) { 5 } else { 4 })
 }
 
-/// Begins a response in `out`: room for the size, then the header. Give what it returns to
-/// [`frame::end`].
+/// Begins a response in `out`: reserves the size prefix and writes the header. Pass the returned
+/// position to [`frame::end`].
 pub fn begin_response(api: &Api, version: i16, correlation_id: i32, out: &mut Vec<u8>) -> usize {
     let start = frame::begin(out);
     let (bytes, length) = response_header_bytes(api, version, correlation_id);

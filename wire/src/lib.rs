@@ -1,12 +1,12 @@
 //! Encoding and decoding of Kafka's wire format.
 //!
-//! * [`frame`] and [`header`]: where a message begins and ends, and whom it is for.
+//! * [`frame`] and [`header`]: where a message begins and ends, and which API it belongs to.
 //! * [`api`]: one module per Kafka API, each message declared once; [`records`]: the records of the
-//!   metadata log and of the coordinators' topics; [`consumer_protocol`]: what consumers tell each
-//!   other through their group.
+//!   metadata log and of the coordinators' topics; [`consumer_protocol`]: the subscriptions and
+//!   assignments of classic consumer groups.
 //! * [`batch`]: the record batch (format v2), the same bytes on the wire and on disk.
-//! * [`codec`]: the primitives; [`message`]: the declarations' macro; [`error`]: Kafka's error
-//!   codes; [`value`]: messages as trees, for printing.
+//! * [`codec`]: the primitives; [`message`]: the macro that declares messages; [`error`]: Kafka's
+//!   error codes; [`value`]: messages as trees, for printing.
 //!
 //! Invariants: no I/O, no clock, no random source. Whatever the input, decoding ends in a value or
 //! an `Err`: it does not panic, and what it allocates is bounded by the input's length

@@ -1,5 +1,5 @@
-//! The declarations' macro: a message is written down once, as a table, and read and written from
-//! it.
+//! The `messages!` macro. A message is declared once as a table of fields, from which its encoder
+//! and decoder are generated.
 //!
 //! ```text
 //! messages! {
@@ -13,15 +13,15 @@
 //! }
 //! ```
 //!
-//! Fields stand in wire order; tagged ones ascend by tag. The struct has the fields as declared,
-//! `Default` has the declared defaults, [`Wire`] encodes and decodes, and [`Message`] adds the
-//! whole-body forms.
+//! Fields are listed in wire order, and tagged fields in ascending tag order. The macro generates a
+//! struct with these fields, a `Default` with the declared defaults, [`Wire`] to encode and decode
+//! it, and [`Message`] to use it as a whole body.
 //!
-//! Invariants: a field that a version lacks is not written, and reads as its default. Where Kafka
-//! calls that an error (the field is not `ignorable` and says something), [`Wire::fits`] is false;
-//! who must not lose it asks first. A tagged field is written only when it differs from its
-//! default, but see [`Wire::IS_ALWAYS_TAGGED`]. `None` where a version has no null is written as
-//! empty.
+//! Invariants: a field that a version lacks is not written, and is read as its default. If such a
+//! field is not `ignorable` and differs from its default, Kafka treats that as an error, and
+//! [`Wire::fits`] is false. A caller that must not lose the field checks that first. A tagged field
+//! is written only when it differs from its default, but see [`Wire::IS_ALWAYS_TAGGED`]. `None` is
+//! written as empty in a version that does not allow null.
 
 use crate::codec::{DecodeError, Reader, Result, Writer};
 use crate::error::ErrorCode;
@@ -33,15 +33,15 @@ use crate::value::Value;
 pub struct Form {
     /// The message's version.
     pub version: i16,
-    /// Compact lengths and tagged fields.
+    /// Whether the version uses compact lengths and tagged fields.
     pub flexible: bool,
-    /// Null is allowed.
+    /// Whether the field may be null in this version.
     pub nullable: bool,
 }
 
-/// What can be a field of a message, or an element of an array.
+/// A type that can be a field of a message, or an element of an array.
 pub trait Wire: Sized {
-    /// As a tagged field it is written even if it has its default.
+    /// Whether a tagged field of this type is written even if it has its default value.
     const IS_ALWAYS_TAGGED: bool = false;
 
     /// Appends the value to `out`.
@@ -50,41 +50,41 @@ pub trait Wire: Sized {
     /// Reads a value.
     fn decode(form: Form, input: &mut Reader<'_>) -> Result<Self>;
 
-    /// The value with the names of its fields.
+    /// The value as a tree of named fields, for printing.
     fn describe(&self) -> Value<'_>;
 
-    /// False when the version would lose something that Kafka does not call ignorable.
+    /// False if encoding in `version` would drop a non-default field that is not `ignorable`.
     fn fits(&self, version: i16) -> bool {
         let _ = version;
         true
     }
 
-    /// Tells each error code in it that says something else than "none".
+    /// Calls `tell` with each error code in the value, except for `ErrorCode::None`.
     fn visit_errors(&self, tell: &mut dyn FnMut(ErrorCode)) {
         let _ = tell;
     }
 }
 
-/// What can be null.
+/// A field type that has an encoding for null.
 pub trait Nullable: Wire {
-    /// As a tagged field, null is written too.
+    /// Whether a tagged field of this type is written even if it is null.
     const IS_NULL_TAGGED: bool = false;
     /// Appends null to `out`.
     fn encode_null(form: Form, out: &mut Vec<u8>);
     /// Reads a value or null.
     fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>>;
-    /// Appends a value where null could stand.
+    /// Appends a non-null value in a nullable field.
     fn encode_some(&self, form: Form, out: &mut Vec<u8>) {
         self.encode(form, out);
     }
 }
 
-/// A whole body: of a request, a response or a record.
+/// The complete body of a request, a response or a record.
 pub trait Message: Wire + Default {
     /// The first version with compact lengths and tagged fields.
     const FLEXIBLE_FROM: i16;
 
-    /// Appends the body in a version.
+    /// Appends the body to `out`, encoded in `version`.
     fn write(&self, version: i16, out: &mut Vec<u8>) {
         let flexible = version >= Self::FLEXIBLE_FROM;
         self.encode(Form { version, flexible, nullable: false }, out);
@@ -101,7 +101,7 @@ pub trait Message: Wire + Default {
         Self::decode(Form { version, flexible, nullable: false }, input)
     }
 
-    /// The error codes in it, each as often as it occurs; empty when nothing failed.
+    /// All error codes in the message, including repeats. Empty if nothing failed.
     fn errors(&self) -> Vec<ErrorCode> {
         let mut errors = Vec::new();
         self.visit_errors(&mut |code| errors.push(code));
@@ -425,7 +425,7 @@ macro_rules! messages {
         }
 
         impl $name {
-            /// Appends the body in a version.
+            /// Appends the body to `out`, encoded in `version`.
             pub fn encode(&self, version: i16, out: &mut Vec<u8>) {
                 $crate::message::Message::write(self, version, out);
             }
@@ -435,7 +435,8 @@ macro_rules! messages {
                 $crate::message::Message::read(version, bytes)
             }
 
-            /// False when the version would lose something that Kafka does not call ignorable.
+            /// False if encoding in `version` would drop a non-default field that is not
+            /// `ignorable`.
             pub fn fits(&self, version: i16) -> bool {
                 $crate::message::Wire::fits(self, version)
             }

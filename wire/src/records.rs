@@ -1,5 +1,5 @@
-//! The records of Kafka's own topics. Here those of the metadata log, `__cluster_metadata`;
-//! [`group`] and [`txn`] have the coordinators'.
+//! The records of Kafka's internal topics. This module has those of the metadata log,
+//! `__cluster_metadata`. [`group`] and [`txn`] have those of the coordinators.
 //!
 //! ```text
 //! data record:     key null
@@ -10,7 +10,7 @@
 //!
 //! Invariants: nothing follows the message in a data record's value. A type or version that this
 //! build does not know is [`DecodeError::Unknown`], never a guess. A record is written only in a
-//! version that [`MetadataRecord::fits`]: one that would lose a field is our bug.
+//! version that [`MetadataRecord::fits`]: writing a version that would lose a field panics.
 
 mod broker;
 pub mod control;
@@ -42,7 +42,7 @@ pub use txn::TransactionRecord;
 use crate::codec::{DecodeError, Reader, Result, Writer};
 use crate::message::Message;
 
-/// The only framing of metadata records there is.
+/// The frame version at the start of a metadata record's value. Kafka has only this one.
 const FRAME_VERSION: u32 = 1;
 
 macro_rules! metadata_records {
@@ -74,7 +74,7 @@ macro_rules! metadata_records {
                 match self {$(MetadataRecord::$variant(_) => $max,)*}
             }
 
-            /// False when the version would lose something.
+            /// False if `version` does not exist or would lose a field of the record.
             pub fn fits(&self, version: i16) -> bool {
                 match self {$(
                     MetadataRecord::$variant(record) => version <= $max && record.fits(version),
@@ -106,15 +106,15 @@ macro_rules! metadata_records {
 }
 
 metadata_records! {
-    /// A broker is there.
+    /// A broker registers.
     0 RegisterBroker(RegisterBrokerRecord) 0-4;
-    /// A broker is gone for good.
+    /// A broker is permanently removed from the cluster.
     1 UnregisterBroker(UnregisterBrokerRecord) 0-0;
-    /// A topic is there.
+    /// A topic is created.
     2 Topic(TopicRecord) 0-0;
-    /// A partition is there.
+    /// A partition is created.
     3 Partition(PartitionRecord) 0-2;
-    /// A setting.
+    /// A setting of a resource is set or deleted.
     4 Config(ConfigRecord) 0-0;
     /// A partition has changed.
     5 PartitionChange(PartitionChangeRecord) 0-2;
@@ -122,7 +122,7 @@ metadata_records! {
     7 FenceBroker(FenceBrokerRecord) 0-0;
     /// A broker is no longer fenced (old form).
     8 UnfenceBroker(UnfenceBrokerRecord) 0-0;
-    /// A topic is gone.
+    /// A topic is deleted.
     9 RemoveTopic(RemoveTopicRecord) 0-0;
     /// A delegation token.
     10 DelegationToken(DelegationTokenRecord) 0-0;
@@ -132,33 +132,33 @@ metadata_records! {
     12 FeatureLevel(FeatureLevelRecord) 0-0;
     /// A quota.
     14 ClientQuota(ClientQuotaRecord) 0-0;
-    /// Producer ids are given out up to here.
+    /// A block of producer ids is allocated.
     15 ProducerIds(ProducerIdsRecord) 0-0;
     /// A broker's registration has changed.
     17 BrokerRegistrationChange(BrokerRegistrationChangeRecord) 0-3;
     /// An access control entry.
     18 AccessControlEntry(AccessControlEntryRecord) 0-0;
-    /// An access control entry is gone.
+    /// An access control entry is deleted.
     19 RemoveAccessControlEntry(RemoveAccessControlEntryRecord) 0-0;
-    /// Nothing; the leader is alive.
+    /// A record without effect, which shows that the quorum's leader is alive.
     20 NoOp(NoOpRecord) 0-0;
-    /// A leftover of ZooKeeper.
+    /// The state of a migration from ZooKeeper (KIP-866).
     21 ZkMigrationState(ZkMigrationStateRecord) 0-0;
-    /// A user's SCRAM credential is gone.
+    /// A user's SCRAM credential is deleted.
     22 RemoveUserScramCredential(RemoveUserScramCredentialRecord) 0-0;
-    /// What follows is published as one.
+    /// Begins a metadata transaction, whose records are published together.
     23 BeginTransaction(BeginTransactionRecord) 0-0;
-    /// What came since the begin is published.
+    /// Commits the open metadata transaction, which publishes its records.
     24 EndTransaction(EndTransactionRecord) 0-0;
-    /// What came since the begin is dropped.
+    /// Aborts the open metadata transaction, which discards its records.
     25 AbortTransaction(AbortTransactionRecord) 0-0;
-    /// A delegation token is gone.
+    /// A delegation token is deleted.
     26 RemoveDelegationToken(RemoveDelegationTokenRecord) 0-0;
-    /// A controller is there.
+    /// A controller registers.
     27 RegisterController(RegisterControllerRecord) 0-0;
-    /// Eligible leader replicas are forgotten.
+    /// Clears the eligible leader replicas of one topic or of all topics.
     28 ClearElr(ClearElrRecord) 0-0;
-    /// A controller is gone.
+    /// A controller is removed from the cluster.
     29 UnregisterController(UnregisterControllerRecord) 0-0;
 }
 
@@ -187,7 +187,7 @@ impl MetadataRecord {
         Ok((record, version))
     }
 
-    /// The lowest version that loses nothing: how registration changes are written.
+    /// The lowest version that loses no field. Registration changes are written in this version.
     pub fn version_lowest(&self) -> i16 {
         (0..=self.version_max()).find(|&version| self.fits(version)).unwrap_or(self.version_max())
     }

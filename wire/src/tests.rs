@@ -1,7 +1,8 @@
-//! What is tested across the crate: every message against Kafka's other Rust codec ([`oracle`]),
-//! every decoder against malformed input ([`hostile`]), the borrowed forms against the owned ones
-//! ([`views`]), record batches ([`batches`]), and golden bytes where the oracle is silent: by hand
-//! ([`golden`]) and from Kafka's own classes ([`kafka`]).
+//! Tests that span the crate. They check every message against `kafka-protocol`, another Rust codec
+//! ([`oracle`]), every decoder against malformed input ([`hostile`]), the borrowed forms against
+//! the owned forms ([`views`]), and record batches ([`batches`]). Messages that `kafka-protocol`
+//! lacks are checked against bytes derived by hand ([`golden`]) or written by Kafka's own classes
+//! ([`kafka`]).
 
 pub mod arbitrary;
 mod batches;

@@ -8,12 +8,12 @@ const TEXT_BYTES: usize = 22;
 const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 const _: () = assert!(TEXT_BYTES == (16usize * 8).div_ceil(6));
 
-/// A topic's, directory's, incarnation's or cluster's identity.
+/// The id of a topic, a directory, a process incarnation or a cluster.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub [u8; 16]);
 
 impl Uuid {
-    /// "No id": what a version without ids, or a request by name, leaves behind.
+    /// The value that means "no id", as in a version without ids or a request by name.
     pub const ZERO: Uuid = Uuid([0; 16]);
     /// The id of the topic `__cluster_metadata`.
     pub const METADATA_TOPIC: Uuid = Uuid([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);

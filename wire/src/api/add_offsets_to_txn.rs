@@ -1,34 +1,34 @@
 //! AddOffsetsToTxn · key 25 · v0–4
 //!
-//! v1: the broker answers before it is held back.  v2: PRODUCER_FENCED.  v3: flexible.
-//! v4: TRANSACTION_ABORTABLE.
+//! v1: the broker responds before it throttles.  v2: PRODUCER_FENCED.  v3: flexible. v4:
+//! TRANSACTION_ABORTABLE.
 
 use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 25, name: "AddOffsetsToTxn", min: 0, max: 4, advertised_min: 0, flexible_from: 3 };
 
 messages! {
-    /// Says that a transaction will commit a group's offsets.
+    /// Adds a group's offsets to a transaction, before they are committed with TxnOffsetCommit.
     AddOffsetsToTxnRequest, flexible 3 {
         /// The transactional id.
         transactional_id: String => 0+;
-        /// The producer.
+        /// The producer id.
         producer_id: i64 => 0+;
-        /// Its epoch.
+        /// The producer epoch.
         producer_epoch: i16 => 0+;
-        /// The group.
+        /// The group id.
         group_id: String => 0+;
     }
 
-    /// What became of it.
+    /// The response to an AddOffsetsToTxn request.
     AddOffsetsToTxnResponse, flexible 3 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// The error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 0+;
     }
 }

@@ -1,14 +1,13 @@
 //! AddPartitionsToTxn · key 24 · v0–5
 //!
-//! v1: the broker answers before it is held back.  v2: PRODUCER_FENCED.  v3: flexible.
-//! v4: many transactions at once, and only a check, both for brokers (KIP-890).
-//! v5: TRANSACTION_ABORTABLE.
+//! v1: the broker responds before it throttles.  v2: PRODUCER_FENCED.  v3: flexible. v4: several
+//! transactions at once and `verify_only`, both for brokers (KIP-890). v5: TRANSACTION_ABORTABLE.
 
 use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 24,
     name: "AddPartitionsToTxn",
@@ -18,21 +17,22 @@ pub const API: Api = Api {
     flexible_from: 3,
 };
 
-/// The last version that clients speak: one transaction, in the request's own fields.
+/// The last version that clients use. Up to it, the request's top-level fields describe a single
+/// transaction.
 pub const VERSION_OF_CLIENTS_MAX: i16 = 3;
 
 messages! {
-    /// Says that transactions will write to partitions.
+    /// Adds partitions to transactions, before producers write to them.
     AddPartitionsToTxnRequest, flexible 3 {
         /// The transactions.
         transactions: Vec<AddPartitionsToTxnTransaction> => 4+;
         /// The transactional id.
         v3_and_below_transactional_id: String => 0-3;
-        /// The producer.
+        /// The producer id.
         v3_and_below_producer_id: i64 => 0-3;
-        /// Its epoch.
+        /// The producer epoch.
         v3_and_below_producer_epoch: i16 => 0-3;
-        /// The topics.
+        /// One entry for each topic.
         v3_and_below_topics: Vec<AddPartitionsToTxnTopic> => 0-3;
     }
 
@@ -40,55 +40,55 @@ messages! {
     AddPartitionsToTxnTransaction, flexible 3 {
         /// The transactional id.
         transactional_id: String => 4+;
-        /// The producer.
+        /// The producer id.
         producer_id: i64 => 4+;
-        /// Its epoch.
+        /// The producer epoch.
         producer_epoch: i16 => 4+;
-        /// Nothing is added: asks whether the partitions are in the transaction.
+        /// Whether to only check that the partitions are in the transaction, without adding them.
         verify_only: bool => 4+;
-        /// The topics.
+        /// One entry for each topic.
         topics: Vec<AddPartitionsToTxnTopic> => 4+;
     }
 
     /// A topic.
     AddPartitionsToTxnTopic, flexible 3 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<i32> => 0+;
     }
 
-    /// What became of it.
+    /// The response to an AddPartitionsToTxn request.
     AddPartitionsToTxnResponse, flexible 3 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// The whole request's error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 4+ ignorable;
-        /// Transaction by transaction.
+        /// One result for each transaction.
         results_by_transaction: Vec<AddPartitionsToTxnResult> => 4+;
-        /// Topic by topic.
+        /// One entry for each topic.
         results_by_topic_v3_and_below: Vec<AddPartitionsToTxnTopicResult> => 0-3;
     }
 
-    /// What became of a transaction's.
+    /// The result for one transaction.
     AddPartitionsToTxnResult, flexible 3 {
         /// The transactional id.
         transactional_id: String => 4+;
-        /// Topic by topic.
+        /// One entry for each topic.
         topic_results: Vec<AddPartitionsToTxnTopicResult> => 4+;
     }
 
-    /// What became of a topic's.
+    /// The result for one topic.
     AddPartitionsToTxnTopicResult, flexible 3 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Partition by partition.
+        /// One entry for each partition.
         results_by_partition: Vec<AddPartitionsToTxnPartitionResult> => 0+;
     }
 
-    /// What became of a partition.
+    /// The result for one partition.
     AddPartitionsToTxnPartitionResult, flexible 3 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
         /// The partition's error.
         partition_error_code: ErrorCode => 0+;

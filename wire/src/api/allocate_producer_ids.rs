@@ -6,7 +6,7 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Key and versions.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 67,
     name: "AllocateProducerIds",
@@ -19,21 +19,21 @@ pub const API: Api = Api {
 messages! {
     /// Asks for a block of unused producer ids.
     AllocateProducerIdsRequest, flexible 0 {
-        /// The broker that asks.
+        /// The id of the broker that sends the request.
         broker_id: i32 => 0+;
-        /// The epoch of its registration.
+        /// The broker epoch of the sender's registration.
         broker_epoch: i64 => 0+, default -1;
     }
 
-    /// The block.
+    /// The allocated block of producer ids.
     AllocateProducerIdsResponse, flexible 0 {
-        /// For how long the sender is throttled.
+        /// For how many milliseconds the sender is throttled.
         throttle_time_ms: i32 => 0+;
         /// The error of the whole request.
         error_code: ErrorCode => 0+;
-        /// Its first id.
+        /// The first producer id of the block.
         producer_id_start: i64 => 0+;
-        /// How many ids it has.
+        /// The number of producer ids in the block.
         producer_id_len: i32 => 0+;
     }
 }

@@ -15,7 +15,7 @@ messages! {
     AlterClientQuotasRequest, flexible 1 {
         /// One entry for each entity.
         entries: Vec<EntryData> => 0+;
-        /// Only check whether it could be done.
+        /// Whether to only validate the request, without making any change.
         validate_only: bool => 0+;
     }
 
@@ -29,7 +29,7 @@ messages! {
 
     /// One part of an entity.
     EntityData, flexible 1 {
-        /// `user`, `client-id` or `ip`.
+        /// The entity type: `user`, `client-id` or `ip`.
         entity_type: String => 0+;
         /// The name; null is the default entity of the type.
         entity_name: Option<String> => 0+, null 0+, default Some(String::new());
@@ -37,7 +37,7 @@ messages! {
 
     /// A change to one quota.
     OpData, flexible 1 {
-        /// Which quota, such as `producer_byte_rate`.
+        /// The quota's name, such as `producer_byte_rate`.
         key: String => 0+;
         /// The limit, in the quota's own unit.
         value: f64 => 0+;
@@ -57,7 +57,7 @@ messages! {
     EntryResult, flexible 1 {
         /// The error, if any.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
         /// The parts that identify the entity.
         entity: Vec<EntityData> => 0+;

@@ -6,54 +6,54 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 33, name: "AlterConfigs", min: 0, max: 2, advertised_min: 0, flexible_from: 2 };
 
 messages! {
     /// Asks for settings to be replaced.
     AlterConfigsRequest, flexible 2 {
-        /// Whose settings, and what they are to be.
+        /// The resources and their new settings.
         resources: Vec<AlterConfigsResource> => 0+;
-        /// Only check whether it could be done.
+        /// Whether to only validate the request, without making any change.
         validate_only: bool => 0+;
     }
 
     /// One resource's new settings.
     AlterConfigsResource, flexible 2 {
-        /// 2 topic, 4 broker.
+        /// The resource type, such as 2 for a topic or 4 for a broker.
         resource_type: i8 => 0+;
-        /// Its name.
+        /// The resource's name.
         resource_name: String => 0+;
-        /// All of its settings; what is not here is forgotten.
+        /// All settings of the resource. Settings that are not listed are deleted.
         configs: Vec<AlterableConfig> => 0+;
     }
 
     /// One setting.
     AlterableConfig, flexible 2 {
-        /// Its name.
+        /// The setting's name.
         name: String => 0+;
-        /// Its value.
+        /// The setting's value.
         value: Option<String> => 0+, null 0+, default Some(String::new());
     }
 
-    /// What became of it.
+    /// The response to an AlterConfigs request.
     AlterConfigsResponse, flexible 2 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// Resource by resource.
+        /// One result for each resource.
         responses: Vec<AlterConfigsResourceResponse> => 0+;
     }
 
-    /// What became of a resource.
+    /// The result for one resource.
     AlterConfigsResourceResponse, flexible 2 {
         /// The resource's error.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
-        /// As in the request.
+        /// The resource type, as in the request.
         resource_type: i8 => 0+;
-        /// As in the request.
+        /// The resource's name, as in the request.
         resource_name: String => 0+;
     }
 }

@@ -6,7 +6,7 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 45,
     name: "AlterPartitionReassignments",
@@ -17,61 +17,61 @@ pub const API: Api = Api {
 };
 
 messages! {
-    /// Asks for partitions to move.
+    /// Starts or cancels reassignments of partitions.
     AlterPartitionReassignmentsRequest, flexible 0 {
-        /// How long the answer may take.
+        /// The most milliseconds that the broker may wait before it responds.
         timeout_ms: i32 => 0+, default 60_000;
         /// Whether a partition may get more or fewer replicas than it has.
         allow_replication_factor_change: bool => 1+, default true;
-        /// Topic by topic.
+        /// One entry for each topic.
         topics: Vec<ReassignableTopic> => 0+;
     }
 
     /// A topic.
     ReassignableTopic, flexible 0 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Partition by partition.
+        /// One entry for each partition.
         partitions: Vec<ReassignablePartition> => 0+;
     }
 
     /// A partition.
     ReassignablePartition, flexible 0 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
-        /// The brokers that are to keep it; null ends the move that is under way.
+        /// The broker ids of the new replicas. Null cancels the reassignment in progress.
         replicas: Option<Vec<i32>> => 0+, null 0+;
     }
 
-    /// What became of them.
+    /// The response to an AlterPartitionReassignments request.
     AlterPartitionReassignmentsResponse, flexible 0 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// As in the request.
+        /// The request's `allow_replication_factor_change`.
         allow_replication_factor_change: bool => 1+ ignorable, default true;
-        /// The whole answer's error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
-        /// Topic by topic.
+        /// One entry for each topic.
         responses: Vec<ReassignableTopicResponse> => 0+;
     }
 
-    /// What became of a topic.
+    /// The result for one topic.
     ReassignableTopicResponse, flexible 0 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Partition by partition.
+        /// One entry for each partition.
         partitions: Vec<ReassignablePartitionResponse> => 0+;
     }
 
-    /// What became of a partition.
+    /// The result for one partition.
     ReassignablePartitionResponse, flexible 0 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
-        /// Why it does not move.
+        /// Why the reassignment was refused, if it was.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
     }
 }

@@ -6,7 +6,7 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 34,
     name: "AlterReplicaLogDirs",
@@ -19,15 +19,15 @@ pub const API: Api = Api {
 messages! {
     /// Asks for partitions to move between this broker's directories.
     AlterReplicaLogDirsRequest, flexible 2 {
-        /// Directory by directory.
+        /// One entry for each log directory.
         dirs: Vec<AlterReplicaLogDir> => 0+;
     }
 
-    /// A directory, and what is to move there.
+    /// A log directory and the partitions to move into it.
     AlterReplicaLogDir, flexible 2 {
-        /// Its absolute path.
+        /// The directory's absolute path.
         path: String => 0+;
-        /// What is to move there.
+        /// The partitions to move into the directory, by topic.
         topics: Vec<AlterReplicaLogDirTopic> => 0+;
     }
 
@@ -35,31 +35,31 @@ messages! {
     AlterReplicaLogDirTopic, flexible 2 {
         /// The topic's name.
         name: String => 0+;
-        /// The partitions' numbers.
+        /// The partition indexes.
         partitions: Vec<i32> => 0+;
     }
 
-    /// What became of them.
+    /// The response to an AlterReplicaLogDirs request.
     AlterReplicaLogDirsResponse, flexible 2 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// Topic by topic.
+        /// One entry for each topic.
         results: Vec<AlterReplicaLogDirTopicResult> => 0+;
     }
 
-    /// What became of a topic.
+    /// The result for one topic.
     AlterReplicaLogDirTopicResult, flexible 2 {
-        /// Its name.
+        /// The topic's name.
         topic_name: String => 0+;
-        /// Partition by partition.
+        /// One entry for each partition.
         partitions: Vec<AlterReplicaLogDirPartitionResult> => 0+;
     }
 
-    /// What became of a partition.
+    /// The result for one partition.
     AlterReplicaLogDirPartitionResult, flexible 2 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
-        /// Why it does not move.
+        /// Why the replica cannot be moved, if it cannot.
         error_code: ErrorCode => 0+;
     }
 }

@@ -29,7 +29,7 @@ messages! {
     ScramCredentialDeletion, flexible 0 {
         /// The user's name.
         name: String => 0+;
-        /// 1: SCRAM-SHA-256; 2: SCRAM-SHA-512.
+        /// The mechanism: 1 is SCRAM-SHA-256, 2 is SCRAM-SHA-512.
         mechanism: i8 => 0+;
     }
 
@@ -37,7 +37,7 @@ messages! {
     ScramCredentialUpsertion, flexible 0 {
         /// The user's name.
         name: String => 0+;
-        /// 1: SCRAM-SHA-256; 2: SCRAM-SHA-512.
+        /// The mechanism: 1 is SCRAM-SHA-256, 2 is SCRAM-SHA-512.
         mechanism: i8 => 0+;
         /// Rounds of the password hash.
         iterations: i32 => 0+;
@@ -61,7 +61,7 @@ messages! {
         user: String => 0+;
         /// The error, if any.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
     }
 }

@@ -11,40 +11,40 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 18, name: "ApiVersions", min: 0, max: 4, advertised_min: 0, flexible_from: 3 };
 
 messages! {
-    /// Asks what the broker speaks.
+    /// Asks which APIs and versions the broker supports.
     ApiVersionsRequest, flexible 3 {
-        /// The client library.
+        /// The name of the client library.
         client_software_name: String => 3+ ignorable;
-        /// Its version.
+        /// The version of the client library.
         client_software_version: String => 3+ ignorable;
     }
 
-    /// What the broker speaks.
+    /// The APIs, versions and features that the broker supports.
     ApiVersionsResponse, flexible 3 {
         /// UNSUPPORTED_VERSION, INVALID_REQUEST or none.
         error_code: ErrorCode => 0+;
-        /// The APIs.
+        /// The supported APIs with their version ranges.
         api_keys: Vec<ApiVersion> => 0+;
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 1+ ignorable;
-        /// Features that the broker could run.
+        /// The features that the broker supports.
         supported_features: Vec<SupportedFeature> => 3+ ignorable, tag 0;
-        /// Grows with each change of the finalized features; -1 is unknown.
+        /// Increases with each change of the finalized features. -1 means unknown.
         finalized_features_epoch: i64 => 3+ ignorable, tag 1, default -1;
-        /// Features that the cluster runs.
+        /// The features that are enabled in the cluster.
         finalized_features: Vec<FinalizedFeature> => 3+ ignorable, tag 2;
-        /// A leftover of ZooKeeper.
+        /// A flag from the migration from ZooKeeper (KIP-866).
         zk_migration_ready: bool => 3+ ignorable, tag 3;
     }
 
     /// One API's versions.
     ApiVersion, flexible 3 {
-        /// The API.
+        /// The API key.
         api_key: i16 => 0+;
         /// The first version.
         min_version: i16 => 0+;
@@ -52,9 +52,9 @@ messages! {
         max_version: i16 => 0+;
     }
 
-    /// A feature that the broker could run.
+    /// A feature that the broker supports.
     SupportedFeature, flexible 3 {
-        /// Its name.
+        /// The feature's name.
         name: String => 3+;
         /// The smallest level.
         min_version: i16 => 3+;
@@ -62,9 +62,9 @@ messages! {
         max_version: i16 => 3+;
     }
 
-    /// A feature that the cluster runs.
+    /// A feature that is enabled in the cluster.
     FinalizedFeature, flexible 3 {
-        /// Its name.
+        /// The feature's name.
         name: String => 3+;
         /// The largest level in force.
         max_version_level: i16 => 3+;

@@ -7,38 +7,38 @@ use crate::error::ErrorCode;
 use crate::message::messages;
 use crate::uuid::Uuid;
 
-/// Key and versions.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 63, name: "BrokerHeartbeat", min: 0, max: 1, advertised_min: 0, flexible_from: 0 };
 
 messages! {
     /// Keeps a broker's session alive.
     BrokerHeartbeatRequest, flexible 0 {
-        /// The broker that asks.
+        /// The id of the broker that sends the request.
         broker_id: i32 => 0+;
-        /// The epoch of its registration.
+        /// The broker epoch of the sender's registration.
         broker_epoch: i64 => 0+, default -1;
-        /// The last metadata record that it has applied.
+        /// The offset of the last metadata record that the broker has applied.
         current_metadata_offset: i64 => 0+;
-        /// Whether it wants no leadership.
+        /// Whether the broker wants to be fenced, so that it leads no partitions.
         want_fence: bool => 0+;
-        /// Whether it wants to stop.
+        /// Whether the broker wants to shut down.
         want_shut_down: bool => 0+;
-        /// Its failed log directories.
+        /// The ids of the broker's failed log directories.
         offline_log_dirs: Vec<Uuid> => 1+, tag 0;
     }
 
     /// The broker's state at the controller.
     BrokerHeartbeatResponse, flexible 0 {
-        /// For how long the sender is throttled.
+        /// For how many milliseconds the sender is throttled.
         throttle_time_ms: i32 => 0+;
         /// The error of the whole request.
         error_code: ErrorCode => 0+;
-        /// Whether it has applied its own registration.
+        /// Whether the broker has applied its own registration record.
         is_caught_up: bool => 0+;
-        /// Whether it is fenced.
+        /// Whether the broker is fenced.
         is_fenced: bool => 0+, default true;
-        /// Whether it may stop now.
+        /// Whether the broker may shut down now.
         should_shut_down: bool => 0+;
     }
 }

@@ -8,7 +8,7 @@ use crate::error::ErrorCode;
 use crate::message::messages;
 use crate::uuid::Uuid;
 
-/// Key and versions.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 62,
     name: "BrokerRegistration",
@@ -21,23 +21,23 @@ pub const API: Api = Api {
 messages! {
     /// Registers a broker.
     BrokerRegistrationRequest, flexible 0 {
-        /// Its node id.
+        /// The broker's node id.
         broker_id: i32 => 0+;
-        /// The cluster that it believes to join.
+        /// The id of the cluster that the broker expects to join.
         cluster_id: String => 0+;
-        /// Tells one process from another with the same node id.
+        /// Distinguishes this process from other processes with the same node id.
         incarnation_id: Uuid => 0+;
-        /// Where it is reached.
+        /// The addresses of the broker's listeners.
         listeners: Vec<Listener> => 0+;
-        /// The feature levels that it supports.
+        /// The feature levels that the broker supports.
         features: Vec<Feature> => 0+;
-        /// Its rack.
+        /// The broker's rack, or null.
         rack: Option<String> => 0+, null 0+;
-        /// Whether it still uses ZooKeeper.
+        /// Whether the broker is still migrating from ZooKeeper.
         is_migrating_zk_broker: bool => 1+;
-        /// The ids of its log directories.
+        /// The ids of the broker's log directories.
         log_dirs: Vec<Uuid> => 2+ ignorable;
-        /// Its last epoch if it has lost no data since, else -1.
+        /// The broker's previous epoch if it has lost no data since, or else -1.
         previous_broker_epoch: i64 => 3+ ignorable, default -1;
     }
 
@@ -49,13 +49,13 @@ messages! {
         host: String => 0+;
         /// Port.
         port: u16 => 0+;
-        /// 0 is PLAINTEXT.
+        /// The listener's security protocol. 0 is PLAINTEXT.
         security_protocol: i16 => 0+;
     }
 
     /// The supported levels of a feature.
     Feature, flexible 0 {
-        /// The feature.
+        /// The feature's name.
         name: String => 0+;
         /// Lowest level.
         min_supported_version: i16 => 0+;
@@ -65,7 +65,7 @@ messages! {
 
     /// The result of a registration.
     BrokerRegistrationResponse, flexible 0 {
-        /// For how long the sender is throttled.
+        /// For how many milliseconds the sender is throttled.
         throttle_time_ms: i32 => 0+;
         /// The error of the whole request.
         error_code: ErrorCode => 0+;

@@ -7,7 +7,7 @@ use crate::error::ErrorCode;
 use crate::message::messages;
 use crate::uuid::Uuid;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 69,
     name: "ConsumerGroupDescribe",
@@ -17,25 +17,25 @@ pub const API: Api = Api {
     flexible_from: 0,
 };
 
-/// As a member's type: it speaks the classic protocol.
+/// The `member_type` of a member that uses the classic protocol.
 pub const MEMBER_CLASSIC: i8 = 0;
-/// As a member's type: it speaks the new consumer protocol.
+/// The `member_type` of a member that uses the consumer protocol.
 pub const MEMBER_CONSUMER: i8 = 1;
 
 messages! {
     /// Asks about groups of the new consumer protocol.
     ConsumerGroupDescribeRequest, flexible 0 {
-        /// The groups.
+        /// The ids of the groups.
         group_ids: Vec<String> => 0+;
-        /// The answer tells what the client may do.
+        /// Whether the response must list the client's authorized operations.
         include_authorized_operations: bool => 0+;
     }
 
-    /// The groups.
+    /// The response to a ConsumerGroupDescribe request.
     ConsumerGroupDescribeResponse, flexible 0 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// Group by group.
+        /// One entry for each group.
         groups: Vec<DescribedGroup> => 0+;
     }
 
@@ -43,53 +43,53 @@ messages! {
     DescribedGroup, flexible 0 {
         /// The group's error.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+;
-        /// Its id.
+        /// The group id.
         group_id: String => 0+;
-        /// Its state's name, or empty.
+        /// The name of the group's state, or empty.
         group_state: String => 0+;
-        /// Its epoch.
+        /// The group epoch.
         group_epoch: i32 => 0+;
-        /// The epoch that its target assignment was made in.
+        /// The group epoch for which the target assignment was computed.
         assignment_epoch: i32 => 0+;
         /// The assignor in force.
         assignor_name: String => 0+;
-        /// Its members.
+        /// The group's members.
         members: Vec<Member> => 0+;
-        /// What the client may do, a bit each; the smallest number where that was not asked.
+        /// The client's authorized operations as a bit set, or `i32::MIN` if not requested.
         authorized_operations: i32 => 0+, default i32::MIN;
     }
 
     /// A member.
     Member, flexible 0 {
-        /// Its id.
+        /// The member id.
         member_id: String => 0+;
-        /// The static member's name, or null.
+        /// The `group.instance.id` of a static member, or null.
         instance_id: Option<String> => 0+, null 0+;
-        /// Where it is, or null.
+        /// The member's rack, or null.
         rack_id: Option<String> => 0+, null 0+;
-        /// Its epoch.
+        /// The member epoch.
         member_epoch: i32 => 0+;
-        /// Its client id.
+        /// The member's client id.
         client_id: String => 0+;
-        /// Where it connects from.
+        /// The address that the member connects from.
         client_host: String => 0+;
-        /// The topics it wants.
+        /// The topics that the member subscribes to by name.
         subscribed_topic_names: Vec<String> => 0+;
-        /// The regular expression of the topics it wants, or null.
+        /// The regular expression that the member subscribes to, or null.
         subscribed_topic_regex: Option<String> => 0+, null 0+;
-        /// What it owns.
+        /// The partitions that the member owns now.
         assignment: Assignment => 0+;
-        /// What it is to own.
+        /// The partitions that the member should own.
         target_assignment: Assignment => 0+;
-        /// One of the constants above; -1 is not known.
+        /// `MEMBER_CLASSIC`, `MEMBER_CONSUMER`, or -1 for unknown.
         member_type: i8 => 1+ ignorable, default -1;
     }
 
-    /// What a member owns.
+    /// A set of partitions that is assigned to a member.
     Assignment, flexible 0 {
-        /// Topic by topic.
+        /// One entry for each topic.
         topic_partitions: Vec<TopicPartitions> => 0+;
     }
 
@@ -99,7 +99,7 @@ messages! {
         topic_id: Uuid => 0+;
         /// The topic's name.
         topic_name: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<i32> => 0+;
     }
 }

@@ -7,7 +7,7 @@ use crate::error::ErrorCode;
 use crate::message::{messages, nullable_struct};
 use crate::uuid::Uuid;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 68,
     name: "ConsumerGroupHeartbeat",
@@ -17,67 +17,68 @@ pub const API: Api = Api {
     flexible_from: 0,
 };
 
-/// As a member's epoch: it joins.
+/// The member epoch with which a member joins the group.
 pub const EPOCH_JOIN: i32 = 0;
-/// As a member's epoch: it leaves for good.
+/// The member epoch with which a member leaves the group permanently.
 pub const EPOCH_LEAVE: i32 = -1;
-/// As a static member's epoch: it leaves and means to come back.
+/// The member epoch with which a static member leaves the group temporarily.
 pub const EPOCH_LEAVE_STATIC: i32 = -2;
 
 messages! {
-    /// Joins, stays, tells what has changed, or leaves. Null is "as before".
+    /// Joins a group, keeps a member alive, reports changes, or leaves the group. A null field
+    /// means that the value is unchanged.
     ConsumerGroupHeartbeatRequest, flexible 0 {
-        /// The group.
+        /// The group id.
         group_id: String => 0+;
-        /// The member; from v1 on the client's own choice.
+        /// The member id. From v1 on, the client generates it.
         member_id: String => 0+;
-        /// Its epoch, or one of the constants above.
+        /// The member epoch, or `EPOCH_JOIN`, `EPOCH_LEAVE` or `EPOCH_LEAVE_STATIC`.
         member_epoch: i32 => 0+;
-        /// The static member's name, or null.
+        /// The `group.instance.id` of a static member, or null.
         instance_id: Option<String> => 0+, null 0+;
-        /// Where the member is, or null.
+        /// The member's rack, or null.
         rack_id: Option<String> => 0+, null 0+;
-        /// How many milliseconds the member has to give partitions up, or -1.
+        /// Milliseconds that the member may take to revoke partitions, or -1 if unchanged.
         rebalance_timeout_ms: i32 => 0+, default -1;
-        /// The topics it wants, or null.
+        /// The topics that the member subscribes to by name, or null.
         subscribed_topic_names: Option<Vec<String>> => 0+, null 0+;
-        /// The regular expression of the topics it wants, or null; empty takes it back.
+        /// The regular expression that the member subscribes to, or null. "" unsubscribes.
         subscribed_topic_regex: Option<String> => 1+, null 1+;
-        /// The assignor it wants, or null.
+        /// The server-side assignor that the member prefers, or null.
         server_assignor: Option<String> => 0+, null 0+;
-        /// The partitions it owns, or null.
+        /// The partitions that the member owns, or null.
         topic_partitions: Option<Vec<TopicPartitions>> => 0+, null 0+;
     }
 
     /// Partitions of a topic.
     TopicPartitions, flexible 0 {
-        /// The topic.
+        /// The topic's id.
         topic_id: Uuid => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<i32> => 0+;
     }
 
-    /// What the member is to own.
+    /// The member's epoch and assignment.
     ConsumerGroupHeartbeatResponse, flexible 0 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// The error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+;
-        /// The member, or null.
+        /// The member id, or null.
         member_id: Option<String> => 0+, null 0+;
-        /// Its epoch.
+        /// The member epoch.
         member_epoch: i32 => 0+;
         /// After how many milliseconds the next heartbeat is due.
         heartbeat_interval_ms: i32 => 0+;
-        /// What it is to own, or null: as before.
+        /// The partitions that the member should own, or null if unchanged.
         assignment: Option<Assignment> => 0+, null 0+;
     }
 
-    /// What a member is to own.
+    /// The partitions that a member should own.
     Assignment, flexible 0 {
-        /// Topic by topic.
+        /// One entry for each topic.
         topic_partitions: Vec<TopicPartitions> => 0+;
     }
 }

@@ -45,9 +45,9 @@ messages! {
         principal_type: String => 0+;
         /// The name of the principal.
         principal_name: String => 0+;
-        /// The principal type of who requested the token.
+        /// The principal type of the token's requester.
         token_requester_principal_type: String => 3+;
-        /// The name of who requested the token.
+        /// The principal name of the token's requester.
         token_requester_principal_name: String => 3+;
         /// When the token was issued, in Unix milliseconds.
         issue_timestamp_ms: i64 => 0+;

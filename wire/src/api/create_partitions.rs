@@ -6,52 +6,52 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 37, name: "CreatePartitions", min: 0, max: 3, advertised_min: 0, flexible_from: 2 };
 
 messages! {
     /// Asks for more partitions.
     CreatePartitionsRequest, flexible 2 {
-        /// The topics that are to grow.
+        /// The topics that get more partitions.
         topics: Vec<CreatePartitionsTopic> => 0+;
-        /// How long the answer may take.
+        /// The most milliseconds that the broker may wait before it responds.
         timeout_ms: i32 => 0+;
-        /// Only check whether it could be done.
+        /// Whether to only validate the request, without making any change.
         validate_only: bool => 0+;
     }
 
-    /// A topic that is to grow.
+    /// A topic that gets more partitions.
     CreatePartitionsTopic, flexible 2 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// How many partitions it is to have in the end.
+        /// The topic's new total number of partitions.
         count: i32 => 0+;
-        /// Where the new partitions' replicas are to be; null leaves it to the broker.
+        /// The replicas of each new partition. With null, the broker chooses them.
         assignments: Option<Vec<CreatePartitionsAssignment>> => 0+, null 0+;
     }
 
-    /// Where a new partition's replicas are to be.
+    /// The replicas of one new partition.
     CreatePartitionsAssignment, flexible 2 {
-        /// The brokers.
+        /// The broker ids of the replicas.
         broker_ids: Vec<i32> => 0+;
     }
 
-    /// What became of them.
+    /// The response to a CreatePartitions request.
     CreatePartitionsResponse, flexible 2 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// Topic by topic.
+        /// One entry for each topic.
         results: Vec<CreatePartitionsTopicResult> => 0+;
     }
 
-    /// What became of a topic.
+    /// The result for one topic.
     CreatePartitionsTopicResult, flexible 2 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
         /// The topic's error.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+;
     }
 }

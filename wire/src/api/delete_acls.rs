@@ -23,7 +23,7 @@ messages! {
         resource_type_filter: i8 => 0+;
         /// The name of the resource; null matches any.
         resource_name_filter: Option<String> => 0+, null 0+, default Some(String::new());
-        /// 1: any; 2: patterns that cover the name; 3: literal; 4: prefixed.
+        /// The pattern type to match: 1 any, 2 patterns that cover the name, 3 literal, 4 prefixed.
         pattern_type_filter: i8 => 1+, default 3;
         /// The principal; null matches any.
         principal_filter: Option<String> => 0+, null 0+, default Some(String::new());
@@ -31,7 +31,7 @@ messages! {
         host_filter: Option<String> => 0+, null 0+, default Some(String::new());
         /// Kafka's number for the operation; in a filter, 1 matches any.
         operation: i8 => 0+;
-        /// 2: deny; 3: allow; in a filter, 1 matches both.
+        /// The permission type: 2 denies, 3 allows. In a filter, 1 matches both.
         permission_type: i8 => 0+;
     }
 
@@ -47,7 +47,7 @@ messages! {
     DeleteAclsFilterResult, flexible 2 {
         /// The error, if any.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
         /// The ACLs that the filter matched.
         matching_acls: Vec<DeleteAclsMatchingAcl> => 0+;
@@ -57,13 +57,13 @@ messages! {
     DeleteAclsMatchingAcl, flexible 2 {
         /// The error, if any.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
         /// Kafka's number for the type of resource.
         resource_type: i8 => 0+;
         /// The name of the resource, or a prefix of names.
         resource_name: String => 0+;
-        /// 3: the name is literal; 4: it is a prefix.
+        /// The pattern type: 3 means that the name is literal, 4 that it is a prefix.
         pattern_type: i8 => 1+, default 3;
         /// Whom the ACL applies to, such as `User:alice`.
         principal: String => 0+;
@@ -71,7 +71,7 @@ messages! {
         host: String => 0+;
         /// Kafka's number for the operation; in a filter, 1 matches any.
         operation: i8 => 0+;
-        /// 2: deny; 3: allow; in a filter, 1 matches both.
+        /// The permission type: 2 denies, 3 allows. In a filter, 1 matches both.
         permission_type: i8 => 0+;
     }
 }

@@ -6,59 +6,59 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 21, name: "DeleteRecords", min: 0, max: 2, advertised_min: 0, flexible_from: 2 };
 
-/// As an offset: everything up to the high watermark.
+/// The `offset` that deletes all records below the high watermark.
 pub const HIGH_WATERMARK: i64 = -1;
 
 messages! {
     /// Asks to delete the oldest records.
     DeleteRecordsRequest, flexible 2 {
-        /// The topics.
+        /// One entry for each topic.
         topics: Vec<DeleteRecordsTopic> => 0+;
         /// How long the answer may take, milliseconds.
         timeout_ms: i32 => 0+;
     }
 
-    /// A topic to cut.
+    /// A topic to delete records from.
     DeleteRecordsTopic, flexible 2 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<DeleteRecordsPartition> => 0+;
     }
 
-    /// A partition to cut.
+    /// A partition to delete records from.
     DeleteRecordsPartition, flexible 2 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
         /// The first offset that stays, or [`HIGH_WATERMARK`].
         offset: i64 => 0+;
     }
 
-    /// What became of it.
+    /// The response to a DeleteRecords request.
     DeleteRecordsResponse, flexible 2 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// The topics.
+        /// One entry for each topic.
         topics: Vec<DeleteRecordsTopicResult> => 0+;
     }
 
-    /// What became of a topic.
+    /// The result for one topic.
     DeleteRecordsTopicResult, flexible 2 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<DeleteRecordsPartitionResult> => 0+;
     }
 
-    /// What became of a partition.
+    /// The result for one partition.
     DeleteRecordsPartitionResult, flexible 2 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
-        /// The smallest first offset of all its replicas, or -1.
+        /// The smallest log start offset among the partition's replicas, or -1.
         low_watermark: i64 => 0+;
         /// The partition's error.
         error_code: ErrorCode => 0+;

@@ -27,9 +27,9 @@ messages! {
 
     /// A condition on one part of an entity.
     ComponentData, flexible 1 {
-        /// `user`, `client-id` or `ip`.
+        /// The entity type: `user`, `client-id` or `ip`.
         entity_type: String => 0+;
-        /// 0: the given name; 1: the default entity; 2: any name.
+        /// How to match the name: 0 the given name, 1 the default entity, 2 any name.
         match_type: i8 => 0+;
         /// The name for match type 0, otherwise null.
         r#match: Option<String> => 0+, null 0+, default Some(String::new());
@@ -41,7 +41,7 @@ messages! {
         throttle_time_ms: i32 => 0+;
         /// The error, if any.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
         /// One entry for each entity.
         entries: Option<Vec<EntryData>> => 0+, null 0+, default Some(Vec::new());
@@ -57,7 +57,7 @@ messages! {
 
     /// One part of an entity.
     EntityData, flexible 1 {
-        /// `user`, `client-id` or `ip`.
+        /// The entity type: `user`, `client-id` or `ip`.
         entity_type: String => 0+;
         /// The name; null is the default entity of the type.
         entity_name: Option<String> => 0+, null 0+, default Some(String::new());
@@ -65,7 +65,7 @@ messages! {
 
     /// A quota.
     ValueData, flexible 1 {
-        /// Which quota, such as `producer_byte_rate`.
+        /// The quota's name, such as `producer_byte_rate`.
         key: String => 0+;
         /// The limit, in the quota's own unit.
         value: f64 => 0+;

@@ -7,57 +7,57 @@ use super::metadata::OPERATIONS_UNKNOWN;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 60, name: "DescribeCluster", min: 0, max: 2, advertised_min: 0, flexible_from: 0 };
 
-/// The endpoints of brokers.
+/// The `endpoint_type` that selects brokers.
 pub const ENDPOINTS_BROKERS: i8 = 1;
-/// The endpoints of controllers.
+/// The `endpoint_type` that selects controllers.
 pub const ENDPOINTS_CONTROLLERS: i8 = 2;
 
 messages! {
-    /// Asks who the cluster is.
+    /// Asks for the cluster's id and nodes.
     DescribeClusterRequest, flexible 0 {
-        /// Whether to tell what the client may do with the cluster.
+        /// Whether to return the client's authorized operations on the cluster.
         include_cluster_authorized_operations: bool => 0+;
-        /// Whose endpoints: 1 brokers, 2 controllers.
+        /// Which nodes to describe: 1 brokers, 2 controllers.
         endpoint_type: i8 => 1+, default ENDPOINTS_BROKERS;
-        /// Whether fenced brokers are told too.
+        /// Whether to list fenced brokers too.
         include_fenced_brokers: bool => 2+;
     }
 
     /// The cluster's id, controller and brokers.
     DescribeClusterResponse, flexible 0 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// The whole answer's error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+;
-        /// Whose endpoints these are: 1 brokers, 2 controllers.
+        /// The kind of nodes that are described: 1 brokers, 2 controllers.
         endpoint_type: i8 => 1+, default ENDPOINTS_BROKERS;
         /// The cluster's id.
         cluster_id: String => 0+;
-        /// Where to send what only the controller does, or -1.
+        /// The id of the node to which clients send requests for the controller, or -1.
         controller_id: i32 => 0+, default -1;
         /// The nodes.
         brokers: Vec<DescribeClusterBroker> => 0+;
-        /// What the client may do with the cluster, as bits.
+        /// The client's authorized operations on the cluster, as a bit set.
         cluster_authorized_operations: i32 => 0+, default OPERATIONS_UNKNOWN;
     }
 
     /// A node.
     DescribeClusterBroker, flexible 0 {
-        /// Its number.
+        /// The node id.
         broker_id: i32 => 0+;
-        /// Where it is reached.
+        /// The node's host name or address.
         host: String => 0+;
-        /// Where it is reached.
+        /// The node's port.
         port: i32 => 0+;
-        /// Where it stands.
+        /// The broker's rack, or null.
         rack: Option<String> => 0+, null 0+;
-        /// Whether it is fenced.
+        /// Whether the broker is fenced.
         is_fenced: bool => 2+;
     }
 }

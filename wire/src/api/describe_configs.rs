@@ -6,36 +6,36 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 32, name: "DescribeConfigs", min: 1, max: 4, advertised_min: 1, flexible_from: 4 };
 
 messages! {
-    /// Asks what settings hold.
+    /// Asks for the effective settings of resources.
     DescribeConfigsRequest, flexible 4 {
-        /// Whose settings.
+        /// The resources to describe.
         resources: Vec<DescribeConfigsResource> => 0+;
-        /// Tell every place that has a value, strongest first.
+        /// Whether to list every source that has a value, highest precedence first.
         include_synonyms: bool => 1+;
-        /// Tell what each setting is for.
+        /// Whether to return each setting's documentation.
         include_documentation: bool => 3+;
     }
 
-    /// Whose settings, and which.
+    /// A resource and the settings to describe.
     DescribeConfigsResource, flexible 4 {
-        /// 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
+        /// The resource type: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8 => 0+;
-        /// Its name.
+        /// The resource's name.
         resource_name: String => 0+;
-        /// The settings asked for; null or none is all.
+        /// The names of the settings to describe. Null or empty means all.
         configuration_keys: Option<Vec<String>> => 0+, null 0+, default Some(Vec::new());
     }
 
     /// The settings.
     DescribeConfigsResponse, flexible 4 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// Resource by resource.
+        /// One result for each resource.
         results: Vec<DescribeConfigsResult> => 0+;
     }
 
@@ -43,11 +43,11 @@ messages! {
     DescribeConfigsResult, flexible 4 {
         /// The resource's error.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
-        /// As in the request.
+        /// The resource type, as in the request.
         resource_type: i8 => 0+;
-        /// As in the request.
+        /// The resource's name, as in the request.
         resource_name: String => 0+;
         /// The settings.
         configs: Vec<DescribeConfigsResourceResult> => 0+;
@@ -55,33 +55,33 @@ messages! {
 
     /// One setting in force.
     DescribeConfigsResourceResult, flexible 4 {
-        /// Its name.
+        /// The setting's name.
         name: String => 0+;
-        /// Its value; null when nobody set one, or when it is secret.
+        /// The setting's value, or null if it is unset or secret.
         value: Option<String> => 0+, null 0+, default Some(String::new());
-        /// It cannot be changed while the broker runs.
+        /// Whether the setting cannot be changed while the broker runs.
         read_only: bool => 0+;
-        /// Whence the value: 1 topic, 2 broker, 3 all brokers, 4 static, 5 default, 6 logger, 7
-        /// client metrics, 8 group.
+        /// The source of the value: 1 topic, 2 broker, 3 all brokers, 4 static, 5 default, 6
+        /// logger, 7 client metrics, 8 group.
         config_source: i8 => 1+ ignorable, default -1;
-        /// Its value is not told.
+        /// Whether the value is secret, and therefore left out.
         is_sensitive: bool => 0+;
-        /// Every place that has a value, strongest first.
+        /// Every source that has a value, highest precedence first.
         synonyms: Vec<DescribeConfigsSynonym> => 1+ ignorable;
-        /// 0 unknown, 1 boolean, 2 string, 3 int, 4 short, 5 long, 6 double, 7 list, 8 class, 9
-        /// password.
+        /// The value's type: 0 unknown, 1 boolean, 2 string, 3 int, 4 short, 5 long, 6 double, 7
+        /// list, 8 class, 9 password.
         config_type: i8 => 3+ ignorable;
-        /// What it is for.
+        /// The setting's documentation.
         documentation: Option<String> => 3+ ignorable, null 0+, default Some(String::new());
     }
 
-    /// A place that has a value.
+    /// The value of a setting in one source.
     DescribeConfigsSynonym, flexible 4 {
-        /// The setting's name there.
+        /// The setting's name in this source.
         name: String => 1+;
-        /// The value there.
+        /// The value in this source.
         value: Option<String> => 1+, null 0+, default Some(String::new());
-        /// As `config_source`.
+        /// The source, with the same numbers as `config_source`.
         source: i8 => 1+;
     }
 }

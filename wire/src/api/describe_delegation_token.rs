@@ -19,7 +19,7 @@ pub const API: Api = Api {
 messages! {
     /// Lists delegation tokens.
     DescribeDelegationTokenRequest, flexible 2 {
-        /// Whose tokens to list; null is everybody's.
+        /// The owners whose tokens to list. Null means all owners.
         owners: Option<Vec<DescribeDelegationTokenOwner>> => 0+, null 0+, default Some(Vec::new());
     }
 
@@ -47,9 +47,9 @@ messages! {
         principal_type: String => 0+;
         /// The name of the principal.
         principal_name: String => 0+;
-        /// The principal type of who requested the token.
+        /// The principal type of the token's requester.
         token_requester_principal_type: String => 3+;
-        /// The name of who requested the token.
+        /// The principal name of the token's requester.
         token_requester_principal_name: String => 3+;
         /// When the token was issued, in Unix milliseconds.
         issue_timestamp: i64 => 0+;

@@ -1,38 +1,38 @@
 //! DescribeLogDirs · key 35 · v1–5
 //!
-//! v2: flexible.  v3: an error for the whole answer.  v4: the volume's size.  v5: whether new
-//! partitions may come into the directory.
+//! v2: flexible.  v3: a top-level error code.  v4: the volume's size.  v5: whether new partitions
+//! may come into the directory.
 
 use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 35, name: "DescribeLogDirs", min: 1, max: 5, advertised_min: 1, flexible_from: 2 };
 
 messages! {
-    /// Asks what the data directories hold.
+    /// Asks for the partitions in a broker's log directories, and their sizes.
     DescribeLogDirsRequest, flexible 2 {
         /// The topics; null for all.
         topics: Option<Vec<DescribableLogDirTopic>> => 0+, null 0+, default Some(Vec::new());
     }
 
-    /// A topic asked about.
+    /// One topic of the request.
     DescribableLogDirTopic, flexible 2 {
-        /// Its name.
+        /// The topic's name.
         topic: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<i32> => 0+;
     }
 
-    /// What they hold.
+    /// The broker's log directories and their partitions.
     DescribeLogDirsResponse, flexible 2 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// The whole answer's error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 3+ ignorable;
-        /// The directories.
+        /// One entry for each log directory.
         results: Vec<DescribeLogDirsResult> => 0+;
     }
 
@@ -40,35 +40,35 @@ messages! {
     DescribeLogDirsResult, flexible 2 {
         /// The directory's error.
         error_code: ErrorCode => 0+;
-        /// Its absolute path.
+        /// The directory's absolute path.
         log_dir: String => 0+;
-        /// The topics in it.
+        /// The topics with partitions in this directory.
         topics: Vec<DescribeLogDirsTopic> => 0+;
-        /// Bytes of the volume, or -1.
+        /// The size of the volume in bytes, or -1.
         total_bytes: i64 => 4+ ignorable, default -1;
-        /// Bytes of the volume that are free to us, or -1.
+        /// The free bytes of the volume that the broker can use, or -1.
         usable_bytes: i64 => 4+ ignorable, default -1;
-        /// Whether no new partition comes into it.
+        /// Whether the directory accepts no new partitions.
         is_cordoned: bool => 5+ ignorable;
     }
 
     /// A topic in a directory.
     DescribeLogDirsTopic, flexible 2 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<DescribeLogDirsPartition> => 0+;
     }
 
     /// A partition in a directory.
     DescribeLogDirsPartition, flexible 2 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
-        /// Bytes of its segments.
+        /// The total size of the partition's segments, in bytes.
         partition_size: i64 => 0+;
-        /// How far it is behind.
+        /// How many offsets the replica's log lags behind.
         offset_lag: i64 => 0+;
-        /// Whether it is being moved here.
+        /// Whether this is a future replica, which is being moved into this directory.
         is_future_key: bool => 0+;
     }
 }

@@ -1,6 +1,6 @@
 //! DescribeQuorum · key 55 · v0–2
 //!
-//! v1: when each replica last fetched and was caught up.  v2: errors in words, directories, the
+//! v1: when each replica last fetched and was caught up.  v2: error messages, directories, the
 //! voters' endpoints (KIP-853).
 
 use super::Api;
@@ -8,38 +8,38 @@ use crate::error::ErrorCode;
 use crate::message::messages;
 use crate::uuid::Uuid;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 55, name: "DescribeQuorum", min: 0, max: 2, advertised_min: 0, flexible_from: 0 };
 
 messages! {
-    /// Asks how the quorum of a partition stands.
+    /// Asks for the state of the KRaft quorum.
     DescribeQuorumRequest, flexible 0 {
-        /// The topics: the metadata log's alone has a quorum.
+        /// The topics to describe. Only the metadata log's topic has a quorum.
         topics: Vec<TopicAsked> => 0+;
     }
 
-    /// A topic asked for.
+    /// One topic of the request.
     TopicAsked, flexible 0 {
-        /// Its name.
+        /// The topic's name.
         topic_name: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<PartitionAsked> => 0+;
     }
 
-    /// A partition asked for.
+    /// One partition of the request.
     PartitionAsked, flexible 0 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
     }
 
-    /// How the quorum stands.
+    /// The state of the KRaft quorum.
     DescribeQuorumResponse, flexible 0 {
-        /// The whole answer's error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 2+ ignorable, null 2+, default Some(String::new());
-        /// Topic by topic.
+        /// One entry for each topic.
         topics: Vec<TopicData> => 0+;
         /// Where the voters are reached.
         nodes: Vec<Node> => 2+;
@@ -47,25 +47,25 @@ messages! {
 
     /// A topic.
     TopicData, flexible 0 {
-        /// Its name.
+        /// The topic's name.
         topic_name: String => 0+;
-        /// Partition by partition.
+        /// One entry for each partition.
         partitions: Vec<PartitionData> => 0+;
     }
 
     /// A partition.
     PartitionData, flexible 0 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
         /// The partition's error.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 2+ ignorable, null 2+, default Some(String::new());
-        /// The leader, or -1.
+        /// The leader's node id, or -1.
         leader_id: i32 => 0+;
-        /// Its epoch.
+        /// The leader epoch.
         leader_epoch: i32 => 0+;
-        /// What is committed, or -1.
+        /// The offset below which the log is committed, or -1.
         high_watermark: i64 => 0+;
         /// The voters.
         current_voters: Vec<ReplicaState> => 0+;
@@ -73,25 +73,25 @@ messages! {
         observers: Vec<ReplicaState> => 0+;
     }
 
-    /// How far a replica is.
+    /// The replication progress of one replica.
     ReplicaState, flexible 0 {
-        /// The replica.
+        /// The replica's node id.
         replica_id: i32 => 0+;
-        /// Its directory.
+        /// The id of the replica's log directory.
         replica_directory_id: Uuid => 2+;
-        /// The end of its log, or -1.
+        /// The replica's log end offset, or -1.
         log_end_offset: i64 => 0+;
-        /// When it last fetched, by the leader's clock in milliseconds, or -1.
+        /// When the replica last fetched, in milliseconds by the leader's clock, or -1.
         last_fetch_timestamp: i64 => 1+ ignorable, default -1;
-        /// When it last had everything, by the leader's clock in milliseconds, or -1.
+        /// When the replica was last caught up, in milliseconds by the leader's clock, or -1.
         last_caught_up_timestamp: i64 => 1+ ignorable, default -1;
     }
 
     /// A voter.
     Node, flexible 0 {
-        /// Its number.
+        /// The node id.
         node_id: i32 => 2+;
-        /// Where it is reached.
+        /// The addresses of the node's listeners.
         listeners: Vec<Listener> => 2+;
     }
 

@@ -6,7 +6,7 @@ use crate::error::ErrorCode;
 use crate::message::{messages, nullable_struct};
 use crate::uuid::Uuid;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 75,
     name: "DescribeTopicPartitions",
@@ -17,33 +17,33 @@ pub const API: Api = Api {
 };
 
 messages! {
-    /// Asks for a page.
+    /// Asks for one page of topics and their partitions.
     DescribeTopicPartitionsRequest, flexible 0 {
-        /// The topics; none is all of them.
+        /// The topics to describe. An empty list means all topics.
         topics: Vec<TopicRequest> => 0+;
-        /// Most partitions in the answer.
+        /// The most partitions that the response may have.
         response_partition_limit: i32 => 0+, default 2000;
-        /// Where to begin.
+        /// The first partition to describe, or null to start at the beginning.
         cursor: Option<Cursor> => 0+, null 0+;
     }
 
-    /// A topic asked for.
+    /// One topic of the request.
     TopicRequest, flexible 0 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
     }
 
     /// The first partition of a page.
     Cursor, flexible 0 {
-        /// Its topic.
+        /// The topic's name.
         topic_name: String => 0+;
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
     }
 
-    /// A page.
+    /// One page of topics and their partitions.
     DescribeTopicPartitionsResponse, flexible 0 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+ ignorable;
         /// The topics, ascending by name.
         topics: Vec<DescribeTopicPartitionsResponseTopic> => 0+;
@@ -55,15 +55,15 @@ messages! {
     DescribeTopicPartitionsResponseTopic, flexible 0 {
         /// The topic's error.
         error_code: ErrorCode => 0+;
-        /// Its name.
+        /// The topic's name.
         name: Option<String> => 0+, null 0+, default Some(String::new());
-        /// Its id.
+        /// The topic's id.
         topic_id: Uuid => 0+ ignorable;
         /// True for the coordinators' own topics.
         is_internal: bool => 0+ ignorable;
-        /// Its partitions on this page.
+        /// The topic's partitions on this page.
         partitions: Vec<DescribeTopicPartitionsResponsePartition> => 0+;
-        /// What the client may do with it, as bits.
+        /// The client's authorized operations on the topic, as a bit set.
         topic_authorized_operations: i32 => 0+, default OPERATIONS_UNKNOWN;
     }
 
@@ -71,13 +71,13 @@ messages! {
     DescribeTopicPartitionsResponsePartition, flexible 0 {
         /// The partition's error.
         error_code: ErrorCode => 0+;
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
-        /// Its leader, or -1.
+        /// The broker id of the partition's leader, or -1.
         leader_id: i32 => 0+;
         /// The leader's epoch.
         leader_epoch: i32 => 0+ ignorable, default -1;
-        /// The brokers that keep it.
+        /// The ids of the brokers that have a replica of the partition.
         replica_nodes: Vec<i32> => 0+;
         /// The in-sync replicas.
         isr_nodes: Vec<i32> => 0+;

@@ -4,7 +4,7 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 65,
     name: "DescribeTransactions",
@@ -21,39 +21,39 @@ messages! {
         transactional_ids: Vec<String> => 0+;
     }
 
-    /// What is known of them.
+    /// The state of each requested transactional id.
     DescribeTransactionsResponse, flexible 0 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// Id by id.
+        /// One entry for each transactional id.
         transaction_states: Vec<TransactionState> => 0+;
     }
 
-    /// What is known of a transactional id.
+    /// The state of one transactional id.
     TransactionState, flexible 0 {
         /// The id's error.
         error_code: ErrorCode => 0+;
-        /// The id.
+        /// The transactional id.
         transactional_id: String => 0+;
-        /// Its state's name.
+        /// The name of the transaction's state.
         transaction_state: String => 0+;
-        /// After how many milliseconds an open transaction is given up.
+        /// Milliseconds after which an open transaction is aborted.
         transaction_timeout_ms: i32 => 0+;
         /// When the open transaction began, in milliseconds since 1970; -1 without one.
         transaction_start_time_ms: i64 => 0+;
-        /// The producer.
+        /// The producer id.
         producer_id: i64 => 0+;
-        /// Its epoch.
+        /// The producer epoch.
         producer_epoch: i16 => 0+;
-        /// What the open transaction has written to.
+        /// The partitions of the open transaction, by topic.
         topics: Vec<TopicData> => 0+;
     }
 
-    /// A topic written to.
+    /// A topic that the transaction has written to.
     TopicData, flexible 0 {
-        /// Its name.
+        /// The topic's name.
         topic: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<i32> => 0+;
     }
 }

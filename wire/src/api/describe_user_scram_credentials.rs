@@ -19,7 +19,7 @@ pub const API: Api = Api {
 messages! {
     /// Lists which SCRAM credentials users have.
     DescribeUserScramCredentialsRequest, flexible 0 {
-        /// Whose credentials to list; null or empty is everybody's.
+        /// The users whose credentials to list. Null or empty means all users.
         users: Option<Vec<UserName>> => 0+, null 0+, default Some(Vec::new());
     }
 
@@ -35,7 +35,7 @@ messages! {
         throttle_time_ms: i32 => 0+;
         /// The error, if any.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
         /// One result for each item of the request.
         results: Vec<DescribeUserScramCredentialsResult> => 0+;
@@ -47,7 +47,7 @@ messages! {
         user: String => 0+;
         /// The error, if any.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
         /// The user's credentials, without their secrets.
         credential_infos: Vec<CredentialInfo> => 0+;
@@ -55,7 +55,7 @@ messages! {
 
     /// A credential without its secrets.
     CredentialInfo, flexible 0 {
-        /// 1: SCRAM-SHA-256; 2: SCRAM-SHA-512.
+        /// The mechanism: 1 is SCRAM-SHA-256, 2 is SCRAM-SHA-512.
         mechanism: i8 => 0+;
         /// Rounds of the password hash.
         iterations: i32 => 0+;

@@ -1,20 +1,20 @@
-//! Arrays that stay in the frame: walked once to be checked, then gone through again as often as
-//! wanted.
+//! Arrays that are read in place from the frame. An array is validated once, and can then be
+//! iterated any number of times.
 //!
-//! Invariant: `Elements::parse` has walked every element, so going through them is the same
-//! arithmetic again; a failure there is a bug here, not a bad message. Nothing is allocated.
+//! Invariant: `Elements::parse` has validated every element, so a decoding failure during iteration
+//! is a bug in this module and not a bad message. Nothing is allocated.
 
 use std::marker::PhantomData;
 
 use crate::codec::{Reader, Result};
 
-/// An element that borrows from the frame. It is read in two steps, so that going through the outer
-/// array need not walk the last element's inner ones.
+/// An array element that borrows from the frame. It is read in two steps, so that iterating over
+/// the outer array need not scan the inner arrays of the last element.
 pub trait Element<'a>: Sized {
     /// Reads the element up to its inner array, if it has one.
     fn head(version: i16, input: &mut Reader<'a>) -> Result<Self>;
 
-    /// Passes over what follows the head.
+    /// Skips the rest of the element after its head.
     #[inline]
     fn skip_tail(&self, version: i16, input: &mut Reader<'a>) -> Result<()> {
         let _ = (version, input);
@@ -41,7 +41,8 @@ impl<'a, T: Element<'a>> Elements<'a, T> {
         Ok(elements)
     }
 
-    /// An array of `count` elements at `input`, which will have been walked.
+    /// An array of `count` elements at `input`. The caller must validate the elements before they
+    /// are iterated.
     #[inline]
     pub(super) fn begin(version: i16, count: usize, input: &Reader<'a>) -> Self {
         Elements { version, left: count, input: input.clone(), element: PhantomData }

@@ -6,7 +6,7 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Key and versions.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 58, name: "Envelope", min: 0, max: 0, advertised_min: 0, flexible_from: 0 };
 
@@ -25,7 +25,7 @@ messages! {
     EnvelopeResponse, flexible 0 {
         /// The response with its header, without the size.
         response_data: Option<Vec<u8>> => 0+, null 0+;
-        /// Why there is none.
+        /// Why `response_data` is null, if it is.
         error_code: ErrorCode => 0+;
     }
 }

@@ -26,7 +26,7 @@ pub use view::{ForgottenIter, ForgottenView, IndexIter, PartitionIter, Partition
 pub use view::{RequestView, TopicIter, TopicView};
 pub use write::{PartitionResult, ResponseWriter};
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 1, name: "Fetch", min: 4, max: 18, advertised_min: 4, flexible_from: 12 };
 
@@ -46,51 +46,51 @@ messages! {
     FetchRequest, flexible 12 {
         /// The cluster's id, for controllers.
         cluster_id: Option<String> => 12+ ignorable, null 12+, tag 0;
-        /// The follower, or -1 for consumers; from v15 in the replica state.
+        /// The follower's broker id, or -1 for a consumer. From v15 on it is in `replica_state`.
         replica_id: i32 => 0-14, default -1;
         /// The follower's identity.
         replica_state: ReplicaState => 15+, tag 1, default ReplicaState::default();
-        /// How long the answer may take.
+        /// The most milliseconds that the broker may wait before it responds.
         max_wait_ms: i32 => 0+;
-        /// How many bytes are worth an answer.
+        /// The broker waits until it has at least this many bytes of records to return.
         min_bytes: i32 => 0+;
-        /// How many bytes the answer may have.
+        /// The most bytes of records that the response should have.
         max_bytes: i32 => 3+ ignorable, default i32::MAX;
-        /// 0 read uncommitted, 1 read committed.
+        /// The isolation level: 0 is read_uncommitted, 1 is read_committed.
         isolation_level: i8 => 4+ ignorable;
-        /// The session, or 0.
+        /// The fetch session id, or 0 for none.
         session_id: i32 => 7+ ignorable;
-        /// Its epoch; 0 begins one, -1 is none.
+        /// The fetch session's epoch. 0 asks for a new session, and -1 fetches without a session.
         session_epoch: i32 => 7+ ignorable, default -1;
-        /// The topics.
+        /// One entry for each topic.
         topics: Vec<FetchTopic> => 0+;
-        /// What the session forgets.
+        /// The partitions to remove from the fetch session.
         forgotten_topics_data: Vec<ForgottenTopic> => 7+;
-        /// Where the consumer stands.
+        /// The consumer's rack.
         rack_id: String => 11+ ignorable;
     }
 
     /// A follower's identity.
     ReplicaState, flexible 12 {
-        /// The broker, or -1.
+        /// The follower's broker id, or -1.
         replica_id: i32 => 15+, default -1;
-        /// Its broker epoch, or -1.
+        /// The follower's broker epoch, or -1.
         replica_epoch: i64 => 15+, default -1;
     }
 
     /// A topic to read.
     FetchTopic, flexible 12 {
-        /// Its name.
+        /// The topic's name.
         topic: String => 0-12 ignorable;
-        /// Its id.
+        /// The topic's id.
         topic_id: Uuid => 13+ ignorable;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<FetchPartition> => 0+;
     }
 
     /// A partition to read.
     FetchPartition, flexible 12 {
-        /// Its number.
+        /// The partition index.
         partition: i32 => 0+;
         /// The leader's epoch as the reader knows it, or -1.
         current_leader_epoch: i32 => 9+ ignorable, default -1;
@@ -98,98 +98,99 @@ messages! {
         fetch_offset: i64 => 0+;
         /// The epoch of the last record read, or -1.
         last_fetched_epoch: i32 => 12+, default -1;
-        /// The follower's first offset, or -1.
+        /// The follower's log start offset, or -1.
         log_start_offset: i64 => 5+ ignorable, default -1;
-        /// How many bytes of it.
+        /// The most bytes of records to return for this partition.
         partition_max_bytes: i32 => 0+;
-        /// The follower's directory.
+        /// The id of the follower's log directory.
         replica_directory_id: Uuid => 17+ ignorable, tag 0;
         /// The high watermark that the follower knows.
         high_watermark: i64 => 18+ ignorable, tag 1, default i64::MAX;
     }
 
-    /// A topic that the session forgets.
+    /// A topic whose partitions are to be removed from the fetch session.
     ForgottenTopic, flexible 12 {
-        /// Its name.
+        /// The topic's name.
         topic: String => 7-12 ignorable;
-        /// Its id.
+        /// The topic's id.
         topic_id: Uuid => 13+ ignorable;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<i32> => 7+;
     }
 
-    /// The records.
+    /// The response to a Fetch request.
     FetchResponse, flexible 12 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 1+ ignorable;
-        /// The whole answer's error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 7+ ignorable;
-        /// The session, or 0.
+        /// The fetch session id, or 0 for none.
         session_id: i32 => 7+;
-        /// The topics.
+        /// One entry for each topic.
         responses: Vec<FetchableTopicResponse> => 0+;
-        /// Where the leaders that are named can be reached.
+        /// The addresses of the brokers that the `current_leader` fields name.
         node_endpoints: Vec<NodeEndpoint> => 16+, tag 0;
     }
 
     /// A topic's records.
     FetchableTopicResponse, flexible 12 {
-        /// Its name.
+        /// The topic's name.
         topic: String => 0-12 ignorable;
-        /// Its id.
+        /// The topic's id.
         topic_id: Uuid => 13+ ignorable;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<PartitionData> => 0+;
     }
 
     /// A partition's records.
     PartitionData, flexible 12 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
         /// The partition's error.
         error_code: ErrorCode => 0+;
         /// The high watermark.
         high_watermark: i64 => 0+;
-        /// Below it no transaction is open.
+        /// The last stable offset, below which no transaction is open.
         last_stable_offset: i64 => 4+ ignorable, default -1;
-        /// The log's first offset.
+        /// The log start offset.
         log_start_offset: i64 => 5+ ignorable, default -1;
-        /// Where the reader's log and the leader's part.
+        /// The epoch and offset at which the reader's log diverges from the leader's log.
         diverging_epoch: EpochEndOffset => 12+, tag 0, default EpochEndOffset::default();
         /// The current leader, if it is another broker.
         current_leader: LeaderIdAndEpoch => 12+, tag 1, default LeaderIdAndEpoch::default();
         /// The snapshot to fetch instead.
         snapshot_id: SnapshotId => 12+, tag 2, default SnapshotId::default();
-        /// Transactions to skip; null when uncommitted records were asked for.
+        /// The aborted transactions whose records the consumer must skip. Null for
+        /// read_uncommitted.
         aborted_transactions: Option<Vec<AbortedTransaction>> => 4+ ignorable, null 4+,
             default Some(Vec::new());
-        /// Where to read instead, or -1.
+        /// The id of the broker that the consumer should fetch from instead, or -1.
         preferred_read_replica: i32 => 11+, default -1;
         /// Whole record batches.
         records: Option<Vec<u8>> => 0+, null 0+, default Some(Vec::new());
     }
 
-    /// Where an epoch ended.
+    /// The end of a leader epoch.
     EpochEndOffset, flexible 12 {
-        /// The epoch, or -1.
+        /// The leader epoch, or -1.
         epoch: i32 => 12+, default -1;
-        /// The offset after it, or -1.
+        /// The offset after the epoch's last record, or -1.
         end_offset: i64 => 12+, default -1;
     }
 
-    /// A snapshot's name.
+    /// Identifies a snapshot of the metadata log.
     SnapshotId, flexible 12 {
-        /// The offset after what it holds, or -1.
+        /// The offset after the snapshot's last record, or -1.
         end_offset: i64 => 0+, default -1;
-        /// Its epoch, or -1.
+        /// The epoch of the snapshot's last record, or -1.
         epoch: i32 => 0+, default -1;
     }
 
-    /// A transaction to skip.
+    /// An aborted transaction, whose records a read_committed consumer must skip.
     AbortedTransaction, flexible 12 {
-        /// Its producer.
+        /// The id of the transaction's producer.
         producer_id: i64 => 4+;
-        /// Its first offset.
+        /// The offset of the transaction's first record.
         first_offset: i64 => 4+;
     }
 }

@@ -6,7 +6,7 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 44,
     name: "IncrementalAlterConfigs",
@@ -19,17 +19,17 @@ pub const API: Api = Api {
 messages! {
     /// Asks for settings to be changed.
     IncrementalAlterConfigsRequest, flexible 1 {
-        /// Whose settings, and what is to become of them.
+        /// The resources and the changes to their settings.
         resources: Vec<AlterConfigsResource> => 0+;
-        /// Only check whether it could be done.
+        /// Whether to only validate the request, without making any change.
         validate_only: bool => 0+;
     }
 
     /// One resource's changes.
     AlterConfigsResource, flexible 1 {
-        /// 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
+        /// The resource type: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8 => 0+;
-        /// Its name.
+        /// The resource's name.
         resource_name: String => 0+;
         /// The changes.
         configs: Vec<AlterableConfig> => 0+;
@@ -37,31 +37,31 @@ messages! {
 
     /// One change.
     AlterableConfig, flexible 1 {
-        /// The setting.
+        /// The setting's name.
         name: String => 0+;
-        /// 0 set, 1 delete, 2 append to the list, 3 take out of the list.
+        /// The operation: 0 set, 1 delete, 2 append to the list, 3 remove from the list.
         config_operation: i8 => 0+;
-        /// The value, or the words to append or take out.
+        /// The value to set, or the list items to append or remove.
         value: Option<String> => 0+, null 0+, default Some(String::new());
     }
 
-    /// What became of it.
+    /// The response to an IncrementalAlterConfigs request.
     IncrementalAlterConfigsResponse, flexible 1 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// Resource by resource.
+        /// One result for each resource.
         responses: Vec<AlterConfigsResourceResponse> => 0+;
     }
 
-    /// What became of a resource.
+    /// The result for one resource.
     AlterConfigsResourceResponse, flexible 1 {
         /// The resource's error.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
-        /// As in the request.
+        /// The resource type, as in the request.
         resource_type: i8 => 0+;
-        /// As in the request.
+        /// The resource's name, as in the request.
         resource_name: String => 0+;
     }
 }

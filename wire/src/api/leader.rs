@@ -1,5 +1,5 @@
-//! What Produce (from v10) and Fetch (from v16) add when they say "not leader": who leads, and
-//! where that broker is reached (KIP-951). Both are tagged fields, alike in the two APIs.
+//! The tagged fields that Produce (from v10) and Fetch (from v16) add to a "not leader" error: the
+//! current leader and its address (KIP-951). Both APIs use the same layout.
 
 use crate::codec::Writer;
 use crate::message::{Form, Wire, messages};
@@ -7,32 +7,32 @@ use crate::message::{Form, Wire, messages};
 messages! {
     /// A partition's leader.
     LeaderIdAndEpoch, flexible 0 {
-        /// The broker, or -1.
+        /// The leader's broker id, or -1.
         leader_id: i32 => 0+, default -1;
-        /// Its epoch, or -1.
+        /// The leader epoch, or -1.
         leader_epoch: i32 => 0+, default -1;
     }
 
-    /// Where a broker is reached.
+    /// The address of a broker.
     NodeEndpoint, flexible 0 {
-        /// The broker.
+        /// The broker id.
         node_id: i32 => 0+;
-        /// Its host.
+        /// The broker's host name or address.
         host: String => 0+;
-        /// Its port.
+        /// The broker's port.
         port: i32 => 0+;
-        /// Where it stands.
+        /// The broker's rack, or null.
         rack: Option<String> => 0+, null 0+;
     }
 }
 
-/// A struct of an i32 and an integer of `T`, with its empty tagged fields, as a tagged field's
-/// size.
+/// The encoded size in bytes of a struct with an `i32`, an integer of type `T` and no tagged
+/// fields.
 pub(super) const fn pair_bytes<T>() -> u32 {
     (size_of::<i32>() + size_of::<T>() + 1) as u32
 }
 
-/// A leader as a tagged field.
+/// Writes a leader's id and epoch as a tagged field.
 pub(super) fn put_leader(out: &mut Vec<u8>, tag: u32, leader_id: i32, leader_epoch: i32) {
     out.put_uvarint(tag);
     out.put_uvarint(pair_bytes::<i32>());
@@ -41,7 +41,7 @@ pub(super) fn put_leader(out: &mut Vec<u8>, tag: u32, leader_id: i32, leader_epo
     out.put_uvarint(0);
 }
 
-/// The tagged fields at the body's end: endpoints as tag 0, or none.
+/// Writes the tagged fields at the end of a body: the endpoints as tag 0, if there are any.
 pub(super) fn put_endpoints(out: &mut Vec<u8>, version: i16, endpoints: &[NodeEndpoint]) {
     out.put_uvarint(u32::from(!endpoints.is_empty()));
     if !endpoints.is_empty() {

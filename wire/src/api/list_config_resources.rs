@@ -6,7 +6,7 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 74,
     name: "ListConfigResources",
@@ -17,27 +17,27 @@ pub const API: Api = Api {
 };
 
 messages! {
-    /// Asks what has settings.
+    /// Asks for the resources that have settings.
     ListConfigResourcesRequest, flexible 0 {
-        /// The kinds asked for; none is all.
+        /// The resource types to list. An empty list means all types.
         resource_types: Vec<i8> => 1+;
     }
 
-    /// What has settings.
+    /// The resources that have settings.
     ListConfigResourcesResponse, flexible 0 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// The request's error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 0+;
         /// The resources.
         config_resources: Vec<ConfigResource> => 0+;
     }
 
-    /// What has settings.
+    /// A resource that has settings.
     ConfigResource, flexible 0 {
-        /// Its name.
+        /// The resource's name.
         resource_name: String => 0+;
-        /// 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
+        /// The resource type: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8 => 1+ ignorable, default 16;
     }
 }

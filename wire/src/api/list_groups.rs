@@ -1,18 +1,18 @@
 //! ListGroups · key 16 · v0–5
 //!
-//! v1: throttle time.  v2: the broker answers before it is held back.  v3: flexible.
-//! v4: states (KIP-518).  v5: types (KIP-848).
+//! v1: throttle time.  v2: the broker responds before it throttles.  v3: flexible. v4: states
+//! (KIP-518).  v5: types (KIP-848).
 
 use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 16, name: "ListGroups", min: 0, max: 5, advertised_min: 0, flexible_from: 3 };
 
 messages! {
-    /// Asks what groups there are.
+    /// Lists the groups that a broker coordinates.
     ListGroupsRequest, flexible 3 {
         /// The states wanted; empty for all.
         states_filter: Vec<String> => 4+;
@@ -20,11 +20,11 @@ messages! {
         types_filter: Vec<String> => 5+;
     }
 
-    /// The groups.
+    /// The response to a ListGroups request.
     ListGroupsResponse, flexible 3 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 1+ ignorable;
-        /// The error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 0+;
         /// The groups that this broker coordinates.
         groups: Vec<ListedGroup> => 0+;
@@ -32,13 +32,13 @@ messages! {
 
     /// A group.
     ListedGroup, flexible 3 {
-        /// Its id.
+        /// The group id.
         group_id: String => 0+;
-        /// What kind of group it is; empty without members.
+        /// The group's protocol type, such as "consumer", or empty if it has none.
         protocol_type: String => 0+;
-        /// Its state's name.
+        /// The name of the group's state.
         group_state: String => 4+ ignorable;
-        /// Its type's name.
+        /// The name of the group's type.
         group_type: String => 5+ ignorable;
     }
 }

@@ -8,77 +8,77 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 2, name: "ListOffsets", min: 1, max: 11, advertised_min: 1, flexible_from: 6 };
 
-/// As a timestamp: the high watermark, or the last stable offset.
+/// The `timestamp` that asks for the high watermark, or the last stable offset with read_committed.
 pub const LATEST: i64 = -1;
-/// As a timestamp: the first offset.
+/// The `timestamp` that asks for the log start offset.
 pub const EARLIEST: i64 = -2;
-/// As a timestamp: the record with the largest timestamp; v7.
+/// The `timestamp` that asks for the record with the largest timestamp. Since v7.
 pub const MAX_TIMESTAMP: i64 = -3;
-/// As a timestamp: the first offset that is kept here; v8.
+/// The `timestamp` that asks for the first offset on the local disk. Since v8.
 pub const EARLIEST_LOCAL: i64 = -4;
-/// As a timestamp: the last offset in tiered storage; v9.
+/// The `timestamp` that asks for the last offset in tiered storage. Since v9.
 pub const LATEST_TIERED: i64 = -5;
-/// As a timestamp: the first offset not yet in tiered storage; v11.
+/// The `timestamp` that asks for the first offset that is not in tiered storage yet. Since v11.
 pub const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 messages! {
     /// Asks for offsets by time.
     ListOffsetsRequest, flexible 6 {
-        /// The asking broker; -1 for clients, -2 for tools.
+        /// The id of the requesting broker, -1 for clients, or -2 for debugging tools.
         replica_id: i32 => 0+;
-        /// 0 read uncommitted, 1 read committed.
+        /// The isolation level: 0 is read_uncommitted, 1 is read_committed.
         isolation_level: i8 => 2+;
-        /// The topics.
+        /// One entry for each topic.
         topics: Vec<ListOffsetsTopic> => 0+;
-        /// How long tiered storage may take.
+        /// The most milliseconds to wait for tiered storage.
         timeout_ms: i32 => 10+ ignorable;
     }
 
-    /// A topic asked about.
+    /// One topic of the request.
     ListOffsetsTopic, flexible 6 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<ListOffsetsPartition> => 0+;
     }
 
-    /// A partition asked about.
+    /// One partition of the request.
     ListOffsetsPartition, flexible 6 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
         /// The leader's epoch as the client knows it, or -1.
         current_leader_epoch: i32 => 4+ ignorable, default -1;
-        /// A time, or one of the constants above.
+        /// The time to look up in milliseconds since 1970, or a constant such as `LATEST`.
         timestamp: i64 => 0+;
     }
 
     /// The offsets.
     ListOffsetsResponse, flexible 6 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 2+ ignorable;
-        /// The topics.
+        /// One entry for each topic.
         topics: Vec<ListOffsetsTopicResponse> => 0+;
     }
 
     /// A topic's offsets.
     ListOffsetsTopicResponse, flexible 6 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<ListOffsetsPartitionResponse> => 0+;
     }
 
     /// A partition's offset.
     ListOffsetsPartitionResponse, flexible 6 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
         /// The partition's error.
         error_code: ErrorCode => 0+;
-        /// The found record's, or -1.
+        /// The timestamp of the record that was found, or -1.
         timestamp: i64 => 1+, default -1;
         /// The offset, or -1.
         offset: i64 => 1+, default -1;

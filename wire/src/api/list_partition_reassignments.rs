@@ -4,7 +4,7 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 46,
     name: "ListPartitionReassignments",
@@ -15,9 +15,9 @@ pub const API: Api = Api {
 };
 
 messages! {
-    /// Asks what moves.
+    /// Lists the reassignments that are in progress.
     ListPartitionReassignmentsRequest, flexible 0 {
-        /// How long the answer may take.
+        /// The most milliseconds that the broker may wait before it responds.
         timeout_ms: i32 => 0+, default 60_000;
         /// The topics to list; null means all.
         topics: Option<Vec<ListPartitionReassignmentsTopics>> => 0+, null 0+;
@@ -27,35 +27,35 @@ messages! {
     ListPartitionReassignmentsTopics, flexible 0 {
         /// The topic's name.
         name: String => 0+;
-        /// The partitions' numbers.
+        /// The partition indexes.
         partition_indexes: Vec<i32> => 0+;
     }
 
-    /// What moves.
+    /// The reassignments that are in progress.
     ListPartitionReassignmentsResponse, flexible 0 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// The whole answer's error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
-        /// Topic by topic.
+        /// One entry for each topic.
         topics: Vec<OngoingTopicReassignment> => 0+;
     }
 
-    /// A topic with partitions that move.
+    /// A topic with partitions that are being reassigned.
     OngoingTopicReassignment, flexible 0 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Partition by partition.
+        /// One entry for each partition.
         partitions: Vec<OngoingPartitionReassignment> => 0+;
     }
 
-    /// A partition that moves.
+    /// A partition that is being reassigned.
     OngoingPartitionReassignment, flexible 0 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
-        /// The brokers that keep it now.
+        /// The broker ids of the current replicas.
         replicas: Vec<i32> => 0+;
         /// The replicas being added.
         adding_replicas: Vec<i32> => 0+;

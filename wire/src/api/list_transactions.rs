@@ -6,12 +6,12 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 66, name: "ListTransactions", min: 0, max: 2, advertised_min: 0, flexible_from: 0 };
 
 messages! {
-    /// Asks what transactional ids there are.
+    /// Lists the transactional ids that a broker coordinates.
     ListTransactionsRequest, flexible 0 {
         /// The states wanted; empty for all.
         state_filters: Vec<String> => 0+;
@@ -25,11 +25,11 @@ messages! {
 
     /// The transactional ids.
     ListTransactionsResponse, flexible 0 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// The error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 0+;
-        /// The states asked for that there are not.
+        /// The requested state names that the broker does not know.
         unknown_state_filters: Vec<String> => 0+;
         /// The ids that this broker coordinates.
         transaction_states: Vec<TransactionState> => 0+;
@@ -37,11 +37,11 @@ messages! {
 
     /// A transactional id.
     TransactionState, flexible 0 {
-        /// The id.
+        /// The transactional id.
         transactional_id: String => 0+;
-        /// The producer.
+        /// The producer id.
         producer_id: i64 => 0+;
-        /// Its state's name.
+        /// The name of the transaction's state.
         transaction_state: String => 0+;
     }
 }

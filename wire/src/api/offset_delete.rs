@@ -4,7 +4,7 @@ use super::{Api, NEVER_FLEXIBLE};
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 47,
     name: "OffsetDelete",
@@ -15,49 +15,49 @@ pub const API: Api = Api {
 };
 
 messages! {
-    /// Asks that a group forget offsets.
+    /// Deletes committed offsets of a group.
     OffsetDeleteRequest, flexible 32767 {
-        /// The group.
+        /// The group id.
         group_id: String => 0+;
-        /// The topics.
+        /// One entry for each topic.
         topics: Vec<OffsetDeleteRequestTopic> => 0+;
     }
 
     /// A topic.
     OffsetDeleteRequestTopic, flexible 32767 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<OffsetDeleteRequestPartition> => 0+;
     }
 
     /// A partition.
     OffsetDeleteRequestPartition, flexible 32767 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
     }
 
-    /// What became of them.
+    /// The response to an OffsetDelete request.
     OffsetDeleteResponse, flexible 32767 {
         /// The group's error.
         error_code: ErrorCode => 0+;
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+ ignorable;
-        /// Topic by topic.
+        /// One entry for each topic.
         topics: Vec<OffsetDeleteResponseTopic> => 0+;
     }
 
-    /// What became of a topic's.
+    /// The result for one topic.
     OffsetDeleteResponseTopic, flexible 32767 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<OffsetDeleteResponsePartition> => 0+;
     }
 
-    /// What became of a partition's.
+    /// The result for one partition.
     OffsetDeleteResponsePartition, flexible 32767 {
-        /// Its number.
+        /// The partition index.
         partition_index: i32 => 0+;
         /// The partition's error.
         error_code: ErrorCode => 0+;

@@ -6,7 +6,7 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api = Api {
     key: 23,
     name: "OffsetForLeaderEpoch",
@@ -19,23 +19,23 @@ pub const API: Api = Api {
 messages! {
     /// Asks where leader epochs end.
     OffsetForLeaderEpochRequest, flexible 4 {
-        /// The follower, -1 for consumers, -2 for whoever is debugging.
+        /// The follower's broker id, -1 for consumers, or -2 for debugging tools.
         replica_id: i32 => 3+ ignorable, default -2;
-        /// The topics.
+        /// One entry for each topic.
         topics: Vec<OffsetForLeaderTopic> => 0+;
     }
 
-    /// A topic asked about.
+    /// One topic of the request.
     OffsetForLeaderTopic, flexible 4 {
-        /// Its name.
+        /// The topic's name.
         topic: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<OffsetForLeaderPartition> => 0+;
     }
 
-    /// A partition asked about.
+    /// One partition of the request.
     OffsetForLeaderPartition, flexible 4 {
-        /// Its number.
+        /// The partition index.
         partition: i32 => 0+;
         /// The leader's epoch as the client knows it, or -1.
         current_leader_epoch: i32 => 2+ ignorable, default -1;
@@ -43,19 +43,19 @@ messages! {
         leader_epoch: i32 => 0+;
     }
 
-    /// The ends.
+    /// The end offsets of the requested leader epochs.
     OffsetForLeaderEpochResponse, flexible 4 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 2+ ignorable;
-        /// The topics.
+        /// One entry for each topic.
         topics: Vec<OffsetForLeaderTopicResult> => 0+;
     }
 
-    /// A topic's ends.
+    /// The epoch end offsets of one topic's partitions.
     OffsetForLeaderTopicResult, flexible 4 {
-        /// Its name.
+        /// The topic's name.
         topic: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partitions: Vec<EpochEndOffset> => 0+;
     }
 
@@ -63,11 +63,11 @@ messages! {
     EpochEndOffset, flexible 4 {
         /// The partition's error.
         error_code: ErrorCode => 0+;
-        /// Its number.
+        /// The partition index.
         partition: i32 => 0+;
         /// The largest epoch at or below the one asked for, or -1.
         leader_epoch: i32 => 1+ ignorable, default -1;
-        /// The offset after its last record, or -1.
+        /// The offset after that epoch's last record, or -1.
         end_offset: i64 => 0+, default -1;
     }
 }

@@ -24,86 +24,86 @@ pub use response_view::{ResponseTopicView, ResponseView};
 pub use view::{PartitionIter, PartitionView, RequestView, TopicIter, TopicView};
 pub use write::{PartitionResult, RecordError, ResponseWriter};
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 0, name: "Produce", min: 3, max: 13, advertised_min: 0, flexible_from: 9 };
 
 messages! {
     /// Records to append.
     ProduceRequest, flexible 9 {
-        /// The transaction's producer, if any.
+        /// The producer's transactional id, if it has one.
         transactional_id: Option<String> => 3+, null 3+;
-        /// 0 none, 1 the leader, -1 every replica in sync.
+        /// The replicas that must acknowledge: 0 none, 1 the leader, -1 every in-sync replica.
         acks: i16 => 0+;
-        /// How long the answer may take.
+        /// The most milliseconds that the broker may wait before it responds.
         timeout_ms: i32 => 0+;
-        /// The topics.
+        /// One entry for each topic.
         topic_data: Vec<TopicProduceData> => 0+;
     }
 
     /// A topic's records.
     TopicProduceData, flexible 9 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0-12 ignorable;
-        /// Its id.
+        /// The topic's id.
         topic_id: Uuid => 13+ ignorable;
-        /// Its partitions.
+        /// The topic's partitions.
         partition_data: Vec<PartitionProduceData> => 0+;
     }
 
     /// A partition's records.
     PartitionProduceData, flexible 9 {
-        /// Its number.
+        /// The partition index.
         index: i32 => 0+;
         /// One record batch.
         records: Option<Vec<u8>> => 0+, null 0+, default Some(Vec::new());
     }
 
-    /// Where they are.
+    /// The response to a Produce request.
     ProduceResponse, flexible 9 {
-        /// The topics.
+        /// One entry for each topic.
         responses: Vec<TopicProduceResponse> => 0+;
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 1+ ignorable;
-        /// Where the leaders that are named can be reached.
+        /// The addresses of the brokers that the `current_leader` fields name.
         node_endpoints: Vec<NodeEndpoint> => 10+, tag 0;
     }
 
     /// A topic's answer.
     TopicProduceResponse, flexible 9 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0-12 ignorable;
-        /// Its id.
+        /// The topic's id.
         topic_id: Uuid => 13+ ignorable;
-        /// Its partitions.
+        /// The topic's partitions.
         partition_responses: Vec<PartitionProduceResponse> => 0+;
     }
 
     /// A partition's answer.
     PartitionProduceResponse, flexible 9 {
-        /// Its number.
+        /// The partition index.
         index: i32 => 0+;
         /// The partition's error.
         error_code: ErrorCode => 0+;
         /// The first record's offset, or -1.
         base_offset: i64 => 0+;
-        /// The broker's timestamp, or -1 when the producer's stand.
+        /// The log append time, or -1 if the records keep the producer's timestamps.
         log_append_time_ms: i64 => 2+ ignorable, default -1;
-        /// The log's first offset.
+        /// The log start offset.
         log_start_offset: i64 => 5+ ignorable, default -1;
-        /// Which records were the reason.
+        /// The records that caused the batch to be refused.
         record_errors: Vec<BatchIndexAndErrorMessage> => 8+ ignorable;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 8+ ignorable, null 8+;
         /// The current leader, if it is another broker.
         current_leader: LeaderIdAndEpoch => 10+, tag 0, default LeaderIdAndEpoch::default();
     }
 
-    /// A record that was the reason.
+    /// A record that caused its batch to be refused.
     BatchIndexAndErrorMessage, flexible 9 {
-        /// Its index in the batch.
+        /// The record's index in the batch.
         batch_index: i32 => 8+;
-        /// The reason in words.
+        /// What is wrong with the record.
         batch_index_error_message: Option<String> => 8+, null 8+;
     }
 }

@@ -21,7 +21,7 @@ messages! {
     SaslAuthenticateResponse, flexible 2 {
         /// The error, if any.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
         /// The mechanism's own message.
         auth_bytes: Vec<u8> => 0+;

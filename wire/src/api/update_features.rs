@@ -1,57 +1,57 @@
 //! UpdateFeatures · key 57 · v0–2
 //!
-//! v1: only checking; the kind of change.  v2: one error for all.
+//! v1: `validate_only` and the upgrade type.  v2: a single error code for all features.
 
 use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 57, name: "UpdateFeatures", min: 0, max: 2, advertised_min: 0, flexible_from: 0 };
 
 messages! {
-    /// Asks for other feature levels.
+    /// Changes feature levels.
     UpdateFeaturesRequest, flexible 0 {
-        /// How long the answer may take.
+        /// The most milliseconds that the broker may wait before it responds.
         timeout_ms: i32 => 0+, default 60_000;
-        /// Feature by feature.
+        /// One entry for each feature.
         feature_updates: Vec<FeatureUpdateKey> => 0+;
-        /// Only check whether it could be done.
+        /// Whether to only validate the request, without making any change.
         validate_only: bool => 1+;
     }
 
     /// A level for a feature.
     FeatureUpdateKey, flexible 0 {
-        /// The feature.
+        /// The feature's name.
         feature: String => 0+;
-        /// The level; below 1 the feature is to go.
+        /// The new level. A level below 1 disables the feature.
         max_version_level: i16 => 0+;
-        /// Whether the level may fall.
+        /// Whether the level may be lowered.
         allow_downgrade: bool => 0-0;
-        /// 1: only up; 2: down without loss too; 3: down with loss too.
+        /// The kind of change: 1 upgrade, 2 safe downgrade, 3 downgrade that may lose metadata.
         upgrade_type: i8 => 1+, default 1;
     }
 
-    /// What became of it.
+    /// The response to an UpdateFeatures request.
     UpdateFeaturesResponse, flexible 0 {
-        /// For how long the client is held back.
+        /// For how many milliseconds the client is throttled.
         throttle_time_ms: i32 => 0+;
-        /// The whole answer's error.
+        /// The error code of the whole request.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
-        /// Feature by feature, up to v1.
+        /// One result for each feature, up to v1.
         results: Vec<UpdatableFeatureResult> => 0-1 ignorable;
     }
 
-    /// What became of a feature.
+    /// The result for one feature.
     UpdatableFeatureResult, flexible 0 {
-        /// The feature.
+        /// The feature's name.
         feature: String => 0+;
-        /// Its error.
+        /// The feature's error.
         error_code: ErrorCode => 0+;
-        /// The error in words.
+        /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
     }
 }

@@ -6,66 +6,66 @@ use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
-/// Numbers.
+/// The API's key and versions.
 pub const API: Api =
     Api { key: 27, name: "WriteTxnMarkers", min: 1, max: 2, advertised_min: 1, flexible_from: 1 };
 
 messages! {
-    /// Asks for the ends of transactions in the log.
+    /// Asks partition leaders to write the markers that end transactions.
     WriteTxnMarkersRequest, flexible 1 {
-        /// The ends.
+        /// One entry for each transaction.
         markers: Vec<WritableTxnMarker> => 0+;
     }
 
-    /// A transaction's end.
+    /// The commit or abort marker of one transaction.
     WritableTxnMarker, flexible 1 {
-        /// The producer.
+        /// The producer id.
         producer_id: i64 => 0+;
-        /// Its epoch.
+        /// The producer epoch.
         producer_epoch: i16 => 0+;
-        /// True is committed, false aborted.
+        /// True for a commit, false for an abort.
         transaction_result: bool => 0+;
         /// The topics that the transaction wrote to.
         topics: Vec<WritableTxnMarkerTopic> => 0+;
         /// The epoch of the transactions' coordinator.
         coordinator_epoch: i32 => 0+;
-        /// The transaction's version; from 2 on a marker's epoch is past its transaction's.
+        /// The transaction version. From 2 on, a marker's epoch is higher than its transaction's.
         transaction_version: i8 => 2+ ignorable;
     }
 
-    /// A topic written to.
+    /// A topic that the transaction has written to.
     WritableTxnMarkerTopic, flexible 1 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Its partitions.
+        /// The topic's partitions.
         partition_indexes: Vec<i32> => 0+;
     }
 
-    /// What became of them.
+    /// The response to a WriteTxnMarkers request.
     WriteTxnMarkersResponse, flexible 1 {
-        /// Transaction by transaction.
+        /// One result for each transaction.
         markers: Vec<WritableTxnMarkerResult> => 0+;
     }
 
-    /// What became of a transaction's end.
+    /// The result for one transaction's markers.
     WritableTxnMarkerResult, flexible 1 {
-        /// The producer.
+        /// The producer id.
         producer_id: i64 => 0+;
-        /// Topic by topic.
+        /// One entry for each topic.
         topics: Vec<WritableTxnMarkerTopicResult> => 0+;
     }
 
-    /// What became of it in a topic.
+    /// The result of writing a marker to one topic.
     WritableTxnMarkerTopicResult, flexible 1 {
         /// The topic's name.
         name: String => 0+;
-        /// Partition by partition.
+        /// One entry for each partition.
         partitions: Vec<WritableTxnMarkerPartitionResult> => 0+;
     }
 
-    /// What became of it in a partition.
+    /// The result of writing a marker to one partition.
     WritableTxnMarkerPartitionResult, flexible 1 {
-        /// The partition's number.
+        /// The partition index.
         partition_index: i32 => 0+;
         /// The partition's error.
         error_code: ErrorCode => 0+;

@@ -1,30 +1,31 @@
-//! Puts batches together: the client's, and the broker's own (control records, the metadata log).
+//! Builds record batches, both for clients and for the broker itself (control records, the metadata
+//! log).
 //!
-//! Invariant: what [`BatchBuilder::finish`] gives passes [`super::Batch::walk`] and
+//! Invariant: the result of [`BatchBuilder::finish`] passes [`super::Batch::walk`] and
 //! [`super::Batch::verify_crc`].
 
 use super::{ATTRIBUTES_AT, BatchHeader, CONTROL, CRC_AT, HEADER_BYTES, LOG_APPEND_TIME};
 use super::{MAGIC, NO_PRODUCER_ID, OVERHEAD_BYTES, TRANSACTIONAL, TimestampType};
 use crate::codec::Writer;
 
-/// What a batch says of itself, beside its records.
+/// The header fields of a new batch that do not depend on its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchOptions {
     /// The first record's offset; 0 from a producer.
     pub base_offset: i64,
     /// The appending leader's epoch; -1 from a producer.
     pub partition_leader_epoch: i32,
-    /// The idempotent producer, or -1.
+    /// The id of the idempotent producer, or -1.
     pub producer_id: i64,
-    /// Its epoch, or -1.
+    /// The producer epoch, or -1.
     pub producer_epoch: i16,
     /// The first record's sequence number, or -1.
     pub base_sequence: i32,
-    /// Whose clock the timestamps are from.
+    /// Whether the timestamps come from the producer or from the broker.
     pub timestamp_type: TimestampType,
-    /// Part of a transaction.
+    /// Whether the batch is part of a transaction.
     pub transactional: bool,
-    /// The broker's own.
+    /// Whether the batch holds control records.
     pub control: bool,
 }
 
@@ -44,8 +45,8 @@ impl Default for BatchOptions {
 }
 
 impl BatchOptions {
-    /// For records of a transaction. `base_sequence` is -1 where a coordinator writes for the
-    /// producer.
+    /// Options for a transactional batch. `base_sequence` is -1 when a coordinator writes on behalf
+    /// of the producer.
     pub fn transactional(
         producer_id: i64,
         producer_epoch: i16,
@@ -77,7 +78,7 @@ impl BatchBuilder {
         BatchBuilder::with_capacity(options, HEADER_BYTES)
     }
 
-    /// An empty batch that has room for so many bytes, the header's included.
+    /// An empty batch with capacity for `bytes_expected` bytes, including the header.
     pub fn with_capacity(options: BatchOptions, bytes_expected: usize) -> BatchBuilder {
         let mut bytes = Vec::with_capacity(bytes_expected.max(HEADER_BYTES));
         bytes.resize(HEADER_BYTES, 0);
@@ -89,7 +90,7 @@ impl BatchBuilder {
         self.count
     }
 
-    /// The batch's bytes so far, header included.
+    /// The current size of the batch in bytes, including the header.
     pub fn size(&self) -> usize {
         self.bytes.len()
     }
@@ -168,14 +169,14 @@ pub(super) fn length(length: usize) -> i32 {
     i32::try_from(length).expect("a batch is limited below 2 GiB")
 }
 
-/// The bytes of a number as a varint.
+/// The encoded length of `number` as a zigzag varint, in bytes.
 #[inline]
 pub(super) fn varint_length(number: i64) -> usize {
     let zigzag = (number << 1 ^ number >> 63) as u64;
     (u64::BITS - (zigzag | 1).leading_zeros()).div_ceil(7) as usize
 }
 
-/// What [`put_bytes`] puts.
+/// The number of bytes that [`put_bytes`] writes for `bytes`.
 #[inline]
 pub(super) fn bytes_length(bytes: Option<&[u8]>) -> usize {
     bytes.map_or(1, |bytes| varint_length(length(bytes.len()).into()) + bytes.len())

@@ -26,14 +26,14 @@ impl BatchHeader {
         }
     }
 
-    /// This batch without records. The header is the whole batch.
+    /// The header of this batch with all records removed. The new batch has no body.
     pub fn emptied(&self) -> BatchHeader {
         let attributes = self.attributes & !(COMPRESSION_MASK | DELETE_HORIZON);
         BatchHeader { attributes, base_timestamp: -1, records_count: 0, ..*self }.sealed(&[])
     }
 
-    /// This batch with only `records` of its own, compressed with its codec at the default level.
-    /// The new body is [`Codecs::body`].
+    /// Rewrites this batch with only `records`, compressed with the batch's codec at the default
+    /// level. Returns the new header. The new body is [`Codecs::body`].
     ///
     /// # Errors
     /// The codec is unknown, or the body would be 2 GiB or more.

@@ -1,9 +1,11 @@
-//! Compressing records, as Kafka's clients and broker do: gzip, snappy in xerial's frames with
-//! blocks of 32 KiB, LZ4 frames with blocks of 64 KiB that stand alone, zstd.
+//! Compresses records as Kafka's clients and broker do: gzip, snappy in xerial frames with blocks
+//! of 32 KiB, LZ4 frames with independent blocks of 64 KiB, or zstd.
 //!
-//! Invariant: no more than the stated bytes are ever made; what would be larger is
-//! [`BatchError::Deflated`]. LZ4 has one level: the others of `compression.lz4.level` spend more
-//! time for smaller blocks in the C library, and every reader reads both.
+//! Invariant: the output never exceeds the given limit. Larger output fails with
+//! [`BatchError::Deflated`].
+//!
+//! LZ4 has only one level here, so `compression.lz4.level` is ignored. In the C library, other
+//! levels only trade time for smaller blocks, and every reader accepts both kinds.
 
 use std::io::{self, Write};
 
@@ -16,17 +18,18 @@ use super::{BatchError, Compression};
 
 const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
 const LZ4_BLOCK_BYTES: usize = 64 << 10;
-/// Magic, version 1 with independent blocks, blocks of at most 64 KiB, and the checksum of these.
+/// The LZ4 frame header: the magic, version 1 with independent blocks, a block size of 64 KiB, and
+/// the header checksum.
 const LZ4_HEAD: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const LZ4_STORED: u32 = 0x8000_0000;
-/// zstd's levels from this one on would take hundreds of MiB for windows that a batch does not
-/// fill; the window of level 3 bounds them to a few tens.
+/// From this zstd level on, the window is limited to that of level 3 (`ZSTD_WINDOW_LOG`). Such
+/// levels then use tens of MiB, instead of hundreds for windows that a batch does not fill.
 const ZSTD_LARGE_LEVEL: i32 = 16;
 const ZSTD_WINDOW_LOG: u32 = 21;
-/// Output is made in pieces of this size, bytes.
+/// The size in bytes of the buffer through which zstd's output passes.
 const PIECE_BYTES: usize = 32 << 10;
 
-/// The bytes made so far, and their limit.
+/// An output buffer with a size limit.
 struct Capped<'a> {
     bytes: &'a mut Vec<u8>,
     bytes_max: usize,
@@ -60,7 +63,7 @@ enum Kind<'a> {
     Zstd(&'a mut CCtx<'static>, &'a mut Vec<u8>, Capped<'a>),
 }
 
-/// Bytes gathered into blocks.
+/// Collects input into blocks, for the codecs that compress block by block.
 struct Blocks<'a> {
     gathered: &'a mut Vec<u8>,
     scratch: &'a mut Vec<u8>,
@@ -76,7 +79,7 @@ pub(super) struct Encoder<'a> {
 const BROKEN: BatchError = BatchError::Corrupt("zstd");
 
 impl<'a> Encoder<'a> {
-    /// At most `bytes_max` bytes are made, into `deflate.body`.
+    /// An encoder that writes at most `bytes_max` bytes into `deflate.body`.
     pub fn new(
         deflate: &'a mut Deflate,
         to: Compression,
@@ -116,7 +119,7 @@ impl<'a> Encoder<'a> {
         Ok(Encoder { kind, bytes_max })
     }
 
-    /// The next records.
+    /// Compresses the next bytes of the records.
     pub fn put(&mut self, bytes: &[u8]) -> Result<(), BatchError> {
         let deflated = BatchError::Deflated { bytes_max: self.bytes_max };
         match &mut self.kind {
@@ -132,7 +135,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// No more records: the body is whole.
+    /// Completes the compressed body.
     pub fn finish(self) -> Result<(), BatchError> {
         let deflated = BatchError::Deflated { bytes_max: self.bytes_max };
         match self.kind {

@@ -1,12 +1,13 @@
 //! Streaming decompression: a decompressed batch is never in memory as a whole.
 //!
-//! Invariants: what is opened passes through buffers of a fixed size ([`Codecs`], one per shard,
-//! used again for every batch): a window of 64 KiB, a block of LZ4 (at most 4 MiB) or of snappy
-//! (whose format has no smaller unit than the block: at most 22 times the batch's bytes), and
-//! zstd's window (at most 128 MiB, touched only as far as it is written to). Buffers over
-//! [`KEPT_BYTES_MAX`] are given back after the batch that wanted them. Whatever the bytes are,
-//! opening them ends in [`BatchError`], after at most [`INFLATED_BYTES_MAX`] bytes, or what is left
-//! of [`Codecs::allow`].
+//! Invariants: decompressed data passes through bounded buffers, which [`Codecs`] holds for each
+//! shard and reuses for every batch. They are a window of 64 KiB, one block of LZ4 (at most 4 MiB)
+//! or of snappy (at most 22 times the batch's size, because snappy cannot stream a block), and
+//! zstd's window (at most 128 MiB, touched only as far as it is written). Buffers larger than
+//! [`KEPT_BYTES_MAX`] are freed after the batch that needed them.
+//!
+//! For any input, decompression stops with a [`BatchError`] once it exceeds [`INFLATED_BYTES_MAX`]
+//! bytes or the remaining budget of [`Codecs::allow`].
 
 use std::io::Read;
 
@@ -21,25 +22,25 @@ mod snappy;
 pub(super) use lz4::Lz4;
 pub(super) use snappy::{Snappy, XERIAL_HEAD};
 
-/// Most bytes that the records of one batch may open to: what the largest request could have
-/// carried uncompressed (Kafka's default of `socket.request.max.bytes`). A batch that opens to
-/// more is a bomb, or so large that no client with default settings could have meant it.
+/// The most bytes that one batch's records may decompress to. This is what the largest request
+/// could carry uncompressed (Kafka's default `socket.request.max.bytes`). A larger batch is a
+/// decompression bomb, or at least cannot come from a client with default settings.
 pub const INFLATED_BYTES_MAX: u64 = 100 << 20;
 
-/// The part of the opened records that is looked at, bytes. Larger records are passed over in
-/// pieces.
+/// The size in bytes of the window through which decompressed records are read. Larger records are
+/// scanned in pieces.
 const WINDOW_BYTES: usize = 64 << 10;
-/// Buffers and contexts larger than this are not kept from batch to batch, bytes each.
+/// A buffer or codec context larger than this many bytes is freed between batches.
 const KEPT_BYTES_MAX: usize = 8 << 20;
 
-/// What opening and compressing batches needs: buffers and contexts, made when they are first
-/// needed and used again for each batch.
+/// The buffers and contexts for decompressing and compressing batches. They are allocated on first
+/// use and reused for each batch.
 pub struct Codecs {
     window: Vec<u8>,
     block: Vec<u8>,
     inflate_zstd: Option<DCtx<'static>>,
     pub(super) deflate: Deflate,
-    /// Bytes that batches may still open to, all together.
+    /// The remaining decompression budget for all batches together, in bytes.
     left: u64,
 }
 
@@ -55,10 +56,10 @@ impl Default for Codecs {
     }
 }
 
-/// What compressing needs.
+/// The buffers and the context for compression.
 #[derive(Default)]
 pub(super) struct Deflate {
-    /// Bytes that wait for their block to be full.
+    /// Input that is collected until its block is full.
     pub block: Vec<u8>,
     /// A compressed block.
     pub scratch: Vec<u8>,
@@ -68,28 +69,29 @@ pub(super) struct Deflate {
 }
 
 impl Codecs {
-    /// Nothing is allocated yet, and batches may open to any bytes together.
+    /// Creates codecs with no buffers allocated and an unlimited decompression budget.
     pub fn new() -> Codecs {
         Codecs::default()
     }
 
-    /// From now on batches may open to `bytes` all together; what was opened of a batch that was
-    /// refused counts. Beyond, each is [`BatchError::Inflated`].
+    /// Sets the decompression budget: from now on, all batches together may decompress to `bytes`.
+    /// Refused batches count too. Beyond the budget, a batch fails with [`BatchError::Inflated`].
     pub fn allow(&mut self, bytes: u64) {
         self.left = bytes;
     }
 
-    /// What is left of [`Codecs::allow`], bytes.
+    /// The remaining budget of [`Codecs::allow`], in bytes.
     pub fn left(&self) -> u64 {
         self.left
     }
 
-    /// What the last [`super::Batch::recompress`] made.
+    /// The body that the last [`super::Batch::recompress`] produced.
     pub fn body(&self) -> &[u8] {
         &self.deflate.body
     }
 
-    /// Gives back what one unusual batch made large, [`Codecs::body`] too. Call it between batches.
+    /// Frees the buffers that an unusually large batch has grown, which may include
+    /// [`Codecs::body`]. Call it between batches.
     pub fn trim(&mut self) {
         for buffer in [&mut self.block, &mut self.deflate.body] {
             if buffer.capacity() > KEPT_BYTES_MAX {
@@ -100,7 +102,7 @@ impl Codecs {
         self.deflate.zstd.take_if(|context| context.sizeof() > KEPT_BYTES_MAX);
     }
 
-    /// Bytes held between batches.
+    /// The memory in bytes that is kept between batches.
     pub fn kept_bytes(&self) -> usize {
         self.window.capacity()
             + self.block.capacity()
@@ -111,7 +113,7 @@ impl Codecs {
             + self.deflate.zstd.as_ref().map_or(0, CCtx::sizeof)
     }
 
-    /// A stream over `body`, the window it is looked at through, and what compressing needs.
+    /// Starts to decompress `body`. Returns the stream, and the buffers for compression.
     pub(super) fn open<'a>(
         &'a mut self,
         compression: Compression,
@@ -136,17 +138,17 @@ impl Codecs {
     }
 }
 
-/// Opened records, seen through a window.
+/// A stream of decompressed records, read through a fixed-size window.
 pub(super) struct Stream<'a> {
     source: Source<'a>,
     window: &'a mut [u8],
     start: usize,
     end: usize,
-    /// Bytes that the source may still give.
+    /// The bytes that the source may still produce before it exceeds the limit.
     left: u64,
-    /// Bytes that it has given.
+    /// The bytes that the source has delivered so far.
     given: u64,
-    /// Bytes that it has opened, given or not, as far as they are taken from the budget.
+    /// The bytes charged to the budget so far, including decompressed bytes not yet delivered.
     counted: u64,
     budget: &'a mut u64,
 }
@@ -154,13 +156,13 @@ pub(super) struct Stream<'a> {
 const INFLATED: BatchError = BatchError::Inflated { bytes_max: INFLATED_BYTES_MAX };
 
 impl Stream<'_> {
-    /// What is in the window and not passed over yet.
+    /// The bytes in the window that have not been consumed yet.
     #[inline(always)]
     pub fn rest(&self) -> &[u8] {
         &self.window[self.start..self.end]
     }
 
-    /// Passes over bytes of the window.
+    /// Consumes `bytes` bytes of the window.
     #[inline(always)]
     pub fn pass(&mut self, bytes: usize) {
         assert!(bytes <= self.end - self.start, "only what is in the window is passed over");
@@ -172,7 +174,8 @@ impl Stream<'_> {
         self.window.len()
     }
 
-    /// Brings at least `bytes` into the window; false when the stream ends before.
+    /// Fills the window with at least `bytes` unconsumed bytes. Returns false if the stream ends
+    /// first.
     #[inline(always)]
     pub fn wants(&mut self, bytes: usize, tee: &mut Tee<'_>) -> Result<bool, BatchError> {
         if self.end - self.start >= bytes {
@@ -204,7 +207,7 @@ impl Stream<'_> {
     }
 }
 
-/// Is shown everything that a stream opens, in order.
+/// A callback that receives all decompressed bytes of a stream, in order.
 pub(super) type Tee<'t> = dyn FnMut(&[u8]) -> Result<(), BatchError> + 't;
 
 enum Source<'a> {
@@ -216,7 +219,8 @@ enum Source<'a> {
 }
 
 impl Source<'_> {
-    /// The next bytes; 0 at the end. `left` is what the stream may still open to.
+    /// Decompresses the next bytes into `out`, and returns their number, or 0 at the end. `left` is
+    /// the most that the stream may still produce.
     fn read(&mut self, out: &mut [u8], left: u64) -> Result<usize, BatchError> {
         match self {
             Source::Plain(body) => {
@@ -233,7 +237,8 @@ impl Source<'_> {
         }
     }
 
-    /// Bytes that were opened, where that may be more than were read.
+    /// The bytes decompressed so far, for the codecs that decompress whole blocks ahead of the
+    /// reader.
     fn opened(&self) -> Option<u64> {
         match self {
             Source::Plain(_) | Source::Gzip(_) | Source::Zstd(_) => None,
@@ -243,12 +248,12 @@ impl Source<'_> {
     }
 }
 
-/// A block that was opened, and how far it has been read.
+/// A decompressed block and the read position in it.
 struct Opened<'a> {
     block: &'a mut Vec<u8>,
     at: usize,
     end: usize,
-    /// Bytes of all blocks.
+    /// The decompressed bytes of all blocks so far.
     total: u64,
 }
 
@@ -257,7 +262,7 @@ impl<'a> Opened<'a> {
         Opened { block, at: 0, end: 0, total: 0 }
     }
 
-    /// Room for a block of at most `bytes`.
+    /// A buffer for a block of at most `bytes` bytes.
     fn room(&mut self, bytes: usize) -> &mut [u8] {
         if self.block.len() < bytes {
             self.block.resize(bytes, 0);
@@ -265,8 +270,8 @@ impl<'a> Opened<'a> {
         &mut self.block[..bytes]
     }
 
-    /// The block in a room of `bytes` was opened, and ends there; or it is broken, and cost as much
-    /// as a whole one.
+    /// Records the result of decompressing a block into a buffer of `bytes` bytes. `end` is the
+    /// block's length. A corrupt block is charged as the whole buffer.
     fn filled(&mut self, bytes: usize, end: Result<usize, BatchError>) -> Result<(), BatchError> {
         self.total += *end.as_ref().unwrap_or(&bytes) as u64;
         (self.at, self.end) = (0, end?);

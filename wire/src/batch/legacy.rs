@@ -10,14 +10,15 @@ use super::{INFLATED_BYTES_MAX, LENGTH_AT, MAGIC_AT};
 /// The bytes of a message up to and including its magic.
 pub const HEAD_BYTES: usize = MAGIC_AT + 1;
 const CRC_AT: usize = 12;
-/// The length of a message of format 0 without key and value.
+/// The length field of a format 0 message without key and value, in bytes.
 const LENGTH_MIN: u64 = 14;
 
 fn word(bytes: &[u8], at: usize) -> Option<u32> {
     bytes.get(at..)?.first_chunk().copied().map(u32::from_be_bytes)
 }
 
-/// The size in bytes of the old message that `head` may begin: about 100 MiB at most.
+/// The total size in bytes of the old message that starts with `head`. Returns `None` unless the
+/// magic is 0 or 1 and the length is plausible (at most about 100 MiB).
 pub fn size(head: &[u8]) -> Option<usize> {
     let length = u64::from(word(head, LENGTH_AT)?);
     let is_plausible =

@@ -10,18 +10,18 @@ use super::{Batch, BatchBuilder, BatchOptions};
 use crate::codec::{DecodeError, Result};
 use crate::records::control::{ControlKey, ControlRecord, EndTxnMarker};
 
-/// A transaction's end.
+/// The contents of a commit or abort marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionEnd {
-    /// The producer.
+    /// The producer id.
     pub producer_id: i64,
-    /// Its epoch; in version 2 of transactions one more than the records'.
+    /// The producer epoch. In transaction version 2 it is 1 higher than the records' epoch.
     pub producer_epoch: i16,
-    /// True is committed, false aborted.
+    /// True for a commit, false for an abort.
     pub committed: bool,
-    /// The epoch of the transactions' coordinator that decided it.
+    /// The epoch of the transaction coordinator that made the decision.
     pub coordinator_epoch: i32,
-    /// When it was written, in milliseconds since 1970.
+    /// When the marker was written, in milliseconds since 1970.
     pub timestamp: i64,
 }
 
@@ -43,9 +43,9 @@ impl TransactionEnd {
         builder.finish()
     }
 
-    /// The marker that a batch is, or none when it is something else: records, another control
-    /// record, a batch that compaction has emptied. An error when it is a control batch whose
-    /// record cannot be read.
+    /// Reads the marker in `batch`. Returns `None` for a data batch, another kind of control
+    /// record, or a batch that compaction has emptied. Fails if a control batch's record cannot be
+    /// read.
     pub fn of_batch(batch: &Batch<'_>) -> Result<Option<TransactionEnd>> {
         let header = batch.header();
         if !header.is_control() || header.records_count == 0 {

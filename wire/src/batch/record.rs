@@ -11,20 +11,20 @@
 
 use super::{BatchError, BatchHeader, Compression};
 
-/// Reads inside one record. `None` is "not framed as the format says", whatever the reason.
+/// Reads the fields of one record. Its methods return `None` for any malformed input.
 #[derive(Clone, Copy)]
 pub(super) struct Cursor<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Cursor<'a> {
-    /// At the start of these bytes.
+    /// A cursor at the start of `rest`.
     #[inline(always)]
     pub fn new(rest: &'a [u8]) -> Cursor<'a> {
         Cursor { rest }
     }
 
-    /// Bytes not read yet.
+    /// The number of bytes that have not been read yet.
     #[inline(always)]
     pub fn remaining(&self) -> usize {
         self.rest.len()
@@ -79,7 +79,8 @@ impl<'a> Cursor<'a> {
         Some(head)
     }
 
-    /// Bytes with a length before them: outside `None` is malformed, inside `None` is null.
+    /// Reads length-prefixed bytes. The outer `None` means malformed, and the inner `None` means
+    /// null.
     #[inline(always)]
     fn bytes(&mut self) -> Option<Option<&'a [u8]>> {
         match self.varint()? {
@@ -89,8 +90,9 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// A varint of any width up to `bytes_max`, and what follows it. By value: a cursor whose address
-/// is taken lives in memory, and each step of a walk would wait for the one before to be stored.
+/// Reads a varint of up to `bytes_max` bytes, and returns it with the remaining bytes. It takes a
+/// slice instead of `&mut Cursor` so that the cursor can stay in registers. Otherwise each step of
+/// a scan would wait for the previous step's store to memory.
 #[cold]
 fn long_varint(bytes: &[u8], bytes_max: usize) -> Option<(u64, &[u8])> {
     let mut value = 0u64;
@@ -107,7 +109,7 @@ fn long_varint(bytes: &[u8], bytes_max: usize) -> Option<(u64, &[u8])> {
     None
 }
 
-/// What a walk over a batch's records has found.
+/// A summary of a batch's records, collected while validating them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalkSummary {
     /// How many records there are.
@@ -137,7 +139,7 @@ pub(super) fn walk_records(header: &BatchHeader, body: &[u8]) -> Result<WalkSumm
     while walk.index < count {
         let from = walk.index;
         walk = walk.alike();
-        // Where not even one was plain, the next ones will hardly be either: a producer puts
+        // If not even one record took the fast path, the next ones are unlikely to: a producer puts
         // headers on all of its records or on none.
         let others = if walk.index == from { OTHERS } else { 1 };
         for index in walk.index..count.min(walk.index.saturating_add(others)) {
@@ -156,17 +158,17 @@ pub(super) fn walk_records(header: &BatchHeader, body: &[u8]) -> Result<WalkSumm
     Ok(walk.tally.summary(header, count))
 }
 
-/// One record of whatever shape, with its length.
+/// The general path: reads one record of any shape, including its length prefix.
 #[inline(never)]
 fn any_record(body: &mut Cursor<'_>) -> Option<RecordFacts> {
     let length = body.varint()?;
     walk_record(&mut Cursor { rest: body.take(length)? })
 }
 
-/// How far a walk has come.
+/// The progress of a scan over a batch's records.
 struct Walk<'a> {
     rest: &'a [u8],
-    /// The next record's.
+    /// The index of the next record.
     index: u32,
     count: u32,
     tally: Tally,
@@ -176,9 +178,10 @@ struct Walk<'a> {
 const NULL: u64 = 1;
 
 impl<'a> Walk<'a> {
-    /// Steps over plain records, as nearly all are: no headers, a key's length in one byte, each
-    /// other number in one or two. Numbers are mostly as wide as in the record before, so there is
-    /// a loop for each choice of widths. It stops at the first record that is otherwise, sound or
+    /// The fast path: scans consecutive *plain* records, which nearly all records are. A plain
+    /// record has no headers, a key length of 1 byte, and other varints of 1 or 2 bytes. Varints
+    /// usually have the same widths as in the previous record, so each combination of widths has
+    /// its own loop. The scan stops at the first record that does not fit, whether it is valid or
     /// not.
     #[inline(always)]
     fn alike(self) -> Walk<'a> {
@@ -245,24 +248,25 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Where things are in a plain record, and how to see that they are there in the next one, which is
-/// then not decoded: producers often send records of one size.
+/// The layout of a plain record, with masks that test whether the next record has the same layout.
+/// If it does, it need not be decoded. Producers often send records of a single size.
 struct Form {
-    /// The record's first bytes, and those of their bits that tell where things are.
+    /// The record's first 8 bytes. `head_mask` selects the bits that determine the layout.
     head: u64,
     head_mask: u64,
     /// The bytes that encode the value's length.
     value: u16,
     value_mask: u16,
-    /// Where the value's length is.
+    /// The position of the value's length within the record.
     value_at: usize,
-    /// Bytes of the record, with its length.
+    /// The size of the record in bytes, including its length prefix.
     end: usize,
     key_is_null: bool,
 }
 
 impl Form {
-    /// `None`: it is not plain, or not sound, or has other widths.
+    /// Reads a record's layout. Returns `None` if it is not plain, is malformed, or has other
+    /// widths.
     #[inline(always)]
     fn read<const LENGTH: u32, const TIMESTAMP: u32, const OFFSET: u32>(
         head: u64,
@@ -308,13 +312,13 @@ impl Form {
     }
 }
 
-/// The raw varint of so many bytes, one or two, at the start of a word.
+/// Decodes the varint of `BYTES` bytes (1 or 2) at the start of `word`, without undoing the zigzag.
 #[inline(always)]
 fn number<const BYTES: u32>(word: u64) -> u64 {
     if BYTES == 1 { word & 0x7f } else { word & 0x7f | word >> 1 & 0x3f80 }
 }
 
-/// A summary in the making.
+/// Accumulates a `WalkSummary` record by record.
 pub(super) struct Tally {
     delta_min: i64,
     delta_max: i64,
@@ -352,7 +356,7 @@ impl Tally {
     }
 }
 
-/// What a walk wants to know of a record.
+/// The fields of a record that validation needs.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct RecordFacts {
     pub timestamp_delta: i64,
@@ -360,7 +364,7 @@ pub(super) struct RecordFacts {
     pub key_is_null: bool,
 }
 
-/// One record, without its length. `None`: it is not framed as the format says.
+/// Validates one record, given without its length prefix. Returns `None` if it is malformed.
 #[inline(always)]
 pub(super) fn walk_record(record: &mut Cursor<'_>) -> Option<RecordFacts> {
     record.take(1)?;
@@ -378,7 +382,7 @@ pub(super) fn walk_record(record: &mut Cursor<'_>) -> Option<RecordFacts> {
     Some(RecordFacts { timestamp_delta, offset_delta, key_is_null })
 }
 
-/// Steps over the headers; says where they end.
+/// Skips a record's headers, and returns a cursor just after them.
 fn walk_headers(mut record: Cursor<'_>, count: i32) -> Option<Cursor<'_>> {
     for _ in 0..u32::try_from(count).ok()? {
         record.bytes()??;
@@ -390,13 +394,13 @@ fn walk_headers(mut record: Cursor<'_>, count: i32) -> Option<Cursor<'_>> {
 /// One record, borrowed from its batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Added to the batch's base offset.
+    /// The record's offset relative to the batch's base offset.
     pub offset_delta: i32,
-    /// Added to the batch's base timestamp.
+    /// The record's timestamp relative to the batch's base timestamp.
     pub timestamp_delta: i64,
-    /// What compaction and partitioning go by.
+    /// The record's key, which compaction and partitioning use.
     pub key: Option<&'a [u8]>,
-    /// The content; null is a tombstone.
+    /// The record's value. Null makes the record a tombstone.
     pub value: Option<&'a [u8]>,
     /// How many headers there are.
     pub headers_count: u32,
@@ -411,7 +415,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Goes through a record's headers.
+/// An iterator over a record's headers.
 #[derive(Clone)]
 pub struct RecordHeaderIter<'a> {
     cursor: Cursor<'a>,
@@ -428,7 +432,7 @@ impl<'a> Iterator for RecordHeaderIter<'a> {
     }
 }
 
-/// Goes through a batch's records. After an error it ends.
+/// An iterator over a batch's records. It ends after an error.
 #[derive(Clone)]
 pub struct RecordIter<'a> {
     cursor: Cursor<'a>,

@@ -1,27 +1,27 @@
 //! Iterates over the records of a compressed batch while decompressing it.
 //!
-//! Invariants: the same is checked as in an uncompressed batch (`record.rs`), in one pass; a record
-//! that fits the window is looked at as a whole, a larger one field by field, its key and value
-//! passed over. The work is bounded by the header's count of records and by what the stream may
-//! open to, whichever ends first.
+//! Invariants: the checks are the same as for an uncompressed batch (`record.rs`), and take one
+//! pass. A record that fits into the window is validated as a whole. A larger record is read field
+//! by field, skipping its key and value. The work is bounded both by the header's record count and
+//! by the stream's decompression limit.
 
 use super::inflate::{Stream, Tee};
 use super::record::{Cursor, RecordFacts, Tally, walk_record};
 use super::{BatchError, BatchHeader, WalkSummary};
 
-/// The longest varint, bytes.
+/// The maximum length of a varint, in bytes.
 const VARINT_BYTES_MAX: usize = 10;
 
-/// What is seen of a record while walking.
+/// The properties of one record that a scan reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// Its place in the batch.
+    /// The record's index in the batch.
     pub index: u32,
-    /// Added to the batch's base offset.
+    /// The record's offset relative to the batch's base offset.
     pub offset_delta: i32,
-    /// Its time, whatever the batch's timestamp type says.
+    /// The record's own timestamp, even if the batch uses LogAppendTime.
     pub timestamp: i64,
-    /// Whether it has a key.
+    /// Whether the record has a key.
     pub has_key: bool,
 }
 
@@ -33,8 +33,8 @@ pub(super) enum Walked {
     At(Seen),
 }
 
-/// Walks until `until` says so, or to the end. With `dense`, a record's offset delta must be its
-/// index: true of what producers send, not of what compaction leaves.
+/// Scans the records until `until` returns true, or to the end. With `dense`, each record's offset
+/// delta must equal its index. That holds for produced batches, but not for compacted batches.
 pub(super) fn walk_stream(
     header: &BatchHeader,
     stream: &mut Stream<'_>,
@@ -70,7 +70,7 @@ pub(super) fn walk_stream(
     Ok(Walked::Whole(tally.summary(header, count)))
 }
 
-/// `None`: not framed as the format says, or the stream ended.
+/// Validates the next record. Returns `None` if it is malformed or the stream has ended.
 #[inline(always)]
 fn one_record(
     stream: &mut Stream<'_>,
@@ -89,7 +89,7 @@ fn one_record(
     Ok(facts)
 }
 
-/// A record that the window does not hold.
+/// Validates a record that is larger than the window.
 #[cold]
 fn large_record(
     stream: &mut Stream<'_>,
@@ -147,7 +147,7 @@ fn number<T>(
     tee: &mut Tee<'_>,
     read: impl FnOnce(&mut Cursor<'_>) -> Option<T>,
 ) -> Result<Option<T>, BatchError> {
-    // At the end of the stream fewer are there, and enough.
+    // Ignore the result: a short varint at the end of the stream needs fewer bytes.
     stream.wants(VARINT_BYTES_MAX, tee)?;
     let rest = stream.rest();
     let rest = &rest[..rest.len().min(*left)];
@@ -159,7 +159,7 @@ fn number<T>(
     Ok(Some(value))
 }
 
-/// Passes over bytes with a length before them; the inner `None` is null.
+/// Skips length-prefixed bytes. The outer `None` means malformed, and the inner `None` means null.
 #[allow(clippy::option_option)]
 fn bytes(
     stream: &mut Stream<'_>,

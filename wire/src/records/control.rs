@@ -1,14 +1,15 @@
-//! Control records: what the log's leader writes into batches with the control flag.
+//! Control records, which a log's leader writes into batches that have the control flag.
 //!
-//! Invariants: key and value both start with their version. Quorum records' bodies are flexible; a
-//! transaction marker's is not. A later format is read as far as it is known.
+//! Invariants: the key and the value both start with their version. The bodies of quorum records
+//! are flexible, but the body of a transaction marker is not. A newer version is read as the last
+//! known version.
 
 use crate::codec::{DecodeError, Reader, Result};
 use crate::message::{Message, messages};
 use crate::uuid::Uuid;
 use crate::value::Fields;
 
-/// The bytes of a control record's key.
+/// The size of a control record's key in bytes.
 pub const KEY_BYTES: usize = size_of::<i16>() * 2;
 const KEY_VERSION: i16 = 0;
 
@@ -40,7 +41,7 @@ impl ControlKey {
         [a, b, c, d]
     }
 
-    /// Reads a key. A type that is not known is an error that names it.
+    /// Reads a key. An unknown type gives an error that contains the type's number.
     pub fn decode(key: &[u8]) -> Result<ControlKey> {
         let mut input = Reader::new(key);
         let (version, kind) = (input.i16()?, input.i16()?);
@@ -61,7 +62,7 @@ impl ControlKey {
 }
 
 messages! {
-    /// A transaction's end.
+    /// The value of a commit or abort marker.
     EndTxnMarker, flexible 32767 {
         /// The marker's format, 0.
         version: i16 => 0+;
@@ -69,11 +70,11 @@ messages! {
         coordinator_epoch: i32 => 0+;
     }
 
-    /// A leader begins its epoch: the first record in it. v1: directory ids.
+    /// The first record of a leader's epoch. v1: directory ids.
     LeaderChangeMessage, flexible 0 {
         /// The message's format.
         version: i16 => 0+;
-        /// The leader.
+        /// The leader's node id.
         leader_id: i32 => 0+;
         /// The voters at the time of the election.
         voters: Vec<LeaderChangeVoter> => 0+;
@@ -83,9 +84,9 @@ messages! {
 
     /// A voter in a leader's first record.
     LeaderChangeVoter, flexible 0 {
-        /// Its number.
+        /// The voter's node id.
         voter_id: i32 => 0+;
-        /// Its directory.
+        /// The id of the voter's log directory.
         voter_directory_id: Uuid => 1+;
     }
 
@@ -107,7 +108,7 @@ messages! {
     KRaftVersionRecord, flexible 0 {
         /// The record's format, 0.
         version: i16 => 0+;
-        /// 0 voters are configured, 1 voters are in the log.
+        /// 0 means that the voters are configured statically, and 1 that the log lists them.
         kraft_version: i16 => 0+;
     }
 
@@ -121,17 +122,17 @@ messages! {
 
     /// A voter.
     Voter, flexible 0 {
-        /// Its number.
+        /// The voter's node id.
         voter_id: i32 => 0+;
-        /// Its directory: another disk is another voter.
+        /// The id of the voter's log directory. With another disk, a node is a different voter.
         voter_directory_id: Uuid => 0+;
-        /// Where it is reached.
+        /// The addresses of the voter's listeners.
         endpoints: Vec<VoterEndpoint> => 0+;
-        /// What levels it knows.
+        /// The levels of `kraft.version` that the voter supports.
         kraft_version_feature: KRaftVersionFeature => 0+, default KRaftVersionFeature::default();
     }
 
-    /// Where a voter is reached.
+    /// The address of one of a voter's listeners.
     VoterEndpoint, flexible 0 {
         /// The listener's name.
         name: String => 0+;
@@ -141,11 +142,11 @@ messages! {
         port: u16 => 0+;
     }
 
-    /// What levels of the quorum's protocol a voter knows.
+    /// The levels of `kraft.version` that a voter supports.
     KRaftVersionFeature, flexible 0 {
-        /// The smallest.
+        /// The lowest supported level.
         min_supported_version: i16 => 0+;
-        /// The largest.
+        /// The highest supported level.
         max_supported_version: i16 => 0+;
     }
 }
@@ -211,7 +212,8 @@ impl ControlRecord {
         vec![("type", format!("{:?}", self.key()).into()), ("value", value)]
     }
 
-    /// Reads a record. A later format is read as the last one known: formats only grow.
+    /// Reads a record. A newer version is read as the last known version, because versions only add
+    /// fields.
     pub fn decode(key: &[u8], value: &[u8]) -> Result<ControlRecord> {
         let version = Reader::new(value).i16()?;
         let key = ControlKey::decode(key)?;

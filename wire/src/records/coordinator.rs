@@ -5,15 +5,14 @@
 //! value  | i16 version | message |                              null: the key is gone
 //! ```
 //!
-//! Invariants: a type that this build does not know is kept as its bytes: what other kinds of
-//! groups have written is neither read nor lost. A value's version that this build does not know is
-//! [`DecodeError::Unknown`], never a guess. Bytes after a message are ignored, as Kafka ignores
-//! them.
+//! Invariants: a record of a type that this build does not know is kept as raw bytes, so the
+//! records of other group types are not lost. A value version that this build does not know is
+//! [`DecodeError::Unknown`], never a guess. As in Kafka, bytes after a message are ignored.
 
 use crate::codec::{DecodeError, Reader, Result};
 use crate::message::Message;
 
-/// The only version of keys there is; the number before a key is its type.
+/// The version in which every key is encoded. The number before a key is its type, not a version.
 pub(super) const KEY_VERSION: i16 = 0;
 
 /// Reads a value: its version, then the message.
@@ -26,8 +25,8 @@ pub(super) fn read_value<M: Message>(kind: i16, version_max: i16, value: &[u8]) 
     M::read_from(version, &mut input)
 }
 
-/// Declares an enum of records: type, name (key, value) and the value's versions, then which of
-/// them is written.
+/// Declares an enum of records. Each row gives the type number, the variant's name, its key and
+/// value types, the readable value versions, and the version to write.
 macro_rules! coordinator_records {
     (
         $(#[$doc:meta])*
@@ -43,9 +42,9 @@ macro_rules! coordinator_records {
             $(
                 $(#[$variant_doc])*
                 $variant {
-                    /// What it is about.
+                    /// The record's key, which identifies what the record describes.
                     key: $key,
-                    /// What holds from now on; without one, the key is gone.
+                    /// The new state for the key. `None` is a tombstone, which deletes the key.
                     value: Option<$value>,
                 },
             )*
@@ -62,8 +61,8 @@ macro_rules! coordinator_records {
             /// Every type: its number, its name, its value's last version.
             pub const TYPES: &[(i16, &str, i16)] = &[$(($kind, stringify!($variant), $max)),*];
 
-            /// Reads a record. An error when the key or value is not what its type says, or the
-            /// value is of a version that this build does not know.
+            /// Reads a record. Fails if the key or value is malformed for its type, or if the value
+            /// has a version that this build does not know.
             pub fn decode(key: &[u8], value: Option<&[u8]>) -> $crate::codec::Result<$name> {
                 use $crate::message::Message as _;
                 use $crate::records::coordinator::{KEY_VERSION, read_value};
@@ -93,8 +92,8 @@ macro_rules! coordinator_records {
                 }
             }
 
-            /// Appends the record's key and value, in the version that Kafka 4.3 writes. False when
-            /// it has no value: the key is gone.
+            /// Appends the record's key and value, in the version that Kafka 4.3 writes. Returns
+            /// false for a tombstone, which has no value.
             pub fn encode(&self, key: &mut Vec<u8>, value: &mut Vec<u8>) -> bool {
                 use $crate::codec::Writer as _;
                 use $crate::records::coordinator::KEY_VERSION;

@@ -7,14 +7,14 @@ use super::coordinator::coordinator_records;
 use crate::message::{messages, nullable_struct};
 use crate::uuid::Uuid;
 
-/// As an offset's expire timestamp: the broker's retention decides.
+/// The `expire_timestamp` of an offset to which the broker's retention applies.
 pub const NO_EXPIRE_TIMESTAMP: i64 = -1;
 
-/// As a member's state: it owns what it is to own.
+/// The `state` of a member that owns its whole target assignment.
 pub const MEMBER_STABLE: i8 = 0;
-/// As a member's state: it has partitions to give up.
+/// The `state` of a member that must still revoke partitions.
 pub const MEMBER_UNREVOKED_PARTITIONS: i8 = 1;
-/// As a member's state: it waits for partitions that others still own.
+/// The `state` of a member that waits for partitions that other members still own.
 pub const MEMBER_UNRELEASED_PARTITIONS: i8 = 2;
 
 coordinator_records! {
@@ -31,12 +31,12 @@ coordinator_records! {
         /// A consumer group's epoch.
         3 ConsumerGroupMetadata(ConsumerGroupMetadataKey, ConsumerGroupMetadataValue) 0-0,
             written |_| 0;
-        /// The topics that a consumer group knows (old form; Kafka 4.3 writes only its end).
+        /// The topic metadata of a consumer group (old form; Kafka 4.3 writes only its tombstone).
         4 ConsumerGroupPartitionMetadata(
             ConsumerGroupPartitionMetadataKey,
             ConsumerGroupPartitionMetadataValue
         ) 0-0, written |_| 0;
-        /// What a consumer group's member wants.
+        /// The subscription and client details of a consumer group's member.
         5 ConsumerGroupMemberMetadata(
             ConsumerGroupMemberMetadataKey,
             ConsumerGroupMemberMetadataValue
@@ -46,17 +46,17 @@ coordinator_records! {
             ConsumerGroupTargetAssignmentMetadataKey,
             ConsumerGroupTargetAssignmentMetadataValue
         ) 0-0, written |_| 0;
-        /// What a consumer group's member is to own.
+        /// The target assignment of a consumer group's member.
         7 ConsumerGroupTargetAssignmentMember(
             ConsumerGroupTargetAssignmentMemberKey,
             ConsumerGroupTargetAssignmentMemberValue
         ) 0-0, written |_| 0;
-        /// What a consumer group's member owns.
+        /// The current assignment of a consumer group's member.
         8 ConsumerGroupCurrentMemberAssignment(
             ConsumerGroupCurrentMemberAssignmentKey,
             ConsumerGroupCurrentMemberAssignmentValue
         ) 0-0, written |_| 0;
-        /// The topics that a consumer group's regular expression stands for.
+        /// The topics that a consumer group's regular expression matches.
         16 ConsumerGroupRegularExpression(
             ConsumerGroupRegularExpressionKey,
             ConsumerGroupRegularExpressionValue
@@ -65,51 +65,53 @@ coordinator_records! {
 }
 
 messages! {
-    /// Whose offset.
+    /// Identifies a committed offset by group, topic and partition.
     OffsetCommitKey, flexible 32767 {
-        /// The group.
+        /// The group id.
         group: String => 0+;
-        /// The topic.
+        /// The topic's name.
         topic: String => 0+;
-        /// The partition.
+        /// The partition index.
         partition: i32 => 0+;
     }
 
-    /// A committed offset. v1: expiry.  v2: none.  v3: leader epoch.  v4: flexible, topic id.
+    /// A committed offset. v1: expiry time.  v2: no expiry time.  v3: leader epoch. v4: flexible,
+    /// topic id.
     OffsetCommitValue, flexible 4 {
         /// The offset of the next record to read.
         offset: i64 => 0+;
-        /// The leader's epoch of the last record read, or -1.
+        /// The leader epoch of the last record read, or -1.
         leader_epoch: i32 => 3+ ignorable, default -1;
-        /// What the client wants to remember with it.
+        /// The string that the client stored with the offset.
         metadata: String => 0+;
-        /// When it was committed, in milliseconds since 1970.
+        /// When the offset was committed, in milliseconds since 1970.
         commit_timestamp: i64 => 0+;
-        /// When it is forgotten, in milliseconds since 1970, or [`NO_EXPIRE_TIMESTAMP`]. With one,
-        /// the record is written in version 1, which has neither leader epoch nor topic id.
+        /// When the offset expires, in milliseconds since 1970, or [`NO_EXPIRE_TIMESTAMP`]. A
+        /// record with an expiry time is written in version 1, which has neither leader epoch nor
+        /// topic id.
         expire_timestamp: i64 => 1-1 ignorable, default -1;
-        /// The topic's id; zero where the client told only its name.
+        /// The topic's id, or zero if it was not recorded.
         topic_id: Uuid => 4+ ignorable, tag 0;
     }
 
-    /// Which classic group.
+    /// Identifies a classic group.
     GroupMetadataKey, flexible 32767 {
-        /// The group.
+        /// The group id.
         group: String => 0+;
     }
 
     /// A classic group's generation. v1: rebalance timeout.  v2: timestamp.  v3: static members.
     /// v4: flexible; Kafka 4.3 writes v3.
     GroupMetadataValue, flexible 4 {
-        /// What kind of group it is; empty in an empty group.
+        /// The group's protocol type, such as "consumer", or empty if it has none.
         protocol_type: String => 0+;
         /// The generation's number.
         generation: i32 => 0+;
         /// The chosen protocol, or null.
         protocol: Option<String> => 0+, null 0+;
-        /// The member that assigns, or null.
+        /// The member id of the group's leader, or null.
         leader: Option<String> => 0+, null 0+;
-        /// Since when its state is what it is, in milliseconds since 1970, or -1.
+        /// When the group's state last changed, in milliseconds since 1970, or -1.
         current_state_timestamp: i64 => 2+ ignorable, default -1;
         /// The members.
         members: Vec<MemberMetadata> => 0+;
@@ -117,41 +119,41 @@ messages! {
 
     /// A classic group's member.
     MemberMetadata, flexible 4 {
-        /// Its id.
+        /// The member id.
         member_id: String => 0+;
-        /// The static member's name, or null.
+        /// The `group.instance.id` of a static member, or null.
         group_instance_id: Option<String> => 3+ ignorable, null 3+;
-        /// Its client id.
+        /// The member's client id.
         client_id: String => 0+;
-        /// Where it connects from.
+        /// The address that the member connects from.
         client_host: String => 0+;
-        /// How many milliseconds it has to join again in a rebalance, or -1.
+        /// Milliseconds that a rebalance waits for the member to rejoin, or -1.
         rebalance_timeout: i32 => 1+ ignorable, default -1;
-        /// After how many milliseconds without a heartbeat it is dead.
+        /// Milliseconds without a heartbeat after which the member is removed.
         session_timeout: i32 => 0+;
-        /// What it says in the chosen protocol.
+        /// The member's metadata for the chosen protocol.
         subscription: Vec<u8> => 0+;
-        /// Its part.
+        /// The member's serialized assignment.
         assignment: Vec<u8> => 0+;
     }
 
-    /// Which consumer group.
+    /// Identifies a consumer group.
     ConsumerGroupMetadataKey, flexible 32767 {
-        /// The group.
+        /// The group id.
         group_id: String => 0+;
     }
 
     /// A consumer group's epoch.
     ConsumerGroupMetadataValue, flexible 0 {
-        /// The epoch.
+        /// The group epoch.
         epoch: i32 => 0+;
-        /// The hash of all topics that it reads; 0 without any.
+        /// The hash of the metadata of all subscribed topics, or 0 if there are none.
         metadata_hash: i64 => 0+, tag 0;
     }
 
-    /// Which consumer group.
+    /// Identifies a consumer group.
     ConsumerGroupPartitionMetadataKey, flexible 32767 {
-        /// The group.
+        /// The group id.
         group_id: String => 0+;
     }
 
@@ -163,153 +165,153 @@ messages! {
 
     /// A topic that a consumer group knows.
     TopicMetadata, flexible 0 {
-        /// Its id.
+        /// The topic's id.
         topic_id: Uuid => 0+;
-        /// Its name.
+        /// The topic's name.
         topic_name: String => 0+;
-        /// How many partitions it has.
+        /// The topic's number of partitions.
         num_partitions: i32 => 0+;
-        /// Where its partitions are.
+        /// The racks of each of the topic's partitions.
         partition_metadata: Vec<PartitionMetadata> => 0+;
     }
 
-    /// Where a partition is.
+    /// The racks of one partition.
     PartitionMetadata, flexible 0 {
-        /// Its number.
+        /// The partition index.
         partition: i32 => 0+;
-        /// The racks of its replicas.
+        /// The racks of the partition's replicas.
         racks: Vec<String> => 0+;
     }
 
-    /// Which member of which consumer group.
+    /// Identifies a member of a consumer group.
     ConsumerGroupMemberMetadataKey, flexible 32767 {
-        /// The group.
+        /// The group id.
         group_id: String => 0+;
-        /// The member.
+        /// The member id.
         member_id: String => 0+;
     }
 
-    /// What a consumer group's member wants.
+    /// The subscription and client details of a consumer group's member.
     ConsumerGroupMemberMetadataValue, flexible 0 {
-        /// The static member's name, or null.
+        /// The `group.instance.id` of a static member, or null.
         instance_id: Option<String> => 0+, null 0+;
-        /// Where it is, or null.
+        /// The member's rack, or null.
         rack_id: Option<String> => 0+, null 0+;
-        /// Its client id.
+        /// The member's client id.
         client_id: String => 0+;
-        /// Where it connects from.
+        /// The address that the member connects from.
         client_host: String => 0+;
-        /// The topics it wants.
+        /// The topics that the member subscribes to by name.
         subscribed_topic_names: Vec<String> => 0+;
-        /// The regular expression of the topics it wants, or null.
+        /// The regular expression that the member subscribes to, or null.
         subscribed_topic_regex: Option<String> => 0+, null 0+;
-        /// How many milliseconds it has to give partitions up, or -1.
+        /// Milliseconds that the member may take to revoke partitions, or -1.
         rebalance_timeout_ms: i32 => 0+, default -1;
-        /// The assignor it wants, or null.
+        /// The server-side assignor that the member prefers, or null.
         server_assignor: Option<String> => 0+, null 0+;
-        /// What it said as a classic member; null when it speaks the new protocol.
+        /// The member's classic-protocol metadata, or null if it uses the consumer protocol.
         classic_member_metadata: Option<ClassicMemberMetadata> => 0+, null 0+, tag 0;
     }
 
-    /// What a member of a consumer group said in the classic protocol.
+    /// The JoinGroup metadata of a consumer group's member that uses the classic protocol.
     ClassicMemberMetadata, flexible 0 {
-        /// After how many milliseconds without a heartbeat it is dead.
+        /// Milliseconds without a heartbeat after which the member is removed.
         session_timeout_ms: i32 => 0+;
-        /// The protocols that it can, the preferred first.
+        /// The protocols that the member supports, in order of preference.
         supported_protocols: Vec<ClassicProtocol> => 0+;
     }
 
-    /// A protocol that a classic member can.
+    /// A protocol that a classic member supports.
     ClassicProtocol, flexible 0 {
-        /// Its name.
+        /// The protocol's name.
         name: String => 0+;
-        /// What the member says in it.
+        /// The member's metadata for this protocol.
         metadata: Vec<u8> => 0+;
     }
 
-    /// Which consumer group.
+    /// Identifies a consumer group.
     ConsumerGroupTargetAssignmentMetadataKey, flexible 32767 {
-        /// The group.
+        /// The group id.
         group_id: String => 0+;
     }
 
     /// The epoch of a consumer group's target assignment.
     ConsumerGroupTargetAssignmentMetadataValue, flexible 0 {
-        /// The epoch.
+        /// The group epoch for which the target assignment was computed.
         assignment_epoch: i32 => 0+;
-        /// When it was made, in milliseconds since 1970; 0 where that is not known.
+        /// When the assignment was computed, in milliseconds since 1970, or 0 if unknown.
         assignment_timestamp: i64 => 0+ ignorable, tag 0;
     }
 
-    /// Which member of which consumer group.
+    /// Identifies a member of a consumer group.
     ConsumerGroupTargetAssignmentMemberKey, flexible 32767 {
-        /// The group.
+        /// The group id.
         group_id: String => 0+;
-        /// The member.
+        /// The member id.
         member_id: String => 0+;
     }
 
-    /// What a consumer group's member is to own.
+    /// The target assignment of a consumer group's member.
     ConsumerGroupTargetAssignmentMemberValue, flexible 0 {
-        /// Topic by topic.
+        /// The partitions that the member should own, by topic.
         topic_partitions: Vec<TopicPartition> => 0+;
     }
 
     /// Partitions of a topic that a member is to own.
     TopicPartition, flexible 0 {
-        /// The topic.
+        /// The topic's id.
         topic_id: Uuid => 0+;
-        /// Its partitions.
+        /// The partition indexes.
         partitions: Vec<i32> => 0+;
     }
 
-    /// Which member of which consumer group.
+    /// Identifies a member of a consumer group.
     ConsumerGroupCurrentMemberAssignmentKey, flexible 32767 {
-        /// The group.
+        /// The group id.
         group_id: String => 0+;
-        /// The member.
+        /// The member id.
         member_id: String => 0+;
     }
 
-    /// What a consumer group's member owns.
+    /// The current assignment of a consumer group's member.
     ConsumerGroupCurrentMemberAssignmentValue, flexible 0 {
-        /// Its epoch.
+        /// The member epoch.
         member_epoch: i32 => 0+;
-        /// Its epoch before that; the member may not have heard of the new one.
+        /// The previous member epoch. The member may not have received the new epoch yet.
         previous_member_epoch: i32 => 0+;
-        /// One of the constants above.
+        /// `MEMBER_STABLE`, `MEMBER_UNREVOKED_PARTITIONS` or `MEMBER_UNRELEASED_PARTITIONS`.
         state: i8 => 0+;
-        /// What it owns.
+        /// The partitions that are assigned to the member.
         assigned_partitions: Vec<TopicPartitions> => 0+;
-        /// What it has yet to give up.
+        /// The partitions that the member must still revoke.
         partitions_pending_revocation: Vec<TopicPartitions> => 0+;
     }
 
     /// Partitions of a topic that a member owns.
     TopicPartitions, flexible 0 {
-        /// The topic.
+        /// The topic's id.
         topic_id: Uuid => 0+;
-        /// Its partitions.
+        /// The partition indexes.
         partitions: Vec<i32> => 0+;
-        /// The member's epoch when it got each of them, or null: as many as there are partitions.
+        /// For each partition, the member epoch at which it was assigned. May be null.
         assignment_epochs: Option<Vec<i32>> => 0+, null 0+, tag 0;
     }
 
-    /// Which regular expression of which consumer group.
+    /// Identifies a regular expression of a consumer group.
     ConsumerGroupRegularExpressionKey, flexible 32767 {
-        /// The group.
+        /// The group id.
         group_id: String => 0+;
         /// The expression.
         regular_expression: String => 0+;
     }
 
-    /// The topics that a regular expression stands for.
+    /// The topics that a regular expression matches.
     ConsumerGroupRegularExpressionValue, flexible 0 {
-        /// The topics.
+        /// The names of the matching topics.
         topics: Vec<String> => 0+;
-        /// The metadata's version that they are from.
+        /// The version of the topic metadata against which the expression was matched.
         version: i64 => 0+;
-        /// When they were looked up, in milliseconds since 1970.
+        /// When the expression was matched, in milliseconds since 1970.
         timestamp: i64 => 0+;
     }
 }

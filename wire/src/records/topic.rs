@@ -3,25 +3,25 @@
 use crate::message::messages;
 use crate::uuid::Uuid;
 
-/// [`PartitionChangeRecord::leader`]: keep the leader and its epoch.
+/// The value of [`PartitionChangeRecord::leader`] that keeps the leader and its epoch.
 pub const LEADER_KEEP: i32 = -2;
 
 messages! {
-    /// A topic is there.
+    /// A topic is created.
     TopicRecord, flexible 0 {
-        /// Its name.
+        /// The topic's name.
         name: String => 0+;
-        /// Its id.
+        /// The topic's id.
         topic_id: Uuid => 0+;
     }
 
-    /// A partition is there. v1: directories. v2: eligible leader replicas.
+    /// A partition is created. v1: directories. v2: eligible leader replicas.
     PartitionRecord, flexible 0 {
-        /// Its number.
+        /// The partition index.
         partition_id: i32 => 0+, default -1;
-        /// Its topic.
+        /// The id of the partition's topic.
         topic_id: Uuid => 0+;
-        /// The brokers that keep it, the preferred leader first.
+        /// The broker ids of the replicas, with the preferred leader first.
         replicas: Vec<i32> => 0+;
         /// The in-sync replicas.
         isr: Vec<i32> => 0+;
@@ -29,15 +29,15 @@ messages! {
         removing_replicas: Vec<i32> => 0+;
         /// The replicas that a reassignment is adding.
         adding_replicas: Vec<i32> => 0+;
-        /// The leader, or -1.
+        /// The leader's broker id, or -1.
         leader: i32 => 0+, default -1;
         /// 1 while the leader recovers from an unclean election.
         leader_recovery_state: i8 => 0+, tag 0;
-        /// Grows with each leader.
+        /// The leader epoch, which increases with every election.
         leader_epoch: i32 => 0+, default -1;
-        /// Grows with each change.
+        /// The partition epoch, which increases with every change to the partition.
         partition_epoch: i32 => 0+, default -1;
-        /// The replicas' directories, in their order.
+        /// The log directory of each replica, in the order of `replicas`.
         directories: Vec<Uuid> => 1+;
         /// Replicas outside the ISR that can become leader without data loss (KIP-966).
         eligible_leader_replicas: Option<Vec<i32>> => 2+, null 2+, tag 1;
@@ -45,24 +45,24 @@ messages! {
         last_known_elr: Option<Vec<i32>> => 2+, null 2+, tag 2;
     }
 
-    /// A partition has changed: what is null is kept. v1: directories. v2: eligible leader
+    /// A partition changes. Null fields keep their values. v1: directories. v2: eligible leader
     /// replicas.
     PartitionChangeRecord, flexible 0 {
-        /// Its number.
+        /// The partition index.
         partition_id: i32 => 0+, default -1;
-        /// Its topic.
+        /// The id of the partition's topic.
         topic_id: Uuid => 0+;
         /// The in-sync replicas.
         isr: Option<Vec<i32>> => 0+, null 0+, tag 0;
         /// The leader; any number but [`LEADER_KEEP`] begins a new epoch.
         leader: i32 => 0+, tag 1, default LEADER_KEEP;
-        /// The brokers that keep it.
+        /// The broker ids of the replicas.
         replicas: Option<Vec<i32>> => 0+, null 0+, tag 2;
         /// The replicas that a reassignment is removing.
         removing_replicas: Option<Vec<i32>> => 0+, null 0+, tag 3;
         /// The replicas that a reassignment is adding.
         adding_replicas: Option<Vec<i32>> => 0+, null 0+, tag 4;
-        /// -1 keep, 0 recovered, 1 recovering.
+        /// The leader's recovery state: -1 unchanged, 0 recovered, 1 recovering.
         leader_recovery_state: i8 => 0+, tag 5, default -1;
         /// Replicas outside the ISR that can become leader without data loss (KIP-966).
         eligible_leader_replicas: Option<Vec<i32>> => 2+, null 2+, tag 6;
@@ -72,69 +72,69 @@ messages! {
         directories: Option<Vec<Uuid>> => 1+, null 1+, tag 8;
     }
 
-    /// A topic is gone, and its settings with it.
+    /// A topic is deleted, together with its settings.
     RemoveTopicRecord, flexible 0 {
-        /// Its id.
+        /// The topic's id.
         topic_id: Uuid => 0+;
     }
 
-    /// Eligible leader replicas are forgotten.
+    /// Clears the eligible leader replicas of one topic or of all topics.
     ClearElrRecord, flexible 0 {
         /// The topic; empty means all topics.
         topic_name: String => 0+;
     }
 
-    /// A setting.
+    /// A setting of a resource is set or deleted.
     ConfigRecord, flexible 0 {
-        /// 2 topic, 4 broker, 8 broker's loggers, 16 client metrics, 32 group.
+        /// The resource type: 2 topic, 4 broker, 8 broker logger, 16 client metrics, 32 group.
         resource_type: i8 => 0+;
-        /// Whose; a broker's "" is every broker's default.
+        /// The resource's name. For brokers, "" means the default for all brokers.
         resource_name: String => 0+;
-        /// Its name.
+        /// The setting's name.
         name: String => 0+;
-        /// Its value; null takes the setting away.
+        /// The setting's value. Null deletes the setting.
         value: Option<String> => 0+, null 0+, default Some(String::new());
     }
 
     /// A feature's level.
     FeatureLevelRecord, flexible 0 {
-        /// The feature.
+        /// The feature's name.
         name: String => 0+;
-        /// The level; 0 takes the feature away.
+        /// The new level. 0 disables the feature.
         feature_level: i16 => 0+;
     }
 
-    /// Producer ids are given out up to here.
+    /// A block of producer ids is allocated.
     ProducerIdsRecord, flexible 0 {
-        /// The broker that asked.
+        /// The id of the broker that requested the block.
         broker_id: i32 => 0+;
-        /// Its epoch.
+        /// The broker epoch.
         broker_epoch: i64 => 0+, default -1;
-        /// The first id not given out.
+        /// The first producer id that has not been allocated.
         next_producer_id: i64 => 0+;
     }
 
-    /// Nothing; the leader is alive.
+    /// A record without effect, which shows that the quorum's leader is alive.
     NoOpRecord, flexible 0 {}
 
-    /// A leftover of ZooKeeper.
+    /// The state of a migration from ZooKeeper (KIP-866).
     ZkMigrationStateRecord, flexible 0 {
-        /// How far it was.
+        /// Kafka's number for the phase of the migration.
         zk_migration_state: i8 => 0+;
     }
 
-    /// What follows is published as one.
+    /// Begins a metadata transaction, whose records are published together.
     BeginTransactionRecord, flexible 0 {
-        /// What it is for.
+        /// A description of the transaction.
         name: Option<String> => 0+, null 0+, tag 0;
     }
 
-    /// What came since the begin is published.
+    /// Commits the open metadata transaction, which publishes its records.
     EndTransactionRecord, flexible 0 {}
 
-    /// What came since the begin is dropped.
+    /// Aborts the open metadata transaction, which discards its records.
     AbortTransactionRecord, flexible 0 {
-        /// Why.
+        /// Why the transaction was aborted.
         reason: Option<String> => 0+, null 0+, tag 0;
     }
 }

@@ -1,5 +1,5 @@
-//! Record batches: what is built can be walked, read, checked and stamped; what is not right is
-//! told apart.
+//! Record batches: built batches can be scanned, read, verified and stamped, and each kind of
+//! invalid batch gives its own error.
 
 use fastrand::Rng;
 

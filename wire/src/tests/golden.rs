@@ -1,6 +1,6 @@
-//! Bytes worked out from the schemas by hand, for what the oracle does not know: ListOffsets v11,
-//! DescribeLogDirs v5, TxnOffsetCommit v6, DeleteGroups v3, and the metadata log's records. Each
-//! must be written so, and read back.
+//! Bytes worked out from the schemas by hand, for the messages that `kafka-protocol` does not know:
+//! ListOffsets v11, DescribeLogDirs v5, TxnOffsetCommit v6, DeleteGroups v3, and the metadata log's
+//! records. Each message must encode to these bytes and decode from them.
 
 use std::fmt::Debug;
 

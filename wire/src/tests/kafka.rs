@@ -1,6 +1,7 @@
-//! Bytes that the classes of Kafka 4.3.1 have written: the records of the coordinators' topics,
-//! transaction markers, the consumer protocol, and versions of APIs that the oracle does not know.
-//! Each must be read as what it is and, where this build writes that version, be written so.
+//! Bytes written by the classes of Kafka 4.3.1: the records of the coordinators' topics,
+//! transaction markers, the consumer protocol, and API versions that `kafka-protocol` does not
+//! know. Each sample must decode to the expected value. If this build writes that version, the
+//! value must also encode to the same bytes.
 
 use std::fmt::Debug;
 

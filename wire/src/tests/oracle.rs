@@ -1,6 +1,6 @@
-//! Every API in every version, and the quorum's control records, against `kafka-protocol`: ours is
-//! written, read there, compared field by field, written there, compared byte by byte, and read
-//! here again.
+//! Checks every API in every version, and the quorum's control records, against the
+//! `kafka-protocol` crate. Ringlog encodes a message, the crate decodes it, and the fields are
+//! compared. The crate then encodes it, the bytes are compared, and Ringlog decodes it again.
 //!
 //! `kafka-protocol` trusts its input, so it is given nothing but our own well-formed bytes.
 

@@ -1,4 +1,4 @@
-//! The borrowed forms say what the owned ones say, in every version.
+//! The borrowed forms of messages agree with the owned forms in every version.
 
 use fastrand::Rng;
 

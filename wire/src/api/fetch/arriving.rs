@@ -1,7 +1,7 @@
 //! Finds the records in a Fetch response (v13 and later) of which only a part has arrived, so that
 //! a follower can receive the rest of them straight into its log.
 //!
-//! Nothing is reported of a malformed response: parsing the whole of it does that.
+//! This module does not report malformed responses. The later parse of the whole response does.
 
 use std::ops::Range;
 
@@ -9,8 +9,8 @@ use crate::codec::{DecodeError, Reader, Result};
 use crate::frame;
 use crate::uuid::Uuid;
 
-/// Bytes of the fields that are passed over: throttle time, error and session of a response; error,
-/// high watermark, last stable offset and log start of a partition.
+/// The bytes of the fields that are skipped: a response's throttle time, error code and session id,
+/// and a partition's error code, high watermark, last stable offset and log start offset.
 const RESPONSE_HEAD_BYTES: usize = 4 + 2 + 4;
 const PARTITION_HEAD_BYTES: usize = 2 + 8 + 8 + 8;
 
@@ -24,19 +24,19 @@ enum Next {
     PartitionTags,
 }
 
-/// Records that have begun to arrive.
+/// A partition's records, of which only a part has arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArrivingRecords {
-    /// Their topic.
+    /// The id of the records' topic.
     pub topic_id: Uuid,
-    /// Their partition.
+    /// The index of the records' partition.
     pub index: i32,
-    /// Where they will be in the frame.
+    /// The byte range that the records will occupy in the frame.
     pub range: Range<usize>,
     length_at: usize,
 }
 
-/// A walk through one frame, which goes on as the frame grows.
+/// An incremental parser for one response frame, which continues as more bytes arrive.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ArrivingResponse {
     at: usize,
@@ -47,8 +47,8 @@ pub struct ArrivingResponse {
 }
 
 impl ArrivingResponse {
-    /// Walks on through `arrived`, the frame so far with its size. Returns the records in which it
-    /// ends, each time only once.
+    /// Continues to parse `arrived`, the frame so far including its size prefix. If `arrived` ends
+    /// inside a partition's records, returns those records. Each partition is returned only once.
     pub fn advance(&mut self, arrived: &[u8]) -> Option<ArrivingRecords> {
         let size = frame::frame_size(arrived, frame::SIZE_MAX as u32).ok()??;
         loop {
@@ -102,8 +102,9 @@ impl ArrivingResponse {
         Ok(None)
     }
 
-    /// Takes the records that [`ArrivingResponse::advance`] has just returned out of the frame,
-    /// which then says that their partition has none. What follows them is to be added next.
+    /// Removes the records that [`ArrivingResponse::advance`] has just returned from the frame, so
+    /// that their partition appears to have none. The caller must next append the bytes that follow
+    /// the records.
     pub fn cut(&mut self, arrived: &mut Vec<u8>, records: &ArrivingRecords) {
         const NO_BYTES: u8 = 1;
         let size = frame::frame_size(arrived, frame::SIZE_MAX as u32).ok().flatten();

@@ -1,5 +1,5 @@
-//! Fetch responses as a client reads them, borrowed from the frame. Endpoints are passed over: the
-//! owned form has them.
+//! Fetch responses as a client reads them, borrowed from the frame. Leader endpoints are skipped.
+//! Use the owned `FetchResponse` to read them.
 
 use super::API;
 use crate::api::elements::{Element, Elements};
@@ -16,9 +16,9 @@ pub struct ResponseView<'a> {
     topics: ResponseTopicIter<'a>,
 }
 
-/// Goes through a response's topics.
+/// An iterator over a response's topics.
 pub type ResponseTopicIter<'a> = Elements<'a, ResponseTopicView<'a>>;
-/// Goes through a topic's partitions.
+/// An iterator over a topic's partitions.
 pub type PartitionDataIter<'a> = Elements<'a, PartitionDataView<'a>>;
 
 impl<'a> ResponseView<'a> {
@@ -37,17 +37,17 @@ impl<'a> ResponseView<'a> {
         Ok(ResponseView { throttle_time_ms, error_code, session_id, topics })
     }
 
-    /// For how long the client is held back.
+    /// For how many milliseconds the client is throttled.
     pub fn throttle_time_ms(&self) -> i32 {
         self.throttle_time_ms
     }
 
-    /// The whole answer's error.
+    /// The error code of the whole request.
     pub fn error_code(&self) -> ErrorCode {
         self.error_code
     }
 
-    /// The session, or 0.
+    /// The fetch session id, or 0 for none.
     pub fn session_id(&self) -> i32 {
         self.session_id
     }
@@ -61,9 +61,9 @@ impl<'a> ResponseView<'a> {
 /// A topic of a Fetch response.
 #[derive(Clone, Debug)]
 pub struct ResponseTopicView<'a> {
-    /// Its name; empty from v13 on.
+    /// The topic's name. It is empty from v13 on.
     pub name: &'a str,
-    /// Its id; zero up to v12.
+    /// The topic's id. It is zero up to v12.
     pub topic_id: Uuid,
     partitions: PartitionDataIter<'a>,
 }
@@ -100,25 +100,25 @@ impl<'a> Element<'a> for ResponseTopicView<'a> {
 /// A partition of a Fetch response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionDataView<'a> {
-    /// Its number.
+    /// The partition index.
     pub index: i32,
-    /// Its error.
+    /// The partition's error.
     pub error_code: ErrorCode,
     /// The high watermark.
     pub high_watermark: i64,
-    /// Below it no transaction is open; or -1.
+    /// The last stable offset, below which no transaction is open, or -1.
     pub last_stable_offset: i64,
-    /// The log's first offset, or -1.
+    /// The log start offset, or -1.
     pub log_start_offset: i64,
-    /// Where to read instead, or -1.
+    /// The id of the broker that the consumer should fetch from instead, or -1.
     pub preferred_read_replica: i32,
-    /// The epoch at which the logs part, and where it ended.
+    /// The epoch at which the reader's log diverges from the leader's, and that epoch's end offset.
     pub diverging_epoch: Option<(i32, i64)>,
     /// The current leader's id and epoch.
     pub current_leader: Option<(i32, i32)>,
-    /// How many transactions are to be skipped: the owned form names them.
+    /// The number of aborted transactions. Only the owned `FetchResponse` lists them.
     pub aborted_count: usize,
-    /// Whole record batches, though the last may be cut off; null counts as none.
+    /// The record batches, of which the last may be cut off. Null is returned as an empty slice.
     pub records: &'a [u8],
 }
 

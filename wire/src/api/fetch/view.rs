@@ -5,7 +5,7 @@ use crate::api::elements::{Element, Elements};
 use crate::codec::{Reader, Result};
 use crate::uuid::Uuid;
 
-/// A Fetch request, v4–18. What a version lacks has the schema's default.
+/// A Fetch request, v4–18. Fields that the version lacks have the schema's default.
 #[derive(Clone, Debug)]
 pub struct RequestView<'a> {
     version: i16,
@@ -23,13 +23,13 @@ pub struct RequestView<'a> {
     rack_id: &'a str,
 }
 
-/// Goes through a request's topics.
+/// An iterator over a request's topics.
 pub type TopicIter<'a> = Elements<'a, TopicView<'a>>;
-/// Goes through a topic's partitions.
+/// An iterator over a topic's partitions.
 pub type PartitionIter<'a> = Elements<'a, PartitionView>;
-/// Goes through the topics that the session forgets.
+/// An iterator over the topics to remove from the fetch session.
 pub type ForgottenIter<'a> = Elements<'a, ForgottenView<'a>>;
-/// Goes through a forgotten topic's partition numbers.
+/// An iterator over the partition indexes of a forgotten topic.
 pub type IndexIter<'a> = Elements<'a, i32>;
 
 impl<'a> RequestView<'a> {
@@ -90,12 +90,12 @@ impl<'a> RequestView<'a> {
         self.version
     }
 
-    /// The cluster's id, if told.
+    /// The cluster's id, if the request has one.
     pub fn cluster_id(&self) -> Option<&'a str> {
         self.cluster_id
     }
 
-    /// The follower, or -1 for consumers, in whichever place the version has it.
+    /// The follower's broker id, or -1 for a consumer.
     pub fn replica_id(&self) -> i32 {
         self.replica_id
     }
@@ -105,32 +105,32 @@ impl<'a> RequestView<'a> {
         self.replica_epoch
     }
 
-    /// How long the answer may take.
+    /// The most milliseconds that the broker may wait before it responds.
     pub fn max_wait_ms(&self) -> i32 {
         self.max_wait_ms
     }
 
-    /// How many bytes are worth an answer.
+    /// The broker waits until it has at least this many bytes of records to return.
     pub fn min_bytes(&self) -> i32 {
         self.min_bytes
     }
 
-    /// How many bytes the answer may have.
+    /// The most bytes of records that the response should have.
     pub fn max_bytes(&self) -> i32 {
         self.max_bytes
     }
 
-    /// 0 read uncommitted, 1 read committed.
+    /// The isolation level: 0 is read_uncommitted, 1 is read_committed.
     pub fn isolation_level(&self) -> i8 {
         self.isolation_level
     }
 
-    /// The session, or 0.
+    /// The fetch session id, or 0 for none.
     pub fn session_id(&self) -> i32 {
         self.session_id
     }
 
-    /// The session's epoch; 0 begins one, -1 is none.
+    /// The fetch session's epoch. 0 asks for a new session, and -1 fetches without a session.
     pub fn session_epoch(&self) -> i32 {
         self.session_epoch
     }
@@ -140,12 +140,12 @@ impl<'a> RequestView<'a> {
         self.topics.clone()
     }
 
-    /// What the session forgets.
+    /// The partitions to remove from the fetch session.
     pub fn forgotten_topics(&self) -> ForgottenIter<'a> {
         self.forgotten.clone()
     }
 
-    /// Where the consumer stands, or nothing.
+    /// The consumer's rack, or an empty string.
     pub fn rack_id(&self) -> &'a str {
         self.rack_id
     }
@@ -163,9 +163,9 @@ fn name_or_id<'a>(version: i16, input: &mut Reader<'a>) -> Result<(&'a str, Uuid
 /// A topic of a Fetch request.
 #[derive(Clone, Debug)]
 pub struct TopicView<'a> {
-    /// Its name; empty from v13 on.
+    /// The topic's name. It is empty from v13 on.
     pub name: &'a str,
-    /// Its id; zero up to v12.
+    /// The topic's id. It is zero up to v12.
     pub topic_id: Uuid,
     partitions: PartitionIter<'a>,
 }
@@ -198,7 +198,7 @@ impl<'a> Element<'a> for TopicView<'a> {
 /// A partition of a Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionView {
-    /// Its number.
+    /// The partition index.
     pub index: i32,
     /// The leader's epoch as the reader knows it, or -1.
     pub current_leader_epoch: i32,
@@ -206,13 +206,13 @@ pub struct PartitionView {
     pub fetch_offset: i64,
     /// The epoch of the last record read, or -1.
     pub last_fetched_epoch: i32,
-    /// The follower's first offset, or -1.
+    /// The follower's log start offset, or -1.
     pub log_start_offset: i64,
-    /// How many bytes of it.
+    /// The most bytes of records to return for this partition.
     pub max_bytes: i32,
-    /// The follower's directory, or zero.
+    /// The id of the follower's log directory, or zero.
     pub replica_directory_id: Uuid,
-    /// The high watermark that the follower knows, or the largest number.
+    /// The high watermark that the follower knows, or `i64::MAX` if it sent none.
     pub high_watermark: i64,
 }
 
@@ -246,18 +246,18 @@ impl<'a> Element<'a> for PartitionView {
     }
 }
 
-/// A topic that the session forgets.
+/// A topic whose partitions are to be removed from the fetch session.
 #[derive(Clone, Debug)]
 pub struct ForgottenView<'a> {
-    /// Its name; empty from v13 on.
+    /// The topic's name. It is empty from v13 on.
     pub name: &'a str,
-    /// Its id; zero up to v12.
+    /// The topic's id. It is zero up to v12.
     pub topic_id: Uuid,
     partitions: IndexIter<'a>,
 }
 
 impl<'a> ForgottenView<'a> {
-    /// The partitions' numbers.
+    /// The partition indexes.
     pub fn partitions(&self) -> IndexIter<'a> {
         self.partitions.clone()
     }

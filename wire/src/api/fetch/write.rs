@@ -1,16 +1,16 @@
-//! Fetch responses, as header bytes in a vector with holes where the records belong.
+//! Writes Fetch responses without copying records. Everything else goes into a vector, with a hole
+//! at each position where records belong.
 //!
 //! ```text
 //! out:    | header, topic, partition .. length | tags, partition .. length | tags .. |
 //! slices:                                      ^ records                   ^ records
 //! ```
 //!
-//! The caller sends the bytes up to a hole, then that partition's slices, then goes on; nothing is
-//! copied.
+//! The caller sends the bytes up to a hole, then that partition's record slices, and so on.
 //!
-//! Invariants: as many topics and partitions are written as were announced, and what is sent at a
-//! hole is as long as was said; less or more is our bug. Without records the length is 0, never
-//! null.
+//! Invariants: the caller writes exactly as many topics and partitions as it announced, and sends
+//! exactly the announced number of bytes at each hole. A partition without records has length 0,
+//! never null.
 
 use super::{API, NodeEndpoint};
 use crate::api::leader::{pair_bytes, put_endpoints, put_leader};
@@ -18,34 +18,33 @@ use crate::codec::Writer;
 use crate::error::ErrorCode;
 use crate::uuid::Uuid;
 
-/// A partition's answer, but for its records. A version that lacks a field passes over it.
+/// A partition's result, except for its records. Fields that the version lacks are not written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionResult<'a> {
-    /// The partition's number.
+    /// The partition index.
     pub index: i32,
-    /// Its error.
+    /// The partition's error.
     pub error_code: ErrorCode,
     /// The high watermark, or -1.
     pub high_watermark: i64,
-    /// Below it no transaction is open; or -1.
+    /// The last stable offset, below which no transaction is open, or -1.
     pub last_stable_offset: i64,
-    /// The log's first offset, or -1.
+    /// The log start offset, or -1.
     pub log_start_offset: i64,
-    /// Transactions to skip, as (producer id, first offset); none when uncommitted records were
-    /// asked for.
+    /// The aborted transactions as (producer id, first offset), or `None` for read_uncommitted.
     pub aborted_transactions: Option<&'a [(i64, i64)]>,
-    /// Where to read instead, or -1; v11.
+    /// The id of the broker that the consumer should fetch from instead, or -1. Since v11.
     pub preferred_read_replica: i32,
-    /// The epoch at which the logs part, and where it ended; v12.
+    /// The epoch at which the reader's log diverges, and that epoch's end offset. Since v12.
     pub diverging_epoch: Option<(i32, i64)>,
     /// The current leader's id and epoch, if it is another broker; since v12.
     pub current_leader: Option<(i32, i32)>,
-    /// The snapshot to fetch instead, as (end offset, epoch); v12.
+    /// The snapshot to fetch instead, as (end offset, epoch). Since v12.
     pub snapshot_id: Option<(i64, i32)>,
 }
 
 impl PartitionResult<'_> {
-    /// Nothing but an error.
+    /// A result that carries only an error code.
     pub fn error(index: i32, error_code: ErrorCode) -> PartitionResult<'static> {
         PartitionResult {
             index,
@@ -61,7 +60,7 @@ impl PartitionResult<'_> {
         }
     }
 
-    /// A partition without open transactions.
+    /// A successful result that lists no aborted transactions.
     pub fn read(
         index: i32,
         high_watermark: i64,
@@ -88,8 +87,8 @@ pub struct ResponseWriter<'o> {
 }
 
 impl<'o> ResponseWriter<'o> {
-    /// Begins the body at the end of `out`, which holds the header already. The error and the
-    /// session are the whole answer's; v7.
+    /// Begins the body at the end of `out`, which already holds the header. `error_code` and
+    /// `session_id` apply to the whole response, and are written from v7 on.
     pub fn new(
         version: i16,
         throttle_time_ms: i32,
@@ -129,8 +128,8 @@ impl<'o> ResponseWriter<'o> {
         }
     }
 
-    /// Answers for the topic's next partition, with `records_bytes` of records. They are not
-    /// written: what is returned is the position in `out` at which the caller sends them.
+    /// Writes the topic's next partition, announcing `records_bytes` of records without writing
+    /// them. Returns the position in `out` at which the caller must send the records.
     pub fn partition(&mut self, result: &PartitionResult<'_>, records_bytes: usize) -> usize {
         self.fields(result);
         self.out.put_length(API.is_flexible(self.version), true, Some(records_bytes));
@@ -140,14 +139,14 @@ impl<'o> ResponseWriter<'o> {
         hole
     }
 
-    /// As [`ResponseWriter::partition`], with the records written where they belong.
+    /// Like [`ResponseWriter::partition`], but copies the records into the output.
     pub fn partition_with(&mut self, result: &PartitionResult<'_>, records: &[u8]) {
         self.fields(result);
         self.out.put_bytes(API.is_flexible(self.version), Some(records));
         self.tags(result);
     }
 
-    /// What comes before the records.
+    /// Writes the partition's fields that precede the records.
     fn fields(&mut self, result: &PartitionResult<'_>) {
         assert!(self.partitions_left > 0, "more partitions than announced");
         self.partitions_left -= 1;
@@ -173,7 +172,7 @@ impl<'o> ResponseWriter<'o> {
         }
     }
 
-    /// What comes after the records.
+    /// Writes the tagged fields that follow the records.
     fn tags(&mut self, result: &PartitionResult<'_>) {
         if !self.flexible() {
             return;
@@ -205,8 +204,9 @@ impl<'o> ResponseWriter<'o> {
         }
     }
 
-    /// Ends the body, and gives the bytes of all holes: what [`crate::frame::end`] must be told.
-    /// `endpoints` are those of the leaders that were named; v16.
+    /// Ends the body. Returns the total bytes of all holes, which the caller must pass to
+    /// [`crate::frame::end`]. `endpoints` are the addresses of the leaders that the response names,
+    /// and are written from v16 on.
     pub fn finish(self, endpoints: &[NodeEndpoint]) -> usize {
         assert!(self.partitions_left == 0, "the last topic has partitions missing");
         assert!(self.topics_left == 0, "fewer topics than announced");

@@ -1,5 +1,5 @@
-//! The first bytes of a Produce request with one partition: enough to know where its records belong
-//! before they have come.
+//! Parses the first bytes of a Produce request with one partition. They tell where the records
+//! belong before the records have arrived.
 
 use std::ops::Range;
 
@@ -8,26 +8,27 @@ use crate::api::elements::Element;
 use crate::codec::{Reader, Result};
 use crate::uuid::Uuid;
 
-/// What comes before the records.
+/// The fields of a Produce request that precede its records.
 #[derive(Clone, Debug)]
 pub struct Opening<'a> {
     /// The topic's name; empty from v13 on.
     pub topic_name: &'a str,
-    /// Its id; zero up to v12.
+    /// The topic's id. It is zero up to v12.
     pub topic_id: Uuid,
-    /// The partition's number.
+    /// The partition index.
     pub index: i32,
-    /// Where in the body the records' length stands.
+    /// The byte range of the records' length field in the body.
     pub length: Range<usize>,
-    /// How many bytes of records follow it.
+    /// The number of bytes of records that follow the length field.
     pub records_bytes: usize,
 }
 
 impl<'a> Opening<'a> {
-    /// Reads the first bytes of a body. `None`: there is not one partition, or it has no records.
+    /// Parses the first bytes of a body. Returns `None` unless the request has exactly one
+    /// partition with non-null records.
     ///
     /// # Errors
-    /// They are too few, or no Produce request.
+    /// If `body` is too short, or is not a Produce request.
     pub fn parse(version: i16, body: &'a [u8]) -> Result<Option<Opening<'a>>> {
         assert!(API.serves(version), "the session refuses other versions");
         let flexible = API.is_flexible(version);
@@ -52,7 +53,7 @@ impl<'a> Opening<'a> {
         }))
     }
 
-    /// What stands in place of the records' length where there are none.
+    /// The encoded length field that means null records.
     pub fn no_records(version: i16) -> &'static [u8] {
         if API.is_flexible(version) { &[0] } else { &[0xff; size_of::<i32>()] }
     }

@@ -1,5 +1,5 @@
 //! Produce responses as a client reads them, borrowed from the frame. Record errors, leaders and
-//! endpoints are passed over: the owned form has them.
+//! endpoints are skipped. Use the owned `ProduceResponse` to read them.
 
 use super::API;
 use crate::api::elements::{Element, Elements};
@@ -14,9 +14,9 @@ pub struct ResponseView<'a> {
     throttle_time_ms: i32,
 }
 
-/// Goes through a response's topics.
+/// An iterator over a response's topics.
 pub type ResponseTopicIter<'a> = Elements<'a, ResponseTopicView<'a>>;
-/// Goes through a topic's partitions.
+/// An iterator over a topic's partitions.
 pub type PartitionResultIter<'a> = Elements<'a, PartitionResultView<'a>>;
 
 impl<'a> ResponseView<'a> {
@@ -33,7 +33,7 @@ impl<'a> ResponseView<'a> {
         Ok(ResponseView { topics, throttle_time_ms })
     }
 
-    /// For how long the client is held back.
+    /// For how many milliseconds the client is throttled.
     pub fn throttle_time_ms(&self) -> i32 {
         self.throttle_time_ms
     }
@@ -47,9 +47,9 @@ impl<'a> ResponseView<'a> {
 /// A topic of a Produce response.
 #[derive(Clone, Debug)]
 pub struct ResponseTopicView<'a> {
-    /// Its name; empty from v13 on.
+    /// The topic's name. It is empty from v13 on.
     pub name: &'a str,
-    /// Its id; zero up to v12.
+    /// The topic's id. It is zero up to v12.
     pub topic_id: Uuid,
     partitions: PartitionResultIter<'a>,
 }
@@ -86,17 +86,17 @@ impl<'a> Element<'a> for ResponseTopicView<'a> {
 /// A partition of a Produce response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionResultView<'a> {
-    /// Its number.
+    /// The partition index.
     pub index: i32,
-    /// Its error.
+    /// The partition's error.
     pub error_code: ErrorCode,
     /// The first record's offset, or -1.
     pub base_offset: i64,
-    /// The broker's timestamp, or -1.
+    /// The log append time, or -1.
     pub log_append_time_ms: i64,
-    /// The log's first offset, or -1.
+    /// The log start offset, or -1.
     pub log_start_offset: i64,
-    /// The error in words.
+    /// The error message, if any.
     pub error_message: Option<&'a str>,
 }
 

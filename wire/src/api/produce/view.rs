@@ -15,9 +15,9 @@ pub struct RequestView<'a> {
     topics: TopicIter<'a>,
 }
 
-/// Goes through a request's topics.
+/// An iterator over a request's topics.
 pub type TopicIter<'a> = Elements<'a, TopicView<'a>>;
-/// Goes through a topic's partitions.
+/// An iterator over a topic's partitions.
 pub type PartitionIter<'a> = Elements<'a, PartitionView<'a>>;
 
 impl<'a> RequestView<'a> {
@@ -44,17 +44,18 @@ impl<'a> RequestView<'a> {
         self.version
     }
 
-    /// The transaction's producer, if any.
+    /// The producer's transactional id, if it has one.
     pub fn transactional_id(&self) -> Option<&'a str> {
         self.transactional_id
     }
 
-    /// 0 none, 1 the leader, -1 every replica in sync; anything else is the client's mistake.
+    /// The replicas that must acknowledge: 0 none, 1 the leader, -1 every in-sync replica. Other
+    /// values are invalid, and are not rejected here.
     pub fn acks(&self) -> i16 {
         self.acks
     }
 
-    /// How long the answer may take.
+    /// The most milliseconds that the broker may wait before it responds.
     pub fn timeout_ms(&self) -> i32 {
         self.timeout_ms
     }
@@ -68,9 +69,9 @@ impl<'a> RequestView<'a> {
 /// A topic of a Produce request.
 #[derive(Clone, Debug)]
 pub struct TopicView<'a> {
-    /// Its name; empty from v13 on.
+    /// The topic's name. It is empty from v13 on.
     pub name: &'a str,
-    /// Its id; zero up to v12.
+    /// The topic's id. It is zero up to v12.
     pub topic_id: Uuid,
     partitions: PartitionIter<'a>,
 }
@@ -107,9 +108,9 @@ impl<'a> Element<'a> for TopicView<'a> {
 /// A partition of a Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionView<'a> {
-    /// Its number.
+    /// The partition index.
     pub index: i32,
-    /// The record batch, not looked at yet.
+    /// The record batch, which has not been validated yet.
     pub records: Option<&'a [u8]>,
 }
 

@@ -1,6 +1,6 @@
-//! Produce responses, written as they become known, at the end of a byte vector.
+//! Writes a Produce response to the end of a byte vector, one partition at a time.
 //!
-//! Invariant: as many topics and partitions are written as were announced; less or more is our bug.
+//! Invariant: the caller writes exactly as many topics and partitions as it announced.
 
 use super::{API, NodeEndpoint};
 use crate::api::leader::{put_endpoints, put_leader};
@@ -8,38 +8,38 @@ use crate::codec::Writer;
 use crate::error::ErrorCode;
 use crate::uuid::Uuid;
 
-/// A record that was the reason.
+/// A record that caused its batch to be refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordError<'a> {
-    /// Its index in the batch.
+    /// The record's index in the batch.
     pub batch_index: i32,
-    /// The reason in words.
+    /// What is wrong with the record.
     pub message: Option<&'a str>,
 }
 
-/// A partition's answer. A version that lacks a field passes over it.
+/// A partition's result. Fields that the version lacks are not written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionResult<'a> {
-    /// The partition's number.
+    /// The partition index.
     pub index: i32,
-    /// Its error.
+    /// The partition's error.
     pub error_code: ErrorCode,
     /// The first record's offset, or -1.
     pub base_offset: i64,
-    /// The broker's timestamp, or -1 when the producer's stand.
+    /// The log append time, or -1 if the records keep the producer's timestamps.
     pub log_append_time_ms: i64,
-    /// The log's first offset, or -1.
+    /// The log start offset, or -1.
     pub log_start_offset: i64,
-    /// Which records were the reason; v8.
+    /// The records that caused the batch to be refused. Since v8.
     pub record_errors: &'a [RecordError<'a>],
-    /// The error in words; v8.
+    /// The error message, if any. Since v8.
     pub error_message: Option<&'a str>,
     /// The current leader's id and epoch, if it is another broker; since v10.
     pub current_leader: Option<(i32, i32)>,
 }
 
 impl PartitionResult<'_> {
-    /// Nothing but an error.
+    /// A result that carries only an error code.
     pub fn error(index: i32, error_code: ErrorCode) -> PartitionResult<'static> {
         PartitionResult {
             index,
@@ -53,7 +53,7 @@ impl PartitionResult<'_> {
         }
     }
 
-    /// The records are at `base_offset`.
+    /// A successful result for records that were appended at `base_offset`.
     pub fn appended(
         index: i32,
         base_offset: i64,
@@ -107,7 +107,7 @@ impl<'o> ResponseWriter<'o> {
         }
     }
 
-    /// Answers for the topic's next partition.
+    /// Writes the result of the topic's next partition.
     pub fn partition(&mut self, result: &PartitionResult<'_>) {
         assert!(self.partitions_left > 0, "more partitions than announced");
         self.partitions_left -= 1;
@@ -143,7 +143,8 @@ impl<'o> ResponseWriter<'o> {
         }
     }
 
-    /// Ends the body. `endpoints` are those of the leaders that were named; v10.
+    /// Ends the body. `endpoints` are the addresses of the leaders that the response names, and are
+    /// written from v10 on.
     pub fn finish(self, throttle_time_ms: i32, endpoints: &[NodeEndpoint]) {
         assert!(self.partitions_left == 0, "the last topic has partitions missing");
         assert!(self.topics_left == 0, "fewer topics than announced");

@@ -1,4 +1,5 @@
-//! LZ4 frames, as Kafka's own reader takes them: blocks that stand alone, no dictionary.
+//! Decompresses LZ4 frames. Like Kafka's own reader, it accepts only independent blocks and no
+//! dictionary.
 //!
 //! ```text
 //! 0x184d2204 u32 | flags u8 | block size u8 | content size u64, if flagged | head checksum u8
@@ -8,9 +9,9 @@
 //!                            2 content checksum
 //! ```
 //!
-//! What Java's reader refuses is refused here, so that no consumer meets it: linked blocks, other
-//! versions, reserved bits. The content's checksum is passed over, as Java does: the batch's CRC
-//! covers it.
+//! Everything that Java's reader refuses is refused here too, so that no consumer receives it:
+//! linked blocks, other versions and reserved bits. As in Java, the content checksum is not
+//! verified, because the batch's CRC covers the data.
 
 use twox_hash::XxHash32;
 
@@ -24,7 +25,7 @@ const BLOCK_CHECKSUM: u8 = 0x10;
 const CONTENT_SIZE: u8 = 0x08;
 const CONTENT_CHECKSUM: u8 = 0x04;
 const RESERVED: u8 = 0x03;
-/// A block is stored, not compressed.
+/// The bit in a block's size that marks the block as uncompressed.
 const STORED: u32 = 0x8000_0000;
 
 /// A stream over one batch's records.
@@ -63,7 +64,7 @@ impl<'a> Lz4<'a> {
         Ok(Lz4 { rest, flags, block_bytes_max, ended: false, opened: Opened::nothing(block) })
     }
 
-    /// The next bytes; 0 at the end.
+    /// Decompresses the next bytes into `out`, and returns their number, or 0 at the end.
     pub fn read(&mut self, out: &mut [u8]) -> Result<usize, BatchError> {
         while self.opened.is_read() && !self.ended {
             self.next_block()?;
@@ -78,7 +79,7 @@ impl<'a> Lz4<'a> {
                 self.word()?;
             }
             self.ended = true;
-            // Java's reader would not see what follows.
+            // Refuse trailing bytes, because Java's reader would ignore them.
             return if self.rest.is_empty() { Ok(()) } else { Err(CORRUPT) };
         }
         let bytes = (size & !STORED) as usize;
@@ -100,7 +101,7 @@ impl<'a> Lz4<'a> {
         self.opened.filled(self.block_bytes_max, end)
     }
 
-    /// Bytes of all blocks so far.
+    /// The decompressed bytes of all blocks so far.
     pub fn opened(&self) -> u64 {
         self.opened.total
     }

@@ -6,16 +6,16 @@
 //! block:   length i32 | that many bytes, a raw block
 //! ```
 //!
-//! A raw block says first how long it opens to; an element of 3 bytes makes at most 64, so more
-//! than 22 times its length is a lie.
+//! A raw block begins with its decompressed length. An element of 3 bytes produces at most 64
+//! bytes, so a block that claims more than 22 times its own length is corrupt.
 
 use super::{BatchError, Opened};
 use crate::batch::INFLATED_BYTES_MAX;
 
-/// What a xerial stream begins with.
+/// The header of a xerial stream.
 pub const XERIAL_HEAD: [u8; 16] = *b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const XERIAL_MAGIC_BYTES: usize = 8;
-/// No element makes more of its bytes.
+/// The most that snappy data can expand, as a factor: 3 bytes produce at most 64.
 const EXPANSION_MAX: usize = 22;
 
 /// A stream over one batch's records.
@@ -35,7 +35,8 @@ impl<'a> Snappy<'a> {
         Snappy { rest: body, framed, opened, decoder: snap::raw::Decoder::new() }
     }
 
-    /// The next bytes; 0 at the end. No block may open to more than `left`.
+    /// Decompresses the next bytes into `out`, and returns their number, or 0 at the end. No block
+    /// may decompress to more than `left` bytes.
     pub fn read(&mut self, out: &mut [u8], left: u64) -> Result<usize, BatchError> {
         while self.opened.is_read() {
             let Some(block) = self.next_block()? else { return Ok(0) };
@@ -53,13 +54,13 @@ impl<'a> Snappy<'a> {
         Ok(self.opened.read(out))
     }
 
-    /// Bytes of all blocks so far.
+    /// The decompressed bytes of all blocks so far.
     pub fn opened(&self) -> u64 {
         self.opened.total
     }
 
     fn next_block(&mut self) -> Result<Option<&'a [u8]>, BatchError> {
-        // Streams may be joined: a head stands wherever a block may begin.
+        // Streams may be concatenated, so a header can appear before any block.
         while self.framed && self.rest.starts_with(&XERIAL_HEAD[..XERIAL_MAGIC_BYTES]) {
             self.rest = self.rest.get(XERIAL_HEAD.len()..).ok_or(CORRUPT)?;
         }
