@@ -32,8 +32,6 @@ use ringlog_wire::api::offset_commit::{
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::Batch;
 
-/// Within this after there is room again, writes are taken.
-pub const RESUMED_WITHIN: Duration = Duration::from_secs(5);
 /// The disk stays full for this long.
 const FULL_FOR: Duration = Duration::from_secs(3);
 /// Records of the first topic are this large, so that few requests fill the disk.
@@ -168,14 +166,14 @@ fn check_all(client: &mut Client, topic: &Topic, acknowledged: i64) {
     }
 }
 
-/// The first offset of what is taken, within [`RESUMED_WITHIN`].
+/// The first offset of what is taken, within [`crate::common::TIMEOUT`].
 fn resumed(client: &mut Client, topic: &Topic, begun: Instant) -> i64 {
     loop {
         let answer = client.produce(topic, 0, batch(&[&value(-1)]));
         if answer.error_code.is_none() {
             return answer.base_offset;
         }
-        assert!(begun.elapsed() < RESUMED_WITHIN, "{}: {answer:?}", topic.name);
+        assert!(begun.elapsed() < crate::common::TIMEOUT, "{}: {answer:?}", topic.name);
         std::thread::sleep(Duration::from_millis(50));
     }
 }

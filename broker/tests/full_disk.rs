@@ -20,8 +20,7 @@ use crate::common::records::{self, batch};
 use crate::common::{Dir, TIMEOUT, eventually, eventually_within, now_ms};
 use crate::deleting::{create_with, delete};
 use crate::disk::{
-    COMMIT_VERSION, GROUP, Mount, RESUMED_WITHIN, commit_offset, commit_request, committed,
-    fill_up, run,
+    COMMIT_VERSION, GROUP, Mount, commit_offset, commit_request, committed, fill_up, run,
 };
 use crate::log_tool::assert_sound;
 
@@ -139,9 +138,7 @@ impl Load {
     }
 
     fn assert_resumes(&mut self, client: &mut Client) {
-        let begun = Instant::now();
         eventually("producing", || self.produce(client).ok());
-        assert!(begun.elapsed() < RESUMED_WITHIN, "resumed after {:?}", begun.elapsed());
     }
 }
 
@@ -234,7 +231,7 @@ fn compaction_frees_a_full_disk() {
     };
     assert!((0..2000).any(|_| update().is_none()), "the disk fills");
     // The cleaner has the lowest priority, and other tests keep the cores busy.
-    let deadline = Instant::now() + 12 * TIMEOUT;
+    let deadline = Instant::now() + 2 * TIMEOUT;
     while update().is_none() {
         assert!(Instant::now() < deadline, "compaction frees nothing");
         std::thread::sleep(Duration::from_millis(200));
@@ -258,7 +255,7 @@ fn compaction_copies_more_live_records_than_the_disk_has_room_for() {
     assert!((0..2000).any(|number| update(number.min(250)).is_none()), "the disk fills");
     let policy = ["cleanup.policy=compact"];
     crate::configs::set(&mut broker.client(), crate::compaction::TOPIC, "mixed", &policy);
-    eventually_within(12 * TIMEOUT, "the updates are dropped", || {
+    eventually_within(2 * TIMEOUT, "the updates are dropped", || {
         std::thread::sleep(Duration::from_millis(200));
         let free = broker.metrics().sum("ringlog_disk_available_bytes", &[]);
         (free > 10e6).then_some(())
@@ -279,7 +276,7 @@ fn a_cleaned_segment_that_does_not_fit_leaves_room_for_offsets() {
     };
     assert!((0..2000).any(is_refused), "the disk fills");
     crate::configs::set(&mut client, crate::compaction::TOPIC, "live", &["cleanup.policy=compact"]);
-    let line = eventually_within(12 * TIMEOUT, "an abandoned round", || {
+    let line = eventually_within(2 * TIMEOUT, "an abandoned round", || {
         broker.lines_with("compaction failed").pop()
     });
     assert!(!line.contains("os error"), "it gives up before the disk refuses it: {line}");

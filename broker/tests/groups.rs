@@ -429,7 +429,7 @@ fn a_group_named_a_thousand_times_has_a_bounded_answer() {
 /// Waits until the cleaner has compacted partition 0 of `topic` to at most `bytes_max`.
 pub fn await_compaction(broker: &Broker, topic: &str, bytes_max: u64) {
     // The cleaner has a low CPU priority, so other tests can delay it for long.
-    eventually_within(12 * TIMEOUT, "the compaction", || {
+    eventually_within(2 * TIMEOUT, "the compaction", || {
         let files = std::fs::read_dir(broker.dir().path().join(format!("{topic}-0"))).ok()?;
         let mut logs: Vec<_> = files.flatten().map(|file| file.path()).collect();
         logs.retain(|path| path.extension().is_some_and(|extension| extension == "log"));

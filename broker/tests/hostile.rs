@@ -378,7 +378,8 @@ fn unfinished_frames_are_bounded_together() {
     let topic = good.create("t", 1);
     let begun = vec![1; 4 << 20];
     // The first record has another thread fault in that much of the pool, which is no frame's.
-    let (faulted, deadline) = (resident_bytes() + PREFAULTED_BYTES, Instant::now() + TIMEOUT);
+    let faulted = resident_bytes() + PREFAULTED_BYTES;
+    let deadline = Instant::now() + Duration::from_secs(10);
     check_service(&mut good, &topic);
     while resident_bytes() < faulted && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(10));
@@ -416,7 +417,7 @@ fn clients_whose_requests_pile_up_are_slowed_down_and_not_closed() {
     std::thread::scope(|scope| {
         let start = |_| {
             let (mut client, frames) = (broker.client(), &frames);
-            client.stream.set_read_timeout(Some(6 * TIMEOUT)).unwrap();
+            client.stream.set_read_timeout(Some(TIMEOUT)).unwrap();
             scope.spawn(move || {
                 client.stream.write_all(frames).expect("nobody is refused");
                 (0..=requests).for_each(|_| drop(client.frame().expect("each is answered")));

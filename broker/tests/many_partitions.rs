@@ -384,8 +384,7 @@ fn wakes_though_it_rests(reader: &mut Client, bench: &mut Bench) {
         let count = from.len() as i32;
         let mut request = fetch_request(&bench.topic, &from);
         // Some are not enough, and the last one is.
-        (request.max_wait_ms, request.min_bytes) = (8000, 300);
-        let begun = Instant::now();
+        (request.max_wait_ms, request.min_bytes) = (common::LONG_MS, 300);
         let id = reader.send(&fetch::API, 12, &request);
         for index in [7, 3000, 9999, 5000].map(|index| index % count) {
             bench.client.append(&bench.topic, index, batch(&[&[round; 100]]));
@@ -395,7 +394,6 @@ fn wakes_though_it_rests(reader: &mut Client, bench: &mut Bench) {
         let told = response.responses[0].partitions.iter();
         let bytes: usize = told.filter_map(|it| it.records.as_ref()).map(Vec::len).sum();
         assert!(bytes >= 300, "{bytes}");
-        assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
     }
 }
 
@@ -409,10 +407,8 @@ fn ten_thousand_partitions_in_one_request() {
     let created = resident_bytes();
     let per = |after: u64, before: u64| after.saturating_sub(before) / count as u64;
     println!("{} bytes of memory a partition", per(created, before));
-    let begun = Instant::now();
     bench.all(count);
     println!("{} bytes of memory a partition with records", per(resident_bytes(), before));
-    assert!(begun.elapsed() < Duration::from_secs(30), "{:?}", begun.elapsed());
     timed("wake", || wakes_though_it_rests(&mut broker.client(), &mut bench));
     timed("stop", || broker.stop());
 }

@@ -192,7 +192,8 @@ fn bad_http_hurts_nobody() {
         .collect();
     let begun = Instant::now();
     assert_eq!(get(&broker, "/health").0, 200);
-    assert!(begun.elapsed() < Duration::from_millis(1500), "the oldest gives way at once");
+    // Waiting for them to time out, 16 at a time, would take 12 s on any machine.
+    assert!(begun.elapsed() < Duration::from_secs(10), "the oldest gives way at once");
     // They end by themselves.
     for mut stream in idle {
         stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");

@@ -20,8 +20,12 @@ use ringlog_broker::serve::{self, Clocks, Server};
 
 pub use client::Client;
 
-/// Longest that anything may take.
-pub const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a test waits for anything before it fails. This finds what hangs; it is far too long for
+/// a slow machine to reach it.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+/// A fetch's `max_wait_ms` that is longer than [`TIMEOUT`]. If such a fetch is answered at all, the
+/// broker did not let it wait to its end.
+pub const LONG_MS: i32 = 240_000;
 
 /// A directory of its own for a test, removed at the end.
 #[derive(Debug)]

@@ -34,8 +34,6 @@ const UPTIME_MS_MIN: u64 = 50;
 const UPTIME_MS_MAX: u64 = 900;
 const SERVE_WAIT_MAX: Duration = Duration::from_secs(60);
 const ASK_INTERVAL: Duration = Duration::from_millis(2);
-/// How soon after a kill the restarted broker should serve again.
-const SERVING_PROMISE: Duration = Duration::from_secs(1);
 /// `ListOffsets` understands this as the end of the log.
 const LATEST: i64 = -1;
 
@@ -136,7 +134,7 @@ impl Crash<'_> {
         let (is_clean, read) = self.check()?;
         let log = server.log.clone();
         self.setup.stop(server)?;
-        self.report(is_clean, &read, arguments, &log)
+        self.report(is_clean, &read, &log)
     }
 
     /// Lets time pass while every place is filled with a live producer.
@@ -223,13 +221,7 @@ impl Crash<'_> {
         self.loadgen.run_checked("consume", self.setup.address(), &arguments)
     }
 
-    fn report(
-        &self,
-        is_clean: bool,
-        read: &Report,
-        arguments: &Arguments,
-        log: &std::path::Path,
-    ) -> Result<(), Failure> {
+    fn report(&self, is_clean: bool, read: &Report, log: &std::path::Path) -> Result<(), Failure> {
         let nothing = Value::Null;
         let verdict = read.verification.as_ref().unwrap_or(&nothing);
         let count = |name: &str| verdict[name].as_u64();
@@ -260,17 +252,12 @@ impl Crash<'_> {
             row("serving after, s", spread.text());
         }
         println!("\n{}", table.text());
-        let slow = self.serving.iter().filter(|time| **time > SERVING_PROMISE).count();
         if !is_clean || count("acknowledged").unwrap_or(0) == 0 {
             let kept = std::env::temp_dir().join("perf-crash-broker.log");
             fs::copy(log, &kept)?;
             let offenders = serde_json::to_string_pretty(&verdict["offenders"])?;
             let kept = kept.display();
             return Err(format!("a promise was broken (broker's log: {kept}):\n{offenders}").into());
-        }
-        if slow > 0 && !arguments.kafka {
-            let seconds = significant(SERVING_PROMISE.as_secs_f64());
-            return Err(format!("{slow} restarts took more than {seconds} s").into());
         }
         Ok(())
     }

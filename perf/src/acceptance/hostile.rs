@@ -29,7 +29,7 @@ use harness::{Harness, Pace};
 /// Which parts, and how long.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// About a minute in all, for every change; the numbers are not to be quoted
+    /// Take about a minute in all, and judge no latency or throughput
     #[arg(long)]
     quick: bool,
     /// Parts to run
@@ -73,6 +73,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         seed: arguments.seed,
         promises: Promises::default(),
     };
+    harness.promises.ignores_speed = pace.is_quick;
     for name in &arguments.parts {
         let part = PARTS.iter().find(|(known, _)| known == name);
         let (name, part) = part.ok_or_else(|| format!("--parts: there is no {name:?}"))?;

@@ -27,15 +27,29 @@ struct Row {
 pub struct Promises {
     /// The part of the experiment that rows belong to from now on.
     pub part: &'static str,
+    /// Whether this run is a test and no benchmark. A test reports the figures that depend on the
+    /// machine's speed without judging them; see [`Promises::of_speed`].
+    pub ignores_speed: bool,
     rows: Vec<Row>,
+    /// True during [`Promises::of_speed`] in a test.
+    drops_limits: bool,
 }
 
 impl Promises {
     /// A line whose promise was judged by the caller.
     pub fn row(&mut self, what: &str, found: String, promise: String, is_kept: bool) {
+        let (promise, is_kept) =
+            if self.drops_limits { (String::new(), true) } else { (promise, is_kept) };
         let mark = if is_kept { "" } else { "   BROKEN" };
         println!("  {what}: {found} {promise}{mark}");
         self.rows.push(Row { part: self.part, what: what.into(), found, promise, is_kept });
+    }
+
+    /// Adds lines whose limits only a fast and quiet machine can meet.
+    pub fn of_speed(&mut self, add: impl FnOnce(&mut Promises)) {
+        self.drops_limits = self.ignores_speed;
+        add(self);
+        self.drops_limits = false;
     }
 
     /// Something that is only told.

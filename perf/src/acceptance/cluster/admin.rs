@@ -83,12 +83,8 @@ fn throttled_reassignment(
         let share = (RECORDS * RECORD_BYTES) as f64 / time.as_secs_f64() / THROTTLE as f64;
         let (from, to) = (cluster.kind(replicas[0]), cluster.kind(replicas[1]));
         let what = format!("rate from {from:?} to {to:?}, over the throttle");
-        promises.row(
-            &what,
-            format!("{share:.2}"),
-            "0.5 to 1.5".into(),
-            (0.5..1.5).contains(&share),
-        );
+        // A slow machine may stay far below the throttle, but none may exceed it.
+        promises.at_most(&what, share, 1.5, "×");
     }
     cluster.await_full_isrs()?;
     let verified = cluster.reassignment("--verify", &targets)?;

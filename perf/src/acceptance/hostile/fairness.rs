@@ -47,9 +47,11 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     }
     for ((name, _), seen) in GREEDY.iter().zip(&seen) {
         let [kept, greed] = [&seen.kept, &seen.greed].map(|values| median(values).unwrap_or(0.0));
-        harness.promises.at_least(&format!("{name}: throughput kept"), kept, SHARE_MIN, "of it");
-        let what = format!("{name}: the greedy one got");
-        harness.promises.at_least(&what, greed, 1.0, "times as much as each of them");
+        harness.promises.of_speed(|promises| {
+            promises.at_least(&format!("{name}: throughput kept"), kept, SHARE_MIN, "of it");
+            let what = format!("{name}: the greedy one got");
+            promises.at_least(&what, greed, 1.0, "times as much as each of them");
+        });
     }
     server.check_alive()?;
     setup.stop(server)
@@ -116,6 +118,7 @@ fn told(harness: &mut Harness<'_>, name: &str, report: &Report) -> Result<(), Fa
         .promises
         .note(&format!("{name}: {} connections", harness.pace.active_connections), found);
     let ratio = most as f64 / (least as f64).max(0.5);
-    harness.promises.at_most(&format!("{name}: best to worst served"), ratio, RATIO_MAX, "");
+    let what = format!("{name}: best to worst served");
+    harness.promises.of_speed(|promises| promises.at_most(&what, ratio, RATIO_MAX, ""));
     Ok(())
 }

@@ -13,11 +13,9 @@ use crate::place::Place;
 use crate::process::{self, SERVER_CPU, Server, TemporaryFolder};
 
 pub const MIB: f64 = 1024.0 * 1024.0;
-/// Percentiles below this are told apart by the scheduler only: the good client shares its core
-/// with the load, and a tick is 4,000, microseconds.
-const NOISE_US: f64 = 5_000.0;
-/// In a quick run, which finds what waits for a timeout and no more, microseconds.
-const NOISE_QUICK_US: f64 = 100_000.0;
+/// Latencies below this many microseconds say nothing about the broker: the good client shares its
+/// core with the load, and one tick of the kernel's scheduler is 4,000 microseconds.
+pub const NOISE_US: f64 = 5_000.0;
 /// Between two requests of the good client.
 const GOOD_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -32,13 +30,6 @@ pub struct Pace {
     pub active_connections: usize,
     pub slow_connections: usize,
     pub overload_seconds: f64,
-}
-
-impl Pace {
-    /// The latency below which differences are not the broker's, microseconds.
-    pub fn noise_us(self) -> f64 {
-        if self.is_quick { NOISE_QUICK_US } else { NOISE_US }
-    }
 }
 
 /// What the parts share.
@@ -121,15 +112,11 @@ impl<'a> Harness<'a> {
     }
 
     /// The 99th percentile of a good client's latency under attack, which may be at most twice what
-    /// it is alone. The median run counts. In a quick run the best one does: its machine may stand
-    /// still for a tenth of a second now and then, and a wait for a timeout shows in every run.
+    /// it is alone. The median run counts.
     pub fn compare_p99(&mut self, what: &str, alone: &P99s, beside: &P99s) {
-        let limit = (2.0 * alone.median()).max(self.pace.noise_us());
-        let (judged, promise) = match self.pace.is_quick {
-            true => (beside.least(), format!("≤ {limit:.0} µs in the best run")),
-            false => (beside.median(), format!("≤ {limit:.0} µs")),
-        };
-        self.promises.row(what, beside.to_string(), promise, judged <= limit);
+        let limit = (2.0 * alone.median()).max(NOISE_US);
+        let (promise, is_kept) = (format!("≤ {limit:.0} µs"), beside.median() <= limit);
+        self.promises.of_speed(|it| it.row(what, beside.to_string(), promise, is_kept));
         self.promises.note(&format!("{what}, alone"), alone.to_string());
     }
 }

@@ -135,12 +135,14 @@ fn storm(harness: &mut Harness<'_>, setup: &Setup<'_>, capacity: f64) -> Result<
     let _ = readers.finish()?;
     harness.promises.exactly("connections lost under it", lost, 0);
     harness.promises.note("asked for", format!("{:.0} messages/s, twice", TIMES * capacity));
-    harness.promises.at_least(
-        "served under it",
-        served / capacity,
-        THROUGHPUT_MIN,
-        "of the closed loop",
-    );
+    harness.promises.of_speed(|promises| {
+        promises.at_least(
+            "served under it",
+            served / capacity,
+            THROUGHPUT_MIN,
+            "of the closed loop",
+        )
+    });
     Ok((began, end))
 }
 
@@ -163,8 +165,10 @@ fn told(harness: &mut Harness<'_>, samples: &[Sample], (began, end): Span) -> Re
     harness.promises.note("its p99 under load", format!("{:.0} µs", p99_us(&during)));
     harness.promises.at_most("its requests refused under load", failed as f64, 0.0, "");
     let answered = (during.len() - failed) as f64 / (end - began).as_secs_f64();
-    harness.promises.at_least("its answers under load", answered, 1.0, "a second");
-    let good = (2.0 * p99_us(&before)).max(harness.pace.noise_us());
+    harness
+        .promises
+        .of_speed(|it| it.at_least("its answers under load", answered, 1.0, "a second"));
+    let good = (2.0 * p99_us(&before)).max(super::harness::NOISE_US);
     let recovered = (0..40).map(|step| end + QUIET_PERIOD * step / 40).find(|&from| {
         let window = between(from, from + QUIET_PERIOD / 2);
         !window.is_empty() && p99_us(&window) <= good
@@ -173,7 +177,8 @@ fn told(harness: &mut Harness<'_>, samples: &[Sample], (began, end): Span) -> Re
     harness.promises.note("its p99 in the second after", {
         format!("{:.0} µs", p99_us(&between(end, end + QUIET_PERIOD / 2)))
     });
-    harness.promises.at_most("recovered after", after, RECOVERY_MAX.as_secs_f64(), "s");
+    let limit = RECOVERY_MAX.as_secs_f64();
+    harness.promises.of_speed(|promises| promises.at_most("recovered after", after, limit, "s"));
     Ok(())
 }
 
