@@ -1,0 +1,106 @@
+# What .ci/run, .ci/nightly and .ci/release have in common. They source this file.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+export CARGO_TERM_COLOR=never
+# These scripts build everything once. Without incremental compilation and debug information, that
+# takes half as long.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 CARGO_PROFILE_DEV_DEBUG=false
+# Tools that Debian does not have are installed here.
+tools=$PWD/perf/cache/tools
+export PATH=$tools/bin:$PATH
+
+# Runs a command, and says how long it took.
+step() {
+    local began=$SECONDS
+    echo "=== $*"
+    "$@" || return
+    echo "=== $((SECONDS - began)) s: $*"
+}
+
+missing=()
+
+# need PACKAGE COMMAND...: notes a Debian package for install_missing, unless the command succeeds.
+need() {
+    local package=$1
+    shift
+    "$@" >/dev/null 2>&1 || missing+=("$package")
+}
+
+install_missing() {
+    ((${#missing[@]})) || return 0
+    export DEBIAN_FRONTEND=noninteractive
+    step apt-get update -qq
+    step apt-get install -qq --yes --no-install-recommends "${missing[@]}"
+    missing=()
+}
+
+# Debian's python3 is often there without the package that `python3 -m venv` needs.
+python_makes_environments() {
+    local folder status=0
+    folder=$(mktemp -d)
+    python3 -m venv "$folder" && "$folder/bin/pip" --version || status=$?
+    rm -rf "$folder"
+    return $status
+}
+
+install_compiler() {
+    need build-essential cc --version
+    need build-essential make --version
+    need git git --version
+    install_missing
+}
+
+# What the suites with real processes need, apart from the Go and JavaScript clients.
+install_suite_tools() {
+    install_compiler
+    need kcat kcat -V
+    need default-jdk-headless javac -version
+    need maven mvn --version
+    need python3 python3 --version
+    need python3-venv python_makes_environments
+    need faketime faketime --version
+    need util-linux setpriv --version
+    need iproute2 ip -V
+    need nftables nft --version
+    need e2fsprogs mkfs.ext4 -V
+    install_missing
+}
+
+# conda-forge has a build of cargo-deny. Building it with cargo takes about five minutes.
+install_cargo_deny() {
+    command -v cargo-deny >/dev/null && return
+    if command -v micromamba >/dev/null &&
+        step micromamba create --quiet --yes --prefix "$tools/conda" -c conda-forge cargo-deny; then
+        mkdir -p "$tools/bin"
+        ln -sf "$tools/conda/bin/cargo-deny" "$tools/bin/cargo-deny"
+    fi
+    command -v cargo-deny >/dev/null || step cargo install --locked --debug --root "$tools" cargo-deny
+}
+
+has_new_go() { (cd perf/clients/go && go list -m >/dev/null 2>&1); }
+
+# The Go clients' module file names the toolchain that they need. Go 1.21 and later fetch that
+# toolchain by themselves. Debian's Go may be older, and is then told to download it as a module.
+install_go_and_node() {
+    need nodejs node --version
+    need npm npm --version
+    command -v go >/dev/null || missing+=(golang-go)
+    install_missing
+    has_new_go || export GOTOOLCHAIN=auto
+    has_new_go && return
+    local toolchain folder module
+    toolchain=go$(sed -n 's/^go //p' perf/clients/go/go.mod)
+    folder=$PWD/perf/cache/$toolchain
+    if [[ ! -x $folder/bin/go ]]; then
+        module=golang.org/toolchain@v0.0.1-$toolchain.linux-$(dpkg --print-architecture)
+        step go mod download "$module"
+        mkdir -p perf/cache
+        rm -rf "$folder.unfinished"
+        cp -r "$(go env GOMODCACHE)/$module" "$folder.unfinished"
+        chmod -R u+w "$folder.unfinished"
+        chmod +x "$folder.unfinished"/bin/* "$folder.unfinished"/pkg/tool/*/*
+        mv "$folder.unfinished" "$folder"
+    fi
+    export PATH=$folder/bin:$PATH GOTOOLCHAIN=local
+    has_new_go
+}

@@ -1,0 +1,30 @@
+name: nightly
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  parts:
+    runs-on: ubuntu-24.04
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      # The soak test judges latency, and a shared runner is too noisy for that.
+      - id: list
+        run: echo "names=$(.ci/nightly --list | grep -vx soak | jq -Rcn '[inputs]')" >> "$GITHUB_OUTPUT"
+  run:
+    needs: parts
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: sudo --preserve-env env "PATH=$PATH" .ci/nightly "$PART"
+        env:
+          PART: ${{ matrix.part }}
