@@ -304,7 +304,7 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
     for (name, kind, help, figure) in each {
         text.family(name, kind, help);
         for shard in shards {
-            let labels = [("listener", "PLAINTEXT"), ("networkprocessor", &*shard.name)];
+            let labels = [("networkprocessor", &*shard.name)];
             text.sample(&labels, figure(shard.figures));
         }
     }
