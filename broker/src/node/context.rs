@@ -1,5 +1,6 @@
-//! What every part of a shard works with. A part owns its own state and gets the rest through a
-//! [`Context`]; it reaches the parts that it does not import through the [`Outbox`].
+//! The state that all components of a shard use. Each component owns its own state and gets the
+//! rest through a [`Context`]. It reaches components that it does not import through the
+//! [`Outbox`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,14 +30,15 @@ use crate::node::message::{Completion, ControllerCaller, CoordinatorCaller, Mess
 use crate::node::outbox::{Outbox, ToClient};
 use crate::node::shared::Shared;
 
-/// Memory that a request may need beyond its own size: a fresh chunk of the largest size for a few
-/// partitions.
+/// Bytes of memory that a request may need beyond its own size: a new chunk of the largest size for
+/// each of a few partitions.
 pub const MEMORY_RESERVE: usize = 4 << 20;
 
-/// How often produce timeouts, idle connections and checkpoints are looked at.
+/// The interval of a shard's housekeeping, such as produce timeouts, idle connections and
+/// checkpoints.
 pub const TICK: Duration = Duration::from_secs(1);
 
-/// The state behind a [`Context`], between two calls from the shard's loop.
+/// Owns the state that a [`Context`] borrows.
 pub struct Common {
     shared: Arc<Shared>,
     world: World,
@@ -71,14 +73,14 @@ impl Common {
         }
     }
 
-    /// Lends it out, together with the shard's ring.
+    /// Borrows this state as a context, together with the shard's core.
     pub fn context<'a>(&'a mut self, core: &'a mut ShardCore) -> Context<'a> {
         let Common { shared, world, logs, disk, outbox, counters, lines } = self;
         Context { core, shared, world, logs, disk, outbox, counters, lines }
     }
 }
 
-/// The surroundings of a part during one call.
+/// The shared state that a component of a shard may use during one call.
 pub struct Context<'a> {
     /// The ring, the clocks and the memory pool.
     pub core: &'a mut ShardCore,
@@ -88,7 +90,7 @@ pub struct Context<'a> {
     pub world: &'a mut World,
     /// This shard's open logs.
     pub logs: &'a mut Logs,
-    /// What reads and writes know of each other.
+    /// The disk scheduler, open files and disk operations in flight.
     pub disk: &'a mut DiskState,
     /// Replies, messages and events on their way.
     pub outbox: &'a mut Outbox,
@@ -104,7 +106,7 @@ impl Context<'_> {
         self.outbox.post(self.core, to, message);
     }
 
-    /// Tells another part of this shard.
+    /// Queues an event for another component of this shard.
     pub fn emit(&mut self, event: Event) {
         self.outbox.events.push_back(event);
     }
@@ -114,7 +116,7 @@ impl Context<'_> {
         self.outbox.to_clients.push_back((to.conn, ToClient::Reply(to.sequence, Some(reply))));
     }
 
-    /// Answers a client's request with what its handler makes of `answers`.
+    /// Answers a client's request with the response that `respond` builds from `answers`.
     pub fn respond<A>(&mut self, (to, respond): (ReplyTo, Respond<A>), answers: A) {
         self.reply(to, respond(self.world, answers));
     }
@@ -124,7 +126,7 @@ impl Context<'_> {
         self.outbox.to_clients.push_back((conn, ToClient::Close(why)));
     }
 
-    /// Runs `job` on this shard's helper thread, after those before it.
+    /// Runs `job` on this shard's helper thread, after all earlier jobs.
     pub fn spawn(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
         self.core.blocking(Box::new(|| Message::Completed(Box::new(job()))));
     }
@@ -144,9 +146,9 @@ impl Context<'_> {
         self.core.blocking_unordered(Box::new(|| Message::Completed(Box::new(job()))));
     }
 
-    /// Runs a short blocking `job`, which moves about `bytes` to or from the disk, with the least
-    /// share of disk and CPU. Jobs run in order. Those that have not begun when the shard stops are
-    /// dropped.
+    /// Runs a short blocking `job` with the lowest disk and CPU priority. `bytes` estimates how
+    /// much it reads and writes. Jobs run in order, and jobs that have not started when the shard
+    /// stops are dropped.
     pub fn run_background(
         &mut self,
         bytes: u64,
@@ -163,7 +165,7 @@ impl Context<'_> {
         };
         cluster.post(Control::Ask(self.world.shard, ask));
         if let ControllerCaller::Client(_) = caller {
-            // As with Kafka, a client that makes a topic by using it asks again until it is there.
+            // As with Kafka, a client that auto-creates a topic retries until the topic exists.
             self.post(
                 self.world.shard,
                 Message::Controlled { caller, answer: Err(ErrorCode::NotController) },
@@ -171,7 +173,7 @@ impl Context<'_> {
         }
     }
 
-    /// Asks a transaction's coordinator, on whichever broker it is.
+    /// Sends a verification to the transaction's coordinator, on this broker or another.
     pub fn verify_transaction(&mut self, verification: Verification) {
         let of = self.world.coordinator_of(Kind::Transactions, &verification.transactional_id);
         if let Some(broker) = of.ok().and_then(|of| self.world.remote_leader(of)) {
@@ -190,8 +192,8 @@ impl Context<'_> {
         self.ask_coordinator(caller, of, Ask::Transaction(Box::new(event)));
     }
 
-    /// Asks the coordinator of a partition, on whichever shard it is. `caller` gets the answer, or
-    /// the error that stands for the partition.
+    /// Sends a request to the coordinator of partition `of`, on whichever shard it runs. `caller`
+    /// gets the response, or the error if `of` is one.
     pub fn ask_coordinator(
         &mut self,
         caller: CoordinatorCaller,
@@ -209,9 +211,9 @@ impl Context<'_> {
         self.post(shard, message);
     }
 
-    /// Makes at least `bytes` of chunk memory free, giving up the oldest cached chunks and then
-    /// read-ahead. Says whether there is enough now. The cache fills the pool, so every allocation
-    /// has to be preceded by this.
+    /// Frees at least `bytes` of chunk memory by evicting the oldest cached chunks and then
+    /// read-ahead data. Returns whether enough is free now. The cache fills the pool, so this must
+    /// be called before every allocation.
     pub fn make_room(&mut self, bytes: usize) -> bool {
         while !self.core.pool().has_room(bytes) {
             if !self.logs.evict_oldest() {
@@ -224,15 +226,16 @@ impl Context<'_> {
         true
     }
 
-    /// Makes room for a request with so many bytes of records; says whether there is enough now.
+    /// Frees memory for a request with `bytes` of records. Returns whether enough is free now.
     pub fn make_room_for_records(&mut self, bytes: usize) -> bool {
-        // A request larger than all memory must not wait for ever: what does not fit is refused by
-        // its log.
+        // A request larger than the pool must not wait for ever. The log refuses records that do
+        // not fit.
         let wanted = (bytes + MEMORY_RESERVE).min(self.core.pool().budget_bytes() / 2);
         self.make_room(wanted)
     }
 
-    /// The counts of a topic, where it is best to add to them.
+    /// The counters to update for a topic: those of the leader's log if it is open here, otherwise
+    /// those kept per topic or for deleted topics.
     pub fn topic_counts(&mut self, place: Place, topic: Uuid) -> &mut TopicCounters {
         if let Place::Open(slot) = place
             && let Some(hosted) = self.logs.get_mut(slot)
@@ -246,7 +249,7 @@ impl Context<'_> {
     }
 }
 
-/// A random id that is none of Kafka's reserved ones (the controller draws again if it is).
+/// A random id. It may be one of Kafka's reserved ids, in which case the controller draws again.
 pub fn random_uuid() -> Uuid {
     let mut bytes = [0; 16];
     ringlog_shard::fs::random(&mut bytes).expect("the kernel's random source works");

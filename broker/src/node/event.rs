@@ -1,5 +1,5 @@
-//! What one part of a shard tells another without knowing it. `parts.rs` delivers all events
-//! before the shard takes its next request, message or completion.
+//! Events, which let one component of a shard notify another without depending on it. `parts.rs`
+//! delivers all events before the shard takes its next request, message or completion.
 
 use ringlog_machines::coordinator::Markers;
 use ringlog_machines::partition::{Advanced, TopicPartition};
@@ -11,7 +11,8 @@ use crate::api::partitions::Found;
 use crate::node::disk::read::{ColdRead, ReadFor};
 use crate::node::message::CoordinatorCaller;
 
-/// A leader's question to a transaction's coordinator: do these partitions belong to it?
+/// A leader's request to a transaction coordinator to confirm that these partitions belong to the
+/// transaction.
 pub struct Verification {
     /// Who gets the answer.
     pub caller: CoordinatorCaller,
@@ -19,7 +20,7 @@ pub struct Verification {
     /// The producer's id and epoch.
     pub producer: (i64, i16),
     pub partitions: Vec<(String, i32)>,
-    /// Whether they are added if they do not (KIP-890).
+    /// Whether missing partitions are added to the transaction (KIP-890).
     pub add: bool,
 }
 
@@ -38,13 +39,14 @@ pub enum Event {
     Elected(Key),
     /// A leadership has ended: its epoch is over, or the log has failed or is being deleted.
     Resigned(Key),
-    /// A partition follows this broker, in a new epoch or with a newly opened log.
+    /// This node follows the partition from the given leader, in a new epoch or with a newly opened
+    /// log.
     Follow(TopicPartition, i32),
     /// A follower cannot append its leader's records, because the disk is nearly full.
     NoSpaceToFollow(TopicPartition),
-    /// Markers go to this broker.
+    /// Markers must be sent to the broker with this id.
     SendMarker(i32, RemoteMarker),
-    /// A verification goes to this broker.
+    /// A verification must be sent to the broker with this id.
     SendVerification(i32, Verification),
     /// An operation of the log in this slot has failed.
     LogFailed(Key),

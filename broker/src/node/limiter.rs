@@ -1,7 +1,7 @@
 //! Log lines about what clients do wrong, limited in rate: a hostile client must not fill the disk
 //! with them.
 
-/// Lines of this kind in one tick.
+/// The most log lines about client errors that a shard writes per tick (1 second).
 const LINES_PER_TICK_MAX: u32 = 20;
 
 /// Rate-limits log lines and counts the suppressed ones.
@@ -22,7 +22,7 @@ impl LogLimiter {
         false
     }
 
-    /// Whether [`LogLimiter::report`] has something to say.
+    /// Whether [`LogLimiter::report`] has suppressed lines to report.
     pub fn is_withholding(&self) -> bool {
         self.suppressed > 0
     }

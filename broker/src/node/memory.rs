@@ -5,15 +5,16 @@ use std::ops::Range;
 use ringlog_shard::buf::{AppendChunk, Landing, Pool, Slice, WriteRange};
 use ringlog_storage::{Chunk, Memory};
 
-/// Names the memory of our logs as a type; each append is lent the pool itself ([`PoolMemory`]).
+/// A marker type that selects the chunk type of the logs. The memory itself comes from a
+/// [`PoolMemory`] that is passed to each append.
 #[derive(Debug)]
 pub enum LogMemory {}
 
-/// One chunk of it.
+/// A chunk of a log's records in pool memory.
 #[derive(Debug)]
 pub struct LogChunk(AppendChunk);
 
-/// A range of it on its way to the disk.
+/// A range of a chunk that is being written to the disk.
 #[derive(Debug)]
 pub struct LogWrite(pub WriteRange);
 

@@ -1,9 +1,9 @@
 //! What reaches a shard from other threads: messages of other shards over the bus, and completions
 //! of its own jobs on helper threads.
 //!
-//! Invariant: every question that is sent is answered exactly once, with the key it came with; a
-//! key that no longer names anything makes the answer void. Questions in flight are bounded by
-//! connections × requests in flight.
+//! Invariant: every request between shards is answered exactly once, with the key that it carried.
+//! An answer whose key is no longer in use is ignored. The number of such messages in flight is
+//! bounded by connections × requests in flight.
 
 use std::io;
 use std::ops::Deref;
@@ -46,8 +46,8 @@ pub type ShardCore = ringlog_shard::Core<Message>;
 pub enum ProduceFor {
     /// The request under this key, with acks = 1 or all.
     Request(Key, Acks),
-    /// No response is sent, but this connection is closed if any part is refused: acks = 0 (rule 11
-    /// of `wire/PROTOCOL.md`).
+    /// The request has acks = 0, so no response is sent. This connection is closed if any part is
+    /// refused (rule 11 of `wire/PROTOCOL.md`).
     Nobody(ConnId),
 }
 
@@ -63,18 +63,18 @@ pub struct Forwarded {
 /// One partition's part of a produce request, on its way to the owner.
 #[derive(Debug)]
 pub struct ProducePart {
-    /// Its place in the request.
+    /// The partition's position in the request.
     pub entry: u32,
-    /// Where it goes.
+    /// The partition to append to.
     pub to: TopicPartition,
     /// The records as the client sent them.
     pub records: OnBus,
-    /// Whether their predecessors were refused because the partition was not known yet.
+    /// Whether earlier records were refused because the partition was not known yet.
     pub is_overtaking: bool,
 }
 
-/// Records on their way from one shard to another: memory that the sender answers for until the
-/// owner has dropped them.
+/// Records on their way to another shard. They count against the sending shard's memory until the
+/// receiving shard drops them.
 #[derive(Debug)]
 pub struct OnBus {
     records: Box<[u8]>,
@@ -82,7 +82,7 @@ pub struct OnBus {
 }
 
 impl OnBus {
-    /// A copy, which counts in `sum` as long as it lives.
+    /// Copies `records`, and counts their size in `sum` until the copy is dropped.
     pub fn new(records: &[u8], sum: &Arc<AtomicUsize>) -> OnBus {
         sum.fetch_add(records.len(), Ordering::Relaxed);
         OnBus { records: records.into(), sum: Arc::clone(sum) }
@@ -103,25 +103,25 @@ impl Drop for OnBus {
     }
 }
 
-/// What became of one partition's part of a produce request.
+/// The result for one partition of a produce request.
 #[derive(Clone, Debug)]
 pub struct Produced {
-    /// Its place in the request.
+    /// The partition's position in the request.
     pub entry: u32,
-    /// None, or why not.
+    /// The error code, or `ErrorCode::None` on success.
     pub error: ErrorCode,
-    /// What goes with an error; its records are bounded.
+    /// Details of the error. The number of records that they list is bounded.
     pub refusal: Option<Box<Refusal>>,
     /// The first record's offset, -1 on error.
     pub base_offset: i64,
-    /// The broker's time, where the topic takes it, else -1.
+    /// The broker's timestamp if the topic uses `LogAppendTime`, otherwise -1.
     pub log_append_time: i64,
     /// The log's first offset, -1 on error.
     pub log_start: i64,
 }
 
 impl Produced {
-    /// It was not appended, or is not known to be.
+    /// The result for records that were not appended, or whose fate is unknown.
     pub fn failed(entry: u32, error: ErrorCode, refusal: Option<Box<Refusal>>) -> Produced {
         let none = -1;
         Produced {
@@ -138,38 +138,39 @@ impl Produced {
 /// A shard's part of a fetch that another shard serves.
 #[derive(Debug)]
 pub struct FetchPart {
-    /// The fetch on the asking shard.
+    /// The fetch's key on the shard that received it.
     pub request: Key,
-    /// Its pass: an answer to an earlier one is void.
+    /// The fetch's current pass over its partitions. Results of an earlier pass are ignored.
     pub pass: u32,
-    /// Most bytes of all asks together.
+    /// The most bytes to return for all partitions together.
     pub bytes_max: usize,
-    /// Which records its reader wants to see.
+    /// The isolation level of the fetch.
     pub isolation: Isolation,
-    /// Who that is.
+    /// Who sent the fetch.
     pub requester: Requester,
-    /// The session of the reader: whatever moves is told under its place there, once. Without one,
-    /// the fetch is told once when there is more.
+    /// The fetch session, if any. With a session, each partition that changes is reported once, by
+    /// its position in the session. Without a session, the fetch is woken once when there is more
+    /// data.
     pub session: Option<Key>,
-    /// What it wants.
+    /// The partitions to read.
     pub asks: Vec<FetchAsk>,
 }
 
-/// One question for a partition.
+/// A request to one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Query {
-    /// Its place among the request's questions.
+    /// The position of this entry in the client's request.
     pub entry: u32,
-    /// About which partition.
+    /// The partition that is addressed.
     pub of: TopicPartition,
-    /// What.
+    /// The operation to perform.
     pub question: Question,
 }
 
-/// An answer on its way.
+/// One partition's response, on its way back to the requesting shard.
 #[derive(Clone, Debug)]
 pub struct Answered {
-    /// The question's place.
+    /// The position of the entry that this response belongs to.
     pub entry: u32,
     /// The answer, or Kafka's code.
     pub result: Result<Answer, ErrorCode>,
@@ -187,7 +188,7 @@ pub enum AfterCheckpoint {
 /// Which part of the asking shard gets a coordinator's answer.
 #[derive(Clone, Copy, Debug)]
 pub enum CoordinatorCaller {
-    /// A client's request, and the place of the question in it.
+    /// A client's request, and the position of the entry within that request.
     Client(Key, usize),
     /// Records that wait for their transaction to be verified.
     Produce(Key),
@@ -214,31 +215,31 @@ pub type Opened = Result<(Log<LogMemory>, RecoveryReport), OpenError>;
 /// A message for a shard.
 #[allow(missing_docs, reason = "each variant says what its fields are for")]
 pub enum Message {
-    /// Append these; answer with [`Message::Produced`] as each is acknowledged, or say with
-    /// [`Message::UnackedFailed`] that one is refused.
+    /// Asks the owner to append records. The owner sends [`Message::Produced`] as each part is
+    /// acknowledged. With acks = 0 it only reports a refusal, with [`Message::UnackedFailed`].
     Produce(Forwarded),
     /// A part of a produce request with acks = 0 of this connection was refused.
     UnackedFailed { conn: ConnId, error: ErrorCode },
     /// Answers to [`Message::Produce`].
     Produced { request: Key, results: Vec<Produced> },
-    /// Read these; answer with [`Message::Fetched`], then say once with [`Message::Wake`] or
-    /// [`Message::Moved`] when any of them has more.
+    /// Asks the owner to read partitions. The owner answers with [`Message::Fetched`], and later
+    /// sends [`Message::Wake`] or [`Message::Moved`] once when a partition has more data.
     Fetch(FetchPart),
     /// The answer to [`Message::Fetch`].
     Fetched { request: Key, pass: u32, results: Vec<Fetched> },
-    /// A fetch's partitions have more.
+    /// A partition that this fetch waits for has more data.
     Wake { request: Key },
     /// The partitions at these positions of a fetch session have changed.
     Moved { session: Key, places: Vec<u32> },
-    /// Find these offsets, for as long as somebody holds `wanted`.
+    /// Asks the owner to look up offsets. The lookup is abandoned once `wanted` has no holder.
     Offsets { request: Key, asks: Vec<OffsetAsk>, wanted: Weak<()> },
     /// The answer to [`Message::Offsets`].
     OffsetsFound { request: Key, results: Vec<OffsetFound> },
-    /// Answer these questions about partitions.
+    /// Requests to partitions that the receiving shard owns.
     Ask { request: Key, asks: Vec<Query> },
     /// The answers to [`Message::Ask`], in any order.
     Answers { request: Key, answers: Vec<Answered> },
-    /// For the coordinator of that partition; answer with [`Message::Coordinated`].
+    /// A request to the coordinator of partition `of`, which answers with [`Message::Coordinated`].
     Coordinate { caller: CoordinatorCaller, of: TopicPartition, ask: coordinator::Ask },
     /// The coordinator's answer.
     Coordinated { caller: CoordinatorCaller, answer: Result<coordinator::Answer, ErrorCode> },
@@ -256,9 +257,10 @@ pub enum Message {
     Holds(Arc<Holds>),
     /// Recovery points have moved.
     RecoveryPoints(Vec<(TopicPartition, PartitionEnd)>),
-    /// Write the offsets that were just reported, and answer then.
+    /// Asks for the reported offsets to be written to the checkpoint files, and for an answer after
+    /// the write.
     SaveCheckpoints(AfterCheckpoint),
-    /// Whether the files were written that a truncation waits for.
+    /// Whether the checkpoint files were written. This partition's truncation waits for them.
     CheckpointsSaved(TopicPartition, bool),
     /// The controller has refused a leader's proposal.
     IsrChangeRefused(TopicPartition, IsrChange),
@@ -276,7 +278,7 @@ pub enum Message {
 
 /// The result of a job on a helper thread.
 pub enum Completion {
-    /// An operation of a log; a segment that was created comes open.
+    /// A file operation of a log has ended. If it created a segment, the result is the open file.
     LogOp { token: u64, job: FileJob, result: Result<Option<SegmentFile>, DiskError> },
     /// A job that was counted as a flush of the volume.
     Flushed(Box<Completion>),
@@ -295,9 +297,10 @@ pub enum Completion {
     Cleaner(CleanerJob),
     /// An attempt to open a partition's log.
     LogOpened(TopicPartition, Box<Opened>),
-    /// A step in removing the files of deleted segments, with those that are left.
+    /// A step in removing the files of deleted segments has ended. The paths are the files that
+    /// remain.
     FilesRemoved(Vec<PathBuf>, io::Result<()>),
-    /// A deleted partition's directory is on its way out.
+    /// A deleted partition's directory was handed over for removal.
     LogRemoved,
     /// An attempt to close the log of a replica that has become tiered.
     LogClosed(TopicPartition, Result<(), DiskError>),
@@ -307,7 +310,7 @@ pub enum Completion {
     CheckpointsWritten(io::Result<()>),
     /// An attempt to write a snapshot of the metadata.
     SnapshotWritten(io::Result<SnapshotFile>),
-    /// The size of the volume, for that query.
+    /// The size of the volume, measured for the request with this key.
     VolumeMeasured(Key, Answered),
 }
 

@@ -1,5 +1,5 @@
-//! One shard of the broker: the parts that run the state machines on a ring. This file wires them
-//! to the shard's loop.
+//! One shard of the broker. Its components (*parts*) connect the state machines to io_uring, and
+//! this file connects the parts to the shard's loop.
 //!
 //! | part | owns |
 //! |--|--|
@@ -14,7 +14,7 @@
 //! | `logs` | opening, checkpointing and closing logs; retention |
 //! | `disk` | their reads and writes |
 //!
-//! `context.rs` is what they all work with; `parts.rs` routes between them.
+//! `context.rs` has the state that all parts share, and `parts.rs` routes between them.
 //!
 //! A produce request: `clients/frames.rs` → `Parts::request` → `data/produce.rs` (check, append) →
 //! `Parts::commit` at the end of the turn → `disk/writer.rs` → `Parts::commit` (acknowledge).
@@ -74,16 +74,17 @@ use crate::node::message::ShardCore;
 use crate::node::parts::Parts;
 use crate::node::publish::Publisher;
 
-/// How soon the shard polls for what nobody signals: room on the bus, memory, file descriptors.
+/// How often the shard polls for resources that send no signal when they become free: room on the
+/// bus, memory and file descriptors.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// What was opened for a shard before it runs.
+/// The logs and state that were loaded for a shard before it starts.
 #[derive(Default)]
 pub(crate) struct Startup {
     pub logs: Vec<OpenedLog>,
-    /// For shard 0.
+    /// The controller of a single node. Only shard 0 gets it.
     pub controller: Option<ControllerStart>,
-    /// For shard 0: what the checkpoint files say.
+    /// The offsets in the checkpoint files. Only shard 0 gets them.
     pub ends: Vec<(TopicPartition, PartitionEnd)>,
 }
 

@@ -10,8 +10,8 @@ use crate::api::Reply;
 use crate::node::event::Event;
 use crate::node::message::{Message, ShardCore};
 
-/// Bytes of replies that may be queued on one connection, or wait there for an earlier one, before
-/// its next request is looked at.
+/// A connection's next request is not processed while more than this many bytes of replies are
+/// queued for sending or wait for an earlier reply.
 pub const OUTPUT_PER_CONNECTION_MAX: usize = 4 << 20;
 
 /// Something for a client's connection.
@@ -35,7 +35,7 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// Empty queues, for a node of so many shards.
+    /// Creates empty queues for a node with `shards` shards.
     pub fn new(shards: usize) -> Outbox {
         Outbox {
             to_clients: VecDeque::new(),

@@ -46,7 +46,7 @@ use crate::node::publish::Publisher;
 use crate::offline::Cause;
 use crate::planted::Bug;
 
-/// The parts of a shard behind its connections.
+/// All components of a shard except its client connections.
 #[derive(Default)]
 pub struct Parts {
     pub produces: Produces,
@@ -75,8 +75,9 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// Handles a client's request; its reply comes through the outbox, now or later. `landed` has
-    /// the records of a produce that were received apart. Returns how many bytes were decompressed.
+    /// Handles a client's request. The reply goes through the outbox, now or later. `landed` holds
+    /// a produce request's records if they were received into a separate chunk. Returns how many
+    /// bytes were decompressed.
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
@@ -185,7 +186,7 @@ impl Parts {
         self.lifecycle.after_commit(cx, slot);
     }
 
-    /// Tells those who wait for the partition in `slot`.
+    /// Notifies the fetches, produce requests and markers that wait for the partition in `slot`.
     fn notify(&mut self, cx: &mut Context<'_>, slot: Key, advanced: &mut Advanced) {
         // Consumers first: a record that is acknowledged can be read, on any connection.
         self.fetches.notify(cx, advanced);
@@ -413,8 +414,8 @@ impl Parts {
                 self.coordinators.load_read_done(cx, (slot, incarnation), from, slices);
             }
             ReadFor::Offsets { request, at, .. } => {
-                // What it looks for is not told in slices: none means that there was no memory.
-                // Clients of every version ask again for this code.
+                // A timestamp search returns no slices, so success here means that memory ran out.
+                // Clients of every version retry on this error code.
                 let found = slices.and(Err(ErrorCode::LeaderNotAvailable));
                 self.offsets.offset_search_done(cx, request, at, found);
             }

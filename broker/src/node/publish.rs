@@ -22,12 +22,12 @@ use crate::node::logs::checkpoints::Checkpoints;
 use crate::node::logs::lifecycle::Lifecycle;
 use crate::node::message::Message;
 
-/// How far the shard is with the latest delta.
+/// The shard's progress in applying the latest metadata delta.
 #[derive(Default)]
 pub struct Publisher {
-    /// The controller has not been told yet that it is applied.
+    /// Whether a delta has arrived that is not yet reported to the controller as applied.
     is_applying: bool,
-    /// Only shard 0 of a cluster's member writes to it.
+    /// Logs partition changes. Only shard 0 uses it, and only in a cluster.
     pub change_log: ChangeLog,
 }
 
@@ -171,7 +171,8 @@ fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
         if let Some(hosted) = cx.logs.get_mut(slot) {
             hosted.partition.reconfigure(rules, config.clone());
         }
-        // A weaker durability may acknowledge what waits, a stronger one wants a flush.
+        // A weaker durability may release waiting acknowledgements, and a stronger one needs a
+        // flush.
         cx.logs.touch(slot);
     }
 }

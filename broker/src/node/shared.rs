@@ -27,7 +27,8 @@ pub struct Shared {
     pub cluster: Option<Arc<Cluster>>,
     /// The data directory.
     pub data: DataDir,
-    /// What it is on, from before the first write: it tells of all that failed since.
+    /// The volume of the data directory. It is opened before the first write, so that flushing it
+    /// reports every write-back error since then.
     pub volume: Arc<Volume>,
     /// Whether its file system allocates space ahead (fallocate).
     pub allocates: bool,
@@ -41,13 +42,14 @@ pub struct Shared {
     pub volume_load: VolumeLoad,
     /// The partitions that take no writes.
     pub offline: Arc<Offline>,
-    /// How many shards may still have records for others: none is through with a stop before that.
+    /// How many shards may still forward records to other shards. A shutdown waits for this to
+    /// reach 0.
     pub answering: AtomicUsize,
     /// The free space of the volume.
     pub space: Arc<DiskSpace>,
     /// Removes the directories of deleted partitions.
     pub deleted_dirs: Arc<DeletedDirs>,
-    /// Each shard adds what it leaves behind.
+    /// The closed logs that each shard hands over when it stops.
     pub closed: Mutex<Vec<ClosedShard>>,
 }
 
@@ -62,10 +64,10 @@ pub struct ClosedShard {
 /// One log that was closed, or could not be.
 #[derive(Clone, Debug)]
 pub struct ClosedLog {
-    /// What the checkpoints shall say of it.
+    /// The offsets to write to the checkpoint files.
     pub end: PartitionEnd,
     /// Whether everything is on disk as a clean stop leaves it.
     pub clean: bool,
-    /// What its producer snapshot leaves out.
+    /// The producer history that the log's producer snapshot does not contain.
     pub history: Option<(TopicPartition, ProducerHistory)>,
 }

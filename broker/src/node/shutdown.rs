@@ -14,13 +14,13 @@ use crate::node::message::Message;
 use crate::node::parts::Parts;
 use crate::node::shared::ClosedShard;
 
-/// How long a stop waits for clients to take their answers.
+/// How long a shutdown waits for clients to read their responses.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// How far a shard is that stops.
+/// The progress of a shard's shutdown.
 #[derive(Debug, Default)]
 pub struct Shutdown {
-    /// None of its clients waits for a produce any more, and none will.
+    /// Whether all produce requests of this shard's clients are answered. No new ones are accepted.
     has_answered: bool,
     waits_until: Option<Instant>,
     is_done: bool,
@@ -40,8 +40,8 @@ impl Shutdown {
         }
     }
 
-    /// Once its clients have their answers, no other shard hears of records from this one. The last
-    /// one to get there tells the others, who may wait for nothing else.
+    /// Records that this shard has answered all produce requests, so it forwards no more records.
+    /// The last shard to get here wakes the others, which may be waiting only for this.
     fn note_answered(&mut self, cx: &mut Context<'_>) {
         if std::mem::replace(&mut self.has_answered, true) {
             return;
@@ -54,7 +54,8 @@ impl Shutdown {
         }
     }
 
-    /// Once nothing is in flight: closes every log, leaves word of it, and ends the shard.
+    /// Once nothing is in flight, closes every log, records the result in the shared state, and
+    /// stops the shard.
     pub fn try_to_finish(&mut self, cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
         let busy = |slot: Key| {
             let writes = |it: &Hosted| it.waits_to_write || it.partition.log.ops_in_flight() > 0;
@@ -65,9 +66,9 @@ impl Shutdown {
         if parts.produces.is_empty() {
             self.note_answered(cx);
         }
-        // Clients that wait for an answer get it: an acknowledgement that is lost costs them a
-        // retry. Neither one that does not read nor a checkpoint that cannot be written holds the
-        // stop up for longer than this.
+        // Send pending responses first, because a lost acknowledgement costs the client a retry.
+        // The deadline keeps a client that does not read, or a checkpoint that cannot be written,
+        // from delaying the shutdown.
         let deadline = *self.waits_until.get_or_insert(cx.core.now() + STOP_WAIT_MAX);
         let unsent = cx.shared.answering.load(Ordering::Acquire) > 0
             || parts.publisher.is_applying()

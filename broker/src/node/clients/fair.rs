@@ -1,9 +1,9 @@
 //! Fair scheduling: limits the work for one connection before the shard serves the others.
 //!
-//! In a turn of the shard's loop each connection has a [`Share`]: some frames and bytes of what has
-//! arrived. What is left waits in the [`Rotation`]; at the turn's end those that wait get further
-//! shares, one after the other, until the [`Rotation`]'s own budget for the turn is spent. The rest
-//! goes on in the next turn, after what has newly arrived.
+//! In each turn of the shard's loop, a connection may handle a limited number of frames and bytes:
+//! its [`Share`]. A connection with more input waits in the [`Rotation`]. At the end of the turn,
+//! the waiting connections get further shares, round-robin, until the [`Rotation`]'s budget for the
+//! turn is spent. The remaining input is handled in the next turn, after newly arrived requests.
 //!
 //! Invariants: a connection within its share is delayed by at most one share per busy connection
 //! plus one budget of the rotation. No connection waits while the shard is idle. A frame larger
@@ -15,7 +15,8 @@ use std::collections::VecDeque;
 pub const SHARE_FRAMES: u32 = 16;
 /// The byte limit of one share; its last frame may exceed it.
 pub const SHARE_BYTES: usize = 1 << 20;
-/// Frames that are handled at a turn's end for connections that have had their share.
+/// The most frames that the rotation handles at the end of a turn, for connections that have used
+/// up their share.
 pub const ROTATION_FRAMES: u32 = 128;
 /// The byte limit of the rotation in one turn.
 pub const ROTATION_BYTES: usize = 1 << 20;
@@ -31,8 +32,8 @@ pub struct Share {
 }
 
 impl Share {
-    /// Takes a frame of `bytes` in `turn`. `false`: the share is used up, nothing is taken. The
-    /// first frame of a turn is always taken.
+    /// Charges a frame of `bytes` to the share of `turn`. Returns false, and charges nothing, if
+    /// the share is used up. The first frame of a turn is always allowed.
     pub fn take(&mut self, turn: u64, bytes: usize) -> bool {
         if self.turn != turn {
             *self = Share { turn, frames: 0, bytes: 0 };
@@ -50,7 +51,8 @@ impl Share {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// Begins another share in the same turn, and says what the last one was.
+    /// Starts a new share in the same turn. Returns the frames and bytes that the previous share
+    /// used.
     pub fn renew(&mut self) -> (u32, usize) {
         let had = (self.frames, self.bytes);
         (self.frames, self.bytes) = (0, 0);
@@ -78,7 +80,7 @@ impl<C: Copy> Rotation<C> {
         self.waiting.push_back(conn);
     }
 
-    /// A new turn's budget.
+    /// Resets the budget for a new turn.
     pub fn begin(&mut self) {
         (self.frames, self.bytes) = (0, 0);
     }

@@ -1,10 +1,10 @@
-//! From bytes to requests: a connection's input is cut into frames, each frame goes to its API, and
-//! what cannot go on now is held back and tried again in turn.
+//! Splits a connection's input into frames and dispatches each frame to its API. A frame that
+//! cannot be handled now is held back and retried later.
 //!
-//! Invariants: a frame that is whole in the receive buffer is handled there, without a copy; a
-//! connection that is held back keeps at most what had already arrived (receiving is paused), and
-//! gets its turn after those before it; one that has had its share of a turn ([`super::fair`])
-//! is held back until the others have had theirs.
+//! Invariants: a frame that is complete in the receive buffer is handled there, without a copy. A
+//! stalled connection stops receiving, so it keeps at most the bytes that had already arrived.
+//! Stalled connections resume in order. A connection that has used up its share of a turn
+//! ([`super::fair`]) waits until the others have had their shares.
 
 use std::sync::atomic::Ordering;
 
@@ -26,7 +26,7 @@ use crate::node::parts::Parts;
 /// What became of a frame.
 enum Frame {
     Handled,
-    /// Not looked at; try again later.
+    /// The frame was not handled and must be retried later.
     Held(Stall),
     /// The connection is finished.
     Closed,
@@ -134,7 +134,7 @@ impl Clients {
         }
     }
 
-    /// One request: header, version, then its API.
+    /// Handles one request: parses the header, checks the version, and calls the API's handler.
     fn handle_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -279,8 +279,8 @@ impl Clients {
         self.input_changed(cx, conn, before);
     }
 
-    /// Gives connections that have more than their share of this turn further ones, in rotation,
-    /// and ends the turn.
+    /// Gives further shares, round-robin, to the connections that have used up their share. Then
+    /// ends the turn.
     pub fn rotate(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
         self.rotation.begin();
         while !cx.world.stopping
@@ -314,7 +314,7 @@ impl Clients {
         }
     }
 
-    /// All output of `conn` is out.
+    /// Called when all queued output of `conn` has been sent.
     pub fn on_drained(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) {
         match self.sessions.get(&conn) {
             Some(session) if session.stalled == Some(Stall::Replies) => {
@@ -334,7 +334,8 @@ impl Clients {
         }
     }
 
-    /// Answers request `sequence` of `conn`, and sends whatever is now in turn.
+    /// Stores the reply to request `sequence` of `conn`, and sends all replies that are next in
+    /// request order.
     fn reply(
         &mut self,
         cx: &mut Context<'_>,
@@ -363,7 +364,7 @@ impl Clients {
             && !session.is_held()
             && cx.core.queued_bytes(conn) + session.ready_bytes() < OUTPUT_PER_CONNECTION_MAX
         {
-            // Not at once: this may be called from within the handling of another frame.
+            // Resume later, because this may be called while another frame is being handled.
             session.stalled = Some(Stall::Turn);
             self.rotation.push(conn);
         }

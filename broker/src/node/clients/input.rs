@@ -1,10 +1,11 @@
 //! Backpressure on the memory that a shard's connections hold for unhandled request bytes.
 //!
-//! Invariants: above the budget (an eighth of the shard's memory), receives are throttled to a
-//! small buffer at a time, and a connection that holds more than [`INPUT_SMALL`] is paused. Paused
-//! connections resume in order, each until its request is complete, while their missing bytes fit
-//! into twice the budget. One always resumes, which prevents deadlock. Load alone closes nobody:
-//! only slow senders while others wait, and a second request that is larger than twice the budget.
+//! Invariants: the budget is 1/8 of the shard's memory. Above the budget, each receive is limited
+//! to a small buffer, and a connection that holds more than [`INPUT_SMALL`] is paused. Paused
+//! connections resume in order, each until its request is complete, as long as their missing bytes
+//! fit into twice the budget. One connection always resumes, which prevents deadlock. Load alone
+//! never closes a connection. The broker closes a connection only if it sends slowly while others
+//! wait, or if it starts a second concurrent request that is larger than twice the budget.
 
 use std::collections::VecDeque;
 
@@ -15,7 +16,7 @@ use crate::node::clients::session::{Session, Stall};
 use crate::node::context::Context;
 use crate::node::parts::Parts;
 
-/// A connection may hold this much whatever others hold, bytes.
+/// A connection that holds at most this many bytes of input is never paused for the budget.
 const INPUT_SMALL: usize = 16 << 10;
 /// A client that sends fewer bytes of an incomplete request per second counts as slow.
 const SLOW_BYTES: usize = 16 << 10;
@@ -29,19 +30,19 @@ pub struct Input {
     pub bytes: usize,
     /// Connections that wait for room.
     pub waiting: VecDeque<ConnId>,
-    /// Requests whose records are received apart, or wait so; see [`super::landing`].
+    /// The number of requests whose records have a separate receive chunk; see [`super::landing`].
     pub landings: usize,
     /// Bytes reserved for resumed connections to complete their requests.
     reserved: usize,
 }
 
 impl Clients {
-    /// What all connections may hold before some wait, bytes.
+    /// The bytes of input that all connections together may hold before some are paused.
     pub fn input_budget(&self, cx: &Context<'_>) -> usize {
         (cx.shared.config.memory_per_shard / 8) as usize
     }
 
-    /// Bytes that all connections hold, with what arrived for them after they were held back.
+    /// The bytes of input that all connections hold, including bytes that arrived after a pause.
     pub fn input_held(&self, cx: &Context<'_>) -> usize {
         self.input.bytes + cx.core.stashed_bytes()
     }
@@ -65,14 +66,14 @@ impl Clients {
         if held == now || held <= budget || session.stalled.is_some() || session.closing {
             return;
         }
-        // Such requests are received one at a time: a queue of them would block all others.
+        // Only one such huge request is received at a time: a queue of them would block all others.
         if session.missing_bytes().min(self.input.reserved) > 2 * budget {
             return self.refuse(cx, conn, "the shard's memory for unfinished requests is used up");
         }
         self.stall(cx, conn, Stall::Input);
     }
 
-    /// A request of `conn` was handled: what was set aside for it is free again.
+    /// Releases the memory that was reserved for the request of `conn` that was just handled.
     pub fn input_handled(&mut self, conn: ConnId) {
         if self.input.reserved > 0
             && let Some(session) = self.sessions.get_mut(&conn)
@@ -81,7 +82,7 @@ impl Clients {
         }
     }
 
-    /// The connection of `session` is gone.
+    /// Releases the input accounting of a closed connection.
     pub fn input_left(&mut self, session: &Session<impl std::ops::Deref<Target = [u8]>>) {
         self.input.bytes -= session.input_bytes();
         self.input.landings -= usize::from(session.landed_records.is_some());
@@ -96,7 +97,7 @@ impl Clients {
         }
     }
 
-    /// Lets connections go on that wait for room.
+    /// Resumes connections that were paused by the input budget.
     pub fn resume_inputs(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
         while let Some(&conn) = self.input.waiting.front()
             && !cx.world.stopping

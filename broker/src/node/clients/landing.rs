@@ -1,11 +1,12 @@
-//! Large produce requests with one partition: their records are received straight into memory that
-//! the partition's log can keep ([`ringlog_storage::Log::append_landed`]), without a copy.
+//! Zero-copy receive for large produce requests with one partition. The records are received
+//! directly into a chunk (a *landing*) that the partition's log can adopt
+//! ([`ringlog_storage::Log::append_landed`]).
 //!
-//! The request's first bytes say where its records belong. They stay in the session, changed to say
-//! that there are no records; [`Clients::take_landed`] has these when the request is handled.
+//! The request's first bytes name the partition. They stay in the session, rewritten as a request
+//! without records. [`Clients::take_landed`] supplies the records when the request is handled.
 //!
-//! Invariants: such buffers take at most a sixteenth of the chunk memory, however slow the clients
-//! are. A request that gets none is received normally.
+//! Invariants: these chunks use at most 1/16 of the pool, however slow the clients are. A request
+//! that gets no chunk is received normally.
 
 use ringlog_machines::topics::Place;
 use ringlog_shard::ConnId;
@@ -21,7 +22,8 @@ use crate::node::parts::Parts;
 
 /// A request with fewer missing bytes is received normally.
 const MISSING_BYTES_MIN: usize = 64 << 10;
-/// What may stand before the records (names), and after them (tagged fields), bytes.
+/// The most bytes that may precede the records (names) or follow them (tagged fields). A request
+/// with more is received normally.
 const AROUND_BYTES_MAX: usize = 4 << 10;
 
 /// Where a request's records are in its frame, and where they go.
@@ -29,7 +31,7 @@ struct Plan<'a> {
     /// The frame up to the records' length.
     head: &'a [u8],
     version: i16,
-    /// What has come of the records.
+    /// The bytes of the records that have already arrived.
     begun: &'a [u8],
     records_bytes: usize,
     after_bytes: usize,
@@ -102,7 +104,8 @@ impl Clients {
         Some(landing)
     }
 
-    /// More of the records of `conn`'s next request has come, and of what follows them.
+    /// Handles more bytes that were received into the chunk of `conn`: records, and the fields
+    /// after them.
     pub fn on_landed(
         &mut self,
         cx: &mut Context<'_>,
@@ -122,7 +125,8 @@ impl Clients {
         self.on_bytes(cx, parts, conn, &after);
     }
 
-    /// The records of the request that is being handled, if they came apart from it.
+    /// The records of the request that is being handled, if they were received into a separate
+    /// chunk.
     pub fn take_landed(&mut self, conn: ConnId) -> Option<Landing> {
         if self.input.landings == 0 {
             return None; // as for most requests: without a look for the session

@@ -1,5 +1,6 @@
-//! The connections of a shard: bytes become requests ([`frames`]), replies leave in request order
-//! ([`session`]), and backpressure holds back whoever sends too much ([`input`], [`fair`]).
+//! The client connections of a shard. [`frames`] turns bytes into requests, [`session`] sends
+//! replies in request order, and [`input`] and [`fair`] apply backpressure to clients that send too
+//! much.
 
 mod fair;
 mod frames;

@@ -1,10 +1,10 @@
-//! One connection as a state machine: bytes in, whole frames out; replies in any order in, request
-//! order out.
+//! The state machine of one client connection. It assembles received bytes into frames, and puts
+//! replies back into request order.
 //!
-//! Invariants: replies leave in the order of their requests (rule 11 of `wire/PROTOCOL.md`); memory
-//! grows only with bytes that really arrived, never with a length that a client claims; at most
-//! [`INFLIGHT_PER_CONNECTION_MAX`] requests wait for their replies, more stay unread; replies that
-//! wait for an earlier one are counted.
+//! Invariants: replies are sent in the order of their requests (rule 11 of `wire/PROTOCOL.md`).
+//! Memory grows only with bytes that have arrived, never with a length that a client claims. At
+//! most [`INFLIGHT_PER_CONNECTION_MAX`] requests wait for their replies, and further requests stay
+//! unread. Replies that wait for an earlier reply count as queued output.
 
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -20,11 +20,11 @@ use crate::config::ListenerId;
 /// Requests of one connection that may wait for their replies at once.
 pub const INFLIGHT_PER_CONNECTION_MAX: usize = 64;
 
-/// Spare capacity of an emptied input buffer that a connection may keep, bytes: thousands of
-/// connections that fell idle keep it.
+/// The largest capacity, in bytes, that an empty input buffer may keep. It is small because
+/// thousands of idle connections may each keep that much.
 const INPUT_KEPT_MAX: usize = 4 << 10;
 
-/// A request that was read: which API, and when, on the turn's clock.
+/// The API and arrival time of a request in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Started {
     /// The API's key.
@@ -43,18 +43,18 @@ enum Slot<S> {
 /// Why a connection's next request is not looked at yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stall {
-    /// [`INFLIGHT_PER_CONNECTION_MAX`] or the limit of queued replies is reached, or a fetch
-    /// waits: what comes behind it could not be answered before it.
+    /// [`INFLIGHT_PER_CONNECTION_MAX`] or the limit on queued replies is reached, or a request with
+    /// a possibly large reply, such as a fetch, is unanswered.
     Replies,
     /// The shard's memory for log chunks or for messages is used up.
     Memory,
     /// The shard's memory for unfinished requests is used up.
     Input,
-    /// It goes on in its turn; see [`super::fair`].
+    /// The connection waits for its next share; see [`super::fair`].
     Turn,
 }
 
-/// Records that are received where their log can keep them.
+/// Records that are received directly into a chunk that their log can adopt.
 #[derive(Debug)]
 pub enum LandedRecords {
     /// This many bytes are being received.
@@ -66,19 +66,19 @@ pub enum LandedRecords {
 /// The state of one connection.
 #[derive(Debug)]
 pub struct Session<S> {
-    /// The beginning of an unfinished frame; while stalled, all that arrived since. The first
-    /// `handled` bytes are over.
+    /// The start of an incomplete frame or, while stalled, all input that has arrived since. The
+    /// first `handled` bytes are already processed.
     input: Vec<u8>,
     handled: usize,
     slots: VecDeque<Slot<S>>,
     /// Sequence of the request in `slots[0]`.
     first: u64,
     ready_bytes: usize,
-    /// What it has had of the current turn.
+    /// The frames and bytes that the connection has used in the current turn.
     pub share: Share,
-    /// The records of the first request held, where they came apart from it.
+    /// The records of the first buffered request, if they are received into a separate chunk.
     pub landed_records: Option<LandedRecords>,
-    /// Set while requests are not looked at.
+    /// Why the connection's requests are held back, if they are.
     pub stalled: Option<Stall>,
     /// No request is read any more; the connection closes when its replies are out.
     pub closing: bool,
@@ -88,8 +88,8 @@ pub struct Session<S> {
     /// Bytes of output that were held at the last tick, and for how many ticks that did not
     /// change.
     pub output_seen: (usize, u32),
-    /// Bytes of an unfinished request that were held at the last tick, and for how many ticks they
-    /// grew little.
+    /// The bytes of an incomplete request at the last tick, and the number of consecutive ticks in
+    /// which the client sent slowly.
     pub input_seen: (usize, u32),
     /// Bytes set aside for the rest of a request that had to wait for memory.
     pub reserved: usize,
@@ -130,7 +130,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         self.input.len() - self.handled
     }
 
-    /// Bytes of the first request held that came apart from it.
+    /// The bytes of the first buffered request that were received into a separate chunk.
     pub fn landed_bytes(&self) -> usize {
         match &self.landed_records {
             Some(LandedRecords::Here(landing)) => landing.len(),
@@ -146,8 +146,8 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         }
     }
 
-    /// Takes the held input out, to be given back with [`Session::restore`]. What is to be looked
-    /// at begins at the second value.
+    /// Takes the input buffer, which [`Session::restore`] gives back. Also returns the position of
+    /// the first unprocessed byte.
     pub fn take_input(&mut self) -> (Vec<u8>, usize) {
         (std::mem::take(&mut self.input), std::mem::take(&mut self.handled))
     }
@@ -157,7 +157,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         self.input.extend_from_slice(bytes);
     }
 
-    /// Gives a taken buffer back, of which the first `handled` bytes are over.
+    /// Gives back the input buffer, whose first `handled` bytes are now processed.
     pub fn restore(&mut self, mut buffer: Vec<u8>, mut handled: usize) {
         assert!(self.input.is_empty(), "input is taken and restored within one call");
         if handled == buffer.len() {
@@ -175,8 +175,8 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         (self.input, self.handled) = (buffer, handled);
     }
 
-    /// Moves from `bytes` into the held input what its unfinished frame still lacks.
-    /// Returns the bytes moved and whether the frame is whole now.
+    /// Copies as much of `bytes` as the incomplete frame still needs. Returns the number of bytes
+    /// copied and whether the frame is now complete.
     ///
     /// # Errors
     /// The frame's size is negative, too small or above `frame_max`.
@@ -220,7 +220,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         self.ready_bytes
     }
 
-    /// A new request was read: its sequence, under which its reply is given.
+    /// Registers a new request. Returns the sequence number with which it must be answered.
     pub fn begin(&mut self, started: Started) -> u64 {
         assert!(self.slots.len() < INFLIGHT_PER_CONNECTION_MAX, "the caller stalls before");
         self.slots.push_back(Slot::Waiting(started));
@@ -228,8 +228,8 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         self.first + self.slots.len() as u64 - 1
     }
 
-    /// Request `sequence` is answered, with silence if `None`. Says what was given to
-    /// [`Session::begin`].
+    /// Stores the reply to request `sequence`; `None` means that nothing is sent. Returns the value
+    /// that was passed to [`Session::begin`].
     pub fn answer(&mut self, sequence: u64, reply: Option<Reply<S>>) -> Started {
         self.alone.take_if(|alone| *alone == sequence);
         let index = sequence.checked_sub(self.first).expect("a request is answered once");

@@ -17,10 +17,11 @@ use crate::node::message::Message;
 use crate::node::peers::link::Link;
 use crate::node::peers::resolver::Resolver;
 
-/// How long the connection may be silent. Each request has a deadline before that.
+/// How long the connection may be silent before it is closed. Each request's own deadline is
+/// earlier.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most requests that wait, and the most bytes of all but the last.
+/// The most requests that may be queued, and the queued bytes at which new requests are refused.
 const REQUESTS_MAX: usize = 4096;
 const BYTES_MAX: usize = 32 << 20;
 
@@ -82,7 +83,8 @@ impl Forwarding {
                 continue;
             }
             let failure = if was_sent {
-                // Its response must not be taken for the next request's.
+                // Close the connection, or a late response would be mistaken for the next
+                // request's.
                 self.link.abort(core, None);
                 Failure::NoResponse
             } else if index > 0 && has_controller {
@@ -96,7 +98,7 @@ impl Forwarding {
 
     /// Sends the next request, if there is one and the connection is free.
     pub fn poll(&mut self, core: &mut ControlCore, resolver: &Resolver, has_controller: bool) {
-        // A request that was held back is known to have changed nothing.
+        // Send nothing without a controller: an unsent request is known to have changed nothing.
         if self.link.poll(core, resolver, has_controller && !self.queue.is_empty()) {
             let next = &mut self.queue[0];
             next.was_sent = true;

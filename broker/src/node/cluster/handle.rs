@@ -32,13 +32,14 @@ pub struct Forward {
 
 /// A message for the control thread.
 pub enum Control {
-    /// The shards run. `is_intact` says whether the logs had all that they were known to have.
+    /// The shards have started. `is_intact` is false if a log lacks records that it was known to
+    /// have.
     Serve { shards: Remote<Message>, offline: Arc<Offline>, is_intact: bool },
     /// A shard has applied the last delta.
     DeltaApplied,
     /// A leader proposes a new ISR.
     ChangeIsr(TopicPartition, IsrChange),
-    /// This shard needs producer ids, or topics that clients have asked for.
+    /// The given shard needs producer ids, or asks for topics to be auto-created.
     Ask(usize, ControlAsk),
     /// A client's request for the controller.
     Forward(Forward),

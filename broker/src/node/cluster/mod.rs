@@ -1,8 +1,8 @@
-//! The control thread of a broker in a cluster: all that it says to the controllers.
+//! The control thread of a broker in a cluster. It handles all communication with the controllers.
 //!
-//! It has a ring of its own and starts before the shards, so heartbeats flow while logs are opened
-//! and while every shard is busy. It hands the metadata to the shards as deltas, as the controller
-//! of a single node does.
+//! The thread has its own io_uring and starts before the shards, so heartbeats continue while logs
+//! are being opened and while every shard is busy. It passes metadata to the shards as deltas, as
+//! the controller of a single node does.
 
 mod forwarding;
 pub mod handle;
@@ -47,7 +47,8 @@ use crate::status::SharedStatus;
 /// controllers' default session timeout of nine seconds.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a stop waits for the controller. Without heartbeats the broker is fenced by then.
+/// How long a shutdown waits for the controller. If heartbeats do not get through, the broker is
+/// fenced by then.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// What the control thread is started with.
@@ -58,9 +59,9 @@ pub struct ControlStart {
     pub shards: usize,
     /// The data directory's id.
     pub directory: Uuid,
-    /// `None`: the controllers are asked.
+    /// The cluster's id. If it is `None`, the controllers are asked for it.
     pub cluster_id: Option<String>,
-    /// Is told whether a controller can be reached.
+    /// The status in which the thread records whether a controller can be reached.
     pub status: Arc<SharedStatus>,
     pub data: DataDir,
     /// What decides whether the broker may register. `None` once that has been decided.
@@ -85,7 +86,7 @@ impl Shards {
     }
 }
 
-/// See the module's head.
+/// The state of the thread that talks to the controllers.
 pub struct ControlThread {
     start: ControlStart,
     quorum: Quorum,
@@ -99,12 +100,12 @@ pub struct ControlThread {
     surveyor: Surveyor,
     /// The newest committed metadata.
     image: Arc<Image>,
-    /// The deltas since the image by which the logs were opened.
+    /// The deltas since the image with which the logs were opened.
     deltas: Option<DeltaQueue>,
     /// The next delta for the shards.
     unsent: Option<Arc<Delta>>,
     shards: Option<Shards>,
-    /// Messages of shards that have overtaken [`Control::Serve`].
+    /// Messages from shards that arrived before [`Control::Serve`].
     early: Vec<Control>,
     next_tick: Option<Instant>,
     stop_at: Option<Instant>,
@@ -152,7 +153,7 @@ impl ControlThread {
         self.links().into_iter().for_each(|link| link.set_address(core, active.clone()));
         let Some(delta) = delta else { return Ok(()) };
         self.image = Arc::clone(&delta.new);
-        // The history that a starting broker catches up with is no news.
+        // Do not log the old changes that a starting broker catches up with.
         if self.deltas.is_some() {
             log_brokers(&delta, self.start.node_id, self.stop_at.is_some());
         }
@@ -224,7 +225,7 @@ impl ControlThread {
             && self.image.brokers.get(&self.start.node_id).is_some_and(|it| !it.fenced);
         let (now_ms, applied) = (core.steady_ms(), self.applied_offset() - i64::from(lags));
         let wait_ms = (self.membership.due_ms(&self.image, applied) - now_ms).max(0);
-        // A registration is decided by the current metadata.
+        // Registering needs current metadata, so wait until the metadata log is caught up.
         let is_informed = self.membership.epoch().is_some() || self.quorum.is_caught_up();
         let is_informed = is_informed && !self.start.is_rehearsal;
         let (link, timeout) = (&mut self.heartbeats, HEARTBEAT_TIMEOUT);

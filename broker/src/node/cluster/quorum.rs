@@ -18,7 +18,8 @@ use crate::node::peers::link::{Link, Response, backoff};
 use crate::node::peers::resolver::Resolver;
 use crate::status::{ControllerOutage, SharedStatus};
 
-/// After this silence another controller is tried: Kafka's `controller.quorum.fetch.timeout.ms`.
+/// If a controller does not respond for this long, the next controller is tried. The value is
+/// Kafka's `controller.quorum.fetch.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// When the lack of an active controller is first reported, and how often it is logged after that.
@@ -28,7 +29,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// The connection on which the metadata log arrives.
 pub struct Quorum {
     pub link: Link,
-    /// Those of `--join`, and all others that have been found leading.
+    /// The controllers given with `--join`, plus any others that were later found to be the leader.
     controllers: Vec<Address>,
     node_id: i32,
     directory: Uuid,
@@ -36,7 +37,7 @@ pub struct Quorum {
     observer: Option<Observer>,
     /// The controller that last answered as the leader.
     pub active: Option<Address>,
-    /// Controllers that were tried since.
+    /// How many controllers have been tried since the active controller was last found.
     misses: usize,
     next_try: Option<Instant>,
     next_warning: Option<Instant>,
@@ -66,7 +67,7 @@ impl Quorum {
         }
     }
 
-    /// Whether the deltas so far have all that is known to be committed.
+    /// Whether the deltas returned so far cover all metadata that is known to be committed.
     pub fn is_caught_up(&self) -> bool {
         self.observer.as_ref().is_some_and(Observer::is_caught_up)
     }
@@ -116,7 +117,7 @@ impl Quorum {
         }
     }
 
-    /// Gives this controller up for `next`, or for the next one of the list.
+    /// Abandons the current controller and tries `next`, or else the next controller in the list.
     fn miss(&mut self, core: &mut ControlCore, why: &str, next: Option<Address>) {
         let (now, rounds) = (core.now(), self.misses / self.controllers.len());
         if *self.next_warning.get_or_insert(now + FIRST_WARNING_AFTER) <= now {

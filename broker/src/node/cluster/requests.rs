@@ -26,13 +26,14 @@ use crate::node::peers::resolver::Resolver;
 /// How long a response may take. Every request here may be repeated.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pause after a refusal, as in Kafka's brokers.
+/// The pause before a request that the controller refused is retried, as in Kafka's brokers.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The most topics that wait to be created. Clients ask again for the others.
+/// The most topics that may wait for auto-creation. Further topics are dropped, and their clients
+/// retry.
 const NEW_TOPICS_MAX: usize = 1000;
 
-/// What waits to be sent, and the connection for it.
+/// The pending requests to the controller, and the connection that carries them.
 pub struct Requests {
     pub link: Link,
     pub isr_changes: IsrChanges,
@@ -40,7 +41,7 @@ pub struct Requests {
     pub wanting_ids: VecDeque<usize>,
     pub directories: Vec<Directory>,
     new_topics: BTreeMap<String, CreatableTopic>,
-    /// The API of the last request. The kinds take turns.
+    /// The API key of the last request, so that the APIs are served round-robin.
     last_api: i16,
     pub lines: LogLimiter,
 }
@@ -58,7 +59,8 @@ impl Requests {
         }
     }
 
-    /// Has topics created. Nobody is told of the result: clients ask until they find them.
+    /// Queues topics for auto-creation. The result is not reported: clients retry until the topics
+    /// exist.
     pub fn create(&mut self, topics: Vec<CreatableTopic>) {
         let room = NEW_TOPICS_MAX - self.new_topics.len();
         self.new_topics.extend(topics.into_iter().take(room).map(|it| (it.name.clone(), it)));
@@ -114,7 +116,8 @@ impl Requests {
         }
     }
 
-    /// `None` if the request, or a part of it, is going to be repeated.
+    /// Applies the controller's response. Returns `None` if all or part of the request will be
+    /// retried.
     fn apply(
         &mut self,
         core: &mut ControlCore,

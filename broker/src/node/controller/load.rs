@@ -1,8 +1,9 @@
 //! Loads the metadata at a start, blocking: the newest snapshot, then the log from its end on.
 //!
-//! Invariant: a damaged snapshot is passed over only if an older one and the log hold all that it
-//! did, and the log is cut only where a write may have been torn. Otherwise the broker does not
-//! start: without its newer metadata it would set topics aside and expire records by old settings.
+//! Invariant: a damaged snapshot is skipped only if an older snapshot and the log cover all of its
+//! contents. The log is truncated only where a write may have been torn. Otherwise the broker does
+//! not start, because with outdated metadata it would treat topics as stray and expire records by
+//! old settings.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -21,7 +22,7 @@ use crate::config::Config;
 use crate::node::disk::blocking::BlockingDisk;
 use crate::node::memory::LogMemory;
 
-/// Recovers the metadata log, and returns it with all that it says and with its snapshots.
+/// Recovers the metadata log. Returns the log, the metadata that it contains, and its snapshots.
 ///
 /// # Errors
 /// Names the file that cannot be read or is missing.

@@ -44,7 +44,7 @@ pub struct ControllerStart {
     pub controller: Controller,
     /// The metadata log.
     pub log: Log<LogMemory>,
-    /// Memory for its records.
+    /// The memory pool for the metadata log's records.
     pub pool: Pool,
     /// Its snapshots.
     pub snapshots: SnapshotSchedule,
@@ -55,7 +55,8 @@ pub struct LocalController {
     machine: Controller,
     /// Where the metadata log is in the shard's table of logs.
     slot: Key,
-    /// Memory for its records: a shard whose own is used up must not stop the controller.
+    /// A separate pool for metadata records, so that the controller keeps working when the shard's
+    /// pool is exhausted.
     pool: Pool,
     queue: Queue,
     /// The request whose records are being written.
@@ -68,7 +69,7 @@ pub struct LocalController {
 }
 
 impl LocalController {
-    /// Runs a controller that serves; its log joins the shard's logs.
+    /// Starts running an active controller, and adds its log to the shard's logs.
     pub fn start(
         cx: &mut Context<'_>,
         machine: Controller,
@@ -107,7 +108,7 @@ impl LocalController {
         }
     }
 
-    /// Memory for the metadata log's records: bytes in use, bytes that there are.
+    /// The used bytes and the budget of the metadata log's pool.
     pub fn memory(&mut self) -> (u64, u64) {
         (self.pool.used_bytes() as u64, self.pool.budget_bytes() as u64)
     }
@@ -117,7 +118,7 @@ impl LocalController {
         self.machine
     }
 
-    /// A shard asks the controller, which is here.
+    /// Handles a request from shard `from` to the controller.
     pub fn asked(
         &mut self,
         cx: &mut Context<'_>,
@@ -141,13 +142,14 @@ impl LocalController {
 
     /// Gives the machine its next requests, until one has to wait for its records.
     fn run_queued(&mut self, cx: &mut Context<'_>) {
-        // A loop: thousands of requests that are answered at once must not need a stack each.
+        // Loop instead of recursing, so that thousands of immediate answers cannot overflow the
+        // stack.
         while self.current.is_none()
             && !self.replies.is_full()
             && let Some(Asked { from, caller, ask, bytes }) = self.queue.pop()
         {
             self.current = Some(Origin { shard: from, caller, bytes });
-            // One request is in progress at a time, so its token says nothing.
+            // Only one request is in progress at a time, so the token is always 0.
             let commands = ask.submit(&mut self.machine, cx.core.wall_ms(), 0, &mut random_uuid);
             self.run_commands(cx, commands);
         }
@@ -178,7 +180,7 @@ impl LocalController {
         }
     }
 
-    /// The metadata log has moved: what is durable now is told to the machine.
+    /// Tells the state machine how much of the metadata log is durable now.
     pub fn progress(&mut self, cx: &mut Context<'_>) {
         let Some(hosted) = cx.logs.get(self.slot) else { return };
         if let Some(failure) = hosted.partition.log.failure() {
@@ -246,7 +248,7 @@ fn broadcast(cx: &mut Context<'_>, delta: Option<Arc<Delta>>) {
     }
 }
 
-/// Appends one of the controller's batches, whose place it has chosen.
+/// Appends one of the controller's batches at the offset that the controller has assigned.
 ///
 /// # Errors
 /// Says why the log did not take it.

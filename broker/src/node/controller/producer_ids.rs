@@ -14,8 +14,8 @@ use crate::node::message::ControllerCaller;
 
 type Waiting = (ReplyTo, Respond<Result<i64, ErrorCode>>);
 
-/// How long a client waits for a cluster's controller to give out producer ids, in milliseconds.
-/// It is then told to ask again.
+/// How long a client waits for a cluster's controller to allocate producer ids, in milliseconds.
+/// After that, the client gets a retriable error.
 const WAIT_MS_MAX: i64 = 3000;
 
 /// The unused producer ids of one shard.
@@ -24,7 +24,7 @@ pub struct ProducerIdPool {
     block: Range<i64>,
     /// InitProducerId requests that wait for the next block, each with its time of arrival.
     waiting: Vec<(i64, Waiting)>,
-    /// The controller has been asked for it.
+    /// Whether a request for the next block is in flight.
     is_refilling: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Requests that wait for the controller.
 //!
-//! Invariant: there are at most [`REQUESTS_MAX`] of them, and all but one hold at most
-//! [`BYTES_MAX`]: a large request is taken when nothing else waits.
+//! Invariant: at most [`REQUESTS_MAX`] requests wait, and they hold at most [`BYTES_MAX`] together.
+//! A larger request is accepted only if the queue is empty.
 
 use std::collections::VecDeque;
 
@@ -9,21 +9,21 @@ use ringlog_machines::metadata::request::ControlAsk;
 
 use crate::node::message::ControllerCaller;
 
-/// Most requests that wait; more are turned away.
+/// The most requests that may wait for the controller. Further requests get REQUEST_TIMED_OUT.
 pub const REQUESTS_MAX: usize = 4096;
-/// Most memory that they hold, bytes.
+/// The most bytes of memory that the waiting requests may hold.
 pub const BYTES_MAX: usize = 32 << 20;
 
-/// A request.
+/// A request that waits for the controller.
 #[derive(Debug)]
 pub struct Asked {
-    /// The shard that asks.
+    /// The shard that sent the request.
     pub from: usize,
-    /// Who gets the answer there.
+    /// The component of that shard that gets the response.
     pub caller: ControllerCaller,
-    /// What it asks.
+    /// The request itself.
     pub ask: ControlAsk,
-    /// About how many bytes the ask holds.
+    /// The approximate size of the request, in bytes.
     pub bytes: usize,
 }
 

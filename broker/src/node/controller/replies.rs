@@ -1,5 +1,5 @@
-//! The controller's replies that wait until every shard has applied the metadata they rest on, so
-//! that a client finds its change on any connection.
+//! Holds the controller's replies until every shard has applied the metadata that they depend on,
+//! so that a client sees its change on any connection.
 
 use std::collections::VecDeque;
 

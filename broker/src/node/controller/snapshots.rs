@@ -1,5 +1,5 @@
 //! Writes snapshots of the metadata log in the background, and deletes the snapshots and segments
-//! that [`SnapshotSchedule`] gives up.
+//! that [`SnapshotSchedule`] no longer needs.
 //!
 //! Invariant: a snapshot holds only committed records, and is durable before anything that it
 //! replaces is deleted.
@@ -17,7 +17,7 @@ use crate::node::context::Context;
 use crate::node::message::Completion;
 use crate::planted::Bug;
 
-/// The delay after a snapshot that could not be written, milliseconds.
+/// The delay in milliseconds before a failed snapshot is tried again.
 const RETRY_MS: i64 = 10_000;
 
 /// The snapshots of the metadata log.
@@ -51,7 +51,7 @@ impl Snapshots {
     /// Once a tick: deletes what has expired, and begins a snapshot if one is due.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.trim(cx);
-        // What space is left is for metadata records and committed offsets.
+        // Leave the remaining space for metadata records and committed offsets.
         if cx.shared.space.is_full() {
             return;
         }

@@ -1,9 +1,10 @@
-//! One request's questions to several coordinators, and the answers, in the order of the questions.
+//! Sends the entries of one client request to their coordinators, and gathers the responses in
+//! request order.
 //!
-//! A small request can cause a huge response: a few bytes name an id, and duplicates are answered
-//! twice, as in Kafka. So questions with large answers are sent a few at a time, and stop once the
-//! answers reach [`GATHERED_BYTES_MAX`]. The remaining ids get UNKNOWN_SERVER_ERROR, which clients
-//! do not retry.
+//! A small request can cause a huge response: an id takes only a few bytes, and duplicates are
+//! answered twice, as in Kafka. So entries with large responses are sent a few at a time, and
+//! sending stops once the responses reach [`GATHERED_BYTES_MAX`]. The remaining ids get
+//! UNKNOWN_SERVER_ERROR, which clients do not retry.
 
 use std::collections::VecDeque;
 
@@ -19,19 +20,20 @@ use crate::metrics::snapshot::MemoryUse;
 use crate::node::context::Context;
 use crate::node::message::CoordinatorCaller;
 
-/// Bytes of memory that one request's answers may take, beside those that come last.
+/// Bytes of memory that the responses for one request may take. The response that crosses this
+/// limit is still kept.
 const GATHERED_BYTES_MAX: usize = ANSWER_BYTES_MAX;
-/// How many questions with large answers are under way for one request.
+/// How many entries with large responses one request may have in flight.
 const LARGE_AT_ONCE: usize = 4;
 
-/// A question, with its coordinator's partition or the error that answers it.
+/// A request to a coordinator, with the coordinator's partition or the error from looking it up.
 type Question = (Result<TopicPartition, ErrorCode>, Ask);
 
 /// The questions and answers of one request.
 struct Gathering {
     questions: VecDeque<Question>,
     answers: Vec<Result<Answer, ErrorCode>>,
-    /// Asked, and not answered.
+    /// The number of entries that were sent and are not answered yet.
     outstanding: usize,
     at_once: usize,
     /// Bytes that answers may still take.
@@ -44,7 +46,7 @@ impl Gathering {
         Gathering { questions, answers, outstanding: 0, at_once, room }
     }
 
-    /// The next question, and whose answer it brings; `None` if nothing is to be asked now.
+    /// The next entry to send, with its position. Returns `None` if nothing may be sent now.
     fn next(&mut self) -> Option<(usize, Question)> {
         if self.outstanding >= self.at_once {
             return None;
@@ -76,7 +78,7 @@ impl Gathering {
 
 struct Call {
     gathering: Gathering,
-    /// Its part of [`CoordinatorCalls::commit_bytes`].
+    /// This request's contribution to [`CoordinatorCalls::commit_bytes`].
     commit_bytes: usize,
     client: (ReplyTo, Respond<CoordinatorAnswers>),
 }
@@ -96,7 +98,7 @@ impl CoordinatorCalls {
         MemoryUse { name: "offsets", used, budget }
     }
 
-    /// Asks a client's questions.
+    /// Starts sending a client's request to its coordinators.
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, call: CoordinatorCall) {
         let (at_once, room, commit_bytes) = match call.weight {
             Weight::Light => (usize::MAX, usize::MAX, 0),
@@ -128,7 +130,7 @@ impl CoordinatorCalls {
         self.proceed(cx, key);
     }
 
-    /// Asks what may be asked now, and replies when nothing is left.
+    /// Sends the entries that may be sent now, and replies to the client once all are answered.
     fn proceed(&mut self, cx: &mut Context<'_>, key: Key) {
         let Some(call) = self.calls.get_mut(key) else { return };
         while let Some((entry, (of, ask))) = call.gathering.next() {

@@ -20,9 +20,9 @@ use crate::planted::Bug;
 
 /// Bytes of a log that are read at a time.
 const LOAD_BYTES: usize = 1 << 20;
-/// For how long a read that the disk refuses is repeated, once a tick, before the load fails.
+/// How long a failing read is retried, once per tick, before the load fails, in milliseconds.
 const READ_RETRY_MS: i64 = 10_000;
-/// The delay before an unreadable log is loaded again, in case the disk has recovered.
+/// The delay in milliseconds before an unreadable log is loaded again. The disk may have recovered.
 const RELOAD_MS: i64 = 30_000;
 
 impl Coordinators {
@@ -111,7 +111,7 @@ impl Coordinators {
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
         let coordinator = self.by_log.get_mut(&slot);
-        // One that was lost meanwhile has a successor, which reads the log from its start.
+        // Ignore a read for an unloaded coordinator: its successor reads the log from the start.
         let coordinator = coordinator.filter(|it| it.incarnation == incarnation);
         let Some(coordinator) = coordinator else { return };
         let Some(reader) = &mut coordinator.reader else { return };

@@ -1,10 +1,11 @@
-//! The coordinators of one shard: questions reach them here, their decisions go to their logs, and
-//! what they decided is done when it is durable.
+//! Runs the group and transaction coordinators of one shard. Each request leads to a *decision*:
+//! records to append to the coordinator's log, and commands (replies, markers) to run once those
+//! records are durable.
 //!
-//! Invariants: a coordinator decides only when its log has been read to the end; a decision's
-//! records are one batch; its commands are carried out in the order of decisions, when everything
-//! up to that batch is durable; everyone who asks is answered exactly once, with NOT_COORDINATOR if
-//! the coordinator is lost meanwhile. `stalls.rs` bounds the wait for replicas.
+//! Invariants: a coordinator decides only after its log has been read to the end. A decision's
+//! records form one batch. Commands run in the order of their decisions, once everything up to that
+//! batch is durable. Every request is answered exactly once, with NOT_COORDINATOR if the
+//! coordinator is unloaded meanwhile. `stalls.rs` bounds the wait for replicas.
 
 pub mod calls;
 mod loading;
@@ -35,10 +36,11 @@ use crate::node::memory::PoolMemory;
 use crate::node::message::{CoordinatorCaller, Message};
 use crate::planted::Bug;
 
-/// Memory for records that must be free before a coordinator is asked anything: a decision of a
-/// full batch (`max.message.bytes`), and some more.
+/// Bytes of the pool that must be free before a coordinator handles a request: enough for a full
+/// batch (`max.message.bytes`) plus a margin.
 const ROOM_BYTES: usize = (1 << 20) + (256 << 10);
-/// What a coordinator decides at once must fit one batch, bytes.
+/// The largest batch that one decision may write, in bytes. The coordinator is reloaded if a
+/// decision is larger.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 
 /// One coordinator.
@@ -47,26 +49,27 @@ struct Coordinator {
     /// Distinguishes this coordinator from earlier ones of the same log.
     incarnation: u64,
     machine: Machine,
-    /// The clocks by which the timestamps in its log were read.
+    /// The clock readings with which the log's timestamps were converted during the load.
     loaded_at: Clock,
-    /// Bytes of the machine when it was last looked at.
+    /// The state machine's memory use in bytes, as last measured.
     bytes: usize,
     /// Present until the log has been replayed.
     reader: Option<Reader>,
-    /// What is done when everything below the offset is durable; ascending.
+    /// Commands that run once everything below their offset is durable, in ascending order of
+    /// offset.
     held: VecDeque<(i64, Vec<Command>)>,
-    /// Its place in the order of deadlines, on the steady clock, milliseconds.
+    /// The coordinator's next deadline as stored in `deadlines`, in steady-clock milliseconds.
     deadline_ms: Option<i64>,
     /// The oldest records that wait for other replicas, as of the last tick.
     unreplicated: Option<stalls::Unreplicated>,
 }
 
-/// How far its log has been read.
+/// The progress of loading a coordinator's log.
 struct Reader {
     next: i64,
     /// A read is under way.
     reading: bool,
-    /// Since when every read has failed, on the steady clock.
+    /// The time since which every read has failed, in steady-clock milliseconds.
     failing_since_ms: Option<i64>,
 }
 
@@ -90,7 +93,7 @@ struct Asker {
 #[derive(Default)]
 pub struct Coordinators {
     by_log: BTreeMap<Key, Coordinator>,
-    /// The sum of their machines' bytes.
+    /// The memory use of all coordinators together, in bytes.
     bytes: usize,
     deadlines: BTreeSet<(i64, Key)>,
     askers: Slab<Asker>,
@@ -124,7 +127,7 @@ impl Coordinators {
         }
     }
 
-    /// A log serves: if it is a coordinator's, that is loaded at the end of the turn.
+    /// Schedules the log's coordinator, if it has one, to be loaded at the end of the turn.
     pub fn schedule_load(&mut self, slot: Key) {
         self.opened.push(slot);
     }
@@ -143,12 +146,14 @@ impl Coordinators {
         }
     }
 
-    /// Tells a coordinator from one that had the same log before; `None` while there is none.
+    /// A number that distinguishes the log's current coordinator from earlier ones. Returns `None`
+    /// if the log has no coordinator.
     pub fn incarnation_of(&self, slot: Key) -> Option<u64> {
         self.by_log.get(&slot).map(|coordinator| coordinator.incarnation)
     }
 
-    /// What the coordinator with that log coordinates; `None` while there is none.
+    /// Whether the log's coordinator manages groups or transactions. Returns `None` if the log has
+    /// no coordinator.
     fn kind_of(&self, slot: Key) -> Option<Kind> {
         self.by_log.get(&slot).map(|coordinator| coordinator.machine.kind())
     }
@@ -188,7 +193,7 @@ fn clock(cx: &Context<'_>) -> Clock {
 }
 
 impl Coordinators {
-    /// A shard asks a coordinator of this one.
+    /// Handles a request from shard `from` to a coordinator on this shard.
     pub fn asked(
         &mut self,
         cx: &mut Context<'_>,
@@ -226,7 +231,7 @@ impl Coordinators {
             return self.answer_asker(cx, ticket, Err(code));
         }
         match event {
-            // Their records would stall the log, and with it the heartbeats of all its groups.
+            // A commit's records would stall the log, and so the heartbeats of all its groups.
             Event::Group(group::Event::Commit { .. } | group::Event::TxnCommit { .. })
                 if is_under_min_isr =>
             {
@@ -396,7 +401,8 @@ impl Coordinators {
         cx.post(shard, Message::Coordinated { caller, answer });
     }
 
-    /// A transaction has ended in the log of a coordinator: of groups, whose offsets were in it.
+    /// Tells a group coordinator that a marker in its log has committed or aborted a transaction's
+    /// offsets.
     pub fn marker_appended(&mut self, cx: &mut Context<'_>, slot: Key, marker: &Marker) {
         let Some(kind) = self.kind_of(slot) else { return };
         if kind == Kind::Groups {
@@ -418,7 +424,7 @@ impl Coordinators {
     ) {
         let Markers { producer_id, producer_epoch, coordinator_epoch, .. } = markers;
         if self.incarnation_of(slot) != Some(incarnation) {
-            // It was rebuilt meanwhile, and has its markers written anew.
+            // The coordinator was reloaded meanwhile, and its successor sends the markers again.
             return;
         }
         for ((topic, partition), answer) in markers.partitions.into_iter().zip(answers) {
@@ -437,7 +443,7 @@ impl Coordinators {
         }
     }
 
-    /// The deadlines that have passed.
+    /// Runs the timers of the coordinators whose deadlines have passed.
     pub fn timer(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.core.steady_ms();
         while let Some(&(at, slot)) = self.deadlines.first() {
@@ -452,7 +458,7 @@ impl Coordinators {
         }
     }
 
-    /// When the shard must look at them, if nothing else happens.
+    /// The earliest deadline of any coordinator.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         let (at, _) = self.deadlines.first()?;
         let wait = u64::try_from(at - cx.core.steady_ms()).unwrap_or(0);

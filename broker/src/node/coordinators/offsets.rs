@@ -15,9 +15,10 @@ use crate::node::context::Context;
 use crate::node::event;
 use crate::node::message::CoordinatorCaller;
 
-/// From this version of TxnOffsetCommit on the group's partition joins the transaction by itself.
+/// The first version of TxnOffsetCommit that adds the group's partition to the transaction
+/// implicitly.
 const ADDS_SINCE: i16 = 5;
-/// From this one on clients know TRANSACTION_ABORTABLE.
+/// The first version of TxnOffsetCommit whose clients understand TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 4;
 
 /// A commit that waits for its transaction's coordinator.
@@ -31,7 +32,8 @@ pub(super) struct Verification {
 }
 
 impl Coordinators {
-    /// Has a commit decided on when its transaction is known to be open here.
+    /// Passes a commit to the group coordinator once its transaction is verified for this
+    /// partition.
     pub fn verify_offsets(
         &mut self,
         cx: &mut Context<'_>,
@@ -108,7 +110,7 @@ impl Coordinators {
     }
 }
 
-/// What the transaction's coordinator says, in codes that clients of groups know.
+/// Translates the transaction coordinator's response into error codes that group clients know.
 fn verified(answer: Result<Answer, ErrorCode>, version: i16) -> Result<(), ErrorCode> {
     let code = match answer.map(Answer::into_transaction) {
         Ok(txn::Response::Verify(partitions)) => {

@@ -27,7 +27,7 @@ const TRANSACTIONS_WAIT_MS: i64 = 15_000;
 /// Records that are durable on this broker and wait for the other replicas.
 #[derive(Clone, Copy)]
 pub(super) struct Unreplicated {
-    /// The offset behind the last of them.
+    /// The offset after the last of these records.
     end: i64,
     /// When the log counts as stalled, in milliseconds of the steady clock.
     deadline_ms: i64,
@@ -66,7 +66,7 @@ impl Coordinators {
         }
     }
 
-    /// Goes back to the committed state if the log is stalled, and answers all who wait.
+    /// If the log is stalled, reloads the committed state and answers all waiting requests.
     pub(super) fn reload_if_stalled(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(coordinator) = self.by_log.get(&slot).filter(|it| it.is_serving()) else { return };
         if cx.world.stopping || !self.is_stalled(cx, slot) {
@@ -121,8 +121,9 @@ impl Coordinators {
                 Err(ErrorCode::CoordinatorNotAvailable)
             }
             (Some(_), _) => Ok(coordinator.machine.query(event, clock(cx), topics)),
-            // Heartbeat turns this code into success, so members go on consuming. A timeout does
-            // not get it, because then another broker may be their coordinator by now.
+            // The Heartbeat handler turns this code into success, so members keep consuming. A
+            // stall caused by a timeout does not get this code, because another broker may be the
+            // coordinator by now.
             (None, Event::Group(group::Event::Heartbeat { .. }))
                 if partition.is_under_min_isr() =>
             {

@@ -1,11 +1,11 @@
 //! Runs Fetch requests.
 //!
-//! The path: one *pass* reads what there is, from each partition's memory, from its files, or from
-//! the owner's shard; if that is not enough yet, the fetch watches its partitions and another pass
-//! runs when a high watermark moves (rule 45 of `wire/PROTOCOL.md`). Nothing polls. A connection
-//! has one fetch in progress at a time, and one of many partitions rests
-//! between passes. A fetch that another shard asks for is the same thing with another [`Origin`];
-//! one that goes on with a session (KIP-227) looks at less ([`sessions`]).
+//! A *pass* reads the available records of each partition: from memory, from files, or from the
+//! owning shard. If that is not enough, the fetch watches its partitions, and another pass runs
+//! when a high watermark moves (rule 45 of `wire/PROTOCOL.md`). Nothing polls. A connection has one
+//! fetch in progress at a time, and a fetch with many partitions pauses between passes. A fetch on
+//! behalf of another shard works the same way with a different [`Origin`]. An incremental fetch
+//! (KIP-227) reads only its session's active partitions ([`sessions`]).
 
 mod aborted;
 mod enough;
@@ -36,30 +36,31 @@ use crate::node::event::Event;
 use crate::node::message::{FetchPart, Message};
 use crate::node::outbox::OUTPUT_PER_CONNECTION_MAX;
 
-/// Longest wait that a client may ask for; more is cut to it.
+/// The upper limit on a fetch's `max_wait_ms`. Longer waits are shortened to this.
 const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);
-/// A fetch of more partitions than this rests after a pass, [`REST_PER_PARTITION`] for each, rather
-/// than looking at all of them whenever one moves.
+/// A fetch with more partitions than this pauses after each pass, for [`REST_PER_PARTITION`] per
+/// partition. Otherwise it would read all partitions whenever one of them changes.
 const PARTITIONS_AT_ONCE: usize = 1000;
-/// Several times what a pass takes.
+/// The pause per partition between two passes of a large fetch. It is several times what a pass
+/// takes per partition.
 const REST_PER_PARTITION: Duration = Duration::from_micros(1);
 
-/// How long a fetch waits for memory to read into, before it looks again.
+/// How long a fetch that found no memory for a disk read waits before it tries again.
 const MEMORY_BACKOFF: Duration = Duration::from_millis(20);
 
 /// A follower can add a partition to its session only when its last fetch is answered, and the
 /// producers of that partition wait meanwhile. So a broker that has just gained a leadership holds
 /// followers' fetches for only this long, in place of their usual 500 ms.
 const NEW_LEADER_WAIT_MAX: Duration = Duration::from_millis(25);
-/// For how long after gaining a leadership it does so: enough for the followers to get the same
-/// metadata and to open or truncate their logs.
+/// How long the shorter wait applies after this broker gains a leadership. This gives the followers
+/// time to get the same metadata and to open or truncate their logs.
 const NEW_LEADER_PERIOD: Duration = Duration::from_secs(2);
 
 /// The requester of a fetch.
 #[derive(Clone, Copy, Debug)]
 enum Origin {
     Client(ReplyTo),
-    /// Another shard's fetch, which wants to know once when there is more.
+    /// Part of a fetch on another shard. That shard is notified once when there is more data.
     Shard {
         shard: usize,
         request: Key,
@@ -79,10 +80,10 @@ enum Reader {
     Session(Key),
 }
 
-/// What is left to be read from files for an entry of a pass.
+/// The data that a pass still has to read from the disk for one entry.
 enum Cold {
     Records(ReadPlan<Slice>),
-    /// The records are there: which of them are of aborted transactions.
+    /// The records are in memory, but the list of their aborted transactions is not.
     Aborted(aborted::Next),
 }
 
@@ -90,7 +91,7 @@ enum Cold {
 struct Pass {
     /// Each entry's result, as far as it could be read from memory.
     results: Vec<Fetched>,
-    /// The entry, its most bytes, and what is left to be read.
+    /// The pending disk reads, as (entry, byte limit, data to read).
     colds: Vec<(usize, usize, Cold)>,
     /// Entries that other shards own.
     remote: Vec<(usize, Vec<FetchAsk>)>,
@@ -102,7 +103,7 @@ pub struct PendingFetch {
     origin: Origin,
     reader: Reader,
     requester: Requester,
-    /// Each topic and how many of the asks are its.
+    /// Each topic, with the number of requested partitions that belong to it.
     topics: Groups,
     asks: Vec<(FetchAsk, Result<Place, ErrorCode>)>,
     results: Vec<Fetched>,
@@ -111,20 +112,20 @@ pub struct PendingFetch {
     pass: u32,
     bytes_min: usize,
     bytes_max: usize,
-    /// Which records it wants to see; one of committed records is told of aborted transactions.
+    /// The isolation level. A read_committed fetch also gets the list of aborted transactions.
     isolation: Isolation,
     deadline: Instant,
     /// No pass starts before this time, except at the deadline.
     rests_until: Instant,
-    /// There is more since this pass began.
+    /// Whether a watched partition has changed since this pass began.
     woken: bool,
     /// Whether this pass skipped a read for lack of read memory.
     is_short: bool,
 }
 
 impl PendingFetch {
-    /// Whether it need not wait for more (rules 45 and 46 of `wire/PROTOCOL.md`). What costs more
-    /// is asked later.
+    /// Whether the fetch can be answered now (rules 45 and 46 of `wire/PROTOCOL.md`). The cheap
+    /// checks come first.
     fn is_enough(&self, now: Instant) -> bool {
         let bytes: usize = self.results.iter().map(Fetched::bytes).sum();
         if bytes >= self.bytes_min
@@ -134,7 +135,7 @@ impl PendingFetch {
             return true;
         }
         if self.isolation == Isolation::Replica {
-            // What a throttle holds back is no reason to answer.
+            // Bytes that a throttle holds back do not count towards `min_bytes`.
             return false;
         }
         let counted = self.asks.iter().zip(&self.results);
@@ -179,7 +180,7 @@ fn rest_after(count: usize) -> Duration {
     if count > PARTITIONS_AT_ONCE { REST_PER_PARTITION * count as u32 } else { Duration::ZERO }
 }
 
-/// Bytes that a read from files, of `bytes_max` at most, may bring.
+/// The most bytes that a planned disk read can return, given the limit `bytes_max`.
 fn bytes_at_most(plan: &ReadPlan<Slice>, bytes_max: usize) -> usize {
     match plan {
         ReadPlan::Disk(plan) => plan.bytes.min(bytes_max),
@@ -187,7 +188,7 @@ fn bytes_at_most(plan: &ReadPlan<Slice>, bytes_max: usize) -> usize {
     }
 }
 
-/// Neighbours of the same topic go together.
+/// Groups consecutive entries of the same topic.
 fn group(names: impl Iterator<Item = Arc<TopicName>>) -> Groups {
     let mut groups: Groups = Vec::new();
     for name in names {
@@ -221,7 +222,7 @@ impl Fetches {
         let is_odd = view.topics().any(|topic| topic.name.len() > TOPIC_NAME_BYTES_MAX);
         let reader = match view.session_epoch() {
             epoch if is_odd || matches!(epoch, EPOCH_FIRST | EPOCH_LAST) => {
-                // Whatever session it had ends.
+                // Close the client's previous session, if any.
                 self.sessions.close(view.session_id());
                 match epoch {
                     EPOCH_FIRST if !is_odd => Reader::New { by_id: to.version >= 13 },
@@ -272,7 +273,7 @@ impl Fetches {
         }
     }
 
-    /// The broker stops: every fetch gets what there is.
+    /// At shutdown, answers every waiting fetch with the data that is available.
     pub fn stop(&mut self, cx: &mut Context<'_>) {
         for key in self.pending.keys().collect::<Vec<_>>() {
             self.resume_fetch(cx, key);
@@ -344,7 +345,7 @@ impl Fetches {
             _ => None,
         };
         for (shard, asks) in remote {
-            // Each owner reads within the whole answer's limit; what is too much is dropped later.
+            // Each owning shard gets the limit of the whole response. Any excess is dropped later.
             let part =
                 FetchPart { request: key, pass, bytes_max, requester, isolation, session, asks };
             cx.post(shard, Message::Fetch(part));
@@ -354,7 +355,7 @@ impl Fetches {
         }
     }
 
-    /// What memory holds of each entry, and where to get the rest.
+    /// Reads each entry from memory, and lists the entries that need the disk or another shard.
     fn read_asks(
         &mut self,
         cx: &mut Context<'_>,
@@ -381,7 +382,7 @@ impl Fetches {
                     let bytes_max = ask.bytes_max.min(left);
                     let (result, cold) =
                         self.fetch_partition(cx, ask, place, reading, bytes_max, !found);
-                    // The answer is full: what the disk would bring had to be dropped.
+                    // Skip the disk read if the response is already full.
                     let cold = cold.filter(|_| bytes_max > 0 || !found);
                     left = left.saturating_sub(result.bytes());
                     found |= result.bytes() > 0 || cold.is_some();
@@ -420,7 +421,7 @@ impl Fetches {
         }
     }
 
-    /// One partition, as far as memory goes; what must be read from files comes as a plan.
+    /// Reads one partition from memory. Also returns a plan if data must be read from the disk.
     fn fetch_partition(
         &self,
         cx: &mut Context<'_>,
@@ -521,7 +522,8 @@ impl Fetches {
             return self.answer_fetch(cx, key);
         }
         let (deadline, rests_until) = (pending.deadline, pending.rests_until);
-        // What is not enough yet is read again when there is more: memory is not held meanwhile.
+        // Too little data is discarded and read again later, so that a waiting fetch holds no
+        // memory.
         let moved = pending.woken
             || pending
                 .asks
@@ -569,7 +571,8 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(key) else { return };
         pending.woken = true;
         match pending.outstanding {
-            // Once rested, or woken no more, nobody misses the entry.
+            // The fetch is pausing, so schedule its next pass. A leftover deadline entry is
+            // harmless.
             0 if pending.rests_until > cx.core.now() => {
                 self.deadlines.insert((pending.rests_until, key));
             }
@@ -590,7 +593,7 @@ impl Fetches {
         }
     }
 
-    /// Runs a pass of a fetch that is waiting. One whose pass is under way is left alone.
+    /// Runs a pass of a waiting fetch. Does nothing if a pass is already in progress.
     fn resume_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
         if self.pending.get(key).is_some_and(|pending| pending.outstanding == 0) {
             self.fetch_pass(cx, key);
@@ -624,7 +627,8 @@ impl Fetches {
         let results = std::mem::take(&mut pending.results);
         let mut results = within(results, &pending.asks, pending.bytes_max);
         self.by_connection.remove(&to.conn);
-        // A client that does not read gets no more memory to hold on to: an empty answer is legal.
+        // An empty response is legal, and keeps a client that does not read from pinning more
+        // memory.
         if cx.core.queued_bytes(to.conn) >= OUTPUT_PER_CONNECTION_MAX {
             results.iter_mut().for_each(|result| result.clear());
         }
@@ -713,7 +717,8 @@ impl Fetches {
         }
     }
 
-    /// Another shard's session watches what fetch `key` has looked at here for it.
+    /// Registers another shard's session as a watcher of the partitions that fetch `key` has read
+    /// here.
     fn watch_places(&mut self, cx: &mut Context<'_>, key: Key, shard: usize, session: Key) {
         let Some(pending) = self.pending.get(key) else { return };
         for (ask, place) in &pending.asks {
@@ -743,9 +748,9 @@ impl Fetches {
     }
 }
 
-/// Keeps the answer within `bytes_max`, in request order; the first partition that has anything
-/// gives at least what it has (rule 47 of `wire/PROTOCOL.md`). Only partitions read side by side on
-/// several shards can go beyond.
+/// Trims the response to `bytes_max`, in request order. The first partition with records keeps all
+/// of them (rule 47 of `wire/PROTOCOL.md`). The limit can only be exceeded when several shards read
+/// in parallel.
 fn within(
     mut results: Vec<Fetched>,
     asks: &[(FetchAsk, Result<Place, ErrorCode>)],

@@ -129,7 +129,8 @@ impl OffsetLookups {
         self.offset_part_done(cx, key);
     }
 
-    /// An offset that memory knows, or a search: (target, from, upto).
+    /// Returns the offset if it is known without a search. Otherwise returns the search to run, as
+    /// (timestamp, start offset, end offset).
     #[allow(clippy::type_complexity)]
     fn offset_here(
         &self,
@@ -155,8 +156,9 @@ impl OffsetLookups {
             LATEST => Ok(Some((high, -1, partition.leader_epoch))),
             EARLIEST | EARLIEST_LOCAL => Ok(Some((start, -1, epoch_at(start)))),
             LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
-            // The largest of all replicated records, whatever the isolation. If an open transaction
-            // hides its record, the search below `high` finds nothing, which is Kafka's answer.
+            // Take the largest timestamp of all replicated records, whatever the isolation level.
+            // If an open transaction hides that record, the search below `high` finds nothing, as
+            // in Kafka.
             MAX_TIMESTAMP => match partition.log.max_timestamp(start, high_watermark) {
                 Some(largest) => Err((largest, start, high)),
                 None => Ok(None),
@@ -185,7 +187,7 @@ impl OffsetLookups {
         let Some(pending) = self.pending.get_mut(request) else { return };
         let ask = &pending.asks[at];
         pending.results[at] = match found {
-            // What it means to find nothing was settled when the search began.
+            // The error code for an empty result was chosen when the search began.
             Ok(None) => OffsetFound::error(ask, pending.results[at].error),
             Ok(found) => OffsetFound::of(ask, found),
             Err(code) => OffsetFound::error(ask, code),

@@ -1,11 +1,12 @@
 //! Runs Produce requests.
 //!
-//! The path: walk the request in place → for each partition, check the batch, append it to its log
-//! (here, or on the owner's shard over the bus) → wait until each is durable → answer in one piece.
-//! acks = 0 gets no response; an error closes the connection (rule 11 of `wire/PROTOCOL.md`). The
-//! decompressed size of a request's batches is bounded on each shard by [`INFLATED_BYTES_MAX`], and
-//! counts as the connection's share of the turn. A batch that begins a transaction in its partition
-//! waits for the transaction's coordinator first ([`verify`]).
+//! The request is parsed in place. For each partition, the batch is validated and appended to its
+//! log, on this shard or over the bus on the owning shard. The response is sent once all batches
+//! are durable. A request with acks = 0 gets no response, and an error closes its connection (rule
+//! 11 of `wire/PROTOCOL.md`). On each shard, [`INFLATED_BYTES_MAX`] bounds the decompressed size of
+//! a request's batches, and that size counts against the connection's share of the turn. A batch
+//! that begins a transaction in its partition first waits for the transaction coordinator
+//! ([`verify`]).
 
 mod verify;
 
@@ -45,12 +46,13 @@ use crate::node::message::{Forwarded, Message, OnBus, ProduceFor, ProducePart, P
 use crate::node::outbox::ToClient;
 use crate::planted::Bug;
 
-/// A produce request that waits for its partitions. Most have one, and need no memory besides.
+/// A produce request that waits for its partitions. Most requests have one partition and need no
+/// extra allocation.
 #[derive(Debug)]
 struct PendingProduce {
     to: ReplyTo,
     acks: Acks,
-    /// Each topic and how many of the entries are its.
+    /// Each topic, with the number of entries that belong to it.
     topics: SmallVec<[(Arc<TopicName>, usize); 1]>,
     entries: SmallVec<[Entry; 1]>,
     /// Entries that are neither acknowledged nor refused yet.
@@ -63,14 +65,14 @@ struct PendingProduce {
 struct Terms {
     acks: Acks,
     version: i16,
-    /// Records that its refusals may still name.
+    /// How many more record errors the response may list.
     problems_left: usize,
     transactional_id: Option<Arc<str>>,
-    /// What waits for the transaction's coordinator.
+    /// The batches that wait for the transaction coordinator.
     unverified: Vec<Unverified>,
     /// [`ProducePart::is_overtaking`] for the records that are being appended.
     is_overtaking: bool,
-    /// The records of the only partition, if they came apart from the request.
+    /// The records of the request's only partition, if they were received into a separate chunk.
     landed: Option<Landing>,
 }
 
@@ -88,13 +90,13 @@ impl Terms {
         }
     }
 
-    /// A partition's records: those in the request, or apart from it.
+    /// A partition's records, from the request itself or from the separate chunk.
     fn records<'a>(&'a self, of_request: Option<&'a [u8]>) -> Option<&'a [u8]> {
         of_request.or(self.landed.as_deref())
     }
 }
 
-/// A request as it is taken apart.
+/// The state of a request while its partitions are being processed.
 struct Plan {
     pending: PendingProduce,
     /// The key under which the request will wait.
@@ -109,7 +111,8 @@ struct Plan {
     remote: Vec<(usize, Vec<ProducePart>)>,
 }
 
-/// A produce with acks = 0 has failed: the client learns of it only by the end of its connection.
+/// Closes the connection after a produce with acks = 0 has failed. The client has no other way to
+/// learn of the error.
 pub fn fail_unacked(cx: &mut Context<'_>, conn: ConnId, error: ErrorCode) {
     cx.close(conn, format!("a produce with acks = 0 failed: {}", error.name()));
 }
@@ -151,7 +154,8 @@ fn lies_in_place(
 ) -> bool {
     landed.is_some_and(|landing| {
         std::ptr::eq(batch.body(), &landing[HEADER_BYTES..])
-            // A batch that fits the last chunk is copied, or that would be cached mostly empty.
+            // Copy a batch that fits the log's last chunk, or that chunk would be cached mostly
+            // empty.
             && partition.log.chunk_room() < batch.header().size()
             && partition.log.lands_at(now_ms, batch.header()) == Some(landing.start())
     })
@@ -186,9 +190,9 @@ fn admit_in_order(
 #[derive(Default)]
 pub struct Produces {
     pending: Slab<PendingProduce>,
-    /// Questions to transaction coordinators, with the records that wait for them.
+    /// Verifications sent to transaction coordinators, with the records that wait for them.
     verifications: Slab<PendingVerification>,
-    /// Bytes of those records.
+    /// The bytes of all records in `verifications`.
     verifying_bytes: usize,
     /// Bytes of records that were sent to other shards and are not in their logs yet.
     bus_bytes: Arc<AtomicUsize>,
@@ -203,8 +207,8 @@ pub struct Produces {
 }
 
 impl Produces {
-    /// Appends the batches of a client's request. `landed` has its records if they were received
-    /// apart. Returns how many bytes were decompressed.
+    /// Appends the batches of a client's request. `landed` holds the records if they were received
+    /// into a separate chunk. Returns how many bytes were decompressed.
     pub fn begin(
         &mut self,
         cx: &mut Context<'_>,
@@ -275,7 +279,8 @@ impl Produces {
         self.pending.is_empty()
     }
 
-    /// The memory of records on their way to other shards. Beyond its budget, producers wait.
+    /// The memory use and budget of records on their way to other shards. Producers wait while the
+    /// budget is exceeded.
     pub fn bus_memory(&self, config: &Config) -> MemoryUse {
         let used = self.bus_bytes.load(Ordering::Relaxed) as u64;
         MemoryUse { name: "bus", used, budget: config.memory_per_shard / 16 }
@@ -328,7 +333,7 @@ impl Produces {
         }
     }
 
-    /// One partition of a request: to its log, to its owner, or refused.
+    /// Appends one partition's records, forwards them to the owning shard, or refuses them.
     fn produce_partition(
         &mut self,
         cx: &mut Context<'_>,
@@ -399,9 +404,9 @@ impl Produces {
         }
     }
 
-    /// Checks one partition's records and appends them; `waiter` hears of it when they are durable.
-    /// Those that wait for a coordinator first are left in `terms`, but for those that come with
-    /// its answer under the guard `verified`.
+    /// Validates and appends one partition's records. `waiter` is notified when they are durable.
+    /// Records whose transaction needs verification are stored in `terms` instead. `verified` is
+    /// the guard of a verification that has already succeeded.
     fn append(
         &mut self,
         cx: &mut Context<'_>,
@@ -501,7 +506,7 @@ impl Produces {
         Ok(())
     }
 
-    /// Another shard's parts of a produce request, for partitions of this one.
+    /// Handles records that another shard has forwarded for partitions of this shard.
     pub fn serve_shard(&mut self, cx: &mut Context<'_>, from: usize, forwarded: Forwarded) {
         self.backlog.push_back((from, forwarded));
         self.resume_backlog(cx);
@@ -588,8 +593,8 @@ impl Produces {
         }
     }
 
-    /// Partitions of a parked request are acknowledged or refused; when none is left, it is
-    /// answered.
+    /// Records results for partitions of a waiting request, and sends the response once all
+    /// partitions have one.
     pub fn produced(
         &mut self,
         cx: &mut Context<'_>,
@@ -626,8 +631,8 @@ impl Produces {
         self.early.log_failed(*of, producers, partition.high_watermark(), now_ms);
     }
 
-    /// Answers requests whose clients have given up: what is not acknowledged by now may still
-    /// become durable.
+    /// Answers requests whose timeout has passed. Their unacknowledged records may still become
+    /// durable.
     pub fn expire(&mut self, cx: &mut Context<'_>) {
         self.early.expire(cx.core.steady_ms());
         self.unknown.expire(cx.core.steady_ms());

@@ -1,9 +1,10 @@
-//! Questions about many partitions: each goes to the shard that owns its partition, the answers are
-//! gathered, and when the last has come they are handed on in the order of the questions.
+//! Runs requests that address many partitions. Each entry goes to the shard that owns its
+//! partition. When the last result has arrived, the results are passed on in request order.
 //!
-//! Invariants: every question gets one answer; an owner answers at once, from memory, but for
-//! markers, which are answered when every replica has them, and DeleteRecords, which waits for the
-//! checkpoint; one message per owner and request, whatever the number of partitions.
+//! Invariants: every entry gets exactly one result. The owner answers at once from memory, with two
+//! exceptions: a marker is answered when it is replicated, and DeleteRecords waits for the
+//! checkpoint and the followers. A request causes one message per owning shard, however many
+//! partitions it has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,13 +37,13 @@ const MARKERS_WAIT_MS: i64 = 20_000;
 /// The recipient of the answers.
 enum Origin {
     Client(ReplyTo, Respond<Answers>),
-    /// Another shard's query, and the place of each question there.
+    /// A request from another shard: that shard, its key there, and each entry's position there.
     Shard(usize, Key, Vec<u32>),
     /// The transaction coordinator of (slot, incarnation), whose markers these are.
     Coordinator((Key, u64), Markers),
 }
 
-/// A query whose answers are being gathered.
+/// A request whose results are being gathered.
 struct Pending {
     answers: Answers,
     outstanding: usize,
@@ -58,7 +59,7 @@ struct Deletion {
 }
 
 impl Deletion {
-    /// How it has ended, if it has.
+    /// The deletion's result, or `None` while it still waits for followers.
     fn outcome(&self, cx: &Context<'_>, slot: Key) -> Option<Result<(), ErrorCode>> {
         let Some(hosted) = cx.logs.get(slot).filter(|it| it.partition.is_leader()) else {
             return Some(Err(ErrorCode::NotLeaderOrFollower));
@@ -77,14 +78,14 @@ impl Deletion {
 #[derive(Default)]
 pub struct Queries {
     pending: Slab<Pending>,
-    /// By the slot of their partition.
+    /// The deletions that wait for followers, by the slot of their partition.
     deletions: BTreeMap<Key, Vec<Deletion>>,
     /// The WriteTxnMarkers requests in `pending`, each with its deadline on the steady clock.
     marker_deadlines: BTreeMap<Key, i64>,
 }
 
 impl Queries {
-    /// Asks a client's questions.
+    /// Starts a client's request.
     pub fn begin(
         &mut self,
         cx: &mut Context<'_>,
@@ -171,7 +172,8 @@ impl Queries {
         asks: &[Query],
     ) {
         let question = |query: &Query| match cx.world.place(query.of) {
-            // This shard's metadata may lag: only the coordinator's says that a topic is gone.
+            // This shard's metadata may lag, so only the coordinator's metadata decides that a
+            // topic is gone.
             None if matches!(query.question, Question::WriteMarker { .. }) => {
                 Err(ErrorCode::NotLeaderOrFollower)
             }
@@ -216,7 +218,8 @@ impl Queries {
         }
     }
 
-    /// One part more is outstanding than was sent, so that nothing ends too early.
+    /// Answers local entries and sends the others to their shards. The count of outstanding parts
+    /// starts at 1, so that the request cannot complete before the caller calls `answered`.
     fn begin_asking(
         &mut self,
         cx: &mut Context<'_>,
@@ -280,7 +283,8 @@ impl Queries {
         self.deletions.entry(slot).or_default().push(deletion);
     }
 
-    /// Ends the deletions in the log in `slot` that all live followers have made, or that are late.
+    /// Completes the deletions of the log in `slot` that all live followers have applied or that
+    /// have timed out.
     pub fn check_deletions(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(mut deletions) = self.deletions.remove(&slot) else { return };
         deletions.retain(|deletion| {
@@ -327,7 +331,7 @@ impl Queries {
         cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::Deletions { request, entries }));
     }
 
-    /// Writes a marker, and answers the question `entry` of `key` when every replica has it.
+    /// Appends a marker. Entry `entry` of request `key` is answered once the marker is replicated.
     fn write_marker(
         &mut self,
         cx: &mut Context<'_>,
@@ -354,8 +358,9 @@ impl Queries {
             && cx.shared.cluster.is_none()
             && let Some(known) = partition.log.producers().get(marker.producer_id)
         {
-            // On a single node there is no other coordinator: whatever epoch a client's marker has
-            // claimed (WriteTxnMarkers), this one's are written, or its transaction never ends.
+            // A single node has no other coordinator. Its own markers must be written even if a
+            // client has claimed a higher epoch with WriteTxnMarkers, or the transaction would
+            // never end.
             marker.coordinator_epoch = marker.coordinator_epoch.max(known.coordinator_epoch);
         }
         let (memory, mut advanced) = (&mut PoolMemory(cx.core.pool()), Advanced::default());
@@ -380,7 +385,7 @@ impl Queries {
         Ok(())
     }
 
-    /// `told` counts the producers told so far.
+    /// Answers one entry from a partition of this shard. `told` counts the producers listed so far.
     fn answer_here(
         &mut self,
         cx: &mut Context<'_>,
@@ -433,7 +438,7 @@ fn is_marker<P>(question: &Result<(P, Place, Question), ErrorCode>) -> bool {
     matches!(question, Ok((_, _, Question::WriteMarker { .. })))
 }
 
-/// The error that a question has until its answer arrives. Only markers can end without one.
+/// The error that an entry has until its result arrives. Only a marker can end without a result.
 fn if_unanswered<P>(question: &Result<(P, Place, Question), ErrorCode>) -> ErrorCode {
     if is_marker(question) { ErrorCode::RequestTimedOut } else { ErrorCode::UnknownServerError }
 }

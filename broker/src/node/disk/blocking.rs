@@ -20,7 +20,7 @@ pub fn ignore_no_space<T: Default>(taken: io::Result<T>) -> io::Result<T> {
     }
 }
 
-/// The system's error in storage's words.
+/// Converts an operating system error to the storage crate's error type.
 pub fn disk_error(error: &io::Error) -> DiskError {
     let kind = match error.kind() {
         io::ErrorKind::NotFound => DiskErrorKind::NotFound,

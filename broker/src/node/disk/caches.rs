@@ -1,9 +1,10 @@
-//! How the cache of written chunks grows, and what keeps indexes within their part of `--memory`.
+//! Controls how fast the cache of written chunks grows, and keeps indexes within their share of
+//! `--memory`.
 //!
-//! The first touch of memory can cost more CPU than producing into it, so a thread pre-faults the
-//! pool while the core is idle. Memory that the operator has granted is taken from the start, and
-//! the cache uses all of it. The default is only a guess at what the machine can spare: it is taken
-//! as records arrive, and no faster than it is pre-faulted.
+//! The first access to a page can cost more CPU than producing into it, so a thread pre-faults the
+//! pool while the core is idle. If the operator has set `--memory`, that memory is claimed from the
+//! start and the cache uses all of it. The default is only a guess at what the machine can spare,
+//! so then the cache grows as records arrive, and no faster than memory is pre-faulted.
 
 use std::cmp::Reverse;
 
@@ -12,8 +13,8 @@ use ringlog_machines::slab::Key;
 use crate::node::context::Context;
 use crate::node::logs::table::Hosted;
 
-/// Bytes of its pool that a shard faults in itself if it has to: about a tenth of a second at full
-/// speed, without which even consumers at the tail would read from the disk.
+/// Bytes of the pool that a shard may use without waiting for pre-faulting: about 0.1 seconds of
+/// records at full speed. With less, even consumers at the tail would read from the disk.
 const ON_DEMAND_BYTES: usize = 256 << 20;
 
 /// A segment whose indexes take fewer bytes is not rolled to free them. At Kafka's default index

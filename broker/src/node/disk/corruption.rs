@@ -7,7 +7,8 @@ use ringlog_storage::ReadError;
 
 use crate::node::context::Context;
 
-/// Places that a shard remembers; further ones are logged at a limited rate instead of once.
+/// How many corrupt positions a shard remembers. Further positions are logged at a limited rate
+/// instead of once.
 const PLACES_MAX: usize = 1024;
 
 /// The places that were logged: log, base offset of the segment, position.

@@ -23,8 +23,8 @@ use crate::node::shared::Shared;
 
 /// Descriptors that a log may need: two to write (direct and buffered) and one to read.
 const PER_LOG: usize = 3;
-/// A shard reserves descriptors for this many more logs than it has: for segments that roll, and
-/// for several readers of one log.
+/// A shard reserves descriptors for this many extra logs, to cover segment rolls and several
+/// readers of one log.
 const SPARE_LOGS: usize = 32;
 /// A shard with more logs opens no second handle for buffered writes.
 const BUFFERED_LOGS_MAX: usize = 1024;
@@ -53,7 +53,8 @@ impl Handles {
         self.writing.load(Ordering::Relaxed) < (self.budget / PER_LOG * 2).max(2)
     }
 
-    /// How to open a segment for writing on a shard of so many logs, and the descriptors for it.
+    /// Chooses the I/O mode for writing a segment on a shard with `logs` logs, and leases the
+    /// descriptors.
     pub fn lease(&self, io: Io, logs: usize) -> (Io, Arc<Lease>) {
         let is_scarce = logs > BUFFERED_LOGS_MAX.min(self.budget / PER_LOG);
         let io = if io == Io::Auto && is_scarce { Io::Direct } else { io };
@@ -80,7 +81,7 @@ impl Handles {
         self.reading.get(&segment)
     }
 
-    /// Reserves descriptors for a shard of so many logs.
+    /// Reserves descriptors for a shard with `logs` logs.
     pub fn reserve(&mut self, shared: &Shared, logs: usize) {
         let wanted = (logs + SPARE_LOGS) * PER_LOG;
         if wanted != self.budget {

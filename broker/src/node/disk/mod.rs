@@ -1,5 +1,5 @@
-//! Runs what logs ask of the disk: [`writer`] and [`reader`] submit operations and take their
-//! completions. [`scheduler`] decides who goes next; the other files keep handles and caches.
+//! Performs the disk I/O of logs. [`writer`] and [`reader`] submit operations and handle their
+//! completions, and [`scheduler`] decides their order. The other files manage handles and caches.
 
 pub mod blocking;
 pub mod caches;

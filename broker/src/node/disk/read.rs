@@ -8,11 +8,11 @@ use ringlog_shard::fs::File;
 use ringlog_storage::{DiskPlan, FileId, ReadPlan, TimeAnswer};
 use ringlog_wire::batch::BatchError;
 
-/// The part of the pool that read buffers may have: clients that ask for much and read nothing must
-/// not hold up those who write.
+/// Read buffers may use 1/2 of the pool, so that clients that fetch a lot and never read their
+/// responses cannot block producers.
 pub const READING_SHARE: usize = 2;
 
-/// Most bytes of one read: a read buffer holds no more.
+/// The most bytes in one disk read, which is the capacity of a read buffer.
 pub const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The request that a read serves.
@@ -21,14 +21,15 @@ pub const READ_BYTES_MAX: usize = 1 << 20;
 pub enum ReadFor {
     /// The fetch's entry `at`, in that pass.
     Fetch { request: Key, pass: u32, at: usize, from: i64, upto: i64, bytes_max: usize },
-    /// A coordinator's log, read from its beginning, for that coordinator of it.
+    /// The load of a coordinator, identified by its log and its incarnation.
     Load { slot: Key, incarnation: u64, from: i64, upto: i64, bytes_max: usize },
     /// A search by time.
     Offsets { request: Key, at: usize, target: i64, from: i64, upto: i64 },
 }
 
 impl ReadFor {
-    /// What batches it wants: from, up to, most bytes. `None` for a search.
+    /// The start offset, end offset and byte limit of the read. Returns `None` for a timestamp
+    /// search.
     pub fn range(&self) -> Option<(i64, i64, usize)> {
         match *self {
             ReadFor::Fetch { from, upto, bytes_max, .. }
@@ -58,7 +59,7 @@ pub enum ReadOwner {
     Ahead(Key),
 }
 
-/// What a read on the helper thread brought.
+/// The result of a read step on the helper thread.
 #[derive(Debug)]
 pub enum BlockingRead {
     /// A handle to a segment.
@@ -67,12 +68,14 @@ pub enum BlockingRead {
     Index(FileId, io::Result<(Vec<u8>, Vec<u8>)>),
     /// More bytes than a read buffer holds.
     Large(DiskPlan, io::Result<Vec<u8>>),
-    /// What a compressed batch says to a search by time: an answer, or where to go on.
+    /// The result of a timestamp search in a compressed batch: a match, or the offset at which to
+    /// continue.
     Searched(Result<Result<TimeAnswer, i64>, BatchError>),
 }
 
-/// Cuts a first attempt to what one read buffer holds: whole batches of it are an answer. A batch
-/// that does not fit makes the log ask for more, and that is read on the helper thread.
+/// Limits a first read to the size of one read buffer; the whole batches in that range are a valid
+/// result. If not even one batch fits, the log asks for a larger read, which runs on the helper
+/// thread.
 pub fn within_a_read(mut plan: ReadPlan<Slice>) -> ReadPlan<Slice> {
     if let ReadPlan::Disk(plan) = &mut plan {
         plan.bytes = plan.bytes.min(READ_BYTES_MAX);

@@ -15,11 +15,12 @@ use ringlog_storage::DiskPlan;
 
 use crate::node::disk::read::ColdRead;
 
-/// The part of the pool that may hold what nobody asked for yet: one in this many.
+/// Prefetched data that no fetch has claimed yet may use 1/8 of the pool.
 pub const AHEAD_SHARE: usize = 8;
-/// Ends of cold reads that are remembered: as many readers can catch up at the same time.
+/// How many end offsets of cold reads are remembered. This limits how many lagging consumers get
+/// read-ahead at the same time.
 const ENDS_MAX: usize = 64;
-/// How long a part waits for its reader.
+/// How long prefetched data is kept if no fetch claims it.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(1);
 
 /// What a shard has read ahead.
@@ -35,7 +36,7 @@ pub struct ReadAhead {
 pub struct Prefetch {
     pub slot: Key,
     pub plan: DiskPlan,
-    /// What it takes of the pool.
+    /// The bytes of pool memory that the prefetch uses.
     pub memory_bytes: usize,
     pub state: State,
 }

@@ -1,5 +1,5 @@
-//! Cold reads: what is not in a log's memory is read from its files, on the ring, in as many steps
-//! as the log's plans say, and ends in a fetch or in a search by time.
+//! Cold reads: reads of records that are no longer in memory. They run on io_uring, in as many
+//! steps as the log plans, and serve a fetch, a coordinator load or a timestamp search.
 //!
 //! Invariant: a read that was begun ends exactly once, with slices or with Kafka's code.
 

@@ -15,16 +15,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
-/// Writes that idle logs may have in flight: half of a SATA queue, which leaves room for busy logs
-/// and reads. The other logs gather requests meanwhile, so that their writes get fewer and larger.
+/// The most writes that previously idle logs may have in flight. This is half of a SATA queue,
+/// which leaves room for busy logs and reads. Other logs accumulate records meanwhile, so their
+/// writes become fewer and larger.
 const COMMITS_MAX: usize = 16;
 /// While a shard writes, no read starts once this many bytes are being read. A commit then waits
 /// for about one fetch of Kafka's default size, and small reads still overlap.
 const READING_BYTES_MAX: usize = 512 << 10;
 /// A shard counts as writing for this long after a write: more than a steady producer's linger.
 const WRITING_SPAN: Duration = Duration::from_millis(100);
-/// A pause is this many times the delay that a request may have caused: five of six urgent requests
-/// then find the disk free.
+/// A class pauses for this many times the delay that its request may have caused. Then 5 of 6
+/// urgent requests find the disk free.
 const PAUSE_FACTOR: u32 = 5;
 /// The longest pause, so that one stall is not multiplied: a tenth of Kafka's default fetch wait.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
@@ -36,8 +37,8 @@ const DEFERRAL: Duration = Duration::from_millis(1);
 /// The most bytes per share that a class can save up while it is idle: a few of the largest
 /// requests, so that shares hold over bursts but old history does not count.
 const CREDIT_BYTES_MAX: u64 = 2 << 20;
-/// The latency estimate falls by one part in this many of the time that passes. Whoever avoids the
-/// disk until it has fallen spends about 0.1 % of the time in stalls.
+/// The latency estimate falls by 1/1000 of the elapsed time. A writer that avoids the disk until
+/// the estimate has fallen spends about 0.1 % of its time in stalls.
 const LATENCY_DECAY: u32 = 1000;
 
 /// What a request is for, the most urgent first.
@@ -65,7 +66,7 @@ impl Class {
     /// The class's weight, in bytes relative to the others.
     fn share(self) -> u64 {
         match self {
-            // Whole groups wait for it.
+            // Whole consumer groups wait for a coordinator to load.
             Class::Load => 32,
             // Twice what is written, so that consumers catch up on any disk.
             Class::Read => 8,
@@ -75,7 +76,7 @@ impl Class {
     }
 }
 
-/// What the shards know together of the volume with the data directory.
+/// The load on the data volume, shared by all shards.
 #[derive(Debug, Default)]
 pub struct VolumeLoad {
     epoch: OnceLock<Instant>,
@@ -200,7 +201,8 @@ impl<T> Scheduler<T> {
                 in_flight(Class::Load) + in_flight(Class::Read) < READING_BYTES_MAX
                     || !self.is_writing(now)
             }
-            // Its thread may be short of CPU, so it takes no room that others could wait for.
+            // The background thread may be starved of CPU, so its jobs use no capacity that other
+            // classes wait for.
             Class::Background => in_flight(class) == 0,
         };
         let paused_until = self.accounts[class as usize].paused_until;
@@ -222,8 +224,8 @@ impl<T> Scheduler<T> {
         if self.is_writing(now) { (took * PAUSE_FACTOR).min(PAUSE_MAX) } else { Duration::ZERO }
     }
 
-    /// A request starts. It takes `units` of its class's room: a read its bytes, a write of a log
-    /// that is writing already none, anything else one.
+    /// Records that a request starts and uses `units` of its class's capacity. A read uses its size
+    /// in bytes, a write of a log that is already writing uses 0, and anything else uses 1.
     pub fn begin(&mut self, now: Instant, class: Class, units: usize) -> Ticket {
         self.accounts[class as usize].in_flight += units;
         Ticket { class, units, begun_at: now }

@@ -38,22 +38,23 @@ struct Limits {
 
 /// The normal limits: 64 MB/s.
 const LIMITS: Limits = Limits { write_bytes: 64 << 10, window_bytes: 3_200_000 };
-/// 120 MB/s, while the disk is one that keeps writes waiting: more CPU for a flat tail.
+/// The limits while the disk is slow: 120 MB/s. They spend more CPU to keep tail latency low.
 const LIMITS_OF_SLOW_DISK: Limits = Limits { write_bytes: 256 << 10, window_bytes: 6_000_000 };
-/// How long a shard's bytes are counted before the count is looked at.
+/// The time window over which write rates are measured.
 const WINDOW: Duration = Duration::from_millis(50);
-/// A volume with a higher latency estimate is slow: more than a seek, so no healthy disk has it.
+/// A volume counts as slow above this latency estimate. It is longer than a seek, so a healthy disk
+/// stays below it.
 const SLOW_WRITE: Duration = Duration::from_millis(10);
 
-/// What a log may write through the page cache before the kernel is told to begin writing back: a
-/// flush that finds more holds up the writes behind it, and a disk that fails is noticed late.
+/// Bytes that a log may have dirty in the page cache before write-back starts. With more, a flush
+/// would delay the writes behind it, and a failing disk would be noticed late.
 const WRITE_BACK_BYTES: u64 = 1 << 20;
 /// The dirty bytes that all logs of a shard may have together before write-back starts.
 const WRITE_BACK_ALL_BYTES: u64 = 64 << 20;
 /// An inline write that takes longer suspends inline writes for a while.
 const INLINE_WRITE_MAX: Duration = Duration::from_millis(1);
-/// After a slow inline write, writes go through the ring for this many times as long: such waits
-/// take 1 % of the time at most.
+/// After a slow inline write, writes go through io_uring for 100 times that write's duration. So
+/// slow inline writes take at most 1 % of the shard's time.
 const INLINE_BACKOFF: u32 = 100;
 
 /// Descriptors that count as open until this is dropped.
@@ -97,7 +98,7 @@ impl SegmentFile {
         lease: Arc<Lease>,
     ) -> io::Result<SegmentFile> {
         let main = open_segment(data, path, io, OpenMode::Create)?;
-        // Where a page is more than a block, writes of two blocks could meet in one.
+        // If a page is larger than a block, writes to two different blocks could share a page.
         let wanted = io == Io::Auto && main.is_direct() && fs::pages_are_blocks();
         // Without it (too many open files) all writes are direct.
         let cached = wanted.then(|| data.open_buffered(path, OpenMode::Write).ok()).flatten();
@@ -135,7 +136,7 @@ impl SegmentFile {
 /// How far the kernel was asked to write back what a file has in the page cache.
 #[derive(Clone, Copy, Debug, Default)]
 struct WriteBack {
-    /// Everything before it has reached the disk.
+    /// Everything before this position has reached the disk.
     confirmed: u64,
     /// Write-back has been started for everything before this position.
     asked: u64,
@@ -168,10 +169,10 @@ pub fn open_segment(data: &DataDir, path: &Path, io: Io, mode: OpenMode) -> io::
     }
 }
 
-/// Which way writes go.
+/// Whether a write is direct or goes through the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WritePath {
-    /// As the segment was opened: past the page cache where there is a choice.
+    /// Through the segment's primary handle, which is direct if the configuration allows it.
     Main,
     /// Through the page cache.
     Cached,
@@ -215,7 +216,7 @@ impl InlineWrites {
         self.not_before.is_none_or(|at| now >= at)
     }
 
-    /// A write kept the shard for so long.
+    /// Records that an inline write blocked the shard for `took`.
     pub fn waited(&mut self, now: Instant, took: Duration) {
         if took > INLINE_WRITE_MAX {
             self.not_before = Some(now + took * INLINE_BACKOFF);
@@ -241,8 +242,8 @@ impl WriteRates {
         }
     }
 
-    /// Takes the volume's current latency estimate. A slow disk stays so until that has fallen to
-    /// half of the limit: otherwise one that is just beyond it would be tried again and again.
+    /// Takes the volume's current latency estimate. A slow disk counts as slow until the estimate
+    /// falls to half the threshold, so that a disk near the threshold does not flip back and forth.
     pub fn set_latency(&mut self, latency: Duration) {
         self.is_disk_slow = latency > if self.is_disk_slow { SLOW_WRITE / 2 } else { SLOW_WRITE };
     }

@@ -21,7 +21,8 @@ use crate::metrics::snapshot::SpaceFigures;
 
 /// Bytes that a shard charges ahead, so that small batches do not touch the shared counter.
 const CREDIT_BYTES: u64 = 64 << 10;
-/// Bytes of the reserve that one failed attempt releases: a preallocation of the metadata log.
+/// Bytes of the reserve file that are released after each attempt that finds the disk full. This
+/// equals one preallocation of the metadata log.
 const RELEASE_BYTES: u64 = 1 << 20;
 
 /// The state of the volume. The methods that block say so.

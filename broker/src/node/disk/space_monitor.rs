@@ -12,10 +12,10 @@ use crate::node::memory::LogWrite;
 use crate::node::message::Completion;
 use crate::offline::Cause;
 
-/// Preallocation leaves producers at least this many bytes: on a volume that is fuller, one
-/// partition would hold unused space for lack of which the others are refused.
+/// A segment is preallocated only if this many bytes remain for producers. On a fuller volume, one
+/// partition could hold unused space while other partitions are refused.
 const PREALLOCATION_KEEP_BYTES: u64 = 1 << 30;
-/// The volume is measured when the shards have used one part in this many of what is available.
+/// The volume is measured early once the shards have used 1/8 of the available space.
 const MEASURE_SHARE: u64 = 8;
 /// A shortage is logged as over after this many ticks without it, so that a volume that hovers at
 /// the limit gives one line.
@@ -94,7 +94,7 @@ fn settle(cx: &mut Context<'_>) {
     account.settle(&cx.shared.space, unwritten);
 }
 
-/// Whether there is room for what `op` preallocates, if anything; that is charged.
+/// Charges the space that `op` preallocates, if any. Returns false if there is not enough space.
 pub fn may_preallocate(cx: &mut Context<'_>, slot: Key, op: &DiskOp<LogWrite>) -> bool {
     let bytes = match op.kind {
         DiskKind::Create { size, .. } => size,

@@ -1,4 +1,4 @@
-//! What the reads and the writes of a shard know of each other.
+//! The disk state that a shard's read path and write path share.
 
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_storage::{DiskOp, FileId};
@@ -23,7 +23,7 @@ pub struct LogOp {
     pub begun: DiskBegun,
     /// Present for a direct write.
     pub ticket: Option<Ticket>,
-    /// The class in which the volume counts it, if it does.
+    /// The class under which `VolumeLoad` counts the operation, if any.
     pub class: Option<Class>,
 }
 
@@ -37,7 +37,7 @@ pub enum Queued {
     Read(ColdRead),
     /// A job that flushes files.
     FlushJob(Box<dyn FnOnce() -> Completion + Send>),
-    /// A job that moves about so many bytes.
+    /// A background job, with an estimate of the bytes that it reads and writes.
     Background(u64, Box<dyn FnOnce() -> Completion + Send>),
 }
 

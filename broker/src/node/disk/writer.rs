@@ -1,7 +1,8 @@
-//! Submits what logs ask of the disk (writes, flushes, new files), and tells them how it ended.
+//! Submits the disk operations of logs (writes, flushes, new files), and reports the results back
+//! to the logs.
 //!
-//! Invariant: every operation that a log hands out is answered exactly once. One that waits here
-//! is in flight as far as its log knows.
+//! Invariant: every operation that a log hands out is completed exactly once. The log regards an
+//! operation that is queued here as in flight.
 //!
 //! The metadata log cannot be reopened, so it writes only into space that it has allocated. On a
 //! full disk its jobs draw on the reserve, and wait if that is not enough.
@@ -30,7 +31,8 @@ use crate::node::memory::LogWrite;
 use crate::node::message::Completion;
 use crate::planted::Bug;
 
-/// Logs that are asked for their handle in one turn: bounds the turn while none is idle.
+/// The most attempts per turn to take a write handle from a log. It bounds the turn's length when
+/// no log is idle.
 const EVICTIONS_PER_TURN: usize = 64;
 
 /// The write path of one shard.
@@ -41,7 +43,7 @@ pub struct DiskWriter {
     ops: Vec<DiskOp<LogWrite>>,
     /// Requests to open a segment that wait for a descriptor, oldest first.
     opens: VecDeque<(Key, DiskOp<LogWrite>)>,
-    /// Logs that are asked for their handle next.
+    /// The logs whose write handles are the next candidates for eviction.
     candidates: Vec<Key>,
     /// Jobs that found no descriptor or no space, by token: they are repeated at the next tick.
     retries: Vec<(u64, FileJob)>,
@@ -227,7 +229,8 @@ impl DiskWriter {
         Some(result)
     }
 
-    /// After a write was begun: readers hold back, and the kernel writes back when it is time.
+    /// Called after a write has started. Tells the scheduler to throttle reads, and starts
+    /// write-back when it is due.
     fn written(&mut self, cx: &mut Context<'_>, slot: Key, id: FileId, at: u64, way: WritePath) {
         cx.disk.scheduler.note_write(cx.core.now());
         let (logs, is_flushing) = (cx.logs.len(), cx.shared.volume_load.is_flushing());
@@ -397,8 +400,9 @@ impl DiskWriter {
     }
 }
 
-/// The class in which the volume counts an operation, to keep flushes and direct writes apart.
-/// That needs the page cache as a detour, and is of no use to producers that wait for flushes.
+/// The class under which `VolumeLoad` counts an operation, so that flushes and direct writes do not
+/// overlap. This requires that writes can fall back to the page cache, and it does not help
+/// producers that wait for flushes.
 fn class_of(kind: &DiskKind<LogWrite>, io: Io, durability: Durability) -> Option<Class> {
     match kind {
         _ if io != Io::Auto || durability == Durability::Synced => None,
@@ -437,8 +441,8 @@ fn waits_for_space(cx: &Context<'_>, token: u64) -> bool {
     cx.logs.metadata == Some(op.slot) && op.begun.kind != DiskKindOf::Flush
 }
 
-/// Has a helper thread do what the ring has no operation for. The order is free: a log asks only
-/// for operations at once that may end in any order (its simulator ends them so).
+/// Runs an operation that io_uring lacks on a helper thread. Order does not matter: the operations
+/// that a log issues together may complete in any order, which the log's simulator tests.
 fn spawn_job(cx: &mut Context<'_>, token: u64, job: FileJob) {
     let space = waits_for_space(cx, token).then(|| Arc::clone(&cx.shared.space));
     cx.spawn_unordered(move || {

@@ -1,9 +1,9 @@
 //! Writes recovery points and log start offsets to the checkpoint files at the root of the data
 //! directory.
 //!
-//! Each shard tells shard 0 when those of its logs have moved; shard 0 writes the files,
-//! at most once a second, on its helper thread. A checkpoint that is late costs a longer scan after
-//! a crash. DeleteRecords has the files written at once, and its answer waits for that.
+//! Each shard tells shard 0 when the offsets of its logs have changed. Shard 0 writes the files on
+//! its helper thread, at most once a second. A late checkpoint only costs a longer scan after a
+//! crash. DeleteRecords forces an immediate write, and its response waits for that write.
 //!
 //! Invariant: a topic's deletion counts as applied only once the files no longer list it. They
 //! identify partitions by name, so a new topic of that name would inherit the old log start offset.
@@ -23,8 +23,8 @@ use crate::node::disk::blocking::carry_out;
 use crate::node::message::{AfterCheckpoint, Answered, Completion, Message};
 use crate::planted::Bug;
 
-/// How long a broker stays in its cluster while these files hold its metadata up: Kafka's
-/// `log.dir.failure.timeout.ms`.
+/// A broker in a cluster stops if failing checkpoint writes keep it from applying metadata for this
+/// many milliseconds. The value is Kafka's `log.dir.failure.timeout.ms`.
 const BLOCKED_MS_MAX: i64 = 30_000;
 
 /// What shard 0 knows of every partition's recovery point.
@@ -33,15 +33,15 @@ pub struct Checkpoints {
     ends: HashMap<TopicPartition, PartitionEnd>,
     dirty: bool,
     writing: bool,
-    /// Since when every attempt has failed, on the steady clock.
+    /// The time since which every write has failed, in steady-clock milliseconds.
     failing_since_ms: Option<i64>,
     /// Topics were deleted since the last write began.
     has_deletions: bool,
     /// The write in flight removes deleted topics.
     writes_deletions: bool,
-    /// What waits for the next write, each with its shard.
+    /// The operations that wait for the next write, each with the shard to notify.
     waiting: Vec<(usize, AfterCheckpoint)>,
-    /// Those that wait for the write in flight.
+    /// The operations that wait for the write in flight.
     in_write: Vec<(usize, AfterCheckpoint)>,
 }
 
@@ -72,13 +72,14 @@ impl Checkpoints {
         }
     }
 
-    /// A shard has reported.
+    /// Stores the offsets that a shard has reported.
     pub fn reported(&mut self, ends: Vec<(TopicPartition, PartitionEnd)>) {
         self.dirty = true;
         self.ends.extend(ends);
     }
 
-    /// Writes the offsets that shard `from` has just reported, and answers it then.
+    /// Writes the offsets that shard `from` has just reported, and answers that shard after the
+    /// write.
     pub fn save(&mut self, cx: &mut Context<'_>, from: usize, of: AfterCheckpoint) {
         self.waiting.push((from, of));
         self.dirty = true;
@@ -119,7 +120,8 @@ impl Checkpoints {
         });
     }
 
-    /// Topics were deleted: their lines have to go before their names are used again.
+    /// Rewrites the files without the deleted topics. This must finish before their names are
+    /// reused.
     pub fn forget_deleted(&mut self, cx: &mut Context<'_>) {
         if Bug::KeepDeletedCheckpoints.is_planted() {
             return;
@@ -133,7 +135,7 @@ impl Checkpoints {
         self.has_deletions || self.writes_deletions
     }
 
-    /// A write has ended. One that failed is repeated at the next tick.
+    /// Handles the end of a write. A failed write is retried at the next tick.
     pub fn written(&mut self, cx: &mut Context<'_>, result: io::Result<()>) {
         self.writing = false;
         for (shard, waiter) in self.in_write.drain(..) {

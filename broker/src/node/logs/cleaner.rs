@@ -25,15 +25,17 @@ use crate::node::disk::blocking::BlockingDisk;
 use crate::node::disk::space::DiskSpace;
 use crate::node::message::{CleanerJob, Completion, Message};
 
-/// The offset map takes at most one part in this many of a shard's memory. More keys than fit cost
+/// The offset map may use at most 1/8 of a shard's pool. If the keys do not fit, compaction needs
 /// more rounds.
 const MAP_MEMORY_SHARE: usize = 8;
-/// How often a swap asks whether its log has been flushed: about the time of one flush.
+/// How often a pending swap checks whether its log has been flushed. This is about the duration of
+/// one flush.
 const FLUSH_POLL: Duration = Duration::from_millis(10);
-/// How often a round without disk space looks whether deleted files have given some back.
+/// How often a round that lacks disk space checks whether removing deleted files has freed some.
 const SPACE_POLL: Duration = Duration::from_millis(250);
-/// Pauses for producers leave the cleaner this many times the rate at which compacted logs grow.
-/// With the default dirty ratio it reads three bytes for each new one, and writes one.
+/// Even while it pauses for producers, the cleaner may do I/O at this many times the growth rate of
+/// the compacted logs. With the default dirty ratio it reads 3 bytes and writes 1 for each new
+/// byte.
 const TRAFFIC_PER_NEW_BYTE: u64 = 4;
 /// The longest pause after a step, so that a tiny rate limit can be corrected at run time.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -42,16 +44,17 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub struct LogCleaner {
     round: Option<Round>,
-    /// When no log needed cleaning last, on the steady clock, milliseconds.
+    /// When the cleaner last looked for a log to compact, in steady-clock milliseconds.
     idle_since_ms: Option<i64>,
     /// Logs with a corrupt file. They are skipped until they are opened again.
     uncleanable: BTreeSet<Key>,
-    /// Logs whose round met a disk error, and when, on the steady clock. They sit out one backoff,
-    /// and their next round never follows a failed one: other logs would get no turn.
+    /// Logs whose last round failed with a disk error, with the time of the failure in steady-clock
+    /// milliseconds. Such a log is skipped for `log.cleaner.backoff.ms`. It is also never retried
+    /// directly after a failed round, because failing logs could otherwise starve the healthy ones.
     postponed: BTreeMap<Key, i64>,
     /// The sizes of the compacted logs at the last tick, bytes.
     sizes: BTreeMap<Key, u64>,
-    /// How fast they grew before it, bytes a second.
+    /// How fast the compacted logs grew between the last two ticks, in bytes per second.
     growth: u64,
 }
 
@@ -59,7 +62,7 @@ struct Round {
     slot: Key,
     began: Instant,
     traffic: Traffic,
-    /// The cleaner and the swap that is due, while no job has them.
+    /// The cleaner and its pending swap, if any. This is `None` while a job is running with them.
     paused: Option<(Box<Cleaner>, Option<Swap>)>,
     /// When the next job may begin; while one runs, when it began.
     resumes_at: Instant,
@@ -109,7 +112,7 @@ impl LogCleaner {
             let partition = &cx.logs.get(slot)?.partition;
             Some((slot, partition.log.needs_cleaning(now_ms, partition.high_watermark())?))
         });
-        // Retries go first, the oldest of them.
+        // Logs that are retried go first, starting with the oldest failure.
         let turn = |slot| self.postponed.get(&slot).map(Reverse);
         let dirtiest = due.max_by(|left, right| {
             turn(left.0).cmp(&turn(right.0)).then(left.1.total_cmp(&right.1))

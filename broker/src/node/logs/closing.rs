@@ -1,5 +1,5 @@
-//! Storage's blocking seam while the logs of a shard are closed: ten thousand logs with six flushes
-//! each take minutes, so the volume is flushed as a whole instead.
+//! A blocking disk implementation for closing a shard's logs. Closing 10,000 logs with 6 flushes
+//! each would take minutes, so the volume is flushed as a whole instead.
 //!
 //! Invariant: a file is renamed into place only when it, and all data that it describes, is
 //! durable.
@@ -33,13 +33,14 @@ impl ClosingDisk {
         ClosingDisk { disk, volume, replaced, removed, is_untouched: true }
     }
 
-    /// Makes all of it durable.
+    /// Makes all deferred changes durable.
     pub fn finish(mut self) -> Result<(), DiskError> {
         if self.is_untouched {
             return Ok(());
         }
         self.volume.sync().map_err(|error| disk_error(&error))?;
-        // Recovery begins with a snapshot: the indexes before it are there by then.
+        // Recovery starts from a producer snapshot, so the indexes must be in place before the
+        // snapshot.
         let is_snapshot = |path: &PathBuf| path.extension().is_some_and(|it| it == "snapshot");
         let replaced = std::mem::take(&mut self.replaced);
         let (snapshots, others): (Vec<_>, Vec<_>) = replaced.into_iter().partition(is_snapshot);
@@ -122,7 +123,7 @@ impl Disk for ClosingDisk {
     }
 }
 
-/// Closes logs, all of them with few flushes.
+/// Closes logs, with a few flushes of the volume shared among all of them.
 pub fn close_logs(shared: &Shared, logs: Vec<Hosted>) -> Vec<ClosedLog> {
     shared.space.release_if_short();
     let mut disk = ClosingDisk::new(shared.data.clone(), shared.volume.clone());

@@ -1,7 +1,7 @@
 //! Opens and removes logs while the shard runs, and reopens those that have failed.
 //!
-//! Invariant: a failed or deleted log is left alone until all its operations have ended; other
-//! logs never notice.
+//! Invariant: a failed or deleted log is not reopened or removed until all its disk operations have
+//! ended. Other logs are not affected.
 
 mod tiered;
 
@@ -35,7 +35,7 @@ use crate::planted::Bug;
 /// jobs, such as segment rolls, queue behind them.
 const OPENS_MAX: usize = 8;
 
-/// The delay before a failed log is reopened.
+/// The delay before a failed log is reopened, in milliseconds.
 const REOPEN_AFTER_MS: i64 = 1000;
 
 /// The retry time of a log that only a restart opens again.
@@ -43,7 +43,7 @@ const NEVER_MS: i64 = i64::MAX;
 
 /// A log that was opened before its shard started.
 pub struct OpenedLog {
-    /// Whose log it is.
+    /// The partition that the log belongs to.
     pub of: TopicPartition,
     /// The checkpointed offsets, kept for a retry if opening failed.
     pub hint: RecoveryHint,
@@ -51,15 +51,16 @@ pub struct OpenedLog {
     pub opened: Option<Opened>,
 }
 
-/// A log that is being opened on a helper thread, or is to be once more.
+/// A log that is being opened on a helper thread, or that waits for another attempt.
 #[derive(Default)]
 struct OpeningLog {
     hint: RecoveryHint,
     /// The offset up to which other replicas may rely on this one's records.
     promised_offset: i64,
-    /// An image counts as applied only after it.
+    /// Whether the current metadata delta counts as applied only after this attempt to open the
+    /// log.
     of_image: bool,
-    /// It could not be opened; the shard's clock, milliseconds, from which it is tried again.
+    /// When opening failed, in steady-clock milliseconds. `NEVER_MS` means that there is no retry.
     failed_ms: Option<i64>,
     /// Whether the hint has been reported to shard 0.
     told: bool,
@@ -71,17 +72,18 @@ struct OpeningLog {
     truncating: Option<Box<(Log<LogMemory>, Truncation)>>,
 }
 
-/// The logs of a shard that are on their way in or out.
+/// Tracks the logs of a shard that are being opened or removed.
 #[derive(Default)]
 pub struct Lifecycle {
     /// Logs that are being opened, or that the disk refused to open.
     opening: FxHashMap<TopicPartition, OpeningLog>,
     /// The logs that wait for a helper thread.
     to_open: VecDeque<TopicPartition>,
-    /// The logs that the helper threads are opening. If one is deleted meanwhile, its entry gets
-    /// the topic, and its directory is removed when the helper thread is done with it.
+    /// The logs that helper threads are opening. If such a log is deleted meanwhile, its entry
+    /// stores the topic, and the directory is removed when the helper thread has finished.
     in_flight: FxHashMap<TopicPartition, Option<Arc<TopicName>>>,
-    /// Logs that a change of metadata has added or dropped, and that are not open or gone yet.
+    /// The number of logs that a metadata change has added or dropped and that are not yet open or
+    /// removed.
     changing: usize,
     /// The partitions that take no writes.
     pub outages: Outages,
@@ -100,9 +102,9 @@ impl Lifecycle {
         self.place_opened(cx, of, hint, opened);
     }
 
-    /// Makes a partition what the image says: creates the log of a new replica, and gives an open
-    /// one its role. A log that is being opened gets its role when it is open. A replica that is
-    /// taken from this node is deleted.
+    /// Brings a partition in line with the metadata image. A new replica gets a log, an open log
+    /// gets its role, and a replica that has left this node is deleted. A log that is being opened
+    /// gets its role once it is open.
     pub fn apply_role(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
         match cx.world.place(of) {
             Some(Place::Elsewhere) if cx.world.role(of) != Role::Elsewhere => {
@@ -126,7 +128,7 @@ impl Lifecycle {
         !self.opening.is_empty()
     }
 
-    /// Puts a log that is open into the table of logs, and into its topic's place.
+    /// Adds an open log to the table of logs, and gives it its role as leader or follower.
     fn host(
         &mut self,
         cx: &mut Context<'_>,
@@ -135,7 +137,7 @@ impl Lifecycle {
         name: Arc<TopicName>,
         high_watermark: i64,
     ) {
-        // The log may have been opened by settings that have changed since.
+        // The settings may have changed while the log was being opened.
         let (rules, config) = cx.world.settings_of(&name.name);
         let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
         partition.log.reconfigure(config);
@@ -170,7 +172,8 @@ impl Lifecycle {
         }
     }
 
-    /// Opens a log on a helper thread, in its turn; `of_image` says that an image waits for it.
+    /// Queues a log to be opened on a helper thread. `of_image` is true if a metadata delta waits
+    /// for the log.
     fn open_log(
         &mut self,
         cx: &mut Context<'_>,
@@ -207,7 +210,8 @@ impl Lifecycle {
             let (hint, truncating) = (opening.hint, opening.truncating.take());
             let is_alone = self.in_flight.insert(of, None).is_none();
             assert!(is_alone, "only one helper thread works on a log at a time");
-            // If a replica that has lost records led, the others would drop their copies of them.
+            // If a replica that has lost records became leader, the other replicas would truncate
+            // their copies.
             let is_checked = cx.shared.cluster.is_some() && !Bug::ServeAfterLoss.is_planted();
             let expected = if is_checked { opening.promised_offset } else { 0 };
             let check = move |(log, report): (Log<LogMemory>, _)| match log.end_offset() {
@@ -254,10 +258,10 @@ impl Lifecycle {
         }
     }
 
-    /// Tries logs again that could not be opened before `before_ms`.
+    /// Retries the logs whose opening failed at or before `before_ms`.
     fn open_failed_again(&mut self, cx: &mut Context<'_>, before_ms: i64) {
         let topics = &cx.world.topics;
-        // One that is being opened is waited for, whatever became of its topic.
+        // Keep the entry of a log that is still being opened, even if its topic was deleted.
         self.opening.retain(|of, opening| {
             opening.failed_ms.is_none() || topics.with_id(of.topic).is_some()
         });
@@ -302,8 +306,9 @@ impl Lifecycle {
         }
     }
 
-    /// Takes a follower's log out of service to truncate it. Its checkpoints are lowered first:
-    /// after a crash, they would vouch for records that were written later and never flushed.
+    /// Takes a follower's log out of service to truncate it. Its checkpoints are lowered first.
+    /// Otherwise, after a crash, they would mark records as flushed that were written later and
+    /// never flushed.
     fn truncate(&mut self, cx: &mut Context<'_>, slot: Key, truncation: Truncation) {
         let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
         let (Truncation::To(offset) | Truncation::RestartAt(offset)) = truncation;
@@ -319,8 +324,9 @@ impl Lifecycle {
             }
             false => {}
         }
-        // For the reopening that follows a failed truncation. The leader has counted on all that
-        // was durable here, which is more than this replica's high watermark.
+        // `promised_offset` is checked if the truncation fails and the log is reopened. The leader
+        // relies on everything that was durable here, which is more than this replica's high
+        // watermark.
         let keeps_committed =
             matches!(truncation, Truncation::To(_)) && offset >= end.high_watermark;
         let promised_offset = if keeps_committed { offset.min(log.durable_offset()) } else { 0 };
@@ -332,8 +338,8 @@ impl Lifecycle {
         cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::Truncation(of)));
     }
 
-    /// Goes on with a truncation. Without lowered checkpoints the log is only reopened, and its
-    /// leader asks for the truncation again.
+    /// Continues a truncation after the checkpoint write. If that write failed, the log is only
+    /// reopened, and its leader asks for the truncation again.
     pub fn checkpoints_saved(&mut self, cx: &mut Context<'_>, of: TopicPartition, is_saved: bool) {
         let Some(opening) = self.opening.get_mut(&of).filter(|it| it.truncating.is_some()) else {
             return;
@@ -370,7 +376,7 @@ impl Lifecycle {
         }
     }
 
-    /// The controller has begun another epoch, or cannot.
+    /// Handles the controller's response to a request for a new leader epoch.
     pub fn led_again(&mut self, cx: &mut Context<'_>, slot: Key, answer: ControlAnswer) {
         self.set_awaits_epoch(cx, slot, false);
         if let (Err(code), Some(hosted)) = (answer, cx.logs.get(slot))
@@ -386,7 +392,7 @@ impl Lifecycle {
         }
     }
 
-    /// Opens logs anew that failed a while ago, once nothing of theirs is in flight.
+    /// Reopens logs that failed at least `REOPEN_AFTER_MS` ago and have no operation in flight.
     pub fn reopen_failed_logs(&mut self, cx: &mut Context<'_>) {
         let before = cx.core.steady_ms() - REOPEN_AFTER_MS;
         let controller = cx.logs.metadata;
@@ -401,8 +407,8 @@ impl Lifecycle {
         };
         let slots: Vec<Key> = cx.logs.keys().collect();
         for slot in slots {
-            // The metadata log is not reopened under a running controller: its memory and the disk
-            // could differ.
+            // The metadata log is not reopened while the controller runs: the controller's state
+            // could differ from the disk.
             if Some(slot) == controller || !cx.logs.get(slot).is_some_and(due) {
                 continue;
             }
@@ -426,7 +432,7 @@ impl Lifecycle {
         self.open_failed_again(cx, before);
     }
 
-    /// A topic was deleted: its logs are removed as soon as nothing of theirs is in flight.
+    /// Handles a topic's deletion. Each of its logs is removed once it has no operation in flight.
     pub fn drop_topic(&mut self, cx: &mut Context<'_>, id: Uuid) {
         let Some(topic) = cx.world.topics.remove(id) else { return };
         if let Some(counts) = cx.counters.apart.remove(&id) {
@@ -450,8 +456,8 @@ impl Lifecycle {
         cx.world.set_place(of, Place::Elsewhere);
     }
 
-    /// Has a log removed as soon as nothing of it is in flight. What waits for it fails with
-    /// `code`.
+    /// Schedules a log for removal once it has no operation in flight. Requests that wait for the
+    /// log fail with `code`.
     fn drop_log(
         &mut self,
         cx: &mut Context<'_>,
@@ -527,7 +533,8 @@ impl Lifecycle {
         unopened.collect()
     }
 
-    /// What is known of logs that could not be opened, as far as it is not reported yet.
+    /// Takes the checkpoint offsets of logs that could not be opened, unless they were already
+    /// reported.
     pub fn take_unreported(&mut self, cx: &Context<'_>) -> Vec<(TopicPartition, PartitionEnd)> {
         let mut ends = Vec::new();
         let untold = self.opening.iter_mut().filter(|(_, it)| it.failed_ms.is_some() && !it.told);
@@ -540,7 +547,8 @@ impl Lifecycle {
     }
 }
 
-/// Removes a log from the table until it is opened again. What waits for it fails with `code`.
+/// Removes a log from the table until it is reopened. Requests that wait for the log fail with
+/// `code`.
 fn take_out(cx: &mut Context<'_>, slot: Key, code: ErrorCode) -> Option<Hosted> {
     let mut hosted = cx.logs.remove(slot)?;
     let mut advanced = Advanced::default();
@@ -583,8 +591,8 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
     cx.logs.touch(slot);
 }
 
-/// When a log that could not be opened is tried again: what the disk refused, it may grant later;
-/// nothing else mends itself.
+/// The failure time from which a retry is scheduled. Only disk errors may go away by themselves, so
+/// all other errors get `NEVER_MS`.
 fn tried_again_from(error: &OpenError, now_ms: i64) -> i64 {
     match error {
         OpenError::Disk { .. } => now_ms,
@@ -592,8 +600,8 @@ fn tried_again_from(error: &OpenError, now_ms: i64) -> i64 {
     }
 }
 
-/// Opens a partition's log. A directory of another topic under its name is removed first if that
-/// topic was deleted, and else set aside, as at a start.
+/// Opens a partition's log. If a directory with that name belongs to another topic, the directory
+/// is removed if that topic was deleted. Otherwise it is renamed to `-stray`, as at startup.
 fn open_or_replace(
     mut disk: BlockingDisk,
     deleted: &DeletedDirs,
@@ -618,7 +626,8 @@ fn open_or_replace(
     }
 }
 
-/// `is_offline`: the log is reopened after a failed write, which is expected to be cut off.
+/// Logs what recovery found. `is_offline` means that the log is reopened after a failed write, so a
+/// truncated tail is expected.
 fn log_recovery(dir: &str, report: &RecoveryReport, is_offline: bool) {
     if let Some(cut) = report.cut.filter(|_| !is_offline) {
         let (offset, bytes, reason) = (cut.offset, cut.bytes, cut.reason);

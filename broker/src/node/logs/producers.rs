@@ -13,12 +13,11 @@ use ringlog_storage::producer::PRODUCER_BYTES;
 use crate::metrics::snapshot::MemoryUse;
 use crate::node::context::{Context, TICK};
 
-/// Producers that are looked at in one turn, so that none takes much longer than another.
+/// The most producers that are checked for expiry in one turn, which keeps turns short.
 const LOOKS_PER_TURN: usize = 1024;
-/// Snapshots that are being taken at a time: each is a copy of its log's producers.
+/// The most producer snapshots in progress at once. Each holds a copy of its log's producer state.
 const SNAPSHOTS_MAX: usize = 4;
-/// The share of its producers that a log gives up at a time, so that making room costs little for
-/// each.
+/// A log evicts 1/16 of its producers at a time, which keeps the cost per evicted producer low.
 const EVICTED_SHARE: usize = 16;
 
 /// The state of eviction, expiry and snapshots.
@@ -28,12 +27,12 @@ pub struct ProducerUpkeep {
     pub round_ms: i64,
     /// How many evictions have been logged.
     evictions_logged: u64,
-    /// Logs to make room next, in rotation.
+    /// The logs that evict producers next, in rotation.
     to_evict: VecDeque<Key>,
     /// Logs whose recovery point moves in this interval.
     due: VecDeque<Key>,
-    /// When the next of them begins, and the time between two. Each checkpoint takes several
-    /// flushes, and writes would queue behind a burst of them.
+    /// When the next log's checkpoint begins, and the time between two checkpoints. Each checkpoint
+    /// takes several flushes, and writes would queue behind a burst of them.
     next_at: Option<Instant>,
     spacing: Duration,
     /// Logs that are taking a snapshot of many producers.
@@ -41,7 +40,7 @@ pub struct ProducerUpkeep {
 }
 
 impl ProducerUpkeep {
-    /// What they take of the shard's memory.
+    /// The memory use and budget of the shard's producer state.
     pub fn memory(cx: &Context<'_>) -> MemoryUse {
         let bytes = |count: usize| (count * PRODUCER_BYTES) as u64;
         let (used, budget) =

@@ -15,18 +15,20 @@ use crate::node::context::Context;
 use crate::node::event::Event;
 use crate::node::message::Completion;
 
-/// Logs that are checked in one turn: a few microseconds when nothing has expired.
+/// The most logs that are checked in one turn. This takes a few microseconds if nothing has
+/// expired.
 const LOGS_PER_TURN: usize = 64;
 /// The pause after a log with expired segments, milliseconds. Rolling and renaming take a few
 /// flushes, and writes would queue behind those of thousands of logs that expire together.
 const PAUSE_MS: i64 = 5;
-/// What the disk scheduler is charged for a step of a removal, bytes: the file system's metadata.
+/// The bytes that the disk scheduler charges for one step of a removal. They stand for the file
+/// system's metadata writes.
 const REMOVAL_COST_BYTES: u64 = 256 << 10;
 /// The delay before a failed removal is tried again, milliseconds.
 const RETRY_MS: i64 = 10_000;
 
-/// Removals do not keep up with the writes if they are late by a whole interval between checks, and
-/// at least by this many milliseconds.
+/// Removals become urgent when they are late by a whole retention check interval, and by at least
+/// this many milliseconds.
 const OVERDUE_MS_MIN: i64 = 10_000;
 
 /// The retention checks of one shard. Times are steady milliseconds.

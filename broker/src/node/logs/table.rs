@@ -1,7 +1,7 @@
 //! The open logs of a shard, and the cache of their written chunks.
 //!
-//! Written chunks stay in their logs until somebody needs the memory (`Context::make_room`); then
-//! the oldest goes first, whichever log has it.
+//! Written chunks stay cached in their logs until `Context::make_room` needs the memory. The oldest
+//! chunk of all logs is evicted first.
 //!
 //! Invariant: after its commit, every log that has a written chunk is in the eviction queue.
 
@@ -22,35 +22,35 @@ use crate::node::memory::LogMemory;
 pub struct Hosted {
     /// The partition.
     pub partition: Partition<LogMemory>,
-    /// Which one it is.
+    /// The partition's topic id and index.
     pub of: TopicPartition,
     pub files: Vec<(FileId, SegmentFile)>,
-    /// Whether it is marked for the commit at the end of the turn.
+    /// Whether the log is marked for the commit at the end of the turn.
     listed: bool,
-    /// Its key in the eviction queue, if it is there.
+    /// The log's key in the eviction queue, if it is queued.
     eviction_key: Option<u64>,
-    /// When it was last read from the disk.
+    /// When the log was last read from the disk.
     pub read_at: Option<Instant>,
     /// Whether its commit is queued in the disk scheduler.
     pub waits_to_write: bool,
     /// It leaves the table when nothing is in flight. Its directory goes too, unless it leaves
     /// because its topic has become tiered.
     pub deleted: bool,
-    /// When it failed, on the shard's clock, milliseconds.
+    /// When the log failed, in steady-clock milliseconds.
     pub failed_ms: Option<i64>,
-    /// In which epoch it was led then.
+    /// The leader epoch at the time of the failure.
     pub failed_epoch: i32,
     /// The partition epoch of the metadata last applied.
     pub partition_epoch: i32,
     /// Whether a request for a new leader epoch is in flight.
     pub awaits_epoch: bool,
-    /// What went through it since it was opened.
+    /// The traffic counters since the log was opened.
     pub counts: TopicCounters,
     /// The log's current write rate.
     pub write_rate: RateWindow,
-    /// Producers that its log knew when they were last counted.
+    /// The number of producers in the log's producer state at the last count.
     pub producers_counted: usize,
-    /// The recovery point that shard 0 was last told.
+    /// The recovery point last reported to shard 0.
     pub reported_recovery_point: i64,
     /// The log start offset last reported to shard 0.
     pub reported_log_start: i64,
@@ -204,7 +204,7 @@ impl Logs {
             hosted.eviction_key = None;
             let log = &mut hosted.partition.log;
             if log.oldest_chunk().is_none_or(|oldest| oldest.serial() != key) {
-                // The chunk has gone with its segment.
+                // The chunk was dropped together with its segment.
                 self.queue_for_eviction(slot);
             } else if log.evict(1) > 0 {
                 self.queue_for_eviction(slot);

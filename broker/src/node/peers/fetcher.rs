@@ -37,14 +37,15 @@ use crate::node::event::Event;
 use crate::node::memory::{LogChunk, LogMemory, PoolMemory};
 use crate::planted::Bug;
 
-/// How long a fetch waits for the writes of the last one. Slower partitions then sit it out.
+/// How long the next fetch waits for the previous fetch's writes. Partitions that are still writing
+/// are then left out of the fetch.
 const WRITE_WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// Failures in a row after which a partition's trouble is logged: about three seconds' worth. Fewer
-/// are usual while metadata spreads.
+/// After this many consecutive failures (about 3 seconds), a partition's error is logged. Fewer
+/// failures are normal while metadata propagates.
 const FAILURES_LOGGED: u32 = 10;
 
-/// A response may take this fraction of a shard's memory.
+/// A fetch response may use at most 1/16 of a shard's memory.
 const MEMORY_SHARE: u64 = 16;
 
 /// Records are received straight into a chunk if at least this many bytes of them are yet to come.
@@ -65,7 +66,8 @@ pub struct Fetcher {
     resume_at: Option<Instant>,
     /// Failures in a row, by partition.
     failures: BTreeMap<TopicPartition, u32>,
-    /// Partitions out of the leader's range: their position, and which end to ask it for.
+    /// Partitions that got OFFSET_OUT_OF_RANGE, each with its fetch position and the offset to look
+    /// up on the leader (earliest or latest).
     lookups: BTreeMap<TopicPartition, (FetchPosition, i64)>,
     /// Empty logs whose first batch begins below the leader's log start: (base, offset to fetch).
     starts_in_batch: BTreeMap<TopicPartition, (i64, i64)>,
@@ -88,7 +90,7 @@ fn following<'a>(
     (partition.followed() == Some(leader)).then_some((slot, partition))
 }
 
-/// Where the replica can be fetched now, if it can.
+/// The position at which the replica can fetch next, or `None` if it cannot fetch now.
 fn next_fetch(partition: &Partition<LogMemory>) -> Option<FetchPosition> {
     partition
         .next_fetch()
@@ -264,7 +266,8 @@ impl Fetcher {
         self.link.recycle(response);
     }
 
-    /// Has the rest of the records that are arriving received into a chunk, if they are many.
+    /// If many bytes of a partition's records are still to arrive, arranges to receive them
+    /// directly into a chunk.
     fn land(&mut self, cx: &mut Context<'_>) -> Option<TopicPartition> {
         let (conn, arrived) = self.link.arriving(&fetch::API)?;
         let records = self.arriving.advance(arrived)?;
@@ -284,8 +287,8 @@ impl Fetcher {
         Some(of)
     }
 
-    /// More of those records has come. They are written while the rest of the response arrives, and
-    /// the leader's offsets are noted at its end.
+    /// Handles records that were received directly into a chunk. They are written while the rest of
+    /// the response arrives. The leader's offsets are applied when the response is complete.
     pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: Landing) {
         if landing.missing() > 0 {
             return cx.core.land(conn, landing);
@@ -297,7 +300,8 @@ impl Fetcher {
         }
     }
 
-    /// The slot and position of a partition that is still as the last request said.
+    /// The slot and fetch position of a partition, if the position is unchanged since the last
+    /// request.
     fn awaiting(&self, cx: &Context<'_>, of: TopicPartition) -> Option<(Key, FetchPosition)> {
         let ((slot, partition), position) =
             (following(cx, of, self.leader)?, self.session.position(of)?);
@@ -359,8 +363,8 @@ impl Fetcher {
                 self.starts_in_batch.insert(of, (base, position.offset.max(base)));
                 truncate(cx, slot, Truncation::RestartAt(base));
             }
-            // An empty segment cannot index a batch behind so wide a gap. It goes with the last
-            // batch, which is fetched again.
+            // An empty segment cannot index a batch after such a wide offset gap. Truncation
+            // removes the segment together with the last batch, which is fetched again.
             Err(FollowerError::Append(AppendError::UnexpectedOffset { expected, found }))
                 if found > expected =>
             {
@@ -391,8 +395,9 @@ impl Fetcher {
         self.link.send(cx.core, &list_offsets::API, cluster.settings.socket_timeout, |_| request);
     }
 
-    /// A log that ends before the leader's begins starts anew there. One that ends behind the
-    /// leader's, without an epoch to find the divergence by, is cut to the leader's end.
+    /// Handles the leader's ListOffsets response. A log that ends before the leader's log start
+    /// restarts at that offset. A log that ends after the leader's log, and has no epoch to locate
+    /// the divergence, is truncated to the leader's end.
     fn looked_up(&mut self, cx: &mut Context<'_>, response: &ListOffsetsResponse) {
         for (of, (position, end)) in std::mem::take(&mut self.lookups) {
             let replica = following(cx, of, self.leader).filter(|(_, it)| it.is_at(position));

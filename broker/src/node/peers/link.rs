@@ -18,15 +18,15 @@ use crate::config::cluster::Address;
 /// How long connecting and ApiVersions may take: enough for one lost packet to be sent again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The pause after a first failure, and the longest one. It doubles in between.
+/// The backoff after the first failure, and the longest backoff. Each further failure doubles it.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// The largest response: the largest request, whose batch a leader sends whole, and a fetch's
-/// worth.
+/// The largest response accepted, in bytes. It allows for the largest possible batch, which a
+/// leader always sends whole, plus the rest of the fetch.
 const RESPONSE_BYTES_MAX: u32 = 2 * frame::FRAME_BYTES_MAX;
 
-/// The pause after so many failures in a row.
+/// The backoff after `failures` consecutive failures.
 pub fn backoff(failures: u32) -> Duration {
     (BACKOFF_MIN * (1 << failures.min(16))).min(BACKOFF_MAX)
 }
@@ -49,18 +49,19 @@ impl Response {
 enum State {
     Down,
     Idle,
-    /// The request fails if nothing arrives until `deadline`, which each arrival moves.
+    /// A request is in flight. It fails if nothing arrives by `deadline`; each arrival extends the
+    /// deadline.
     Waiting {
         api: &'static Api,
         version: i16,
         timeout: Duration,
         deadline: Instant,
     },
-    /// Closed by this side, for this fault of the peer or for none.
+    /// This side is closing the connection. The text describes the peer's fault, if there was one.
     Closing(Option<String>),
 }
 
-/// See the module's head.
+/// An outgoing connection to one broker or controller.
 pub struct Link {
     client_id: String,
     address: Option<Address>,
@@ -92,12 +93,12 @@ impl Link {
         }
     }
 
-    /// Where it leads.
+    /// The peer's address.
     pub fn address(&self) -> Option<&Address> {
         self.address.as_ref()
     }
 
-    /// Points it at another peer, or at none.
+    /// Sets or clears the peer's address. A change closes the current connection.
     pub fn set_address<M: Send + 'static>(&mut self, core: &mut Core<M>, address: Option<Address>) {
         if self.address != address {
             (self.address, self.paused_until) = (address, None);
@@ -268,7 +269,7 @@ impl Link {
         self.input.clear();
     }
 
-    /// Closes the connection, for a `fault` of the peer or for none.
+    /// Closes the connection. `fault` says what the peer did wrong, if anything.
     pub fn abort<M: Send + 'static>(&mut self, core: &mut Core<M>, fault: Option<String>) {
         if let Some(conn) = self.conn {
             core.abort(conn);

@@ -1,5 +1,6 @@
-//! What a shard asks of other brokers: [`fetcher`] copies their partitions, and [`transactions`]
-//! sends markers and verifications. Their requests to this broker arrive as any client's.
+//! A shard's requests to other brokers. [`fetcher`] replicates their partitions, and
+//! [`transactions`] sends markers and verifications. Requests from other brokers arrive like any
+//! client's requests.
 //!
 //! A shard has at most three connections to each broker, however many partitions they share.
 
@@ -33,7 +34,8 @@ impl Peer {
         [&self.fetcher.link, &self.markers.link, &self.verifications.link]
     }
 
-    /// A fenced broker has no address: what waits for it fails at once, and finds the new leader.
+    /// Updates the broker's address. A fenced broker has no address, so pending calls fail at once
+    /// and their callers look up the new leader.
     fn locate(&mut self, cx: &mut Context<'_>, id: i32) {
         for link in [&mut self.fetcher.link, &mut self.markers.link, &mut self.verifications.link] {
             link.set_address(cx.core, cx.world.address_of(id));

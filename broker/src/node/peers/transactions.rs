@@ -28,19 +28,20 @@ use crate::node::event::{RemoteMarker, Verification};
 use crate::node::message::{Answered, Message};
 use crate::planted::Bug;
 
-/// How long a response may take. A partition that cannot replicate holds up the calls behind it
-/// for this long at each attempt, so it is a third of Kafka's `request.timeout.ms`.
+/// How long a response may take. A partition that cannot replicate delays the calls behind it by
+/// this much on each attempt, so the timeout is only 1/3 of Kafka's `request.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause before a call that came too early is repeated, and for how long that goes on: the
-/// defaults of Kafka's `add.partitions.to.txn.retry.backoff.ms` and `….max.ms`.
+/// The pause before a call that got CONCURRENT_TRANSACTIONS is retried, and how long retries
+/// continue. These are the defaults of Kafka's `add.partitions.to.txn.retry.backoff.ms` and
+/// `….max.ms`.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const RETRY_SPAN: Duration = Duration::from_millis(100);
 
 /// The most calls in one request.
 const CALLS_MAX: usize = 1000;
 
-/// A kind of call of which one request carries many.
+/// A kind of call to another broker. Many calls are batched into one request.
 pub trait Call: Sized {
     const API: &'static Api;
     type Request: message::Message;
@@ -67,7 +68,7 @@ struct Queued<C> {
     retries_until: Instant,
 }
 
-/// Sends one kind of call to one broker; those with one key in order.
+/// Sends one kind of call to one broker. Calls with the same key are sent in order.
 pub struct Sender<C> {
     pub link: Link,
     queued: Vec<Queued<C>>,
@@ -166,7 +167,8 @@ impl Call for RemoteMarker {
             let result = match code(partition) {
                 Some(ErrorCode::None) => Ok(Answer::Written),
                 None if Bug::LoseRemoteMarker.is_planted() => Ok(Answer::Written),
-                // The leader's metadata may lag: only this broker's says that a topic is gone.
+                // The leader's metadata may lag, so only this broker's metadata decides that a
+                // topic is gone.
                 Some(ErrorCode::UnknownTopicOrPartition) | None => {
                     Err(ErrorCode::NotLeaderOrFollower)
                 }
@@ -206,8 +208,8 @@ impl Call for Verification {
         AddPartitionsToTxnRequest { transactions, ..AddPartitionsToTxnRequest::default() }
     }
 
-    /// Apache Kafka's coordinator leaves it to the leader to wait for the end of the transaction
-    /// before (KIP-890). Some clients would pause for seconds.
+    /// Apache Kafka's coordinator expects the leader to wait until the previous transaction has
+    /// ended (KIP-890). Some clients would pause for seconds if they got the error.
     fn is_early(&self, response: &AddPartitionsToTxnResponse) -> bool {
         let results = response.results_by_transaction.iter();
         let own = results.filter(|it| self.add && it.transactional_id == self.transactional_id);

@@ -25,8 +25,8 @@ pub type Next = (AbortedSearch, AbortedPlan);
 type EntryRef = (Key, u32, usize);
 
 impl Fetches {
-    /// Adds what was aborted among records that were just read. Gives back the next step when
-    /// memory does not know it.
+    /// Adds the aborted transactions that overlap the records just read. Returns the next step of
+    /// the search if an index must be read from the disk.
     pub fn add_aborted(
         &self,
         cx: &Context<'_>,
@@ -93,7 +93,7 @@ impl Fetches {
         bytes: io::Result<Vec<u8>>,
     ) {
         if cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_outdated(&search)) {
-            // Without its records, the fetch reads again.
+            // The search is outdated, so drop the records and let the fetch read them again.
             return self.fetch_read_done(cx, (request, pass, at), Ok(Vec::new()));
         }
         let taken = match (cx.logs.get_mut(slot), bytes) {
@@ -101,7 +101,7 @@ impl Fetches {
             (Some(hosted), _) if hosted.partition.log.is_failed() => {
                 Err(ErrorCode::KafkaStorageError)
             }
-            // Deleted after the search was planned, and the records with it.
+            // The segment was deleted after the search was planned, and so were the records.
             (Some(hosted), _) if hosted.partition.log.is_retired(plan.file) => {
                 Err(ErrorCode::OffsetOutOfRange)
             }

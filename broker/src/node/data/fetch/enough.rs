@@ -1,4 +1,5 @@
-//! When a fetch need not wait for more (rules 45 and 46 of `wire/PROTOCOL.md`).
+//! Helps to decide whether a fetch has enough data to be answered (rules 45 and 46 of
+//! `wire/PROTOCOL.md`).
 
 use ringlog_machines::partition::Isolation;
 use ringlog_wire::batch::OVERHEAD_BYTES;
@@ -24,12 +25,12 @@ pub(super) fn bytes_available(ask: &FetchAsk, fetched: &Fetched, isolation: Isol
     }
 }
 
-/// The offset behind the last batch that was fetched.
+/// The offset after the last batch that was fetched.
 pub(super) fn end_of(fetched: &Fetched) -> Option<i64> {
     end_offset(fetched.slices.iter().map(|slice| &slice[..]))
 }
 
-/// The offset behind the last of these batches, of which any may lie across two slices.
+/// The offset after the last of these batches. A batch may span two slices.
 fn end_offset<'a>(slices: impl Iterator<Item = &'a [u8]>) -> Option<i64> {
     let (mut end, mut header, mut have, mut skip) = (None, [0; LOOKED_AT_BYTES], 0, 0);
     for mut rest in slices {

@@ -1,5 +1,5 @@
-//! What a fetch has to do with replication: a follower's acknowledges records and may be throttled,
-//! and a consumer's may be sent on to a nearer replica.
+//! The replication side of Fetch. A follower's fetch acknowledges records and may be throttled. A
+//! consumer's fetch may be redirected to a nearer replica.
 
 use ringlog_machines::cluster::throttle::{self, Side, Throttle};
 use ringlog_machines::metadata::Image;
@@ -38,7 +38,7 @@ pub(super) fn admit(
             let fetch = FollowerFetch { replica_id, broker_epoch, broker, position };
             result.diverging = partition.follower_fetched(cx.core.steady_ms(), &fetch)?;
             result.is_catching_up = offset < result.durable || !is_in_sync(partition, replica_id);
-            // All of this epoch came from here, so no follower can have more of it.
+            // This leader wrote all records of this epoch, so no follower can have more of them.
             if result.diverging.is_some()
                 && last_epoch == partition.leader_epoch
                 && cx.lines.allow()

@@ -17,7 +17,7 @@ use crate::api::fetch::{FetchAsk, Fetched, Groups, Planned, topic_name};
 use crate::node::context::Context;
 use crate::planted::Bug;
 
-/// What a pass has seen of a partition, as the session understands it.
+/// Converts a partition's fetch result into the summary that the session tracks.
 fn seen(fetched: &Fetched) -> Seen {
     Seen {
         has_records: fetched.bytes() > 0,
@@ -74,7 +74,8 @@ impl Fetches {
         Ok(goes_on.then_some(key))
     }
 
-    /// What the session wants looked at now; `None` when it is gone.
+    /// The session's active partitions, which the next pass reads. Returns `None` if the session is
+    /// gone.
     pub(super) fn session_asks(&self, cx: &Context<'_>, key: Key) -> Option<Planned> {
         let session = self.sessions.get(key)?;
         let mut names = Vec::new();
@@ -110,8 +111,8 @@ impl Fetches {
         Some((group(names.into_iter()), asks))
     }
 
-    /// Whether the partition is still as the pass has seen it. Those of other shards are watched
-    /// there since they were looked at, and say so themselves.
+    /// Whether the partition is unchanged since the pass read it. A partition on another shard
+    /// counts as unchanged, because that shard watches it and reports any change.
     pub(super) fn is_as_seen(
         &self,
         cx: &Context<'_>,
@@ -200,7 +201,7 @@ impl Fetches {
         }
         let session = self.sessions.get_mut(key);
         let id = session.map_or(0, |session| {
-            // Another one may have taken its place meanwhile.
+            // A newer fetch may have replaced this one meanwhile.
             session.waiting.take_if(|waiting| *waiting == fetch);
             session.id()
         });
@@ -249,7 +250,7 @@ impl Fetches {
         session.id()
     }
 
-    /// The fetch will not be answered.
+    /// Detaches a fetch that will not be answered from its session.
     pub(super) fn leave_session(&mut self, fetch: Key) {
         if let Some(Reader::Session(key)) = self.pending.get(fetch).map(|pending| pending.reader)
             && let Some(session) = self.sessions.get_mut(key)

@@ -1,9 +1,9 @@
 //! Transaction verification: a transaction's first batch in a partition waits until the coordinator
 //! confirms that the partition was added (rules 33 and 34 of `wire/PROTOCOL.md`).
 //!
-//! Invariants: batches of one producer for one partition are appended in the order in which they
-//! came, for those that come later wait for the same answer; what waits is bounded by
-//! [`VERIFYING_BYTES_MAX`]; every batch that waits is answered once.
+//! Invariants: a producer's batches for one partition are appended in arrival order, because later
+//! batches wait for the same verification. [`VERIFYING_BYTES_MAX`] bounds the waiting batches.
+//! Every waiting batch is answered exactly once.
 
 use std::sync::Arc;
 
@@ -21,14 +21,14 @@ use crate::node::context::Context;
 use crate::node::event::Verification;
 use crate::node::message::{CoordinatorCaller, Message, ProduceFor, Produced};
 
-/// Most bytes of records of one shard that wait for coordinators.
+/// The most bytes of records that may wait for transaction coordinators on one shard.
 pub const VERIFYING_BYTES_MAX: usize = 32 << 20;
 /// The first Produce version whose transactions are of version 2 (KIP-890).
 pub const VERSION_2_FROM: i16 = 12;
 /// The first Produce version whose clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 11;
 
-/// A batch that waits.
+/// A batch that waits for its transaction to be verified.
 #[derive(Debug)]
 pub struct Unverified {
     pub slot: Key,
@@ -39,7 +39,7 @@ pub struct Unverified {
     pub records: Vec<u8>,
 }
 
-/// A question on its way, and what waits for its answer.
+/// A verification in flight, and the batches that wait for its result.
 #[derive(Debug)]
 pub struct PendingVerification {
     transactional_id: Arc<str>,
@@ -54,15 +54,15 @@ struct Owner {
     version: i16,
 }
 
-/// What a producer is told when its transaction was not verified. Clients of before KIP-890 know
-/// few codes; of these NOT_ENOUGH_REPLICAS makes them try again, without asking who leads.
+/// The error for a producer whose transaction was not verified. Clients from before KIP-890 know
+/// only a few codes. Among those, NOT_ENOUGH_REPLICAS makes them retry without refreshing metadata.
 fn refusal_of(code: ErrorCode, version: i16) -> Refusal {
     use ErrorCode::*;
     match code {
         NetworkException | CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator => {
             (NotEnoughReplicas, "The transaction could not be verified yet.").into()
         }
-        // Clients of version 2 meet it often, while the transaction before is being ended.
+        // Clients with transaction version 2 expect this error while the previous transaction ends.
         ConcurrentTransactions if version < VERSION_2_FROM => {
             (NotEnoughReplicas, "The transaction before is being ended.").into()
         }
@@ -78,7 +78,8 @@ fn refusal_of(code: ErrorCode, version: i16) -> Refusal {
 }
 
 impl Produces {
-    /// A batch waits for its coordinator, if there is room for it.
+    /// Holds a batch until its transaction is verified. Refuses the batch if too many bytes are
+    /// waiting.
     pub(super) fn park_unverified(
         &mut self,
         terms: &mut Terms,
@@ -93,8 +94,8 @@ impl Produces {
         Ok(())
     }
 
-    /// Asks the coordinator of those batches of a request that wait for it. Which of their
-    /// partitions it is being asked about already are not asked about again.
+    /// Asks the coordinator to verify a request's waiting batches. A batch joins a verification
+    /// that is already in flight for its partition, if there is one.
     pub(super) fn verify(
         &mut self,
         cx: &mut Context<'_>,
@@ -143,7 +144,7 @@ impl Produces {
         cx.verify_transaction(verification);
     }
 
-    /// A coordinator has answered, partition by partition: what waits is appended or refused.
+    /// Handles the coordinator's result for each partition: appends or refuses the waiting batches.
     pub fn transaction_verified(
         &mut self,
         cx: &mut Context<'_>,

@@ -13,8 +13,8 @@ use crate::node::disk::read_ahead::{AHEAD_SHARE, Prefetch, State};
 use crate::node::disk::scheduler::Class;
 
 impl DiskReader {
-    /// Answers a read with what was read ahead, now or when it comes; returns it if there is
-    /// nothing for it.
+    /// Serves a read from a prefetch, now or when the prefetch completes. Returns the read if no
+    /// prefetch is available for it.
     pub fn find_ahead(
         &mut self,
         cx: &mut Context<'_>,
@@ -35,8 +35,8 @@ impl DiskReader {
         None
     }
 
-    /// A read is about to be answered with records up to `next`: if its reader catches up, what it
-    /// will ask for next is read.
+    /// Prefetches the records from offset `next` if the consumer is reading sequentially. Called
+    /// just before `read` is answered.
     pub fn read_ahead(&mut self, cx: &mut Context<'_>, read: &ColdRead, next: i64) {
         let ReadFor::Fetch { from, upto, bytes_max, .. } = read.purpose else { return };
         if !cx.disk.read_ahead.note_end(read.slot, from, next) || cx.world.stopping {

@@ -10,7 +10,7 @@ use crate::node::context::Context;
 use crate::node::disk::read::{BlockingRead, ColdRead, ReadFor};
 use crate::node::event::Event;
 
-/// Compressed batches that one shard opens at the same time for searches by time.
+/// The most compressed batches that a shard decompresses at once for timestamp searches.
 const SEARCHES_MAX: usize = 2;
 
 impl DiskReader {
