@@ -1,6 +1,6 @@
 //! AddOffsetsToTxn · key 25 · v0–4.  v2: PRODUCER_FENCED.  v3: flexible.
 //!
-//! The partition in which a group's offsets are kept becomes part of a transaction.
+//! Adds the partition that stores a group's offsets to a transaction.
 
 use ringlog_machines::txn::{Event, Response};
 use ringlog_wire::api::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};

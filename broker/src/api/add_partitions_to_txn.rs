@@ -1,7 +1,8 @@
 //! AddPartitionsToTxn · key 24 · v0–5.  v2: PRODUCER_FENCED.  v3: flexible; the last for clients.
 //! v4: several transactions, for brokers that verify them.
 //!
-//! All of a transaction's partitions or none (rule 37 of `wire/PROTOCOL.md`).
+//! Adds either all of the requested partitions to the transaction or none (rule 37 of
+//! `wire/PROTOCOL.md`).
 
 use std::collections::BTreeMap;
 
@@ -65,7 +66,7 @@ fn transactions(
     }]
 }
 
-/// Partitions that there are not.
+/// The requested partitions that do not exist.
 fn unknown(world: &World, transaction: &AddPartitionsToTxnTransaction) -> Refused {
     let mut unknown = Refused::new();
     for topic in &transaction.topics {
@@ -81,7 +82,7 @@ fn unknown(world: &World, transaction: &AddPartitionsToTxnTransaction) -> Refuse
     unknown
 }
 
-/// A transaction without a coordinator.
+/// The result for a transaction whose coordinator could not answer.
 fn refused(asked: AddPartitionsToTxnTransaction, code: ErrorCode) -> AddPartitionsToTxnResult {
     let result = |partition_index| AddPartitionsToTxnPartitionResult {
         partition_index,

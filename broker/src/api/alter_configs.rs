@@ -1,9 +1,9 @@
-//! AlterConfigs · key 33 · v0–2, and IncrementalAlterConfigs · key 44 · v0–1.  Flexible from v2 and
-//! v1 on; nothing else was added.
+//! AlterConfigs · key 33 · v0–2, and IncrementalAlterConfigs · key 44 · v0–1.  They are flexible
+//! from v2 and v1 respectively; the versions differ in nothing else.
 //!
-//! AlterConfigs replaces all the settings of a resource, IncrementalAlterConfigs changes some. The
-//! controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard works by
-//! the new settings.
+//! AlterConfigs replaces all the settings of a resource, and IncrementalAlterConfigs changes some.
+//! The controller decides ([`ringlog_machines::metadata`]). The response is sent once every shard
+//! has applied the new settings.
 
 use ringlog_machines::metadata;
 use ringlog_machines::metadata::alter::{
@@ -112,7 +112,8 @@ fn pass_on(
     Outcome::AskController(ControllerCall { ask: ControlAsk::AlterConfigs(ask), bytes, respond })
 }
 
-/// A resource's name in the metadata log; the error says why it cannot be meant.
+/// The name under which a resource is stored in the metadata log, or the reason why the name is
+/// invalid.
 fn name_inside(world: &World, kind: i8, name: &str) -> Result<String, String> {
     let is_of_node = kind == RESOURCE_BROKER || kind == RESOURCE_BROKER_LOGGER;
     if !is_of_node || (name.is_empty() && kind == RESOURCE_BROKER) {

@@ -15,7 +15,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, PARTITIONS_MAX, Request, World};
 
-/// Why a partition does not move, with the words that Kafka has for it, if any.
+/// The error code of a refused reassignment, and Kafka's error message if it has one.
 type Reason = (ErrorCode, Option<String>);
 
 /// Answers an AlterPartitionReassignments request.
@@ -31,7 +31,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let may_change = view.allow_replication_factor_change;
     let response = AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: may_change || view.topics.is_empty(),
-        // Kafka answers a request for nothing before it looks at it.
+        // Kafka answers an empty request early, with an empty error message.
         error_message: view.topics.is_empty().then(String::new),
         responses: view.topics.iter().map(|topic| of_topic(world, topic, may_change)).collect(),
         ..AlterPartitionReassignmentsResponse::default()
@@ -56,13 +56,14 @@ fn of_topic(
     ReassignableTopicResponse { name: asked.name.clone(), partitions }
 }
 
-/// The name once for each partition: of one that is too long, as much as a topic can have.
+/// The error for an unknown topic. The message is repeated for each partition, so an overlong name
+/// is shortened.
 fn unknown_topic(name: &str) -> Reason {
     let text = format!("Unable to find a topic named {}.", names::shown(name));
     (ErrorCode::UnknownTopicOrPartition, Some(text))
 }
 
-/// Ok for a partition that is to stay where it is.
+/// Succeeds only if the requested replicas are the partition's current replicas.
 fn check(
     world: &World,
     topic: &Arc<TopicImage>,

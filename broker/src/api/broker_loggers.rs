@@ -1,4 +1,4 @@
-//! Changes the levels of this broker's log, for IncrementalAlterConfigs (KIP-412).
+//! Changes this broker's logger levels, for IncrementalAlterConfigs (KIP-412).
 //!
 //! The levels belong to the process, so no controller is asked.
 

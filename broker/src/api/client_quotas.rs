@@ -1,8 +1,8 @@
 //! DescribeClientQuotas · key 48, AlterClientQuotas · key 49 · v0–1 (KIP-546)
 //!
-//! Quotas are not enforced, so setting one is refused and no entity ever has one. Listing and
-//! removing are answered as Kafka answers them while it has no quotas. In a cluster, whose
-//! other brokers may have some, removing is refused too.
+//! Quotas are not enforced, so setting a quota is refused and no entity ever has one. Listing and
+//! removing quotas get the responses of a Kafka broker without quotas. In a cluster, removing is
+//! refused too, because other brokers may have quotas.
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_client_quotas::{

@@ -28,7 +28,7 @@ pub fn reply(
             resource_name: name,
         }
     });
-    // The two APIs' answers are the same but for where they become flexible.
+    // The responses of the two APIs differ only in the version from which they are flexible.
     let response = AlterConfigsResponse { throttle_time_ms: 0, responses: responses.collect() };
     let flexible = to.api.is_flexible(to.version);
     let version = if flexible { 2 } else { 1 };

@@ -51,7 +51,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     request.ask_coordinators(world, Kind::Groups, asks, Weight::LargeAnswers, respond)
 }
 
-/// One without a coordinator.
+/// The result for a group whose coordinator could not answer.
 fn refused(group_id: String, error_code: ErrorCode) -> DescribedGroup {
     DescribedGroup { group_id, error_code, ..DescribedGroup::default() }
 }

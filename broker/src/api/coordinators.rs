@@ -12,14 +12,15 @@ use ringlog_wire::message::Message;
 use super::outcome::{CoordinatorAnswers, CoordinatorCall, Weight};
 use super::{Outcome, Request, World};
 
-/// Most groups or transactional ids of one request.
+/// The most group ids or transactional ids in one request.
 pub const IDS_MAX: usize = 10_000;
-/// What a request for offsets holds until it is answered, for each of its bytes: it is read twice,
-/// for its coordinator and for a refusal, and each partition takes more than it does on the wire.
+/// The estimated bytes of memory that an offset commit holds per byte of its request, until it is
+/// answered. The request is kept twice (for the coordinator and for an error response), and a
+/// decoded partition is larger than its wire form.
 const OFFSETS_HELD: usize = 6;
 
-/// Each id once, where it stands first. Kafka tells what is named twice twice; here an answer is
-/// never larger than what there is to tell.
+/// Removes duplicate ids, keeping each first occurrence. Kafka answers duplicates twice, but
+/// removing them here keeps a response from growing beyond the state that it describes.
 pub(super) fn each_once(mut ids: Vec<String>) -> Vec<String> {
     let mut seen = HashSet::new();
     ids.retain(|id| seen.insert(id.clone()));
@@ -41,7 +42,8 @@ pub(super) fn available(answers: CoordinatorAnswers) -> Result<Vec<Answer>, Erro
 }
 
 impl Request<'_> {
-    /// Asks the coordinator of each id, and replies with what `respond` makes of the answers.
+    /// Sends a request to the coordinator of each id, and replies with the response that `respond`
+    /// builds from the results.
     pub fn ask_coordinators<R: Message>(
         &self,
         world: &World,
@@ -56,7 +58,7 @@ impl Request<'_> {
         Outcome::AskCoordinators(CoordinatorCall { questions, weight, respond })
     }
 
-    /// Asks every coordinator of a kind that clients find at this broker.
+    /// Sends a request to every coordinator of this kind whose partition this broker leads.
     pub fn ask_each_coordinator<R: Message>(
         &self,
         world: &World,
@@ -74,7 +76,8 @@ impl Request<'_> {
         Outcome::AskCoordinators(CoordinatorCall { questions, weight: Weight::Light, respond })
     }
 
-    /// Asks the coordinator of group `id`, and replies with what `respond` makes of its answer.
+    /// Sends a request to the coordinator of group `id`, and replies with the response that
+    /// `respond` builds from the result.
     pub fn ask_group<R: Message>(
         &self,
         world: &World,

@@ -1,7 +1,7 @@
 //! CreatePartitions · key 37 · v0–3.  v3: quota errors (never given).
 //!
-//! The controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard has
-//! its new partitions open.
+//! The controller decides ([`ringlog_machines::metadata`]). The response is sent once every shard
+//! has opened its new partitions.
 
 use ringlog_machines::metadata::Reply;
 use ringlog_machines::metadata::request::ControlAsk;

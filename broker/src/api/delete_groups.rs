@@ -1,6 +1,6 @@
 //! DeleteGroups · key 42 · v0–3
 //!
-//! v2: flexible.  v3: the error in words.
+//! v2: flexible.  v3: error messages.
 //!
 //! Only empty groups are deleted; others get NON_EMPTY_GROUP.
 
@@ -42,7 +42,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     request.ask_coordinators(world, Kind::Groups, asks, Weight::Light, respond)
 }
 
-/// One without a coordinator.
+/// The result for a group whose coordinator could not answer.
 fn refused(group_id: String, error_code: ErrorCode) -> DeletableGroupResult {
     DeletableGroupResult { group_id, error_code, ..DeletableGroupResult::default() }
 }

@@ -1,7 +1,7 @@
 //! DeleteTopics · key 20 · v1–6.  v5: error messages.  v6: topics by id.
 //!
-//! The controller decides ([`ringlog_machines::metadata`]); the answer leaves when the logs are
-//! gone from every shard.
+//! The controller decides ([`ringlog_machines::metadata`]). The response is sent once every shard
+//! has removed the topics' logs.
 
 use ringlog_machines::metadata::Reply;
 use ringlog_machines::metadata::request::ControlAsk;

@@ -1,7 +1,7 @@
 //! DescribeCluster · key 60 · v0–2.  v1: brokers or controllers.  v2: fenced brokers.
 //!
-//! Brokers and controller are those that Metadata names. A broker does not speak for controllers,
-//! as in Kafka.
+//! The brokers and the controller id are the same as in Metadata. As in Kafka, a broker refuses to
+//! describe the controllers' endpoints.
 
 use ringlog_wire::api::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse, ENDPOINTS_BROKERS,

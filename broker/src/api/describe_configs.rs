@@ -20,14 +20,15 @@ use ringlog_wire::message::{Form, Message, Wire};
 
 use super::{ELEMENTS_MAX, Outcome, Reply, Request, World, topology};
 
-/// Most bytes of an answer: a small request can ask for much, and the shard does nothing else
-/// meanwhile. A topic is 2.2 KB with synonyms, 4.8 KB with documentation too.
+/// The largest response, in bytes. A small request can ask for a lot, and the shard does nothing
+/// else while it builds the response. A topic takes 2.2 KB with synonyms, and 4.8 KB with
+/// documentation too.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// `ConfigSource` of a broker logger's level.
 const SOURCE_LOGGER: i8 = 6;
 
 type Refusal = (ErrorCode, String);
-/// What the configuration says, once it was needed.
+/// The broker's static settings, computed on first use.
 type Statics = Option<BTreeMap<String, String>>;
 
 /// Answers a DescribeConfigs request.
@@ -42,7 +43,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     if view.resources.len() > ELEMENTS_MAX {
         return Outcome::too_many_elements(request.api);
     }
-    // What is asked for twice is told once, as topics are by Metadata.
+    // Describe a duplicate resource only once, as Metadata does with topics.
     let mut seen = HashSet::new();
     let asked = view.resources.iter().filter(|resource| {
         seen.insert((resource.resource_type, &resource.resource_name, &resource.configuration_keys))
@@ -50,7 +51,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let asked: Vec<&DescribeConfigsResource> = asked.collect();
     let mut statics = None;
     let (mut body, mut errors) = (Vec::new(), Vec::new());
-    // Resource by resource, so that an answer that grows too large is noticed in time.
+    // Encode one resource at a time, so that an oversized response is noticed early.
     body.put_i32(0);
     body.put_count(flexible, Some(asked.len()));
     for resource in &asked {

@@ -1,6 +1,6 @@
 //! DescribeGroups · key 15 · v0–6
 //!
-//! v3: what the client may do.  v4: static members.  v5: flexible.  v6: GROUP_ID_NOT_FOUND instead
+//! v3: authorized operations.  v4: static members.  v5: flexible.  v6: GROUP_ID_NOT_FOUND instead
 //! of the state Dead (rule 74 of `wire/PROTOCOL.md`).
 
 use ringlog_machines::coordinator::{Answer, Ask, Kind};
@@ -47,7 +47,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     request.ask_coordinators(world, Kind::Groups, asks, Weight::LargeAnswers, respond)
 }
 
-/// One without a coordinator.
+/// The result for a group whose coordinator could not answer.
 fn refused(group_id: String, error_code: ErrorCode) -> DescribedGroup {
     DescribedGroup { group_id, error_code, ..DescribedGroup::default() }
 }

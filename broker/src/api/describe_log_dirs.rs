@@ -1,9 +1,10 @@
-//! DescribeLogDirs · key 35 · v1–5.  v2: flexible.  v3: a top error.  v4: the volume.  v5: cordons.
+//! DescribeLogDirs · key 35 · v1–5.  v2: flexible.  v3: a top-level error code.  v4: the volume's
+//! size.  v5: cordoned directories.
 //!
-//! There is one data directory, and nothing moves between directories, so no partition is ever
-//! behind or in the future, and the directory is never cordoned. A partition's size is that of its
-//! batches: space that is allocated ahead of the writer does not count. Partitions that are not
-//! here are left out without an error, as in Kafka, and so is the metadata log.
+//! There is only one data directory, so there are no future replicas, the offset lag is always 0,
+//! and the directory is never cordoned. A partition's size counts its batches, not preallocated
+//! space. As in Kafka, partitions without a replica here are left out without an error, and so is
+//! the metadata log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use super::outcome::PartitionCall;
 use super::partitions::{Answer, Answers, Question};
 use super::{Outcome, PARTITIONS_MAX, Request, World};
 
-/// A partition that is asked for.
+/// A requested partition: its topic and its index.
 type Asked = (Arc<TopicName>, i32);
 
 /// Answers a DescribeLogDirs request.
@@ -35,7 +36,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
             return Outcome::too_many_partitions(request.api);
         }
         Some(topics) => {
-            // What is not here is not told, so its name need not be kept.
+            // Unknown topics are left out of the response, so their names need not be kept.
             let here = topics.iter().filter_map(|asked| {
                 Some((&world.topics.named(&asked.topic)?.name, &asked.partitions))
             });

@@ -1,4 +1,4 @@
-//! DescribeQuorum · key 55 · v0–2.  v1: times.  v2: errors in words, directories, endpoints.
+//! DescribeQuorum · key 55 · v0–2.  v1: timestamps.  v2: error messages, directories, endpoints.
 //!
 //! The controller answers ([`ringlog_machines::metadata`]): it alone knows the end of the metadata
 //! log.

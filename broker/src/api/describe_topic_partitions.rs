@@ -3,8 +3,8 @@
 //! Topics are sorted by name, without duplicates. A page holds a limited number of partitions and a
 //! cursor to the next page; unknown topics do not count. Authorized operations are always included.
 //!
-//! Unlike Kafka, the empty name is an invalid topic's; Kafka fails on it with UNKNOWN_SERVER_ERROR
-//! for the whole request.
+//! Unlike in Kafka, an empty name is reported as an invalid topic. Kafka fails the whole request
+//! with UNKNOWN_SERVER_ERROR.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -19,7 +19,7 @@ use ringlog_wire::error::ErrorCode;
 use super::{Outcome, Request, World, operations};
 use crate::config::ListenerId;
 
-/// Most partitions of one page (Kafka's `max.request.partition.size.limit`).
+/// The most partitions in one page of the response (Kafka's `max.request.partition.size.limit`).
 const PARTITIONS_PER_PAGE_MAX: i32 = 2000;
 
 /// Answers a DescribeTopicPartitions request.
@@ -35,7 +35,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     Outcome::Reply(request.reply_to().answer(&response))
 }
 
-/// A page may begin at a topic that is asked for, at a partition that could be.
+/// Whether the cursor, if any, names a requested topic and a non-negative partition.
 fn is_cursor_sound(view: &DescribeTopicPartitionsRequest) -> bool {
     let Some(cursor) = &view.cursor else { return true };
     let asked = view.topics.is_empty() || view.topics.iter().any(|t| t.name == cursor.topic_name);
@@ -55,7 +55,7 @@ fn refused(view: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResp
     }
 }
 
-/// Partitions of a page, whatever its reader wants.
+/// The number of partitions per page: the client's limit, clamped to the allowed range.
 fn page_size(wanted: i32) -> usize {
     wanted.clamp(1, PARTITIONS_PER_PAGE_MAX) as usize
 }

@@ -1,6 +1,6 @@
 //! DescribeTransactions · key 65 · v0
 //!
-//! KIP-664.
+//! Describes the state of each requested transactional id (KIP-664).
 
 use ringlog_machines::coordinator::{Answer, Ask, Kind};
 use ringlog_machines::txn::{Event, Response};
@@ -42,7 +42,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     request.ask_coordinators(world, Kind::Transactions, asks, Weight::LargeAnswers, respond)
 }
 
-/// One without a coordinator.
+/// The result for a transactional id whose coordinator could not answer.
 fn refused(transactional_id: String, error_code: ErrorCode) -> TransactionState {
     TransactionState { transactional_id, error_code, ..TransactionState::default() }
 }

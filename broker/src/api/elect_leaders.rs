@@ -1,4 +1,4 @@
-//! ElectLeaders · key 43 · v0–2.  v1: unclean elections; an error for the whole answer.
+//! ElectLeaders · key 43 · v0–2.  v1: unclean elections, and a top-level error code.
 //!
 //! A single node leads all its partitions, so no election is ever needed (rule 65 of
 //! `wire/PROTOCOL.md`). As in Kafka, a request for all partitions omits those that need no
@@ -82,7 +82,8 @@ fn all_of(topic: &ringlog_machines::metadata::TopicImage, kind: i8) -> ReplicaEl
     ReplicaElectionResult { topic: topic.name.to_string(), partition_result: needed.collect() }
 }
 
-/// What an election of one partition comes to: it has the leader it can have.
+/// The result of an election for one partition. The leader never changes, so the result is always
+/// an error code.
 fn elect(index: i32, kind: i8, partition: &PartitionImage) -> PartitionResult {
     let preferred = partition.replicas.first() == Some(&partition.leader);
     let (code, text) = match kind {

@@ -1,5 +1,5 @@
-//! EndTxn · key 26 · v0–5.  v2: PRODUCER_FENCED.  v3: flexible.  v5: every transaction has an epoch
-//! of its own, which the answer tells (KIP-890).
+//! EndTxn · key 26 · v0–5.  v2: PRODUCER_FENCED.  v3: flexible.  v5: every transaction gets a new
+//! producer epoch, which the response returns (KIP-890).
 //!
 //! Answered when the decision is durable, before the markers are written (rule 34 of
 //! `wire/PROTOCOL.md`).

@@ -1,5 +1,6 @@
-//! Fetch · key 1 · v4–18.  v12: diverging epochs (KIP-595).  v13: topics by id.  v16: who leads
-//! instead (KIP-951). Followers send it too, and consumers may send it to a follower (KIP-392).
+//! Fetch · key 1 · v4–18.  v12: diverging epochs (KIP-595).  v13: topics by id.  v16: errors name
+//! the current leader (KIP-951). Followers send Fetch too, and consumers may send it to a follower
+//! (KIP-392).
 //!
 //! This file parses the request and encodes the reply; `node/data/fetch.rs` reads and waits.
 
@@ -19,23 +20,23 @@ use ringlog_wire::{Uuid, frame, header};
 use super::{Outcome, PARTITIONS_MAX, Reply, ReplyTo, Request, World};
 use crate::config::ListenerId;
 
-/// A request of so many partitions is searched for one that is named twice; a larger one gets a
-/// table for that.
+/// Up to this many partitions, duplicates in a request are found by linear search. Larger requests
+/// use a hash table.
 const PARTITIONS_FEW: usize = 16;
 
-/// Topics, each with the number of its asks.
+/// The requested topics, each with its number of requested partitions.
 pub type Groups = Vec<(Arc<TopicName>, usize)>;
 
-/// The topics, and their asks, each with its place.
+/// The requested topics, and each requested partition with its location or an error.
 pub type Planned = (Groups, Vec<(FetchAsk, Result<Place, ErrorCode>)>);
 
 /// Who sends a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requester {
-    /// A consumer of before version 11, which only a leader serves.
+    /// A consumer that uses a version below 11. Only the leader serves it.
     OldConsumer,
-    /// A consumer. If it is to be sent to a replica in its rack: some broker of that rack, and the
-    /// listener that the replica must have.
+    /// A consumer. If rack-aware replica selection applies, this holds the id of some broker in the
+    /// consumer's rack, and the listener that the chosen replica must have.
     Consumer(Option<(i32, ListenerId)>),
     /// A follower's node id and broker epoch.
     Follower(i32, i64),
@@ -73,11 +74,11 @@ impl Requester {
 /// What a fetch asks of one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchAsk {
-    /// Its place in the request.
+    /// The partition's position in the request.
     pub entry: u32,
-    /// From where.
+    /// The partition to read.
     pub from: TopicPartition,
-    /// The leader epoch that the client believes in, -1 = none.
+    /// The client's current leader epoch, or -1 if it sent none.
     pub leader_epoch: i32,
     /// The first offset wanted.
     pub offset: i64,
@@ -85,30 +86,30 @@ pub struct FetchAsk {
     pub last_fetched_epoch: i32,
     /// A follower's log start offset, -1 for a consumer.
     pub log_start: i64,
-    /// Most bytes of this partition.
+    /// The most bytes to return for this partition.
     pub bytes_max: usize,
-    /// Its place in the reader's session, if it has one.
+    /// The partition's position in the fetch session, if there is a session.
     pub place: u32,
 }
 
-/// What one partition gives to a fetch.
+/// The fetch result for one partition.
 #[derive(Clone, Debug)]
 pub struct Fetched {
-    /// Its place in the request.
+    /// The partition's position in the request.
     pub entry: u32,
     /// The partition's index.
     pub index: i32,
-    /// None, or why not.
+    /// The error code, or `ErrorCode::None` on success.
     pub error: ErrorCode,
     /// The high watermark, -1 on error.
     pub high_watermark: i64,
-    /// Everything below it is decided; -1 on error.
+    /// The last stable offset, -1 on error.
     pub last_stable: i64,
     /// The log's first offset, -1 on error.
     pub log_start: i64,
-    /// Where the client's log leaves this one: (epoch, end offset) (KIP-595).
+    /// Where the client's log diverges from this log, as (epoch, end offset) (KIP-595).
     pub diverging: Option<(i32, i64)>,
-    /// The end of what is durable here; -1 on error.
+    /// The offset up to which this replica's log is durable, -1 on error.
     pub durable: i64,
     /// The partition epoch, which rises with each change of leader or ISR; -1 on error.
     pub partition_epoch: i32,
@@ -118,7 +119,7 @@ pub struct Fetched {
     pub is_catching_up: bool,
     /// Whole batches.
     pub slices: Vec<Slice>,
-    /// For readers of committed records: the aborted transactions that these meet.
+    /// The aborted transactions that overlap these batches. Only read_committed fetches get them.
     pub aborted: Vec<AbortedTxn>,
 }
 
@@ -147,12 +148,12 @@ impl Fetched {
         (self.high_watermark, self.log_start, self.durable, self.partition_epoch)
     }
 
-    /// Whether the reader has to hear of it at once, even without records.
+    /// Whether this result must be sent at once, even without records.
     pub fn is_urgent(&self) -> bool {
         !self.error.is_none() || self.diverging.is_some() || self.preferred_replica.is_some()
     }
 
-    /// The offset below which such a reader may see everything.
+    /// The offset up to which a reader with this isolation level may read.
     pub fn readable(&self, isolation: Isolation) -> i64 {
         match isolation {
             Isolation::Uncommitted => self.high_watermark,
@@ -161,7 +162,7 @@ impl Fetched {
         }
     }
 
-    /// No records after all.
+    /// Drops the records and their aborted transactions.
     pub fn clear(&mut self) {
         self.slices.clear();
         self.aborted.clear();
@@ -176,7 +177,7 @@ impl Fetched {
 /// Parses a Fetch request.
 ///
 /// # Errors
-/// The end of the connection, for one that is malformed or too large.
+/// An outcome that closes the connection, if the request is malformed or too large.
 pub fn parse<'a>(request: &Request<'a>) -> Result<RequestView<'a>, Outcome> {
     let view = RequestView::parse(request.version, request.body)
         .map_err(|error| Outcome::malformed(request.api, error))?;
@@ -188,8 +189,8 @@ pub fn parse<'a>(request: &Request<'a>) -> Result<RequestView<'a>, Outcome> {
     Ok(view)
 }
 
-/// What a request without a session names. A partition that is named twice is what it is called
-/// last, in its first place, as Kafka has it.
+/// Lists the partitions of a request without a session. As in Kafka, a partition that is listed
+/// twice keeps its first position and takes the parameters of its last entry.
 pub fn plan(world: &World, view: &RequestView<'_>) -> Planned {
     let (mut topics, mut asks): Planned = Default::default();
     let by_id = view.version() >= 13;
@@ -223,7 +224,7 @@ pub fn plan(world: &World, view: &RequestView<'_>) -> Planned {
     (topics, asks)
 }
 
-/// The names of the topic that a request names.
+/// The name and id of a requested topic. For an unknown topic, they are taken from the request.
 pub fn topic_name(world: &World, view: &TopicView<'_>, by_id: bool) -> Arc<TopicName> {
     let topic = match by_id {
         true => world.topics.with_id(view.topic_id),
@@ -235,7 +236,8 @@ pub fn topic_name(world: &World, view: &TopicView<'_>, by_id: bool) -> Arc<Topic
     }
 }
 
-/// Where that partition is already. What nobody knows by its name may be told twice.
+/// The position of an earlier entry for the same partition. Duplicates of unknown topic names are
+/// not detected.
 fn earlier(
     asks: &[(FetchAsk, Result<Place, ErrorCode>)],
     table: Option<&mut HashMap<TopicPartition, usize>>,
@@ -302,7 +304,7 @@ pub fn reply(
                 last_stable_offset: fetched.last_stable,
                 log_start_offset: fetched.log_start,
                 high_watermark: fetched.high_watermark,
-                // An empty list and none are not the same to readers (rule 49b of
+                // Clients treat an empty list differently from null (rule 49b of
                 // `wire/PROTOCOL.md`).
                 aborted_transactions: is_committed.then_some(&aborted[..]),
                 diverging_epoch: fetched.diverging,

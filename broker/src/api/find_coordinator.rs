@@ -1,9 +1,9 @@
 //! FindCoordinator · key 10 · v0–6.  v1: transactions.  v4: many keys at once.  v6: share groups.
 //!
-//! The coordinator of a group or transactional id is the broker that leads its partition of the
-//! coordinators' topic. That topic is created when somebody first asks, before the answer. There is
-//! no coordinator of share groups yet: COORDINATOR_NOT_AVAILABLE, which clients take as "ask again
-//! later". Kinds of keys that Kafka does not know are refused as there.
+//! The coordinator of a group or transactional id is the broker that leads the id's partition of
+//! the coordinators' topic. The first request creates that topic before it is answered. Share
+//! groups have no coordinator yet, so they get the retriable COORDINATOR_NOT_AVAILABLE. Unknown key
+//! types are refused, as in Kafka.
 
 use ringlog_machines::coordinator::{Kind, partition_of};
 use ringlog_machines::metadata::request::ControlAsk;
@@ -19,16 +19,17 @@ use ringlog_wire::error::ErrorCode;
 use super::{Outcome, Request, World};
 use crate::config::ListenerId;
 
-/// Most keys of one request: each costs more memory than the bytes that name it.
+/// The most keys in one request. A limit is needed because each key takes more memory than it takes
+/// bytes in the request.
 const KEYS_MAX: usize = 100_000;
 
-/// Kafka's words for a request that makes no sense.
+/// Kafka's error message for INVALID_REQUEST.
 const MALFORMED: &str = "This most likely occurs because of a request being malformed by the \
                          client library or the message was sent to an incompatible broker. See \
                          the broker logs for more details.";
 /// Kafka's message for a coordinator that cannot be found.
 const NOT_AVAILABLE: &str = "The coordinator is not available.";
-/// What stands where an error's words would be, up to version 3.
+/// The error message of a successful response, up to version 3.
 const NO_ERROR: &str = "NONE";
 
 /// Answers a FindCoordinator request.
@@ -96,7 +97,7 @@ pub fn topic_of(world: &World, kind: Kind) -> CreatableTopic {
     }
 }
 
-/// Says where the coordinator of a key is; `None` if there is none now.
+/// Returns a function that finds the coordinator of a key, or `None` if there is none now.
 fn locator(world: &World, listener: ListenerId) -> impl FnMut(Kind, &str) -> Option<NodeEndpoint> {
     let brokers = world.brokers(listener);
     move |kind, key| {
@@ -149,7 +150,7 @@ fn nowhere() -> NodeEndpoint {
     NodeEndpoint { node_id: -1, host: String::new(), port: -1, rack: None }
 }
 
-/// A share partition: `group:topic id:partition`.
+/// Whether `key` has the form of a share partition: `group:topic id:partition`.
 fn is_share_key(key: &str) -> bool {
     let parts: Vec<&str> = key.split(':').collect();
     let &[group, topic, partition] = parts.as_slice() else { return false };

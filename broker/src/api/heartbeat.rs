@@ -19,7 +19,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     request.ask_group(world, &id, event, |answer| match answer {
         Ok(Response::Heartbeat(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
-        // As Kafka: the member is told when there is something to tell.
+        // As in Kafka, a heartbeat succeeds while the coordinator is loading.
         Err(ErrorCode::CoordinatorLoadInProgress) => HeartbeatResponse::default(),
         Err(error_code) => HeartbeatResponse { error_code, ..Default::default() },
     })

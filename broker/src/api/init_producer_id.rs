@@ -1,8 +1,9 @@
 //! InitProducerId · key 22 · v0–5.  v3: the producer's id and epoch (KIP-360).
 //!
-//! Without a transactional id: a new id and epoch 0, always (rule 30 of `wire/PROTOCOL.md`). Ids
-//! come in blocks from the controller, so a block that was begun before a crash is never given out
-//! again. With a transactional id: its coordinator decides (rule 32).
+//! A producer without a transactional id always gets a new id and epoch 0 (rule 30 of
+//! `wire/PROTOCOL.md`). The controller allocates ids in blocks, and a block that was partly used
+//! before a crash is never reused. With a transactional id, the transaction coordinator decides
+//! (rule 32).
 
 use ringlog_machines::txn::{Event, Response};
 use ringlog_shard::buf::Slice;
@@ -19,7 +20,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     };
     let to = request.reply_to();
     if (view.producer_id == -1) != (view.producer_epoch == -1) {
-        // No producer has one without the other.
+        // A producer id without an epoch is invalid, and so is an epoch without an id.
         return Outcome::Reply(answer(to, Err(ErrorCode::InvalidRequest)));
     }
     match view.transactional_id.clone() {

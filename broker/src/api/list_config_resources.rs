@@ -1,4 +1,4 @@
-//! ListConfigResources · key 74 · v0–1.  v1: the kinds asked for; v0 lists client metrics
+//! ListConfigResources · key 74 · v0–1.  v1: filters by resource type. v0 lists only client metrics
 //! subscriptions, of which there are none.
 //!
 //! Every topic and every broker is listed, and the groups that have settings of their own.
@@ -13,7 +13,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, World};
 
-/// The kinds of resources, in the order in which Kafka tells them.
+/// The resource types, in the order in which Kafka lists them.
 const KINDS: [i8; 5] = [
     RESOURCE_GROUP,
     RESOURCE_CLIENT_METRICS,

@@ -18,7 +18,8 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    // All coordinators share one: a client may name as many states as fit into a request.
+    // All coordinators share one copy of the filters, because the filters can be as large as a
+    // request.
     let filters = Arc::new(Filters::of(&view));
     let ask = move || {
         let filters = Arc::clone(&filters);

@@ -1,12 +1,12 @@
 //! ListOffsets · key 2 · v1–11.  v4: leader epochs.  v7: -3, the record with the largest timestamp.
 //! v8: -4.  v9: -5. v11: -6.
 //!
-//! Nothing is tiered, so -4 is the earliest offset and -5, -6 are "none" (rule 55 of
-//! `wire/PROTOCOL.md`). A time is answered by the first record at or after it, or by -1 without an
-//! error (rule 56). Readers of committed records are told of nothing at or after the last stable
-//! offset. What is not in memory is read from the index and the segment, step by step, without
-//! waiting; a compressed batch is opened on the helper thread. A search ends with its client's
-//! connection.
+//! There is no tiered storage, so timestamp -4 returns the earliest offset, and -5 and -6 return no
+//! offset (rule 55 of `wire/PROTOCOL.md`). A real timestamp returns the first record at or after
+//! that time, or -1 without an error (rule 56). A read_committed client is never given a record at
+//! or after the last stable offset. A search that needs the disk reads the index and the segment
+//! asynchronously, and decompresses batches on the helper thread. A search is cancelled when its
+//! client disconnects.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         for partition in &topic.partitions {
             let index = partition.partition_index;
             let named = (topic.name.as_str(), index);
-            // Told once that it was named twice.
+            // A partition that is listed more than once gets a single error entry.
             if twice.contains(&named) && !told.insert(named) {
                 continue;
             }
@@ -77,7 +77,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     }
     let version = request.version;
     let respond = request.respond(move |mut found: Vec<OffsetFound>| {
-        // Clients of before KIP-207 do not know this code.
+        // Clients from before KIP-207 do not know OFFSET_NOT_AVAILABLE.
         let unknown =
             found.iter_mut().filter(|it| version < 5 && it.error == ErrorCode::OffsetNotAvailable);
         unknown.for_each(|it| it.error = ErrorCode::LeaderNotAvailable);
@@ -86,7 +86,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     Outcome::FindOffsets(asks.into_iter().zip(places).collect(), respond)
 }
 
-/// Partitions that a request names more than once: none of these is answered (rule 57 of
+/// The partitions that a request lists more than once. They get INVALID_REQUEST (rule 57 of
 /// `wire/PROTOCOL.md`).
 fn named_twice(view: &ListOffsetsRequest) -> HashSet<(&str, i32)> {
     let mut seen = HashSet::new();

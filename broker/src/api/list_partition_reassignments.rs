@@ -7,8 +7,8 @@ use ringlog_wire::api::list_partition_reassignments::{
 
 use super::{Outcome, Request};
 
-/// Answers a ListPartitionReassignments request. As in Kafka, topics that do not exist are not told
-/// either.
+/// Answers a ListPartitionReassignments request. As in Kafka, unknown topics are left out without
+/// an error.
 pub fn handle(request: &Request<'_>) -> Outcome {
     if let Err(error) = ListPartitionReassignmentsRequest::decode(request.version, request.body) {
         return Outcome::malformed(request.api, error);

@@ -14,7 +14,7 @@ use ringlog_wire::error::ErrorCode;
 use super::coordinators::available;
 use super::{Outcome, Request, World};
 
-/// A pattern may take as much memory, bytes.
+/// The most bytes of memory that a compiled regular expression may use.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a ListTransactions request.
@@ -31,7 +31,8 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
             return Outcome::Reply(to.answer(&response));
         }
     };
-    // All coordinators share one: a client may name as many of each as fit into a request.
+    // All coordinators share one copy of the filters, because the filters can be as large as a
+    // request.
     let ask = move || {
         let filters = Arc::clone(&filters);
         Ask::Transaction(Box::new(move |to| Event::List { to, filters }))
@@ -40,7 +41,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     request.ask_each_coordinator(world, Kind::Transactions, ask, respond)
 }
 
-/// What is asked for, and the names of states that there are not.
+/// Parses the request's filters. Also returns the state names that are unknown.
 fn filters(request: ListTransactionsRequest) -> Result<(Filters, Vec<String>), ErrorCode> {
     let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
     let id = pattern.map(|pattern| {
@@ -62,7 +63,7 @@ fn filters(request: ListTransactionsRequest) -> Result<(Filters, Vec<String>), E
     Ok((filters, unknown))
 }
 
-/// What every coordinator told, and once what none had to be asked for.
+/// Merges the lists of all coordinators, and adds the unknown state filters.
 fn together(
     answers: Vec<Result<Answer, ErrorCode>>,
     unknown_state_filters: Vec<String>,

@@ -23,8 +23,8 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, ReplyTo, Request, World, find_coordinator, operations};
 
-/// Most topics that one request may create by asking for them; the rest are unknown until it asks
-/// again.
+/// The most topics that one request may auto-create. Further topics are reported as unknown until
+/// the client retries.
 const CREATED_PER_REQUEST_MAX: usize = 1000;
 
 /// Answers a Metadata request.
@@ -43,7 +43,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         let response = answer(world, to, &view, &HashMap::new());
         return Outcome::Reply(to.answer(&response));
     }
-    // What is not set on this broker is left to the controller.
+    // A default that is not set on this broker is sent as -1, so that the controller decides.
     let defaults = &world.config.defaults;
     let if_set = |name| if defaults.set.contains_key(name) { defaults.number(name) } else { -1 };
     let topics = missing.into_iter().map(|name| match Kind::of_topic(&name) {
@@ -62,8 +62,9 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     })
 }
 
-/// True when fields say what the version does not allow (rule 59 of `wire/PROTOCOL.md`): v10 and
-/// v11 carry ids and null names that mean nothing yet, and later ones need either an id or a name.
+/// Whether the request uses fields that its version does not allow (rule 59 of `wire/PROTOCOL.md`).
+/// v10 and v11 can encode topic ids and null names, but do not support them. Later versions need an
+/// id or a name.
 fn is_contradictory(version: i16, view: &MetadataRequest) -> bool {
     let named_by = |topic: &MetadataRequestTopic| match version {
         ..12 => topic.name.is_some() && topic.topic_id.is_zero(),
@@ -72,8 +73,9 @@ fn is_contradictory(version: i16, view: &MetadataRequest) -> bool {
     !view.topics.iter().flatten().all(named_by)
 }
 
-/// Kafka's answer to a request that it cannot understand: no brokers, and every topic refused.
-/// Where a null name has no id, Kafka itself fails (UNKNOWN_SERVER_ERROR); here it is the same.
+/// Kafka's response to an invalid request: no brokers, and INVALID_REQUEST for every topic. A topic
+/// with neither name nor id gets the same response here, while Kafka fails with
+/// UNKNOWN_SERVER_ERROR.
 fn refused(version: i16, view: &MetadataRequest) -> MetadataResponse {
     let mut seen = HashSet::new();
     let fresh = view.topics.iter().flatten().filter(|t| seen.insert((&t.name, t.topic_id)));
@@ -87,7 +89,7 @@ fn refused(version: i16, view: &MetadataRequest) -> MetadataResponse {
     MetadataResponse { topics: topics.collect(), error_code, ..MetadataResponse::default() }
 }
 
-/// Names that are asked for, unknown, and may be created.
+/// The requested topics that do not exist and may be auto-created.
 fn to_create(world: &World, version: i16, view: &MetadataRequest) -> Vec<String> {
     let allowed = (version < 4 || view.allow_auto_topic_creation)
         && world.config.defaults.auto_create_topics_enable
@@ -112,15 +114,14 @@ fn to_create(world: &World, version: i16, view: &MetadataRequest) -> Vec<String>
     missing
 }
 
-/// The controller has created what a request asked for, or refused to.
+/// Builds the response after the controller has answered the auto-creation.
 fn created(
     world: &World,
     to: ReplyTo,
     view: &MetadataRequest,
     answered: ControlAnswer,
 ) -> MetadataResponse {
-    // What could not be created is unknown, with the controller's reason where it is the client's
-    // to know.
+    // A topic that could not be created gets the controller's error code, if there is one.
     let mut refused = HashMap::new();
     if let Ok(ControlReply::CreateTopics(response)) = answered {
         for topic in response.topics {
@@ -157,7 +158,7 @@ fn answer(
     };
     let mut topics: Vec<_> = match (&view.topics, all) {
         (Some(topics), false) => {
-            // Each topic once, however often it is asked for: a small request gets no huge answer.
+            // List each topic only once, so that a small request cannot cause a huge response.
             let mut seen = HashSet::new();
             let fresh = topics.iter().filter(|asked| seen.insert((&asked.name, asked.topic_id)));
             fresh.map(|asked| one(world, to, asked, refused)).collect()

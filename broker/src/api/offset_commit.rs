@@ -14,7 +14,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, World};
 
-/// Answers a request of this kind.
+/// Answers an OffsetCommit request.
 pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let view = match OffsetCommitRequest::decode(request.version, request.body) {
         Ok(view) => view,
@@ -30,7 +30,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     })
 }
 
-/// Every partition has the same code.
+/// A response in which every partition has the error `code`.
 fn refused(request: OffsetCommitRequest, code: ErrorCode) -> OffsetCommitResponse {
     let topics = request.topics.into_iter().map(|topic| OffsetCommitResponseTopic {
         name: topic.name,

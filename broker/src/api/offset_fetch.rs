@@ -43,7 +43,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     });
     let respond = move |answers: Vec<_>| {
         let groups = unheard.into_iter().zip(answers).map(|(group, answer)| match answer {
-            // Without a code for the group, each partition has it.
+            // Version 1 has no group-level error code, so each partition gets the error.
             Ok(Answer::Group(Response::Fetch(told))) if version == 1 => match told.error_code {
                 ErrorCode::None => told,
                 code => refused(version, group, code),
@@ -70,7 +70,8 @@ fn only_group(request: OffsetFetchRequest) -> OffsetFetchRequestGroup {
     OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() }
 }
 
-/// A group without a coordinator. Before version 2 only partitions have codes.
+/// The result for a group whose coordinator could not answer. Before version 2, only partitions
+/// have error codes.
 fn refused(
     version: i16,
     group: OffsetFetchRequestGroup,

@@ -1,9 +1,9 @@
 //! Authorized operations as Kafka encodes them, one bit each (rule 60 of `wire/PROTOCOL.md`).
 //! Without an authorizer, every operation is allowed.
 
-/// Not asked for.
+/// The value that is returned when the client did not ask for authorized operations.
 pub const UNKNOWN: i32 = ringlog_wire::api::metadata::OPERATIONS_UNKNOWN;
-/// With the cluster.
+/// All operations on the cluster.
 pub const CLUSTER: i32 = CREATE
     | ALTER
     | DESCRIBE
@@ -11,10 +11,10 @@ pub const CLUSTER: i32 = CREATE
     | DESCRIBE_CONFIGS
     | ALTER_CONFIGS
     | IDEMPOTENT_WRITE;
-/// With a topic.
+/// All operations on a topic.
 pub const TOPIC: i32 =
     READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
-/// With a group.
+/// All operations on a group.
 pub const GROUP: i32 = READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
 
 const READ: i32 = 1 << 3;

@@ -1,4 +1,4 @@
-//! What a handler wants done with its request.
+//! The result of an API handler: the action that the shard has to take for the request.
 
 use std::time::Duration;
 
@@ -17,10 +17,11 @@ use super::partitions::{Answers, OffsetAsk, OffsetFound, Questions};
 use super::request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, Request};
 use super::world::World;
 
-/// Makes the reply from the answers, in the world as it is when they have come.
+/// Builds the reply from the gathered results, using the broker's state at the time when they have
+/// all arrived.
 pub type Respond<A> = Box<dyn FnOnce(&World, A) -> Reply<Slice>>;
 
-/// Coordinators' answers, or why there is none, in the order of the questions.
+/// Each coordinator's response or error, in the order of the requests.
 pub type CoordinatorAnswers = Vec<Result<coordinator::Answer, ErrorCode>>;
 
 /// The result of a handler.
@@ -29,23 +30,25 @@ pub enum Outcome {
     Reply(Reply<Slice>),
     /// Close the connection, and log this reason.
     Close(String),
-    /// Ask coordinators of groups or transactions.
+    /// Send requests to group or transaction coordinators.
     AskCoordinators(CoordinatorCall),
-    /// Ask partitions, on whichever shards they are.
+    /// Send requests to partitions, on whichever shards own them.
     AskPartitions(PartitionCall),
     /// Look up offsets in partitions, which may take reads from the disk.
     FindOffsets(Vec<(OffsetAsk, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
     /// Ask the controller.
     AskController(ControllerCall),
-    /// Have the controller of the cluster answer, and wait for it at most this long.
+    /// Forward the request to the cluster's controller, and wait at most this long for its
+    /// response.
     Forward(EnvelopeRequest, Duration),
     /// Take an unused producer id.
     TakeProducerId(Respond<Result<i64, ErrorCode>>),
 }
 
-/// Questions to coordinators.
+/// Requests to coordinators, with the function that builds the client's reply.
 pub struct CoordinatorCall {
-    /// Each with its coordinator's partition, or with the error that answers it.
+    /// The requests. Each has its coordinator's partition, or the error from looking that partition
+    /// up.
     pub questions: Vec<(Result<TopicPartition, ErrorCode>, coordinator::Ask)>,
     /// How the call's memory is bounded.
     pub weight: Weight,
@@ -53,22 +56,22 @@ pub struct CoordinatorCall {
     pub respond: Respond<CoordinatorAnswers>,
 }
 
-/// What takes memory in a [`CoordinatorCall`].
+/// How much memory a [`CoordinatorCall`] can use, which decides how it is limited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Weight {
-    /// Nothing much.
+    /// The requests and responses are small and need no limit.
     Light,
-    /// Each answer tells all that is known of an id.
+    /// Each response may be large, because it describes a whole group or transaction.
     LargeAnswers,
     /// A commit holds this many bytes while its offsets wait for the disk.
     Commit(usize),
 }
 
-/// Questions to partitions.
+/// Requests to partitions, with the function that builds the client's reply.
 pub struct PartitionCall {
-    /// The questions.
+    /// The operation for each partition.
     pub questions: Questions,
-    /// Whether the size of the volume is to follow the last answer.
+    /// Whether the size of the data volume is appended after the last result.
     pub with_volume: bool,
     /// Makes the reply.
     pub respond: Respond<Answers>,
@@ -78,7 +81,7 @@ pub struct PartitionCall {
 pub struct ControllerCall {
     /// The request.
     pub ask: ControlAsk,
-    /// About how much memory it holds while it waits, bytes.
+    /// The approximate bytes of memory that the request holds while it waits.
     pub bytes: usize,
     /// Makes the reply.
     pub respond: Respond<ControlAnswer>,
@@ -102,7 +105,7 @@ impl Outcome {
 }
 
 impl Request<'_> {
-    /// Decodes the body and replies at once with what `respond` makes of it.
+    /// Decodes the request body and replies at once with the response that `respond` builds.
     pub fn answer<Q: Message, R: Message>(&self, respond: impl FnOnce(Q) -> R) -> Outcome {
         self.answer_bounded(|_| 0, respond)
     }
@@ -124,13 +127,15 @@ impl Request<'_> {
         Outcome::Reply(self.reply_to().answer(&respond(body)))
     }
 
-    /// Frames what `respond` makes of some answers as the reply to this request.
+    /// Wraps `respond`, which builds a response from results, so that the response is framed as the
+    /// reply to this request.
     pub fn respond<A, R: Message>(&self, respond: impl FnOnce(A) -> R + 'static) -> Respond<A> {
         let to = self.reply_to();
         Box::new(move |_, answers| to.answer(&respond(answers)))
     }
 
-    /// Asks partitions, and replies with what `respond` makes of their answers.
+    /// Sends requests to partitions, and replies with the response that `respond` builds from their
+    /// results.
     pub fn ask_partitions<R: Message>(
         &self,
         questions: Questions,
@@ -143,8 +148,8 @@ impl Request<'_> {
         Outcome::AskPartitions(PartitionCall { questions, with_volume: false, respond })
     }
 
-    /// Sends the controller a request of about `bytes`, and replies with what `respond` makes of
-    /// its answer.
+    /// Sends the controller a request of about `bytes`, and replies with the response that
+    /// `respond` builds from the result.
     pub fn ask_controller<R: Message>(
         &self,
         ask: ControlAsk,

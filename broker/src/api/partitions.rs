@@ -1,4 +1,4 @@
-//! Questions that handlers ask of partitions, and their answers.
+//! The operations that API handlers can request from a partition, and their results.
 
 use ringlog_machines::partition::{Isolation, TopicPartition};
 use ringlog_machines::topics::Place;
@@ -7,67 +7,69 @@ use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::describe_producers::ProducerState;
 use ringlog_wire::error::ErrorCode;
 
-/// What is asked of a partition.
+/// An operation on a partition.
 #[allow(missing_docs, reason = "each variant says what its fields are for")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// Where leader epoch `epoch` ends, of one who believes in `current_epoch` (-1 = none).
+    /// Finds where leader epoch `epoch` ends. `current_epoch` is the client's current leader epoch,
+    /// or -1.
     EpochEnd { current_epoch: i32, epoch: i32 },
-    /// Delete everything before this offset, -1 = the high watermark, on all live replicas.
+    /// Deletes all records before this offset on all live replicas. -1 means the high watermark.
     DeleteRecords { before: i64, timeout_ms: i32 },
     /// The partition's idempotent producers.
     Producers,
-    /// Bytes of its segments.
+    /// The total size of the partition's segments.
     Size,
-    /// End a producer's transaction, for a coordinator of that transaction version: one of this
-    /// broker, or of whoever asks.
+    /// Writes a marker that ends a producer's transaction. `version` is the transaction version,
+    /// and `is_own` is true if the marker comes from a coordinator on this broker.
     WriteMarker { marker: Marker, version: i8, is_own: bool },
 }
 
-/// Questions, each with its partition and where that is, or the error that answers it.
+/// A list of operations. Each has its partition and that partition's location, or the error from
+/// looking the partition up.
 pub type Questions = Vec<Result<(TopicPartition, Place, Question), ErrorCode>>;
 
-/// An answer. Which one it is follows from the question.
+/// The result of an operation. The variant corresponds to the operation.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// To [`Question::EpochEnd`]; `None` when no such epoch is known.
+    /// The result of [`Question::EpochEnd`], or `None` if no such epoch is known.
     EpochEnd(Option<EpochEnd>),
-    /// To [`Question::DeleteRecords`]: the first offset that is left.
+    /// The result of [`Question::DeleteRecords`]: the new log start offset.
     LowWatermark(i64),
-    /// To [`Question::Producers`], ascending by id.
+    /// The result of [`Question::Producers`], in ascending order of producer id.
     Producers(Vec<ProducerState>),
-    /// To [`Question::Size`], bytes.
+    /// The result of [`Question::Size`], in bytes.
     Size(u64),
-    /// Bytes of the data directory's volume, all and free. Asked of no partition.
+    /// The total and free bytes of the data volume. This result belongs to no partition.
     Volume(u64, u64),
-    /// To [`Question::WriteMarker`]: it is on every replica.
+    /// The result of [`Question::WriteMarker`]: the marker is replicated.
     Written,
 }
 
-/// All answers, in the order of the questions.
+/// All results, in the order of the operations.
 pub type Answers = Vec<Result<Answer, ErrorCode>>;
 
 /// What ListOffsets asks of one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct OffsetAsk {
-    /// Its place in the request.
+    /// The partition's position in the request.
     pub entry: u32,
     /// The partition.
     pub of: TopicPartition,
-    /// The leader epoch that the client believes in, -1 = none.
+    /// The client's current leader epoch, or -1 if it sent none.
     pub leader_epoch: i32,
     /// A time in milliseconds, or one of Kafka's special values below 0.
     pub timestamp: i64,
-    /// Which records it may be answered with.
+    /// The isolation level, which limits the offsets that may be returned.
     pub isolation: Isolation,
 }
 
-/// What ListOffsets is told of one partition.
+/// The ListOffsets result for one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct OffsetFound {
-    /// Its place in the request.
+    /// The partition's position in the request.
     pub entry: u32,
-    /// None, or why not.
+    /// The error code, or `ErrorCode::None` on success.
     pub error: ErrorCode,
     /// The offset, -1 = none.
     pub offset: i64,
@@ -77,7 +79,7 @@ pub struct OffsetFound {
     pub leader_epoch: i32,
 }
 
-/// An answer for an ask: (offset, timestamp, leader epoch); `None` when there is no such record.
+/// The result of a lookup as (offset, timestamp, leader epoch), or `None` if no record matches.
 pub type Found = Option<(i64, i64, i32)>;
 
 impl OffsetFound {

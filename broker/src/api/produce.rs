@@ -1,5 +1,5 @@
 //! Produce · key 0 · v3–13, advertised from 0 (rule 5 of `wire/PROTOCOL.md`).  v8: error messages.
-//! v10: who leads instead (KIP-951).  v12: transactions of version 2.  v13: topics by id.
+//! v10: errors name the current leader (KIP-951).  v12: transaction version 2.  v13: topics by id.
 //!
 //! This file parses the request in place and encodes the reply; `node/data/produce.rs` appends.
 
@@ -13,8 +13,8 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, PARTITIONS_MAX, ReplyTo, Request, World};
 
-/// Most records that one answer names as the reason for a refusal, whatever their batches: naming
-/// one takes more bytes than sending it.
+/// The most record errors that one response lists, over all batches. An error entry can be larger
+/// than the record that caused it.
 pub const RECORD_ERRORS_MAX: usize = 1000;
 
 /// One partition's part of the reply.
@@ -28,12 +28,12 @@ pub struct Entry {
     pub refusal: Option<Box<Refusal>>,
     /// The first record's offset, -1 on error.
     pub base_offset: i64,
-    /// The broker's time, where the topic takes it, else -1.
+    /// The broker's timestamp if the topic uses `LogAppendTime`, otherwise -1.
     pub log_append_time: i64,
     /// The log's first offset, -1 on error.
     pub log_start: i64,
 
-    /// Whether it is final.
+    /// Whether the result is final.
     pub done: bool,
 }
 
@@ -63,7 +63,7 @@ impl Entry {
         Entry { done: false, ..Entry::refused(index, ErrorCode::None) }
     }
 
-    /// Taken, with acks = 0.
+    /// An entry that was accepted with acks = 0.
     pub fn done(index: i32) -> Entry {
         Entry::refused(index, ErrorCode::None)
     }
@@ -72,7 +72,7 @@ impl Entry {
 /// Parses a Produce request.
 ///
 /// # Errors
-/// The end of the connection, for one that is malformed or too large.
+/// An outcome that closes the connection, if the request is malformed or too large.
 pub fn parse<'a>(request: &Request<'a>) -> Result<RequestView<'a>, Outcome> {
     let view = RequestView::parse(request.version, request.body)
         .map_err(|error| Outcome::malformed(request.api, error))?;
@@ -100,7 +100,7 @@ pub fn refuse_all(view: &RequestView<'_>) -> Option<Refusal> {
     None
 }
 
-/// What a request with transactional records must have: a transactional id, and one producer. In
+/// Refuses transactional records that lack a transactional id or come from several producers. In
 /// Kafka: `KafkaApis.handleProduceRequest`, `ReplicaManager.handleProduceAppend`.
 pub fn refuse_transaction(view: &RequestView<'_>, landed: Option<&[u8]>) -> Option<Refusal> {
     let records = view.topics().flat_map(|topic| topic.partitions()).map(|it| it.records);
@@ -116,8 +116,8 @@ pub fn refuse_transaction(view: &RequestView<'_>, landed: Option<&[u8]>) -> Opti
     None
 }
 
-/// The transactional producers that a request's records name: the first, and whether there is
-/// another one.
+/// Returns whether any batch is transactional, the first transactional producer, and whether there
+/// are several producers.
 fn producers_of<'a>(
     records: impl Iterator<Item = Option<&'a [u8]>>,
 ) -> (bool, Option<(i64, i16)>, bool) {

@@ -11,28 +11,30 @@ use ringlog_wire::{ErrorCode, frame, header};
 
 use crate::config::ListenerId;
 
-/// Most partitions of one request: each costs more memory than the bytes that name it.
+/// The most partitions in one request. A limit is needed because each partition takes more memory
+/// than it takes bytes in the request.
 pub const PARTITIONS_MAX: usize = 100_000;
 
-/// Most topics, settings, partitions and replicas together of a request to the controller.
+/// The most elements (topics, settings, partitions and replicas together) in one administrative
+/// request.
 pub const ELEMENTS_MAX: usize = 100_000;
-/// About how many bytes an element of a request needs beside those that came.
+/// The estimated bytes of memory that a decoded element needs beyond its size in the request.
 const ELEMENT_BYTES: usize = 64;
 
-/// One request, its header read.
+/// A request whose header has been parsed.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
     /// The connection it came on.
     pub conn: ConnId,
     /// The listener that accepted the connection. Replies name the brokers' addresses for it.
     pub listener: ListenerId,
-    /// Its place among that connection's requests.
+    /// The request's sequence number on its connection.
     pub sequence: u64,
     /// Its API.
     pub api: &'static Api,
     /// A version that the API serves.
     pub version: i16,
-    /// To be repeated in the reply.
+    /// The correlation id, which the reply repeats.
     pub correlation_id: i32,
     /// The client's address.
     pub peer: IpAddr,
@@ -49,18 +51,18 @@ pub struct ReplyTo {
     pub conn: ConnId,
     /// The listener that accepted the connection. Replies name the brokers' addresses for it.
     pub listener: ListenerId,
-    /// The request's place there.
+    /// The request's sequence number on its connection.
     pub sequence: u64,
     /// The API.
     pub api: &'static Api,
     /// Its version.
     pub version: i16,
-    /// To be repeated.
+    /// The correlation id, which the reply repeats.
     pub correlation_id: i32,
 }
 
-/// A whole reply of `api` in `version`, whose body `body` writes. No bytes if it is larger than a
-/// frame can be: the connection is closed for it.
+/// Encodes a complete response frame; `body` writes the body. Returns no bytes if the response is
+/// too large for a frame, and the connection is then closed.
 pub fn frame_reply(
     api: &Api,
     version: i16,
@@ -82,8 +84,8 @@ fn finished(mut out: Vec<u8>, start: usize, size_max: usize) -> Vec<u8> {
 }
 
 impl Request<'_> {
-    /// About how many bytes it holds, read, with so many elements; `None` for more than
-    /// [`ELEMENTS_MAX`].
+    /// The approximate bytes of memory that the decoded request holds with `elements` elements.
+    /// Returns `None` for more than [`ELEMENTS_MAX`].
     pub fn bytes_with(&self, elements: usize) -> Option<usize> {
         (elements <= ELEMENTS_MAX).then_some(self.body.len() + elements * ELEMENT_BYTES)
     }
@@ -107,7 +109,7 @@ impl ReplyTo {
         frame_reply(self.api, self.version, self.correlation_id, body)
     }
 
-    /// The reply that says `response`.
+    /// Encodes `response` as the reply.
     pub fn answer(&self, response: &impl Message) -> Reply<Slice> {
         let bytes = self.frame(|out| response.write(self.version, out));
         Reply { errors: response.errors(), ..Reply::from(bytes) }
@@ -119,9 +121,11 @@ impl ReplyTo {
 pub struct Reply<S> {
     /// The bytes that are not records, size prefix included.
     pub bytes: Vec<u8>,
-    /// Records: each goes out before `bytes[at]`, ascending.
+    /// The records to splice in, as (position, slice) in ascending order. Each slice is sent before
+    /// the byte at its position in `bytes`.
     pub splices: Vec<(usize, S)>,
-    /// The error codes that it says, for the counters; Produce and Fetch count their own.
+    /// The error codes in the reply, for the metrics. Produce and Fetch count their errors
+    /// themselves.
     pub errors: Vec<ErrorCode>,
 }
 
@@ -132,7 +136,7 @@ impl<S> From<Vec<u8>> for Reply<S> {
 }
 
 impl<S: Deref<Target = [u8]>> Reply<S> {
-    /// All its bytes, records included.
+    /// The total size in bytes, including records.
     pub fn size(&self) -> usize {
         self.bytes.len() + self.splices.iter().map(|(_, slice)| slice.len()).sum::<usize>()
     }

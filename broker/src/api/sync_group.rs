@@ -17,7 +17,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    // From v5 on both are mandatory (KIP-559), whatever the group and its coordinator.
+    // From v5 on, protocol type and name are mandatory (KIP-559), whatever the group's state.
     if request.version >= 5 && (view.protocol_type.is_none() || view.protocol_name.is_none()) {
         let response = refused(ErrorCode::InconsistentGroupProtocol);
         return Outcome::Reply(request.reply_to().answer(&response));
@@ -27,7 +27,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     request.ask_group(world, &id, event, |answer| match answer {
         Ok(Response::Sync(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
-        // Java's consumers know no other code for "later" here.
+        // This is the only retriable code that Java consumers handle here.
         Err(ErrorCode::CoordinatorLoadInProgress) => refused(ErrorCode::RebalanceInProgress),
         Err(error_code) => refused(error_code),
     })

@@ -2,9 +2,10 @@
 //! generation (KIP-447).  v5: the group's partition joins the transaction by itself (KIP-890).
 //! v6: topic ids.
 //!
-//! The group's shard asks the transaction's coordinator first whether the transaction has the
-//! group's partition (`node/coordinators/offsets.rs`), then the group's coordinator takes the
-//! offsets. They count when the transaction's marker says so (rules 40, 41 of `wire/PROTOCOL.md`).
+//! The group's shard first verifies with the transaction coordinator that the group's partition
+//! belongs to the transaction (`node/coordinators/offsets.rs`). Then the group coordinator stores
+//! the offsets. They take effect when the transaction's commit marker arrives (rules 40, 41 of
+//! `wire/PROTOCOL.md`).
 
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::txn_offset_commit::{
@@ -31,13 +32,13 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     })
 }
 
-/// Every partition has the same code.
+/// A response in which every partition has the error `code`.
 fn refused(
     request: TxnOffsetCommitRequest,
     version: i16,
     code: ErrorCode,
 ) -> TxnOffsetCommitResponse {
-    // Clients before version 2 do not know it.
+    // Clients before version 2 do not know COORDINATOR_LOAD_IN_PROGRESS.
     let code = match code {
         ErrorCode::CoordinatorLoadInProgress if version < 2 => ErrorCode::CoordinatorNotAvailable,
         code => code,

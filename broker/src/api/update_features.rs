@@ -1,7 +1,8 @@
-//! UpdateFeatures · key 57 · v0–2.  v1: only checking; the kind of change.  v2: one error for all.
+//! UpdateFeatures · key 57 · v0–2.  v1: validate-only mode and upgrade types.  v2: only a top-level
+//! error.
 //!
-//! The controller decides ([`ringlog_machines::metadata`]); the answer leaves when every shard
-//! works by the new levels, so the next ApiVersions tells them.
+//! The controller decides ([`ringlog_machines::metadata`]). The response is sent once every shard
+//! has applied the new levels, so the next ApiVersions response shows them.
 
 use ringlog_machines::metadata::Reply;
 use ringlog_machines::metadata::request::ControlAsk;
@@ -10,7 +11,7 @@ use ringlog_wire::api::update_features::{UpdateFeaturesRequest, UpdateFeaturesRe
 use super::outcome::error_of;
 use super::{Outcome, Request};
 
-/// Most features of one request. There are fewer than ten.
+/// The most features in one request. Fewer than 10 features exist.
 const FEATURES_MAX: usize = 1000;
 
 /// Passes an UpdateFeatures request to the controller.

@@ -1,4 +1,5 @@
-//! What a handler may know: the configuration, the cluster's metadata, and where partitions are.
+//! The state that an API handler can read: the configuration, the cluster's metadata, and the
+//! location of each partition.
 
 use std::sync::Arc;
 
@@ -27,7 +28,7 @@ pub struct World {
     pub shard: usize,
     /// The cluster's metadata.
     pub image: Arc<Image>,
-    /// Where each partition is.
+    /// The location of each partition: on this shard, on another shard, or not on this broker.
     pub topics: Topics,
     /// The partitions of all shards that take no writes.
     pub offline: Arc<Offline>,
@@ -43,7 +44,7 @@ impl World {
         self.topics.with_id(of.topic)?.place(of.index)
     }
 
-    /// The partition whose coordinator has this group or transactional id.
+    /// The partition of the coordinators' topic that this group id or transactional id belongs to.
     ///
     /// # Errors
     /// COORDINATOR_NOT_AVAILABLE while the coordinators' topic does not exist.
@@ -53,15 +54,15 @@ impl World {
         Ok(TopicPartition { topic: topic.name.id, index })
     }
 
-    /// Which partition of the topic named `name` that is, and where; UNKNOWN_TOPIC_OR_PARTITION
-    /// when there is none.
+    /// Looks up a partition and its location by topic name. Fails with UNKNOWN_TOPIC_OR_PARTITION
+    /// if it does not exist.
     pub fn placed(&self, name: &str, index: i32) -> Result<(TopicPartition, Place), ErrorCode> {
         let topic = self.topics.named(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let place = topic.place(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         Ok((TopicPartition { topic: topic.name.id, index }, place))
     }
 
-    /// Where this partition is, from now on.
+    /// Updates the location of a partition.
     pub fn set_place(&mut self, of: TopicPartition, place: Place) {
         if let Some(topic) = self.topics.with_id_mut(of.topic)
             && let Ok(index) = usize::try_from(of.index)
@@ -71,7 +72,8 @@ impl World {
         }
     }
 
-    /// The partition of the offsets topic that a group belongs to, now or when it is created.
+    /// The partition of `__consumer_offsets` that a group belongs to. If that topic does not exist
+    /// yet, its configured number of partitions is used.
     pub fn offsets_partition_of(&self, group: &str) -> i32 {
         let there_are = self.topics.named(Kind::Groups.topic()).map(|topic| topic.places.len());
         let will_be = || self.config.defaults.number("offsets.topic.num.partitions");
@@ -79,7 +81,7 @@ impl World {
         partition_of(group, i32::try_from(partitions).unwrap_or(i32::MAX).max(1))
     }
 
-    /// Where settings come from that a topic does not have itself.
+    /// The sources from which topic and broker settings are resolved.
     pub fn config_sources(&self) -> ConfigSources<'_> {
         let (image, node_id) = (&*self.image, self.config.node_id);
         ConfigSources { image, statics: &self.config.statics, node_id }
@@ -100,7 +102,8 @@ impl World {
         problems
     }
 
-    /// Where this broker reaches another, unless that is fenced or lacks the inter-broker listener.
+    /// The inter-broker address of broker `id`. Returns `None` if that broker is fenced or lacks
+    /// the inter-broker listener.
     pub fn address_of(&self, id: i32) -> Option<Address> {
         let listener = &self.config.cluster.as_ref()?.listener;
         let broker = self.image.brokers.get(&id).filter(|broker| !broker.fenced)?;
@@ -115,7 +118,7 @@ impl World {
         Some(NodeEndpoint { node_id: broker.id, host, port, rack: broker.rack.clone() })
     }
 
-    /// Whether a broker is registered without a listener of the name that `listener` has here.
+    /// Whether broker `id` is registered but has no listener with the same name as `listener`.
     pub fn lacks_listener(&self, id: i32, listener: ListenerId) -> bool {
         let name = &self.config.listener(listener).name;
         self.image.brokers.get(&id).is_some_and(|broker| broker.endpoint(name).is_none())
@@ -126,13 +129,14 @@ impl World {
         self.image.brokers.get(&id).is_some_and(|broker| !broker.fenced)
     }
 
-    /// Every broker that the clients of `listener` are told of.
+    /// The unfenced brokers that have a listener with the same name as `listener`.
     pub fn brokers(&self, listener: ListenerId) -> Vec<NodeEndpoint> {
         let alive = self.image.brokers.values().filter(|broker| !broker.fenced);
         alive.filter_map(|broker| self.endpoint_of(broker, listener)).collect()
     }
 
-    /// The broker to which clients send requests for the controller. Any passes them on.
+    /// The broker id that is reported to clients as the controller. Any broker will do, because
+    /// brokers forward requests to the real controller.
     pub fn controller_id(&self, listener: ListenerId) -> i32 {
         match self.config.cluster.is_none() || self.is_alive(self.config.node_id) {
             true => self.config.node_id,
@@ -168,8 +172,8 @@ impl World {
         metadata.map_or(Role::Elsewhere, |metadata| Role::of(self.config.node_id, metadata))
     }
 
-    /// The broker id and leader epoch to name beside `error`, if it means that the client's are out
-    /// of date (KIP-951).
+    /// The current leader and leader epoch to return with `error`, if that error means that the
+    /// client's metadata is out of date (KIP-951).
     pub fn leader_hint(&self, topic: Uuid, index: i32, error: ErrorCode) -> Option<(i32, i32)> {
         if !matches!(error, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
             return None;

@@ -1,8 +1,8 @@
 //! WriteTxnMarkers · key 27 · v1–2.  v2: the transaction's version (KIP-1228).
 //!
-//! Ends transactions in partitions: asked by their coordinators, and by administrators who abort
-//! what no coordinator knows of (`kafka-transactions abort`, rule 43 of `wire/PROTOCOL.md`).
-//! Answered when every marker is on all replicas.
+//! Writes the markers that end transactions in partitions. The request comes from a transaction
+//! coordinator, or from an administrator who aborts a hanging transaction (`kafka-transactions
+//! abort`, rule 43 of `wire/PROTOCOL.md`). The response is sent once every marker is replicated.
 
 use std::collections::BTreeMap;
 
@@ -41,8 +41,8 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     request.ask_partitions(questions, move |answers| response(&view, answers))
 }
 
-/// One result for each producer: of several, Kafka's coordinator would read only the last, and wait
-/// for the other partitions for ever.
+/// Builds a response with one result per producer. Given several results, Kafka's coordinator would
+/// read only the last, and wait for the other partitions for ever.
 fn response(request: &WriteTxnMarkersRequest, answers: Answers) -> WriteTxnMarkersResponse {
     let mut answers = answers.into_iter();
     let mut producers = BTreeMap::<i64, BTreeMap<&str, BTreeMap<i32, Option<ErrorCode>>>>::new();
