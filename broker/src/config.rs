@@ -36,32 +36,32 @@ use self::origin::Report;
 use self::role::Role;
 pub use self::sources::{Network, Sources, canonical_host_name};
 
-/// The most shards of one process.
+/// The most shards that one process may run.
 pub const SHARDS_MAX: usize = 256;
-/// Coordinators have a share of a shard's memory beside it, one part in so many, but at least so
-/// many bytes.
+/// Coordinators may use 1/8 of a shard's memory in addition to `--memory`, and at least 16 MiB.
 const COORDINATOR_MEMORY_SHARE: u64 = 8;
 const COORDINATOR_MEMORY_MIN: u64 = 16 << 20;
-/// What logs know of idempotent producers takes one part in so many of a shard's memory.
+/// The state of idempotent producers may use 1/8 of a shard's memory.
 const PRODUCER_MEMORY_SHARE: u64 = 8;
-/// The indexes of segments take one part in so many. At Kafka's default interval they are at most
-/// about a hundredth of the records, so this covers many times what the cache holds.
+/// Segment indexes may use 1/16 of a shard's memory. At Kafka's default index interval, indexes are
+/// at most about 1 % of the size of their records, so this covers far more than the cached records.
 const INDEX_MEMORY_SHARE: u64 = 16;
-/// What a client on the same machine takes from an answer to its next request.
+/// The default time that an idle shard spins before it sleeps, in microseconds. A client on the
+/// same machine needs about this long to send its next request after a response.
 const SPIN_MICROS: u64 = 30;
-/// The least memory that a shard can work in, bytes.
+/// The least memory that a shard needs, in bytes. The broker refuses to start with less.
 pub const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
 
 const HTTP_LISTEN_DEFAULT: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9644);
 
-/// Where the control thread listens.
+/// The address of the HTTP server for `/metrics`, `/health` and `/ready`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HttpListen {
     /// The address.
     pub address: SocketAddr,
-    /// The user asked for it: a broker that cannot listen there does not start. The default may be
-    /// another broker's.
+    /// Whether the operator set the address. If so, the broker does not start unless it can listen
+    /// there. The default address is optional, because another broker may already use it.
     pub is_explicit: bool,
 }
 
@@ -86,13 +86,13 @@ pub struct Config {
     pub cpus: Option<Vec<usize>>,
     /// When a record is acknowledged, unless its topic says otherwise.
     pub durability: DurabilityFlag,
-    /// Direct or buffered.
+    /// Whether segments use direct or buffered I/O.
     pub io: Io,
-    /// Memory or zero-copy sends.
+    /// How fetched records are sent: from memory or with zero-copy sends.
     pub fetch_path: FetchPath,
     /// Bytes of memory for each shard.
     pub memory_per_shard: u64,
-    /// Whether the operator has set `--memory`; otherwise it is the default.
+    /// Whether the operator has set `--memory`.
     pub is_memory_granted: bool,
     /// Time an idle shard spins before it sleeps.
     pub spin: Duration,
@@ -100,30 +100,33 @@ pub struct Config {
     pub http_listen: Option<HttpListen>,
     /// Broker defaults under Kafka's names.
     pub defaults: BrokerDefaults,
-    /// What the user set, under Kafka's names: topics take their defaults from it.
+    /// The static broker settings that the operator gave, under Kafka's names. Topics take their
+    /// defaults from these settings.
     pub statics: BTreeMap<String, String>,
     /// Whether the operator gave a configuration of Kafka's: a `server.properties` file, or
     /// `KAFKA_*` variables that are broker settings.
     pub has_kafka_configuration: bool,
     /// Where each option was given, for errors that are found only at the start.
     pub origins: Origins,
-    /// Lines for the log about what was given and has no effect.
+    /// Warnings to log about settings that were given but have no effect.
     pub warnings: Vec<String>,
 }
 
-/// What the machine offers, given by `main` (it may look; this module may not).
+/// The machine's cores and memory. `main` supplies them, because this module must not read the
+/// environment.
 #[derive(Clone, Debug)]
 pub struct Machine {
     /// The cores this process may run on.
     pub cpus: Vec<usize>,
-    /// How many cores' time the process's control group may use; `None`: all of it.
+    /// The cgroup's CPU limit in cores, or `None` if there is no limit.
     pub cpu_quota: Option<usize>,
     /// Physical memory or the limit of the process's control group, whichever is less, bytes.
     pub memory_bytes: u64,
 }
 
 impl Machine {
-    /// The bytes that `--memory` gives each shard. The cache fills them, so they have to exist.
+    /// Divides `--memory` among the shards. The cache will fill this memory, so a value above the
+    /// machine's memory is refused.
     fn memory_per_shard(&self, flag: Option<&str>, shards: usize) -> Result<u64, String> {
         let bytes = flag.map_or(Ok(self.memory_bytes / 4), parse_bytes)?;
         if let Some(text) = flag.filter(|_| bytes > self.memory_bytes) {
@@ -157,25 +160,26 @@ impl Machine {
             report.problem(origins.of("--shards"), why);
             return (1, None);
         }
-        // More shards than cores: legal (tests do it), but then pinning two to one core would only
+        // More shards than cores is legal (tests do it), but pinning two to one core would only
         // hurt.
         let cpus = cpus.filter(|cpus| cpus.len() >= shards);
-        // Where there are cores to spare, others may use them, and begin with the first ones too.
+        // With spare cores, pin only if `--cpus` was given: other processes may also pick the first
+        // cores.
         (shards, cpus.filter(|cpus| flags.cpus.is_some() || cpus.len() == shards))
     }
 
-    /// The files that may tell a memory limit of a process whose `/proc/self/cgroup` is `text`.
+    /// The files that may hold the memory limit of a process whose `/proc/self/cgroup` is `text`.
     pub fn memory_limit_files(text: &str) -> Vec<String> {
         Machine::limit_files(text, "memory", ["memory.max", "memory.limit_in_bytes"])
     }
 
-    /// The files that may tell how much of its cores' time it may use ([`cores_of_quota`]).
+    /// The files that may hold the process's CPU quota. [`cores_of_quota`] parses them.
     pub fn cpu_quota_files(text: &str) -> Vec<String> {
         Machine::limit_files(text, "cpu", ["cpu.max", "cpu.cfs_quota_us"])
     }
 
-    /// Its control group's file and every group's above it, in either version of the file system
-    /// (`names`). In a container the process sees its own group as the root.
+    /// The limit files of the process's cgroup and of all its ancestors. `names` has the file name
+    /// for cgroup v2 and for v1. In a container the process sees its own group as the root.
     fn limit_files(text: &str, controller: &str, names: [&str; 2]) -> Vec<String> {
         let old_root = format!("/sys/fs/cgroup/{controller}");
         let mut files = Vec::new();
@@ -211,7 +215,8 @@ pub fn cores_of_quota(text: &str) -> Option<usize> {
 }
 
 impl Config {
-    /// Lays `flags` over `weaker` over the defaults, for a program that embeds the broker.
+    /// Builds a configuration for a program that embeds the broker. `flags` override `weaker`,
+    /// which overrides the defaults.
     ///
     /// # Errors
     /// As [`Config::from_sources`].
@@ -299,12 +304,13 @@ impl Config {
         LogConfig { producers_max: self.producers_per_shard(), ..config }
     }
 
-    /// Idempotent producers that the logs of a shard remember together: their part of its memory.
+    /// How many idempotent producers all logs of a shard may track together.
     pub fn producers_per_shard(&self) -> usize {
         (self.memory_per_shard / PRODUCER_MEMORY_SHARE) as usize / PRODUCER_BYTES
     }
 
-    /// Bytes of a shard's memory for records and requests: what producers and indexes leave.
+    /// Bytes of a shard's memory for records and requests, after the shares of producer state and
+    /// indexes are subtracted.
     pub fn pool_memory_per_shard(&self) -> usize {
         (self.memory_per_shard - self.memory_per_shard / PRODUCER_MEMORY_SHARE) as usize
             - self.index_memory_per_shard()
@@ -315,8 +321,8 @@ impl Config {
         (self.memory_per_shard / INDEX_MEMORY_SHARE) as usize
     }
 
-    /// Bytes that the state of a shard's coordinators (groups, offsets, transactions) may take,
-    /// beside its memory. What would grow it beyond gets COORDINATOR_NOT_AVAILABLE.
+    /// Bytes that a shard's coordinators may use for groups, offsets and transactions, in addition
+    /// to `--memory`. A request that would exceed this limit gets COORDINATOR_NOT_AVAILABLE.
     pub fn coordinator_memory_per_shard(&self) -> usize {
         let share = self.memory_per_shard / COORDINATOR_MEMORY_SHARE;
         usize::try_from(share.max(COORDINATOR_MEMORY_MIN)).unwrap_or(usize::MAX)
@@ -353,7 +359,7 @@ fn parse_cpus(text: &str, allowed: &[usize]) -> Result<Vec<usize>, String> {
 /// Reads a list of cores as `0,2,4-7`.
 ///
 /// # Errors
-/// Says what was found instead.
+/// The text is not such a list. The message shows what was found.
 pub fn parse_list(text: &str) -> Result<Vec<usize>, String> {
     let mut cpus = Vec::new();
     for part in text.split(',') {

@@ -16,16 +16,16 @@ use ringlog_machines::metadata::topic_config::ConfigSources;
 
 use crate::metrics::Refused;
 
-/// The limits.
+/// The limits on open connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The limit for the whole process.
     pub all: usize,
     /// File descriptors for connections and logs together.
     pub descriptors: usize,
-    /// From one address.
+    /// The limit for each client address.
     pub per_address: usize,
-    /// From these addresses, instead.
+    /// Limits that replace `per_address` for specific addresses.
     pub overrides: HashMap<IpAddr, usize>,
 }
 
@@ -40,20 +40,20 @@ struct Counts {
 /// Counts the open connections of all shards and enforces the limits.
 #[derive(Debug)]
 pub struct Connections {
-    /// The limits of the start.
+    /// The limits that were configured at startup.
     limits: Limits,
-    /// The limits now, with what was set while the broker ran.
+    /// The current limits, including dynamic changes.
     current: Mutex<Limits>,
     counts: Mutex<Counts>,
 }
 
-/// An IPv4 address that came in an IPv6 one's clothes is the IPv4 address.
+/// Converts an IPv4-mapped IPv6 address (`::ffff:a.b.c.d`) to its IPv4 address.
 fn canonical(address: IpAddr) -> IpAddr {
     address.to_canonical()
 }
 
 impl Connections {
-    /// No connection yet.
+    /// Creates the table with no open connections.
     pub fn new(limits: Limits) -> Connections {
         let overrides =
             limits.overrides.into_iter().map(|(address, max)| (canonical(address), max)).collect();
@@ -79,10 +79,10 @@ impl Connections {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// One more from this address; it is counted until [`Connections::leave`].
+    /// Admits a connection from this address, and counts it until [`Connections::leave`] is called.
     ///
     /// # Errors
-    /// The limit that is reached; nothing was counted then.
+    /// The limit that is reached. The connection is then not counted.
     pub fn enter(&self, address: IpAddr) -> Result<(), Refused> {
         let address = canonical(address);
         let current = self.current();
@@ -111,7 +111,7 @@ impl Connections {
         granted
     }
 
-    /// One that had entered is gone.
+    /// Stops counting a connection from this address that has closed.
     pub fn leave(&self, address: IpAddr) {
         let address = canonical(address);
         let mut counts = self.lock();
@@ -125,7 +125,8 @@ impl Connections {
     }
 
     fn lock(&self) -> MutexGuard<'_, Counts> {
-        // A holder changes nothing before it may panic, so a poisoned table is whole.
+        // No holder of the lock panics after changing the table, so a poisoned table is still
+        // consistent.
         self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

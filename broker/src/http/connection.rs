@@ -8,32 +8,32 @@ use mio::net::TcpStream;
 
 use super::request::{self, HEAD_BYTES_MAX, Page, Refusal, Response};
 
-/// Longest that a request may take to arrive.
+/// The longest time that a request may take to arrive.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest that an answer may take to leave; a page may have megabytes.
+/// The longest time that sending a response may take. The metrics page can have several megabytes.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most bytes that are read and thrown away behind a head, so that closing does not take the
-/// answer back.
+/// The most bytes that are read and discarded after the response. Closing a socket with unread
+/// input could make the client lose the response.
 const DRAIN_BYTES_MAX: usize = 64 << 10;
 
 /// What a connection needs next.
 pub(super) enum Next {
-    /// To be told when there is more.
+    /// Wait until the socket is ready again.
     Wait,
-    /// An answer.
+    /// A request has arrived and needs a response.
     Answer(Result<Page, Refusal>),
-    /// It has an answer to write.
+    /// A response is ready to be written.
     Write,
-    /// Nothing.
+    /// Close the connection.
     Close,
 }
 
 enum State {
-    /// The head so far.
+    /// Reading the request head. Holds the bytes received so far.
     Reading(Vec<u8>),
-    /// Bytes of the answer that are out.
+    /// Writing the response. Holds the number of bytes already written.
     Writing(Response, usize),
-    /// Bytes thrown away since the answer is out.
+    /// Discarding input after the response. Holds the number of bytes discarded.
     Draining(usize),
 }
 
@@ -58,7 +58,7 @@ impl Connection {
         self.deadline
     }
 
-    /// Takes what has arrived.
+    /// Reads the bytes that have arrived.
     pub(super) fn read(&mut self) -> Next {
         let mut buffer = [0; 1024];
         loop {
@@ -92,13 +92,13 @@ impl Connection {
         }
     }
 
-    /// Has this to say.
+    /// Sets the response to send.
     pub(super) fn answer(&mut self, response: Response, now: Instant) {
         self.state = State::Writing(response, 0);
         self.deadline = now + WRITE_TIMEOUT;
     }
 
-    /// Writes what the peer takes.
+    /// Writes as much of the response as the socket accepts.
     pub(super) fn write(&mut self) -> Next {
         let State::Writing(response, written) = &mut self.state else { return Next::Wait };
         let head = response.head.len();

@@ -216,7 +216,7 @@ fn named(brokers: &BTreeSet<i32>) -> String {
     format!("{} {}", if ids.len() == 1 { "broker" } else { "brokers" }, ids.join(", "))
 }
 
-/// Only a new process opens a log again whose flush has failed.
+/// Reports that no log is usable. Only a restart reopens a log whose flush has failed.
 fn no_usable_log(survey: &Survey) -> Vec<String> {
     let usable = survey.sum(|shard| shard.logs_open + shard.logs_opening);
     problem_if(

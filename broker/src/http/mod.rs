@@ -1,9 +1,10 @@
-//! The control thread: `/metrics`, `/health` and `/ready` over HTTP/1.1, one request a connection.
+//! The HTTP thread, which serves `/metrics`, `/health` and `/ready` over HTTP/1.1, with one request
+//! per connection.
 //!
-//! Invariants: nothing that comes over HTTP costs a shard more than one snapshot in
-//! [`SNAPSHOT_KEPT`]; a connection holds at most [`request::HEAD_BYTES_MAX`] of input, and the
-//! page, which all that ask at the same time share; there are at most [`CONNECTIONS_MAX`], each
-//! with a deadline; beyond that, the oldest is closed.
+//! Invariants: results are cached for [`SNAPSHOT_KEPT`], so HTTP requests cannot flood the shards
+//! with snapshot requests. A connection holds at most [`request::HEAD_BYTES_MAX`] of input, and
+//! concurrent scrapes share one copy of the page. At most [`CONNECTIONS_MAX`] connections are open,
+//! each with a deadline. A further connection replaces the oldest.
 
 mod connection;
 pub mod health;
@@ -30,16 +31,16 @@ use crate::metrics::Detail;
 use crate::node::Message;
 use crate::status::SharedStatus;
 
-/// Connections at once.
+/// The most HTTP connections that may be open at once.
 const CONNECTIONS_MAX: usize = 16;
-/// How old the figures may be that one more request is answered with.
+/// How long collected metrics and health data are reused for further requests.
 const SNAPSHOT_KEPT: Duration = Duration::from_millis(100);
-/// How long accepting rests when it failed.
+/// How long the thread pauses after `accept` has failed.
 const ACCEPT_REST: Duration = Duration::from_millis(100);
 const LISTENER: Token = Token(usize::MAX);
 const WAKER: Token = Token(usize::MAX - 1);
 
-/// The control thread. It ends when this is dropped.
+/// A handle to the HTTP thread. Dropping it ends the thread.
 pub struct Http {
     address: SocketAddr,
     remote: Arc<OnceLock<Remote<Message>>>,
@@ -48,10 +49,11 @@ pub struct Http {
     thread: Option<JoinHandle<()>>,
 }
 
-/// Starts it as configured. Until [`Http::serve`] the broker is alive, but not ready.
+/// Starts the HTTP thread as configured. Until [`Http::serve`] is called, the broker is reported as
+/// alive but not ready.
 ///
 /// # Errors
-/// The address is not to be had, and the user had asked for it.
+/// The operator has set `--http-listen`, and the server cannot listen on that address.
 pub fn start(
     config: &Config,
     clocks: Clocks,
@@ -121,12 +123,12 @@ impl Http {
         Ok(Http { address, remote, stop, waker, thread: Some(thread) })
     }
 
-    /// Where it listens.
+    /// The address that the server listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The shards run: from now on they are asked.
+    /// Tells the HTTP thread that the shards are running and can be asked for snapshots.
     pub fn serve(&self, remote: Remote<Message>) {
         assert!(self.remote.set(remote).is_ok(), "the shards start once");
     }
@@ -137,7 +139,8 @@ impl Drop for Http {
         self.stop.store(true, Ordering::Release);
         let woken = self.waker.wake();
         if let (Ok(()), Some(thread)) = (woken, self.thread.take()) {
-            // A control thread that panicked has said so; the broker ends all the same.
+            // A panic of the HTTP thread has already been printed, and the broker is stopping
+            // anyway.
             let _ = thread.join();
         }
     }
@@ -186,8 +189,8 @@ impl Control {
                 Ok((stream, _)) => self.admit(stream),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // The peer left before it was taken in, or there are no descriptors: those that
-                // wait are seen again with the next one that comes.
+                // The peer has disconnected already, or file descriptors have run out. Waiting
+                // connections are accepted when the next connection arrives.
                 Err(_) => return std::thread::sleep(ACCEPT_REST),
             }
         }
@@ -208,7 +211,7 @@ impl Control {
         self.advance(at);
     }
 
-    /// Goes on with a connection as far as it can.
+    /// Reads from and writes to a connection until it would block.
     fn advance(&mut self, at: usize) {
         let now = (self.clocks.now)();
         let Some(connection) = self.connections.get_mut(at).and_then(Option::as_mut) else {

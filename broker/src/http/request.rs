@@ -2,23 +2,23 @@
 
 use std::sync::Arc;
 
-/// Most bytes of a request's line and headers.
+/// The most bytes of a request line and its headers together.
 pub const HEAD_BYTES_MAX: usize = 8 << 10;
-/// Most headers.
+/// The most headers in a request.
 const HEADERS_MAX: usize = 64;
 
-/// What there is.
+/// The pages that the server offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Page {
-    /// Figures for Prometheus.
+    /// `/metrics`: the metrics for Prometheus.
     Metrics,
-    /// Whether the process does its work.
+    /// `/health`: whether everything works.
     Health,
-    /// Whether it serves.
+    /// `/ready`: whether the broker serves clients.
     Ready,
 }
 
-/// Why there is no page.
+/// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The input is not valid HTTP.
@@ -31,7 +31,7 @@ pub enum Refusal {
     NotFound,
 }
 
-/// Reads a request's head; `None`: it is not whole yet. A body is not looked at.
+/// Parses a request's head. Returns `None` if the head is incomplete. Any body is ignored.
 pub fn parse(bytes: &[u8]) -> Option<Result<Page, Refusal>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
@@ -55,12 +55,12 @@ pub fn parse(bytes: &[u8]) -> Option<Result<Page, Refusal>> {
     })
 }
 
-/// An answer: its head, and a body that several may share.
+/// An HTTP response. Several responses may share one body.
 #[derive(Clone, Debug)]
 pub struct Response {
     /// Status line and headers.
     pub head: Vec<u8>,
-    /// What follows.
+    /// The response body.
     pub body: Arc<str>,
 }
 
@@ -75,7 +75,7 @@ impl Response {
         Response { head: head.into_bytes(), body }
     }
 
-    /// An answer without a page.
+    /// The error response for a refused request.
     pub fn refusal(why: Refusal) -> Response {
         let (status, body) = match why {
             Refusal::Malformed => ("400 Bad Request", "This is not HTTP/1.1.\n"),

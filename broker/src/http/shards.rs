@@ -15,19 +15,19 @@ use crate::metrics::{Detail, Snapshot};
 use crate::node::Message;
 use crate::status::SharedStatus;
 
-/// Longest that a shard may take to answer: it looks at its messages in every turn.
+/// How long to wait for the shards' snapshots. A healthy shard reads its messages in every turn.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const JSON: &str = "application/json";
 
-/// What was asked of the shards last.
+/// A cached result and the time when it was collected.
 struct Kept<T> {
     at: Instant,
     what: T,
 }
 
-/// The control thread's handle for querying the shards.
+/// The HTTP thread's handle for querying the shards.
 pub(super) struct Shards {
     remote: Arc<OnceLock<Remote<Message>>>,
     status: Arc<SharedStatus>,
@@ -59,12 +59,12 @@ impl Shards {
         if let Some(kept) = self.page.as_ref().filter(|kept| self.is_fresh(kept)) {
             return Response::new("200 OK", TEXT, kept.what.clone());
         }
-        // The page before is let go first, so that there are no two of them.
+        // Drop the old page first, so that two pages are not in memory at once.
         self.page = None;
         let partitions_max = PARTITIONS_MAX;
         let snapshots = self.ask(Detail::All { partitions_max });
         if snapshots.len() < self.shards() {
-            // Sums without one of them would look like counters that began anew.
+            // Sums that lack one shard would look like counters that were reset.
             return Response::new(
                 "503 Service Unavailable",
                 TEXT,
@@ -109,7 +109,7 @@ impl Shards {
         &self.survey.insert(kept).what
     }
 
-    /// The answers of those that answer, by shard.
+    /// Collects the snapshots of the shards that answer in time, sorted by shard.
     fn ask(&self, detail: Detail) -> Vec<Snapshot> {
         let Some(remote) = self.remote.get() else { return Vec::new() };
         let answers = request_snapshots(remote, detail);

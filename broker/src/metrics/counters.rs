@@ -8,12 +8,12 @@ use ringlog_wire::error::ErrorCode;
 
 use super::Histogram;
 
-/// API keys that are counted one by one.
+/// The size of the per-API counter table. Requests with a higher API key are not counted.
 pub const API_KEYS_MAX: usize = 96;
-/// Versions of an API that are counted one by one.
+/// The size of the per-version counter table. Requests with a higher version are not counted.
 pub const VERSIONS_MAX: usize = 24;
 
-/// What went through one topic, or through one partition of it.
+/// The traffic counters of one topic or one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicCounters {
     /// Records that were appended.
@@ -22,18 +22,18 @@ pub struct TopicCounters {
     pub bytes_in: u64,
     /// Bytes of batches that were sent to consumers.
     pub bytes_out: u64,
-    /// Parts of produce requests.
+    /// Produce requests, counted once for each partition.
     pub produce_requests: u64,
     /// The produce requests that failed.
     pub produce_failed: u64,
-    /// Parts of fetch requests.
+    /// Fetch requests, counted once for each partition.
     pub fetch_requests: u64,
     /// The fetch requests that failed.
     pub fetch_failed: u64,
 }
 
 impl TopicCounters {
-    /// Adds what another has counted.
+    /// Adds the counts of `other`.
     pub fn add(&mut self, other: &TopicCounters) {
         self.messages_in += other.messages_in;
         self.bytes_in += other.bytes_in;
@@ -58,32 +58,32 @@ impl TopicCounters {
     }
 }
 
-/// One API.
+/// The counters of one API.
 #[derive(Clone, Debug, Default)]
 pub struct ApiCounters {
     /// Requests by version.
     pub requests: [u64; VERSIONS_MAX],
-    /// From the turn that read a request to the turn that answered it.
+    /// The time from the turn that read a request to the turn that answered it.
     pub latency: Histogram,
 }
 
-/// What a disk operation does, as far as operators tell them apart.
+/// The kinds of disk operation that the metrics distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskKindOf {
-    /// Records are written, past the page cache unless the broker was told otherwise.
+    /// A write of records. It is direct unless the broker is configured for buffered I/O.
     Write,
-    /// Records are written through the page cache because they are few (`io = auto`).
+    /// A write of records that `io = auto` has sent through the page cache.
     WriteCached,
     /// Records are read.
     Read,
     /// Data is flushed.
     Flush,
-    /// Files are made, grown, cut or removed.
+    /// Creating, extending, truncating or removing a file.
     Other,
 }
 
 impl DiskKindOf {
-    /// All of them, in the order of the tables.
+    /// All kinds, in the order of the counter arrays.
     pub const ALL: [DiskKindOf; 5] = [
         DiskKindOf::Write,
         DiskKindOf::WriteCached,
@@ -92,7 +92,7 @@ impl DiskKindOf {
         DiskKindOf::Other,
     ];
 
-    /// As labels say it.
+    /// The value of the metric label.
     pub fn name(self) -> &'static str {
         match self {
             DiskKindOf::Write => "write",
@@ -107,22 +107,22 @@ impl DiskKindOf {
 /// A disk operation in flight.
 #[derive(Clone, Copy, Debug)]
 pub struct DiskBegun {
-    /// What it does.
+    /// The kind of operation.
     pub kind: DiskKindOf,
-    /// When it was handed out, on the turn's clock.
+    /// When the operation was submitted, by the turn's clock.
     pub at: Instant,
 }
 
-/// One kind of disk operation.
+/// The counters for one kind of disk operation.
 #[derive(Clone, Debug, Default)]
 pub struct DiskCounters {
-    /// Handed out.
+    /// Operations that were submitted.
     pub begun: u64,
-    /// Ended with an error.
+    /// Operations that failed.
     pub failed: u64,
-    /// Bytes of those that ended well.
+    /// The bytes of the operations that succeeded.
     pub bytes: u64,
-    /// From handing out to the end; its count is that of all that have ended.
+    /// The time from submission to completion. Its count is the number of completed operations.
     pub latency: Histogram,
 }
 
@@ -140,11 +140,11 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// All of them, in the order of the table.
+    /// All reasons, in the order of the counter array.
     pub const ALL: [Refused; 4] =
         [Refused::Connections, Refused::Address, Refused::Stopping, Refused::Protocol];
 
-    /// As labels say it.
+    /// The value of the metric label.
     pub fn name(self) -> &'static str {
         match self {
             Refused::Connections => "max.connections",
@@ -158,7 +158,7 @@ impl Refused {
 /// Connections that have ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Closed {
-    /// All.
+    /// All closed connections, whatever the reason.
     pub all: u64,
     /// Connections closed for exceeding `connections.max.idle.ms`.
     pub idle: u64,
@@ -167,32 +167,32 @@ pub struct Closed {
 /// All counters of one shard.
 #[derive(Debug)]
 pub struct Counters {
-    /// By API key.
+    /// The request counters, indexed by API key.
     pub apis: Box<[ApiCounters]>,
     /// Errors that were answered, by API key and code. Bounded by APIs times codes.
     pub errors: HashMap<(i16, ErrorCode), u64>,
-    /// By [`DiskKindOf`].
+    /// The disk counters, indexed by [`DiskKindOf`].
     pub disk: [DiskCounters; DiskKindOf::ALL.len()],
-    /// Connections that were taken in.
+    /// Connections that were accepted.
     pub connections_opened: u64,
     /// Connections that have ended.
     pub connections_closed: Closed,
-    /// By [`Refused`].
+    /// Refused connections, indexed by [`Refused`].
     pub connections_refused: [u64; Refused::ALL.len()],
     /// The longest disk operation since this was last taken.
     pub slowest_disk_operation: Option<(Duration, DiskKindOf)>,
-    /// What has gone wrong with logs.
+    /// Counts of log failures and corrupt reads.
     pub faults: LogFaults,
-    /// Leaders and followers.
+    /// The replication metrics.
     pub replication: super::replication::ReplicationFigures,
     /// What retention and compaction have done.
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory.
     pub producers_evicted: u64,
-    /// Counts of a topic that stand with none of this shard's open partitions. Bounded by topics:
-    /// an entry goes with its topic.
+    /// Per-topic counts that belong to none of this shard's open partitions. An entry is removed
+    /// when its topic is deleted, so the number of topics bounds the map.
     pub apart: HashMap<Uuid, TopicCounters>,
-    /// Counts of topics that are gone or never were.
+    /// The counts of topics that were deleted or never existed.
     pub gone: TopicCounters,
 }
 
@@ -277,7 +277,7 @@ impl Counters {
         DiskBegun { kind, at }
     }
 
-    /// It has ended, with so many bytes, or failed.
+    /// Records the end of a disk operation. `bytes` is `None` if the operation failed.
     pub fn disk_ended(&mut self, begun: DiskBegun, now: Instant, bytes: Option<u64>) {
         let counters = &mut self.disk[begun.kind as usize];
         let took = now.saturating_duration_since(begun.at);

@@ -1,11 +1,12 @@
-//! A histogram of durations with fixed, log-linear buckets: two to each doubling, from 64 µs to
-//! 67 s. To count is one shift and two additions; histograms of several shards add up.
+//! A histogram of durations with fixed log-linear buckets: 2 per doubling, from 64 µs to 67 s.
+//! Recording a value takes one shift and two additions. The histograms of several shards can be
+//! added together.
 
 use std::time::Duration;
 
-/// The first bound, as a power of two, microseconds.
+/// The first bucket's upper bound is 2 to this power, in microseconds (64 µs).
 const FIRST_POWER: u32 = 6;
-/// Bounds; one more bucket takes what lies beyond the last.
+/// The number of bucket bounds. One extra bucket counts the durations above the last bound.
 pub const BOUNDS: usize = 41;
 const LAST_MICROS: u64 = 1 << (FIRST_POWER + (BOUNDS as u32 - 1) / 2);
 const _: () = assert!(LAST_MICROS > 60_000_000, "a minute is still told apart from for ever");
@@ -50,7 +51,7 @@ impl Histogram {
         self.sum_micros = self.sum_micros.saturating_add(micros);
     }
 
-    /// Adds what another has counted.
+    /// Adds the counts of another histogram.
     pub fn add(&mut self, other: &Histogram) {
         for (into, from) in self.counts.iter_mut().zip(&other.counts) {
             *into += from;
@@ -58,7 +59,7 @@ impl Histogram {
         self.sum_micros = self.sum_micros.saturating_add(other.sum_micros);
     }
 
-    /// How many were counted.
+    /// The number of recorded durations.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }

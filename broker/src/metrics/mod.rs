@@ -1,13 +1,13 @@
-//! Metrics: each shard keeps counters, and on a scrape the control thread copies them and renders
-//! them in Prometheus' format.
+//! Metrics. Each shard keeps its own counters. On a scrape, the HTTP thread collects a copy from
+//! each shard and renders the copies in Prometheus' format.
 //!
 //! ```text
 //! shard: Counters ──Message::Snapshot──► Snapshot ──► control thread: report ──► text
 //! ```
 //!
-//! Invariants: a counter is a plain number that its shard alone touches; a request costs a few
-//! additions and no clock call (latencies are taken from the turn's clock, so what begins and
-//! ends within one turn counts as nothing); the number of series is bounded by named limits.
+//! Invariants: a counter is a plain number that only its shard touches. A request costs a few
+//! additions and no clock call. Latencies use the clock reading of the turn, so an operation that
+//! begins and ends within one turn has latency 0. Named limits bound the number of series.
 
 pub mod counters;
 pub mod histogram;

@@ -16,7 +16,7 @@ pub struct ReplicationFigures {
     pub partition_reads: u64,
     /// Times that the ISR of a partition led here became smaller.
     pub isr_shrinks: u64,
-    /// Times that it became larger.
+    /// Times that the ISR of a partition led here became larger.
     pub isr_expands: u64,
     /// Proposals for an ISR that the controller has refused.
     pub isr_refusals: u64,

@@ -1,9 +1,9 @@
-//! From the shards' figures to the page that Prometheus reads.
+//! Renders the shards' metrics as the page that Prometheus scrapes.
 //!
-//! Names are those that the Prometheus JMX exporter's usual rules make of Kafka's MBeans (lower
-//! case, `PerSec` counters as `_total`), so that dashboards made for Kafka work; what Kafka does
-//! not have begins with `ringlog_`. As in Kafka, each `brokertopicmetrics` family holds the sum of
-//! all topics without a label, beside one sample for each topic.
+//! Metric names follow the usual rules of the Prometheus JMX exporter for Kafka's MBeans (lower
+//! case, `PerSec` counters as `_total`), so that Kafka dashboards work. Metrics that Kafka lacks
+//! begin with `ringlog_`. As in Kafka, each `brokertopicmetrics` family has one sample per topic,
+//! plus an unlabelled sum of all topics.
 
 use std::collections::BTreeMap;
 
@@ -17,14 +17,16 @@ use super::text::{Kind, Text};
 use super::{DiskKindOf, Histogram, Refused, Snapshot};
 use crate::status::ProcessStatus;
 
-/// Topics that are told one by one; those that come later by name are added up as [`OTHER`].
+/// The most topics that get their own series, in order of name. The remaining topics are summed
+/// under [`OTHER`].
 pub const TOPICS_MAX: usize = 10_000;
-/// Partitions that are told one by one, the first by topic and number.
+/// The most partitions that get their own series, in order of topic and index.
 pub const PARTITIONS_MAX: usize = 10_000;
-/// The topic that stands for all beyond [`TOPICS_MAX`]; no topic can be named so.
+/// The topic label for the sum of all topics beyond [`TOPICS_MAX`]. It is not a valid topic name,
+/// so it cannot collide.
 pub const OTHER: &str = "(other)";
 
-/// What is known beside the shards' figures.
+/// The process-wide values that the page shows in addition to the shards' metrics.
 #[derive(Clone, Debug)]
 pub struct ProcessInfo {
     /// The process, as the kernel sees it.
@@ -37,7 +39,7 @@ pub struct ProcessInfo {
     pub status: ProcessStatus,
 }
 
-/// The page; `snapshots` are those of the shards that answered.
+/// Renders the metrics page. `snapshots` has one entry for each shard that answered.
 pub fn page(snapshots: &[Snapshot], around: &ProcessInfo) -> String {
     let mut text = Text::default();
     let shards: Vec<Shard<'_>> = snapshots
@@ -64,7 +66,7 @@ pub fn page(snapshots: &[Snapshot], around: &ProcessInfo) -> String {
     text.finish()
 }
 
-/// A family: its name, what it is, what it means, and how to read it.
+/// A metric family: its name, type, help text, and the function that reads its value.
 type Row<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
 
 /// One shard's figures, and its number as a label.

@@ -11,14 +11,14 @@ use ringlog_wire::error::ErrorCode;
 use super::TopicCounters;
 use super::counters::{ApiCounters, CleanupCounters, Closed, DiskCounters};
 
-/// How much is wanted.
+/// How much a snapshot contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
-    /// Whether it is well.
+    /// Only the shard's health.
     Health,
-    /// All figures, of at most so many partitions one by one.
+    /// All metrics, with per-partition metrics for a limited number of partitions.
     All {
-        /// Partitions of this shard that are told one by one.
+        /// The most partitions of this shard that get their own metrics.
         partitions_max: usize,
     },
 }
@@ -26,24 +26,24 @@ pub enum Detail {
 /// A share of the shard's memory, with its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryUse {
-    /// What it is for.
+    /// The purpose of this memory, used as a metric label.
     pub name: &'static str,
     /// Bytes in use.
     pub used: u64,
-    /// Bytes that it may come to.
+    /// The limit, in bytes.
     pub budget: u64,
 }
 
-/// What one topic of one shard has counted.
+/// The counters of one topic on one shard.
 #[derive(Clone, Debug)]
 pub struct TopicFigures {
-    /// Its names.
+    /// The topic's name and id.
     pub name: Arc<TopicName>,
-    /// What went through it.
+    /// The topic's traffic counters.
     pub counters: TopicCounters,
 }
 
-/// One partition's log.
+/// The metrics of one partition's log.
 #[derive(Clone, Debug)]
 pub struct PartitionFigures {
     /// Its topic.
@@ -56,26 +56,26 @@ pub struct PartitionFigures {
     pub start_offset: i64,
     /// Bytes of all batches.
     pub size_bytes: u64,
-    /// Segments.
+    /// The number of segments.
     pub segments: usize,
 }
 
 /// All figures of a shard.
 #[derive(Clone, Debug)]
 pub struct Figures {
-    /// The loop's.
+    /// The statistics of the shard's loop.
     pub core: CoreStats,
-    /// By API key.
+    /// The request counters, indexed by API key.
     pub apis: Box<[ApiCounters]>,
     /// Errors that were answered, by API key and code.
     pub errors: HashMap<(i16, ErrorCode), u64>,
-    /// By kind.
+    /// The disk counters, by kind of operation.
     pub disk: Vec<DiskCounters>,
-    /// Connections that were taken in.
+    /// Connections that were accepted.
     pub connections_opened: u64,
     /// Connections that have ended.
     pub connections_closed: Closed,
-    /// By [`super::Refused`].
+    /// Refused connections, by [`super::Refused`].
     pub connections_refused: Vec<u64>,
     /// Connections whose next request waits.
     pub connections_stalled: usize,
@@ -83,29 +83,29 @@ pub struct Figures {
     pub requests_waiting: usize,
     /// Messages for other shards that found their lane full.
     pub messages_held: usize,
-    /// The shard's memory by name.
+    /// The shard's memory use, by purpose.
     pub memory: Vec<MemoryUse>,
-    /// What has gone wrong with logs.
+    /// Counts of log failures and corrupt reads.
     pub faults: super::counters::LogFaults,
-    /// Leaders and followers.
+    /// The replication metrics.
     pub replication: super::replication::ReplicationFigures,
     /// What retention and compaction have done since the start.
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory, since the start.
     pub producers_evicted: u64,
-    /// Partitions that are led here and can be used.
+    /// Replicas on this shard whose logs are open and usable, whether they lead or follow.
     pub partitions_online: usize,
     /// Partitions of this shard that cannot be used.
     pub partitions_offline: usize,
-    /// By topic.
+    /// The counters of each topic.
     pub topics: Vec<TopicFigures>,
-    /// What went through topics that are gone or never were.
+    /// The counters of topics that were deleted or never existed.
     pub gone: TopicCounters,
-    /// The first partitions by topic and number, as many as were wanted.
+    /// The metrics of individual partitions, up to the requested number.
     pub partitions: Vec<PartitionFigures>,
 }
 
-/// The controller's shard adds this.
+/// The metrics of a single node's controller, which runs on shard 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ControllerFigures {
     /// The broker is registered, and topics can change.
@@ -136,9 +136,9 @@ pub struct SpaceFigures {
 /// The state of one shard at one moment.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    /// Whose.
+    /// The shard's index.
     pub shard: usize,
-    /// It is about to stop.
+    /// Whether the shard is stopping.
     pub stopping: bool,
     /// The controller has fenced this broker, or has not unfenced it since it started.
     pub is_fenced: bool,
@@ -146,13 +146,13 @@ pub struct Snapshot {
     pub is_leaving: bool,
     /// Logs that are being opened.
     pub logs_opening: usize,
-    /// Logs that the disk refuses.
+    /// Logs that have failed or could not be opened.
     pub logs_failed: usize,
     /// The offline logs whose flush failed; only a restart may reopen them.
     pub logs_lost: usize,
     /// Logs that can be used, or will be in a moment.
     pub logs_open: usize,
-    /// Partitions that take no writes: why, and the names of their directories.
+    /// The partitions that take no writes, each with the cause and its directory name.
     pub offline: Vec<(crate::offline::Cause, String)>,
     /// The partitions that lack replicas. Only shard 0 looks for them.
     pub unavailable: Unavailable,
@@ -160,8 +160,8 @@ pub struct Snapshot {
     pub configuration_problems: Vec<String>,
     /// The same for all shards.
     pub space: SpaceFigures,
-    /// On shard 0.
+    /// The controller's metrics. Only shard 0 of a single node has them.
     pub controller: Option<ControllerFigures>,
-    /// If they were asked for.
+    /// The full metrics, if they were requested.
     pub figures: Option<Box<Figures>>,
 }

@@ -1,13 +1,13 @@
 //! Prometheus' text format, version 0.0.4: `# HELP`, `# TYPE`, then a line for each sample.
 //!
-//! Invariants: a family is written once, its samples together; whatever a label holds, the line
-//! stays one line.
+//! Invariants: each metric family is written once, with its samples together. Label values are
+//! escaped, so a sample always stays on one line.
 
 use std::fmt::{Display, Write};
 
 use super::Histogram;
 
-/// What a family's numbers are.
+/// The type of a metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Only grows.
@@ -18,7 +18,7 @@ pub enum Kind {
     Histogram,
 }
 
-/// The text in the making.
+/// A metrics page that is being written.
 #[derive(Debug, Default)]
 pub struct Text {
     out: String,

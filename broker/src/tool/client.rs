@@ -1,5 +1,5 @@
-//! A blocking connection to one broker: a request out, its answer in, in the latest version that
-//! both sides speak.
+//! A blocking connection to one broker. It sends one request at a time, in the newest version that
+//! both sides support.
 
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -13,9 +13,10 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 use ringlog_wire::{Reader, header};
 
-/// Longest that a step may take: a connection, a request, an answer.
+/// The timeout for connecting, for sending a request, and for reading a response.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The largest answer that is read, bytes: a hundred thousand partitions take a tenth of it.
+/// The largest response that is accepted, in bytes. A response with 100,000 partitions takes about
+/// 1/10 of this.
 const ANSWER_BYTES_MAX: usize = 100 << 20;
 const CLIENT_ID: &str = "ringlog-topic";
 
@@ -32,7 +33,7 @@ impl Client {
     /// A connection to the first of `bootstrap` (`host:port,host:port`) that answers.
     ///
     /// # Errors
-    /// Why none does.
+    /// No broker answered. The message gives the reason for each address.
     pub fn connect(bootstrap: &str) -> Result<Client, String> {
         let mut reasons = Vec::new();
         for address in bootstrap.split(',').map(str::trim).filter(|part| !part.is_empty()) {
@@ -82,7 +83,7 @@ impl Client {
         Ok(())
     }
 
-    /// One request and its answer.
+    /// Sends one request and reads its response.
     ///
     /// # Errors
     /// The connection broke, or the two have no version in common.
@@ -147,7 +148,7 @@ fn connection_failure(api: &Api, error: &io::Error) -> String {
     }
 }
 
-/// A refusal in words: the broker's own, or the code's name.
+/// Formats an error as the broker's message, if there is one, and the name of the error code.
 pub fn refusal(code: ErrorCode, message: Option<&str>) -> String {
     match message.filter(|message| !message.is_empty()) {
         Some(message) => format!("{message} ({})", code.name()),

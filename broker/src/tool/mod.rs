@@ -1,9 +1,9 @@
-//! `ringlog topic …`: looks after topics over the wire, for those who have no Kafka tools at hand.
-//! Its flags are named as `kafka-topics` and `kafka-configs` name theirs, and it works against any
-//! Kafka broker. `ringlog log …` ([`log`]) reads a data directory instead.
+//! `ringlog topic …` manages topics over the Kafka protocol, for users who do not have Kafka's
+//! tools. Its flags have the same names as those of `kafka-topics` and `kafka-configs`, and it
+//! works against any Kafka broker. `ringlog log …` ([`log`]) reads a data directory instead.
 //!
-//! Invariant: what a command prints on standard output is its result alone; whatever is wrong is
-//! one sentence that says what to do, and an exit code that is not 0.
+//! Invariant: a command prints only its result on standard output. A failure gives a nonzero exit
+//! code and one sentence that says what to do.
 
 pub mod client;
 pub mod log;

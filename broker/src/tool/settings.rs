@@ -14,14 +14,14 @@ use super::client::{Client, refusal};
 const RESOURCE_TOPIC: i8 = 2;
 /// `ConfigSource` of a setting that is the topic's own.
 const SOURCE_TOPIC: i8 = 1;
-/// `AlterConfigOp`s.
+/// Kafka's `AlterConfigOp` codes.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
 /// Reads `KEY=VALUE`.
 ///
 /// # Errors
-/// It is none.
+/// The text has no `=`, or its key is empty.
 pub fn setting(text: &str) -> Result<(String, String), String> {
     let (key, value) = text
         .split_once('=')
@@ -30,7 +30,7 @@ pub fn setting(text: &str) -> Result<(String, String), String> {
     Ok((key.trim().to_string(), value.trim().to_string()))
 }
 
-/// What `topic` has of its own, by name; all else is the broker's.
+/// The settings that are set on `topic` itself, sorted by name. All others come from the broker.
 ///
 /// # Errors
 /// The broker's refusal, or why there is no answer.
@@ -55,7 +55,7 @@ pub fn own(client: &mut Client, topic: &str) -> Result<Vec<(String, String)>, St
     Ok(own)
 }
 
-/// Sets and deletes settings of `topic`: all of them or, where one is refused, none.
+/// Sets and deletes settings of `topic`. If any change is refused, none is made.
 ///
 /// # Errors
 /// The broker's refusal, or why there is no answer.

@@ -1,6 +1,7 @@
 //! Prints tables with aligned columns.
 
-/// Lines of cells, each column as wide as its widest cell; numbers stand to the right.
+/// Formats a table. Each column is as wide as its widest cell, and numeric columns are
+/// right-aligned.
 pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = head.iter().map(|cell| cell.chars().count()).collect();
     let mut is_number = vec![!rows.is_empty(); head.len()];

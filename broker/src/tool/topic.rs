@@ -248,7 +248,8 @@ fn describe(client: &mut Client, names: &[String], out: &mut String) -> Result<(
     Ok(())
 }
 
-/// Adds what Kafka's protocol can tell of why replicas are offline: the free space of the broker.
+/// Prints the broker's free disk space, the only hint that Kafka's protocol gives about why
+/// replicas are offline.
 fn explain_offline(client: &mut Client, count: usize, out: &mut String) {
     out.push_str(&format!("{count} offline: no writes are taken; /health and the log say why\n"));
     let request = DescribeLogDirsRequest::default();

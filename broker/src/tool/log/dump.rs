@@ -1,4 +1,4 @@
-//! `ringlog log dump`: prints what files hold, also behind a batch whose CRC is wrong.
+//! `ringlog log dump`: prints the contents of files. It continues past a batch whose CRC is wrong.
 
 use std::io;
 use std::path::Path;
@@ -12,7 +12,8 @@ use super::output::{Output, fields};
 use super::records::{Content, Decoder, decompress};
 use super::segment::{Batches, Next};
 
-/// Headers that are printed of one record; each takes a hundred times its size in memory.
+/// The most headers that are printed for one record. Each header takes about 100 times its size in
+/// memory.
 const HEADERS_MAX: usize = 100_000;
 
 /// Prints all files under `path`.

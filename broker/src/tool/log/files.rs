@@ -12,7 +12,7 @@ use ringlog_storage::transaction::{self, AbortedTxn};
 
 /// The largest file that is read whole, in bytes: a snapshot of five million producers.
 const SMALL_FILE_BYTES_MAX: u64 = 256 << 20;
-/// Added to a file's name while it is compacted or deleted.
+/// The suffixes that a file's name gets while the file is being compacted or deleted.
 const TRANSITIONS: [&str; 3] = [".cleaned", ".swap", ".deleted"];
 
 /// What a file holds, by its name.
@@ -67,7 +67,8 @@ impl LogFile {
     }
 }
 
-/// What the user has named. Paths are absolute, so that each has its parents.
+/// The file or directory that the user has named. Paths are absolute, so that their parent
+/// directories can be found.
 pub enum Target {
     File(LogFile),
     Partition(PathBuf),

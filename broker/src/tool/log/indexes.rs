@@ -107,7 +107,7 @@ impl Sparse {
         if let Some(entry) = self.next.or(self.last.filter(|last| last.offset >= end)) {
             return Err(past_the_end(entry.offset));
         }
-        // Retention goes by the last entry.
+        // Retention uses the timestamp of the last entry.
         let (last, max) = (self.last.map_or(0, |last| last.value), self.max_timestamp);
         if self.entries.kind == Kind::TimeIndex && last < max {
             return Err(invalid(format!("no entry has the largest timestamp, {max}")));

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use ringlog_wire::value::Value;
 
 const EXIT_DAMAGE: u8 = 1;
-/// The code of a usage error too.
+/// The exit code if a file could not be read. Usage errors have the same code.
 const EXIT_UNREADABLE: u8 = 2;
 
 /// Builds the fields of a line from `name: value` pairs.
@@ -24,7 +24,7 @@ pub(super) use fields;
 pub struct Output {
     writer: BufWriter<StdoutLock<'static>>,
     is_json: bool,
-    /// Why nothing more is printed.
+    /// The write error that ended the output, if any.
     closed: Option<io::Error>,
     damage: u64,
     unreadable: u64,

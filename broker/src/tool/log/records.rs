@@ -84,7 +84,7 @@ impl Content {
 /// The batch without compression. The framing of its records is checked on the way.
 pub fn decompress<'a>(batch: &Batch<'_>, codecs: &'a mut Codecs) -> Result<Batch<'a>, BatchError> {
     let header = batch.header();
-    // What compaction has emptied may still name a codec.
+    // A batch that compaction has emptied may still name a compression codec.
     if header.records_count == 0 && batch.body().is_empty() {
         return Ok(Batch::from_parts(BatchHeader { attributes: 0, ..*header }, &[]));
     }

@@ -8,20 +8,21 @@ use ringlog_wire::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES, OVERHEAD
 
 use super::files;
 
-/// A longer batch is taken for a damaged length, in bytes: requests are 100 MiB at most by default.
+/// A batch length above this many bytes is treated as corrupt. Requests are at most 100 MiB by
+/// default.
 const BATCH_BYTES_MAX: usize = 128 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
-/// The bytes of a header from its format number on.
+/// The range of a batch header from its magic byte to its end.
 const FROM_MAGIC: std::ops::RangeFrom<usize> = 16..;
 
-/// What is next in the file. Nothing can be read behind anything but a batch.
+/// The next item in the file. Reading can continue only after a batch.
 pub enum Next<'a> {
-    /// Its CRC is not checked yet.
+    /// A complete batch whose CRC is not checked yet.
     Batch(Batch<'a>),
     End,
     /// The rest of the file is this many zero bytes.
     Zeros(u64),
-    /// No whole batch. `is_torn`: it looks like a write that did not complete.
+    /// An invalid or incomplete batch. `is_torn` is true if it looks like an interrupted write.
     Broken {
         error: BatchError,
         is_torn: bool,
@@ -46,7 +47,7 @@ impl Batches {
         Ok(Batches { reader, size, position: 0, body: Vec::new() })
     }
 
-    /// The byte position, and what is there.
+    /// Reads the next item, and returns it with its byte position.
     pub fn read(&mut self) -> io::Result<(u64, Next<'_>)> {
         let (position, have) = (self.position, (self.size - self.position) as usize);
         let head = &mut [0; HEADER_BYTES][..have.min(HEADER_BYTES)];

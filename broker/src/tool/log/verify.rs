@@ -1,9 +1,9 @@
-//! `ringlog log verify`: reports damage, and tells it from what is normal.
+//! `ringlog log verify`: reports damage, and distinguishes it from these normal conditions:
 //!
 //! - Compaction leaves gaps in the offsets and empty batches. So a segment that is missing between
 //!   two others shows only in the partition's count of `absent_offsets`.
-//! - A crash leaves zeros, a torn write and incomplete indexes, but only behind the recovery point.
-//!   That is known only for files that lie in their data directory.
+//! - A crash leaves zeros, a torn write and incomplete indexes, but only after the recovery point.
+//!   The recovery point is known only for files that are inside their data directory.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -26,10 +26,12 @@ use super::output::{Output, fields};
 use super::records::{Decoder, decompress};
 use super::segment::{Batches, Next, is_zero};
 
-/// Open transactions that are followed in one log; further ones are not missed in its indexes.
+/// The most open transactions that are tracked in one log. For further transactions, a missing
+/// entry in the transaction index is not detected.
 const TRANSACTIONS_MAX: usize = 1 << 20;
 const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
-/// Half a sector, in bytes: a sector that was not written covers one such piece of a batch.
+/// Half a sector, in bytes. An unwritten sector inside a batch always covers one whole piece of
+/// this size, wherever the batch starts.
 const HOLE_BYTES: usize = 256;
 
 /// Verifies all files under `path`.
@@ -183,7 +185,7 @@ impl LogCheck {
         out.check(&file.path, done);
     }
 
-    /// Whether what comes next was on the disk for certain.
+    /// Whether the next batch is known to have been flushed.
     fn is_flushed(&self) -> bool {
         self.stop == Stop::Clean || self.end < self.recovery_point
     }
@@ -206,7 +208,8 @@ impl LogCheck {
                 Next::Batch(batch) => {
                     if let Err(error) = self.batch(&batch, decoder) {
                         out.damage(path, at, error);
-                        // Its header cannot be trusted, so nothing can be compared with it.
+                        // The batch's header cannot be trusted, so the indexes cannot be checked
+                        // against it.
                         indexes = None;
                         self.transactions.clear();
                         continue;
@@ -230,7 +233,7 @@ impl LogCheck {
                     return Ok(());
                 }
             }
-            // Their markers may be in what could not be read.
+            // The markers of open transactions may be in the part that could not be read.
             self.transactions.clear();
             return Ok(());
         }
@@ -243,7 +246,8 @@ impl LogCheck {
         let epochs = self.epochs.as_ref().filter(|_| self.stop == Stop::Clean);
         let epoch = epochs.and_then(|it| it.epoch_for_offset(header.base_offset));
         let (first, last, lowest) = (header.base_offset, header.last_offset(), self.end);
-        // The batches behind a wrong offset are not out of order too.
+        // Continue from this batch's end, so that one wrong offset does not make all later batches
+        // look out of order.
         self.end = header.next_offset().max(0);
         if first < lowest || header.next_offset() <= first {
             return Err(invalid(format!(
@@ -272,7 +276,8 @@ impl LogCheck {
         Ok(())
     }
 
-    /// For a marker: the offset of the first record that was seen of its transaction.
+    /// Tracks open transactions. For a marker, returns the first offset that was seen of its
+    /// transaction.
     fn follow_transaction(&mut self, header: &BatchHeader) -> Option<i64> {
         if header.is_control() {
             return self.transactions.remove(&header.producer_id);
