@@ -13,11 +13,11 @@ use ringlog_machines::metadata::topic_config::ConfigSources;
 /// The most lines about partitions in one second. The death of one broker of ten needs about 12.
 const LINES_PER_TICK_MAX: usize = 20;
 
-/// The lines of the current second.
+/// Counts the log lines written in the current second, to limit their rate.
 #[derive(Default)]
 pub struct ChangeLog {
     written: usize,
-    /// How many partitions had no line, by the kind of their change.
+    /// The number of partitions whose change was not logged, by kind of change.
     withheld: BTreeMap<&'static str, usize>,
 }
 

@@ -26,7 +26,7 @@ pub struct Verification {
 
 /// A transaction's markers for the partitions that one other broker leads.
 pub struct RemoteMarker {
-    /// The query that gets an answer for each partition.
+    /// The key of the pending request that gets a result for each partition.
     pub query: Key,
     pub markers: Markers,
 }
@@ -50,11 +50,11 @@ pub enum Event {
     SendVerification(i32, Verification),
     /// An operation of the log in this slot has failed.
     LogFailed(Key),
-    /// Batches are wanted from the disk.
+    /// Asks the disk reader to read batches.
     Read(ColdRead),
     /// A read from the disk has ended. No slices mean that there was no memory for them.
     ReadDone(ReadFor, Result<Vec<Slice>, ErrorCode>),
-    /// A search by time is to take its next step, if its client is still there.
+    /// Asks for the next step of a timestamp search, if its client is still connected.
     Search(ColdRead),
     /// A search by time has ended, for entry `at` of that lookup.
     SearchDone { request: Key, at: usize, found: Found },

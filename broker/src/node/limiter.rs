@@ -1,5 +1,4 @@
-//! Log lines about what clients do wrong, limited in rate: a hostile client must not fill the disk
-//! with them.
+//! Rate-limits log lines about client errors, so that a hostile client cannot fill the disk.
 
 /// The most log lines about client errors that a shard writes per tick (1 second).
 const LINES_PER_TICK_MAX: u32 = 20;

@@ -1,5 +1,5 @@
-//! What reaches a shard from other threads: messages of other shards over the bus, and completions
-//! of its own jobs on helper threads.
+//! The messages that reach a shard from other threads: from other shards over the bus, and from
+//! helper threads when its jobs complete.
 //!
 //! Invariant: every request between shards is answered exactly once, with the key that it carried.
 //! An answer whose key is no longer in use is ignored. The number of such messages in flight is
@@ -60,7 +60,7 @@ pub struct Forwarded {
     pub parts: Vec<ProducePart>,
 }
 
-/// One partition's part of a produce request, on its way to the owner.
+/// One partition's records from a produce request, on their way to the owning shard.
 #[derive(Debug)]
 pub struct ProducePart {
     /// The partition's position in the request.
@@ -172,20 +172,20 @@ pub struct Query {
 pub struct Answered {
     /// The position of the entry that this response belongs to.
     pub entry: u32,
-    /// The answer, or Kafka's code.
+    /// The result, or a Kafka error code.
     pub result: Result<Answer, ErrorCode>,
 }
 
 /// What waits for the checkpoint files to be written.
 #[derive(Debug)]
 pub enum AfterCheckpoint {
-    /// These entries of a DeleteRecords query.
+    /// The given entries of a DeleteRecords request.
     Deletions { request: Key, entries: Vec<u32> },
     /// The truncation of a follower's log.
     Truncation(TopicPartition),
 }
 
-/// Which part of the asking shard gets a coordinator's answer.
+/// The component of the requesting shard that gets a coordinator's response.
 #[derive(Clone, Copy, Debug)]
 pub enum CoordinatorCaller {
     /// A client's request, and the position of the entry within that request.
@@ -196,7 +196,7 @@ pub enum CoordinatorCaller {
     OffsetCommit(Key),
 }
 
-/// Which part of the asking shard gets the controller's answer.
+/// The component of the requesting shard that gets the controller's response.
 #[derive(Clone, Copy, Debug)]
 pub enum ControllerCaller {
     /// A client's request.
@@ -286,7 +286,8 @@ pub enum Completion {
     Background { ticket: Ticket, bytes: u64, result: Box<Completion> },
     /// A step of a read from the disk.
     Read(ColdRead, BlockingRead),
-    /// An index of aborted transactions of the log in `slot`, for (fetch, pass, entry).
+    /// An index of aborted transactions was read for the log in `slot`. `entry_ref` is (fetch,
+    /// pass, entry).
     AbortedIndex {
         entry_ref: (Key, u32, usize),
         slot: Key,
@@ -316,9 +317,9 @@ pub enum Completion {
 
 /// The result of a job in a round of log compaction.
 pub enum CleanerJob {
-    /// A step was taken, which may have completed a segment.
+    /// A step has ended. If it completed a cleaned segment, the swap for that segment is included.
     Stepped(Box<Cleaner>, Traffic, Option<Swap>),
-    /// No step was taken: the disk lacks room, and deleted files are still there.
+    /// No step was taken, because the disk is too full until deleted files have been removed.
     NoRoom(Box<Cleaner>),
     /// A segment was put in place, leaving these `.deleted` files.
     Swapped(Box<Cleaner>, Swap, Result<Vec<PathBuf>, DiskError>),

@@ -1,5 +1,5 @@
-//! What the parts of a shard have to send: replies to clients, messages to shards, events to each
-//! other. Each queue is bounded by the requests in flight.
+//! The outgoing queues of a shard: replies to clients, messages to shards, and events between its
+//! components. The number of requests in flight bounds each queue.
 
 use std::collections::VecDeque;
 

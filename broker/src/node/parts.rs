@@ -1,5 +1,5 @@
-//! Routes requests, messages, completions and events to the parts that own them. It decides
-//! nothing itself.
+//! Routes requests, messages, completions and events to the components (*parts*) of a shard that
+//! own them. This module makes no decisions itself.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -55,7 +55,7 @@ pub struct Parts {
     pub queries: Queries,
     pub coordinators: Coordinators,
     pub coordinator_calls: CoordinatorCalls,
-    /// On shard 0 only.
+    /// The controller of a single node. Only shard 0 has it.
     pub controller: Option<LocalController>,
     /// Clients' requests that wait for the controller.
     pub controller_calls: Slab<(ReplyTo, Respond<ControlAnswer>)>,
@@ -126,8 +126,9 @@ impl Parts {
         }
     }
 
-    /// Group commit, at the end of a turn: every log that was touched acknowledges what has become
-    /// durable and submits what is new. Messages of this shard to itself are delivered on the way.
+    /// Group commit, at the end of a turn. Every log that was touched acknowledges its newly
+    /// durable records and submits its new writes. This also delivers the shard's messages to
+    /// itself.
     pub fn commit(&mut self, cx: &mut Context<'_>) {
         loop {
             self.deliver_events(cx);
@@ -137,7 +138,8 @@ impl Parts {
             } else if let Some(slot) = cx.logs.next_dirty() {
                 self.commit_log(cx, slot);
             } else if self.fetches.has_woken() {
-                // After all logs, so that a fetch makes one pass however many of them have moved.
+                // Run fetches after all logs, so that one pass covers all partitions that have
+                // changed.
                 self.fetches.run_woken(cx);
             } else if let Some(next) = cx.disk.scheduler.pop(cx.core.now(), &cx.shared.volume_load)
             {
@@ -188,7 +190,7 @@ impl Parts {
 
     /// Notifies the fetches, produce requests and markers that wait for the partition in `slot`.
     fn notify(&mut self, cx: &mut Context<'_>, slot: Key, advanced: &mut Advanced) {
-        // Consumers first: a record that is acknowledged can be read, on any connection.
+        // Wake consumers first, so that an acknowledged record can be read on any connection.
         self.fetches.notify(cx, advanced);
         for (waiter, error) in advanced.acknowledged.drain(..) {
             match waiter.what {

@@ -32,7 +32,7 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// At the start: places every topic's partitions.
+    /// At startup, records which shard owns each partition of every topic.
     pub fn start(cx: &mut Context<'_>) {
         for topic in Arc::clone(&cx.world.image).topics.values() {
             add_topic(cx, topic);
@@ -63,7 +63,8 @@ impl Publisher {
         if !names.is_empty() {
             coordinators.topics_deleted(cx, &names);
         }
-        // First, or a smaller ISR would acknowledge writes by the old `min.insync.replicas`.
+        // Update settings first, or a smaller ISR would acknowledge writes by the old
+        // `min.insync.replicas`.
         refresh_partitions(cx, delta);
         for (topic, indexes) in delta.changed_topics() {
             add_topic(cx, topic);

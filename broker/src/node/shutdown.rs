@@ -1,4 +1,5 @@
-//! The clean stop of a shard: no new requests, replies to those in flight, then closed logs.
+//! The clean shutdown of a shard. It stops taking requests, answers those in flight, and then
+//! closes the logs.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -27,7 +28,7 @@ pub struct Shutdown {
 }
 
 impl Shutdown {
-    /// The process is to end: nothing new is begun.
+    /// Begins the shutdown. The shard starts no new work after this.
     pub fn begin(cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
         if std::mem::replace(&mut cx.world.stopping, true) {
             return;

@@ -34,7 +34,7 @@ pub fn snapshot(
             match place {
                 Place::Opening => logs_opening += 1,
                 Place::Failed => logs_failed += 1,
-                // It is opened anew in a moment; until then it serves nobody.
+                // The log will be reopened soon, and serves no requests until then.
                 Place::Open(slot) | Place::Follower(slot) if is_failed(cx, *slot) => {
                     logs_failed += 1;
                     let log = cx.logs.get(*slot).map(|hosted| &hosted.partition.log);

@@ -29,7 +29,7 @@ const LARGE_AT_ONCE: usize = 4;
 /// A request to a coordinator, with the coordinator's partition or the error from looking it up.
 type Question = (Result<TopicPartition, ErrorCode>, Ask);
 
-/// The questions and answers of one request.
+/// The entries of one client request and the responses gathered so far.
 struct Gathering {
     questions: VecDeque<Question>,
     answers: Vec<Result<Answer, ErrorCode>>,
@@ -92,7 +92,8 @@ pub struct CoordinatorCalls {
 }
 
 impl CoordinatorCalls {
-    /// The memory of commits in flight. Beyond its budget, clients are told to try again.
+    /// The memory use and budget of offset commits in flight. Beyond the budget, clients get a
+    /// retriable error.
     pub fn memory(&self, config: &Config) -> MemoryUse {
         let (used, budget) = (self.commit_bytes as u64, config.memory_per_shard / 16);
         MemoryUse { name: "offsets", used, budget }
@@ -117,7 +118,7 @@ impl CoordinatorCalls {
         self.proceed(cx, key);
     }
 
-    /// A coordinator has answered question `entry` of that call.
+    /// Stores a coordinator's response for entry `entry` of request `key`.
     pub fn answered(
         &mut self,
         cx: &mut Context<'_>,

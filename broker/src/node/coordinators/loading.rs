@@ -18,7 +18,7 @@ use crate::node::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::node::event::Event;
 use crate::planted::Bug;
 
-/// Bytes of a log that are read at a time.
+/// The most bytes that one read of a coordinator's log returns during a load.
 const LOAD_BYTES: usize = 1 << 20;
 /// How long a failing read is retried, once per tick, before the load fails, in milliseconds.
 const READ_RETRY_MS: i64 = 10_000;
@@ -61,7 +61,7 @@ impl Coordinators {
         self.read_on(cx, slot);
     }
 
-    /// Reads on in the log of a coordinator, until a read has to wait for the disk.
+    /// Continues to load a coordinator's log, until a read has to wait for the disk.
     pub fn read_on(&mut self, cx: &mut Context<'_>, slot: Key) {
         loop {
             let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
@@ -101,8 +101,9 @@ impl Coordinators {
         }
     }
 
-    /// A read of a coordinator's log has ended. Without slices there was no memory: the next tick
-    /// tries again, as it does after an I/O error or without a descriptor.
+    /// Handles a completed disk read of a coordinator's log. An empty result means that memory ran
+    /// out. The next tick then retries, as it does after an I/O error or a lack of file
+    /// descriptors.
     pub fn load_read_done(
         &mut self,
         cx: &mut Context<'_>,
@@ -169,7 +170,7 @@ impl Coordinators {
         }
     }
 
-    /// Nothing is left to read.
+    /// Finishes the load, so that the coordinator starts serving.
     fn read_to_the_end(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
         let of = coordinator.of;

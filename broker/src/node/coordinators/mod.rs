@@ -101,7 +101,7 @@ pub struct Coordinators {
     verifying: Slab<offsets::Verification>,
     /// Producer ids for transactional and idempotent producers.
     pub producer_ids: ProducerIdPool,
-    /// The metadata offset at which topics last changed.
+    /// The metadata offset of the last change to any topic.
     topics_version: i64,
     /// The metadata offset at which a topic was last created.
     topics_created_version: i64,
@@ -117,7 +117,7 @@ pub struct Coordinators {
 }
 
 impl Coordinators {
-    /// No coordinator yet, on a shard that starts with the metadata up to `offset`.
+    /// Creates an empty set of coordinators for a shard whose metadata is applied up to `offset`.
     pub fn new(offset: i64) -> Coordinators {
         Coordinators {
             topics_version: offset,
@@ -244,7 +244,7 @@ impl Coordinators {
         }
     }
 
-    /// The log of a partition's coordinator, which may still be loading.
+    /// The slot of the log of a partition's coordinator. The coordinator may still be loading.
     fn find(&self, cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
         match cx.world.place(of) {
             _ if cx.world.stopping => Err(ErrorCode::NotCoordinator),
@@ -319,8 +319,8 @@ impl Coordinators {
         self.progress(cx, slot);
     }
 
-    /// Appends a decision's records as one batch; says where the log ends then. `None` if the log
-    /// did not take it.
+    /// Appends a decision's records as one batch, and returns the new log end offset. Returns
+    /// `None` if the batch was refused.
     fn append_decision(
         cx: &mut Context<'_>,
         slot: Key,
@@ -328,7 +328,8 @@ impl Coordinators {
         transactional: Option<(i64, i16)>,
     ) -> Option<i64> {
         let now_ms = cx.core.wall_ms();
-        // Sequence 0, as in Kafka, whose cleaner cannot rewrite a producer's batch that has none.
+        // Use sequence 0, as Kafka does: its cleaner cannot rewrite a producer's batch without a
+        // sequence.
         let options = transactional
             .map(|(id, epoch)| BatchOptions::transactional(id, epoch, 0))
             .unwrap_or_default();

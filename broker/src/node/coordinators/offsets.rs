@@ -79,7 +79,7 @@ impl Coordinators {
         let Some(waiting) = self.verifying.remove(key) else { return };
         let Verification { slot, ticket, event, version, producer, guard } = waiting;
         if self.askers.get(Key::from_u64(ticket.0)).is_none() {
-            // The coordinator was lost meanwhile, and whoever asked was told so.
+            // The coordinator was unloaded meanwhile, and the client has already got an error.
             return;
         }
         match verified(answer, version)

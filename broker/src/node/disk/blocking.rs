@@ -8,7 +8,7 @@ use ringlog_machines::datadir::Step;
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind, deleted_name};
 
-/// The data directory as storage sees it.
+/// The data directory, as an implementation of the storage crate's `Disk` trait.
 #[derive(Clone, Debug)]
 pub struct BlockingDisk(pub DataDir);
 
@@ -129,10 +129,10 @@ pub fn mark_deleted(data: &DataDir, dir: &Path, names: &[PathBuf]) -> io::Result
     data.sync_dir(dir)
 }
 
-/// Does what a step says, durably.
+/// Runs one step on the data directory and makes it durable.
 ///
 /// # Errors
-/// The system's.
+/// Any I/O error of the step.
 pub fn carry_out(data: &DataDir, step: &Step) -> std::io::Result<()> {
     match step {
         Step::CreateDir(dir) => {

@@ -17,8 +17,9 @@ use crate::node::logs::table::Hosted;
 /// records at full speed. With less, even consumers at the tail would read from the disk.
 const ON_DEMAND_BYTES: usize = 256 << 20;
 
-/// A segment whose indexes take fewer bytes is not rolled to free them. At Kafka's default index
-/// interval it has at least 5 MiB by then; without this floor, many logs would make tiny files.
+/// A segment is rolled to free index memory only if its indexes take at least this many bytes. At
+/// Kafka's default index interval, such a segment has at least 5 MiB. Without this minimum, a shard
+/// with many logs would create tiny files.
 const ROLL_INDEX_BYTES_MIN: usize = 64 << 10;
 
 /// At the end of each turn: recycles old chunks where the cache may not grow yet.

@@ -1,8 +1,8 @@
 //! Removes the directories of deleted partitions. As in Kafka, a directory is renamed first, which
 //! is atomic and frees its name; its files are deleted in the background. Everything here blocks.
 //!
-//! Invariant: a rename that failed is repeated until it succeeds, and no log is opened under the
-//! old name before that. What a stop leaves undone, the next start finds in the metadata log.
+//! Invariant: a failed rename is retried until it succeeds, and no log is opened under the old name
+//! before then. If the broker stops first, the next start finds the deletion in the metadata log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -122,7 +122,7 @@ impl DeletedDirs {
     }
 
     fn sweep(&self, marked: String) {
-        // What is left at the end of the process, the next start removes.
+        // The next start removes any directory that is left when the process ends.
         let _ = self.sweeper.send(marked);
     }
 

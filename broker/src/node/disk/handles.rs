@@ -1,8 +1,8 @@
 //! Open segment files are a bounded cache, so that a shard serves more partitions than it has file
 //! descriptors, and no consumer can use them up.
 //!
-//! Handles for reading are closed oldest first, and after [`READ_HANDLE_TTL`] in any case. Handles
-//! for writing stay open until another log waits for one; then an idle log gives up its own.
+//! Read handles are closed oldest first, and at the latest after [`READ_HANDLE_TTL`]. Write handles
+//! stay open until another log needs a descriptor. Then an idle log closes its handle.
 //!
 //! Invariant: a lack of descriptors delays a log's operation and never fails it, unless the broker
 //! is stopping.
@@ -26,7 +26,7 @@ const PER_LOG: usize = 3;
 /// A shard reserves descriptors for this many extra logs, to cover segment rolls and several
 /// readers of one log.
 const SPARE_LOGS: usize = 32;
-/// A shard with more logs opens no second handle for buffered writes.
+/// A shard with more logs than this opens no second handle for buffered writes.
 const BUFFERED_LOGS_MAX: usize = 1024;
 /// A read handle is closed this long after it was opened; opening it again costs microseconds.
 const READ_HANDLE_TTL: Duration = Duration::from_secs(10);

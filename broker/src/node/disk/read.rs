@@ -19,7 +19,7 @@ pub const READ_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Copy, Debug)]
 
 pub enum ReadFor {
-    /// The fetch's entry `at`, in that pass.
+    /// Entry `at` of a fetch, in the given pass.
     Fetch { request: Key, pass: u32, at: usize, from: i64, upto: i64, bytes_max: usize },
     /// The load of a coordinator, identified by its log and its incarnation.
     Load { slot: Key, incarnation: u64, from: i64, upto: i64, bytes_max: usize },
@@ -46,7 +46,7 @@ pub struct ColdRead {
     pub slot: Key,
     /// The request that the read serves.
     pub purpose: ReadFor,
-    /// The next step.
+    /// The next step of the read.
     pub plan: ReadPlan<Slice>,
 }
 

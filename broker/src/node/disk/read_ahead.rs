@@ -23,7 +23,7 @@ const ENDS_MAX: usize = 64;
 /// How long prefetched data is kept if no fetch claims it.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(1);
 
-/// What a shard has read ahead.
+/// The read-ahead state of one shard.
 #[derive(Debug, Default)]
 pub struct ReadAhead {
     /// Where the latest cold reads ended: log and next offset.

@@ -131,7 +131,8 @@ impl DiskReader {
         let dir = hosted.partition.log.dir().to_path_buf();
         let data = cx.shared.data.clone();
         let job = move || {
-            // A file that is missing or unreadable counts as empty: the log then scans instead.
+            // A missing or unreadable index counts as empty, and the log then scans the segment
+            // instead.
             let read = |name| match data.read_file(dir.join(name)) {
                 Err(error) if fs::is_out_of_descriptors(&error) => Err(error),
                 bytes => Ok(bytes.unwrap_or_default()),
@@ -228,7 +229,7 @@ impl DiskReader {
 
     pub fn read_failed(&mut self, cx: &mut Context<'_>, read: &ColdRead, error: &io::Error) {
         if error.kind() == io::ErrorKind::NotFound && self.is_retired(cx, read) {
-            // Deleted between the plan and the read: the log says so itself.
+            // The segment was deleted after the read was planned, so ask the log for a new plan.
             return self.read_again(cx, read.clone());
         }
         if cx.lines.allow() {

@@ -2,9 +2,9 @@
 //! shard's [`Scheduler`] decides which request goes next. Both are pure: time is an argument.
 //!
 //! Requests wait in order within their [`Class`]. As in Seastar's fair queue, a class is charged
-//! its bytes divided by its share, and of those that may start, the one with the least charge goes
-//! first. Order alone does not protect a commit that arrives behind a large read. So a class that
-//! has had more than its share pauses after each request that ran beside a more urgent one.
+//! its bytes divided by its share, and the ready class with the lowest charge goes first. Ordering
+//! alone does not protect a commit that arrives behind a large read. So a class that has exceeded
+//! its share pauses after each request that overlapped a more urgent request.
 //!
 //! Invariant: no request waits for ever. It is released by a completion on its own shard, or at
 //! [`Scheduler::deadline`].
@@ -27,15 +27,17 @@ const WRITING_SPAN: Duration = Duration::from_millis(100);
 /// A class pauses for this many times the delay that its request may have caused. Then 5 of 6
 /// urgent requests find the disk free.
 const PAUSE_FACTOR: u32 = 5;
-/// The longest pause, so that one stall is not multiplied: a tenth of Kafka's default fetch wait.
+/// The longest pause, so that one disk stall is not multiplied. It is 1/10 of Kafka's default fetch
+/// wait.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// A request that has waited this long stops yielding to other classes; clients time out at 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// How long a deferred commit gathers records, and how often a flush looks for the end of other
-/// shards' writes. A shorter time costs more wake-ups, a longer one more unwritten records.
+/// How long a deferred commit accumulates records, and how often a flush checks whether other
+/// shards' writes have ended. A shorter time causes more wake-ups, and a longer time leaves more
+/// records unwritten.
 const DEFERRAL: Duration = Duration::from_millis(1);
-/// The most bytes per share that a class can save up while it is idle: a few of the largest
-/// requests, so that shares hold over bursts but old history does not count.
+/// The most credit, in bytes per share, that a class can accumulate while it is idle. It equals a
+/// few of the largest requests, so that shares hold across bursts but old history does not count.
 const CREDIT_BYTES_MAX: u64 = 2 << 20;
 /// The latency estimate falls by 1/1000 of the elapsed time. A writer that avoids the disk until
 /// the estimate has fallen spends about 0.1 % of its time in stalls.
@@ -68,7 +70,7 @@ impl Class {
         match self {
             // Whole consumer groups wait for a coordinator to load.
             Class::Load => 32,
-            // Twice what is written, so that consumers catch up on any disk.
+            // Reads get twice the share of writes, so that consumers can catch up on any disk.
             Class::Read => 8,
             Class::Commit | Class::Deferred | Class::Flush => 4,
             Class::Background => 1,
@@ -87,7 +89,8 @@ pub struct VolumeLoad {
 }
 
 impl VolumeLoad {
-    /// How long a direct write may take: the slowest one so far, less its decay since.
+    /// The latency estimate for a direct write: the slowest write so far, minus the decay since
+    /// then.
     pub fn latency(&self, now: Instant) -> Duration {
         let left = self.calm_at.load(Relaxed).saturating_sub(self.micros(now, Duration::ZERO));
         Duration::from_micros(left) / LATENCY_DECAY
@@ -135,7 +138,7 @@ pub struct Ticket {
 struct Account {
     /// Bytes moved, divided by the share.
     charge: u64,
-    /// The sum of the units of its tickets.
+    /// The capacity units that the class's requests in flight use.
     in_flight: usize,
     ended_at: Option<Instant>,
     paused_until: Option<Instant>,

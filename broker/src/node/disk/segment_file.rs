@@ -10,9 +10,9 @@
 //! The shard makes small buffered writes inline while they are fast, because on ext4 io_uring would
 //! wake a worker thread for each.
 //!
-//! Both ways may meet in one file: before a direct read or write of a range the kernel writes back
-//! what it has cached of it, and two writes in flight never share a block (see
-//! [`ringlog_storage::DiskOp`]).
+//! One file may get both direct and buffered writes. This is safe because the kernel writes back a
+//! range's cached pages before a direct read or write of that range, and two writes in flight never
+//! share a block (see [`ringlog_storage::DiskOp`]).
 
 use std::io;
 use std::ops::Range;
@@ -57,7 +57,7 @@ const INLINE_WRITE_MAX: Duration = Duration::from_millis(1);
 /// slow inline writes take at most 1 % of the shard's time.
 const INLINE_BACKOFF: u32 = 100;
 
-/// Descriptors that count as open until this is dropped.
+/// A count of file descriptors that are regarded as open until this value is dropped.
 #[derive(Debug)]
 pub struct Lease {
     count: usize,
@@ -100,7 +100,7 @@ impl SegmentFile {
         let main = open_segment(data, path, io, OpenMode::Create)?;
         // If a page is larger than a block, writes to two different blocks could share a page.
         let wanted = io == Io::Auto && main.is_direct() && fs::pages_are_blocks();
-        // Without it (too many open files) all writes are direct.
+        // If the second handle cannot be opened (too many open files), all writes are direct.
         let cached = wanted.then(|| data.open_buffered(path, OpenMode::Write).ok()).flatten();
         Ok(SegmentFile { main, cached, write_back: WriteBack::default(), _lease: lease })
     }
@@ -133,7 +133,7 @@ impl SegmentFile {
     }
 }
 
-/// How far the kernel was asked to write back what a file has in the page cache.
+/// The progress of write-back for one file's dirty pages.
 #[derive(Clone, Copy, Debug, Default)]
 struct WriteBack {
     /// Everything before this position has reached the disk.
@@ -194,7 +194,8 @@ impl WritePath {
             _ => 0,
         };
         let is_small = ops.iter().map(bytes).sum::<usize>() <= rates.limits().write_bytes;
-        // A flush follows each write of a synced log: it would wait for the disk twice.
+        // With `Synced`, a flush follows each write, so a buffered write would wait for the disk
+        // twice.
         if !is_small || rates.is_fast(log, now) || durability == Durability::Synced {
             return WritePath::Main;
         }
@@ -202,9 +203,9 @@ impl WritePath {
     }
 }
 
-/// Whether a shard writes to the page cache itself or leaves it to the ring's workers. Writes get
-/// slow when the file system's journal is full or too much of the system's memory waits for the
-/// disk.
+/// Decides whether a shard makes buffered writes inline or leaves them to io_uring's workers.
+/// Inline writes become slow when the file system's journal is full or the system has too many
+/// dirty pages.
 #[derive(Debug, Default)]
 pub struct InlineWrites {
     not_before: Option<Instant>,

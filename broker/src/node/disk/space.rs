@@ -1,11 +1,12 @@
 //! The free space of the data volume, shared by all shards, and its reserve file. The sizes are
 //! decided in [`ringlog_machines::space`].
 //!
-//! A measurement is out of date at once, so bytes are *charged* when they are admitted, and
-//! *settled* when the file system has them. Each measurement sets the limit for charges to what was
-//! settled before it plus what it found free.
+//! A measurement is out of date at once. So bytes are *charged* when they are admitted, and
+//! *settled* when the file system has allocated them. Each measurement sets the limit for charges
+//! to the bytes settled before it plus the free bytes that it found.
 //!
-//! Invariant: a late measurement can refuse too early, but never admits too much.
+//! Invariant: an outdated measurement may refuse producers too early, but never admits too many
+//! bytes.
 
 use std::io;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
@@ -29,12 +30,13 @@ const RELEASE_BYTES: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct DiskSpace {
     data: DataDir,
-    /// Bytes since the start; see the head of the module.
+    /// The bytes charged since startup. The module documentation explains `charged`, `settled` and
+    /// `limit`.
     charged: AtomicU64,
     settled: AtomicU64,
     limit: AtomicU64,
     is_full: AtomicBool,
-    /// Bytes at the last measurement.
+    /// The free bytes at the last measurement.
     free: AtomicU64,
     reserved: AtomicU64,
     /// Held while the volume is measured or the reserve is resized, never by a shard.
@@ -161,11 +163,11 @@ pub struct Preallocation {
 /// One shard's charges, in bytes.
 #[derive(Debug, Default)]
 pub struct SpaceAccount {
-    /// Charged, and not used yet.
+    /// Bytes that are charged but not used yet.
     credit: u64,
-    /// Used, and not settled yet.
+    /// Bytes that are used but not settled yet.
     unsettled: u64,
-    /// Used since the last settlement.
+    /// Bytes used since the last settlement.
     pub recent: u64,
     pub preallocations: Vec<Preallocation>,
 }

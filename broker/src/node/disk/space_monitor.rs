@@ -17,11 +17,11 @@ use crate::offline::Cause;
 const PREALLOCATION_KEEP_BYTES: u64 = 1 << 30;
 /// The volume is measured early once the shards have used 1/8 of the available space.
 const MEASURE_SHARE: u64 = 8;
-/// A shortage is logged as over after this many ticks without it, so that a volume that hovers at
-/// the limit gives one line.
+/// A space shortage is logged as over after this many ticks without one, so that a volume that
+/// hovers at the limit causes only one log line.
 const QUIET_TICKS: u32 = 3;
 
-/// One shard's part in measuring.
+/// One shard's state for measuring the free disk space.
 #[derive(Debug, Default)]
 pub struct SpaceMonitor {
     is_measuring: bool,

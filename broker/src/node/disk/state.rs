@@ -29,7 +29,8 @@ pub struct LogOp {
 
 /// A request that waits in the scheduler.
 pub enum Queued {
-    /// Whatever the log in this slot has to write when its turn comes.
+    /// The pending writes of the log in this slot, as they are when the scheduler starts the
+    /// commit.
     Commit(Key),
     /// An operation of the log in this slot.
     Flush(Key, DiskOp<LogWrite>),
@@ -41,14 +42,14 @@ pub enum Queued {
     Background(u64, Box<dyn FnOnce() -> Completion + Send>),
 }
 
-/// What a disk operation in flight belongs to.
+/// The owner of a disk operation in flight.
 #[derive(Debug)]
 pub enum DiskWork {
     /// An operation of a log.
     Log(LogOp),
-    /// Records are read.
+    /// A read of records.
     Read { by: ReadOwner, ticket: Ticket, begun: DiskBegun },
-    /// The kernel begins to write back what it has cached of that segment.
+    /// A request to the kernel to write back a segment's dirty pages.
     WriteBack { slot: Key, file: FileId },
 }
 

@@ -45,14 +45,15 @@ pub struct DiskWriter {
     opens: VecDeque<(Key, DiskOp<LogWrite>)>,
     /// The logs whose write handles are the next candidates for eviction.
     candidates: Vec<Key>,
-    /// Jobs that found no descriptor or no space, by token: they are repeated at the next tick.
+    /// Jobs that failed for lack of descriptors or disk space, with their tokens. The next tick
+    /// retries them.
     retries: Vec<(u64, FileJob)>,
     /// Followers whose checkpoint has failed, and that fetch no more until one succeeds.
     checkpoint_retries: Vec<Key>,
 }
 
 impl DiskWriter {
-    /// Submits what the log asks of the disk, now or when the scheduler gives it its turn.
+    /// Submits a log's pending disk operations, at once or through the scheduler's queue.
     pub fn commit(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(hosted) = cx.logs.get_mut(slot).filter(|it| !it.waits_to_write) else { return };
         let (log, now, io) = (&hosted.partition.log, cx.core.now(), cx.shared.config.io);
@@ -73,7 +74,7 @@ impl DiskWriter {
         cx.disk.scheduler.push(now, class, Queued::Commit(slot));
     }
 
-    /// Submits what the log asks of the disk.
+    /// Submits a log's pending disk operations.
     pub fn submit(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         hosted.waits_to_write = false;
@@ -207,7 +208,8 @@ impl DiskWriter {
         }
     }
 
-    /// Writes through the page cache without the ring, if that is the way and the shard can wait.
+    /// Makes a buffered write inline, without io_uring, if `way` and the recent write times allow
+    /// it.
     fn write_now(
         &mut self,
         cx: &mut Context<'_>,
@@ -341,7 +343,7 @@ impl DiskWriter {
         cx.logs.touch(slot);
     }
 
-    /// Opens the segments that wait, as far as idle logs give up their handles.
+    /// Opens the segments that wait for a descriptor, taking handles from idle logs as needed.
     pub fn open_waiting_segments(&mut self, cx: &mut Context<'_>) {
         let mut evictions = 0..EVICTIONS_PER_TURN;
         while !self.opens.is_empty() {

@@ -150,7 +150,8 @@ impl LogCleaner {
         let log = &mut cx.logs.get_mut(round.slot).expect("it stays for its round").partition.log;
         match swap {
             _ if is_cancelled => cx.spawn_unordered(move || {
-                // What cannot be removed now goes with the next round or opening.
+                // Files that cannot be removed now are removed by the next round or when the log is
+                // opened.
                 let _ = cleaner.remove_unfinished(&mut disk);
                 Completion::Cleaner(CleanerJob::Ended(Ok(None)))
             }),

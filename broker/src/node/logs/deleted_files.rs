@@ -15,8 +15,8 @@ pub struct DeletedFiles {
 }
 
 impl DeletedFiles {
-    /// Has `paths`, relative to the data directory, removed at `due_ms` on the steady clock. Files
-    /// that do not exist then are no error.
+    /// Schedules `paths`, relative to the data directory, for removal at `due_ms` on the steady
+    /// clock. A file that is already gone by then is not an error.
     pub fn schedule(&mut self, paths: Vec<PathBuf>, due_ms: i64) {
         if !paths.is_empty() {
             self.queue.insert((due_ms, paths));

@@ -1,4 +1,4 @@
-//! `flush.ms`: flushes a log that long after the first append that no flush covers yet.
+//! Implements `flush.ms`: a log is flushed that long after its first unflushed append.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,9 +12,10 @@ use crate::node::context::Context;
 use crate::node::disk::blocking::partition_dir;
 use crate::offline::Cause;
 
-/// An outage is over when nothing has failed for this long: several attempts to reopen and write.
+/// An outage is over when the partition has not failed for this long. The period covers several
+/// attempts to reopen and write the log.
 const QUIET_PERIOD: Duration = Duration::from_secs(3);
-/// A volume with fewer free bytes has no room for the files that reopening a log writes.
+/// A volume with fewer free bytes than this has no room for the files that reopening a log writes.
 const SPACE_BYTES_MIN: u64 = 256 << 10;
 /// A disk operation that takes longer is logged.
 const SLOW_OPERATION: Duration = Duration::from_secs(1);
@@ -71,7 +72,7 @@ impl Outages {
         }
         cx.world.offline.set(of, Some(cause));
         cx.counters.faults.failures += 1;
-        // What hits the whole volume is logged for the first partition only.
+        // A cause that affects the whole volume is logged for the first partition only.
         if is_news || cause.may_be_loss() || cause == Cause::BadDirectory {
             tracing::error!(partition, %error, "{}", cause.advice());
         }

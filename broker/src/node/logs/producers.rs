@@ -66,7 +66,8 @@ impl ProducerUpkeep {
         cx.logs.producers_count = cx.logs.producers_count + count - before;
     }
 
-    /// A log that takes a snapshot goes on with it in the next turn.
+    /// Remembers a log that is taking a producer snapshot, so that the snapshot continues in the
+    /// next turn.
     pub fn note_encoding(&mut self, cx: &Context<'_>, slot: Key) {
         let is_encoding =
             cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot());
@@ -75,7 +76,8 @@ impl ProducerUpkeep {
         }
     }
 
-    /// Evicts the longest silent producers of the largest tables until the budget holds.
+    /// Evicts the longest-idle producers from the largest producer tables until the shard is within
+    /// its budget.
     pub fn evict_producers(&mut self, cx: &mut Context<'_>) {
         let budget = cx.shared.config.producers_per_shard();
         let mut before_round = usize::MAX;
@@ -130,7 +132,8 @@ impl ProducerUpkeep {
         }
     }
 
-    /// Once a turn: goes on with what is spread over turns.
+    /// Once a turn, continues the snapshots, producer expiry and checkpoints that are spread over
+    /// turns.
     pub fn step(&mut self, cx: &mut Context<'_>) {
         let logs = &cx.logs;
         let is_encoding = |slot: &Key| {

@@ -9,8 +9,9 @@ use crate::node::cluster::handle::Control;
 use crate::node::context::Context;
 use crate::node::message::Message;
 
-/// Kafka's `replica.high.watermark.checkpoint.interval.ms`, in seconds. After a crash, a leader
-/// with too few followers lets consumers read only up to the checkpoint.
+/// The interval between checkpoints of high watermarks, in seconds: Kafka's
+/// `replica.high.watermark.checkpoint.interval.ms`. After a crash, a leader with too few followers
+/// lets consumers read only up to the checkpoint.
 const CHECKPOINT_SECONDS: i64 = 5;
 
 /// Sends the proposal of the leader in `slot` on its way, if it has a new one.
@@ -41,7 +42,8 @@ pub fn isr_change_refused(cx: &mut Context<'_>, of: TopicPartition, change: &Isr
     }
 }
 
-/// Once a second.
+/// Once a second, checks for lagging followers and reports high watermarks when a checkpoint is
+/// due.
 pub fn tick(cx: &mut Context<'_>) {
     let Some(cluster) = &cx.shared.cluster else { return };
     let (now_ms, mut ends) = (cx.core.steady_ms(), Vec::new());

@@ -84,8 +84,8 @@ impl RetentionChecks {
         }
     }
 
-    /// Takes the next step in removing `paths`. When removals fall behind, or producers wait for
-    /// the space, whole files go at normal priority.
+    /// Takes the next step in removing `paths`. If removals are overdue or producers wait for
+    /// space, whole files are removed at normal priority.
     fn remove(&mut self, cx: &mut Context<'_>, mut paths: Vec<PathBuf>) {
         let interval_ms = cx.shared.config.defaults.number("log.retention.check.interval.ms");
         let late_ms =

@@ -1,7 +1,8 @@
 //! Copies the partitions that one broker leads into this shard's logs (`broker/KRAFT.md` D1, D2).
 //!
-//! A cycle: fetch, append, wait until that is durable, fetch again. The next fetch is the
-//! acknowledgement. A partition with an error leaves the session for a while; the others go on.
+//! The fetcher repeats a cycle: fetch, append, and wait until the records are durable. The next
+//! fetch acknowledges those records to the leader. A partition with an error leaves the session for
+//! a while, and the other partitions continue.
 //!
 //! A new partition joins the session with the next fetch. The fetch in flight is never given up for
 //! it: with a distant or busy leader, no fetch would ever complete while partitions keep coming.
@@ -48,8 +49,8 @@ const FAILURES_LOGGED: u32 = 10;
 /// A fetch response may use at most 1/16 of a shard's memory.
 const MEMORY_SHARE: u64 = 16;
 
-/// Records are received straight into a chunk if at least this many bytes of them are yet to come.
-/// Fewer are cheaper to copy than to receive separately.
+/// Records are received directly into a chunk if at least this many of their bytes have not arrived
+/// yet. Fewer bytes are cheaper to copy than to receive separately.
 const LANDING_BYTES_MIN: usize = 32 << 10;
 
 const BLOCKS_PER_CHUNK: i32 = (CHUNK_BYTES_MAX as u64 / BLOCK_BYTES) as i32;
@@ -69,7 +70,8 @@ pub struct Fetcher {
     /// Partitions that got OFFSET_OUT_OF_RANGE, each with its fetch position and the offset to look
     /// up on the leader (earliest or latest).
     lookups: BTreeMap<TopicPartition, (FetchPosition, i64)>,
-    /// Empty logs whose first batch begins below the leader's log start: (base, offset to fetch).
+    /// Empty logs whose first batch begins below the leader's log start offset, each with (that
+    /// batch's base offset, offset to fetch).
     starts_in_batch: BTreeMap<TopicPartition, (i64, i64)>,
     /// The partitions whose writes the next fetch waits for, until `writes_until`.
     writing: Vec<TopicPartition>,
@@ -171,7 +173,8 @@ impl Fetcher {
             max_bytes: settings.fetch_bytes_max.min(config.memory_per_shard / MEMORY_SHARE) as i32,
             ..FetchRequest::of_replica(version, config.node_id, broker_epoch)
         };
-        // At Kafka's default, a partition's records then fit one chunk wherever its log ends.
+        // With Kafka's default limit, a partition's records then fit into one chunk, wherever its
+        // log ends.
         let partition_bytes =
             settings.partition_bytes_max - settings.partition_bytes_max / BLOCKS_PER_CHUNK;
         let request = self.session.request(request, changes, partition_bytes);
@@ -184,7 +187,7 @@ impl Fetcher {
         self.link.send(cx.core, &fetch::API, settings.socket_timeout, |_| request);
     }
 
-    /// Where a partition is to be fetched now; `None` leaves it out.
+    /// The position at which to fetch a partition now, or `None` to leave the partition out.
     fn position(
         &mut self,
         cx: &Context<'_>,
@@ -480,7 +483,7 @@ fn append(
     Ok(())
 }
 
-/// Has the log in `slot` truncated. It is added to a fetcher again when that is done.
+/// Requests a truncation of the log in `slot`. The partition rejoins a fetcher afterwards.
 fn truncate(cx: &mut Context<'_>, slot: Key, truncation: Truncation) {
     if let Some(hosted) = cx.logs.get_mut(slot) {
         hosted.partition.request_truncation(truncation);

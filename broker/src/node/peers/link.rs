@@ -71,7 +71,8 @@ pub struct Link {
     correlation_id: i32,
     input: Vec<u8>,
     failures: u32,
-    /// Selects among the addresses of a name. Each failed connection raises it.
+    /// Selects among the addresses that the host name resolves to. Each failed connection
+    /// increments it.
     pub attempt: usize,
     paused_until: Option<Instant>,
 }
@@ -134,8 +135,8 @@ impl Link {
         }
     }
 
-    /// Times the request in flight out, and connects if there is work. Returns whether there is
-    /// work and a request can be sent.
+    /// Fails the request in flight if it has timed out, and connects if there is work. Returns
+    /// whether there is work and a request can be sent.
     pub fn poll<M: Send + 'static>(
         &mut self,
         core: &mut Core<M>,

@@ -108,7 +108,7 @@ impl Peers {
         self.by_id.values().flat_map(Peer::links).any(|link| link.owns(conn))
     }
 
-    /// Takes bytes of such a connection.
+    /// Handles bytes that have arrived on a connection to another broker.
     pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
         for peer in self.by_id.values_mut() {
             match peer.links().map(|link| link.owns(conn)) {
@@ -120,14 +120,14 @@ impl Peers {
         }
     }
 
-    /// Takes records that such a connection has received into a chunk.
+    /// Handles records that a connection to another broker has received directly into a chunk.
     pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: Landing) {
         if let Some(peer) = self.by_id.values_mut().find(|peer| peer.fetcher.link.owns(conn)) {
             peer.fetcher.landed(cx, conn, landing);
         }
     }
 
-    /// Such a connection has ended.
+    /// Handles the end of a connection to another broker.
     pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
         for peer in self.by_id.values_mut() {
             match peer.links().map(|link| link.owns(conn)) {

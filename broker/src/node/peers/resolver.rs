@@ -1,4 +1,4 @@
-//! Host names to addresses, without blocking the thread that asks.
+//! Resolves host names without blocking the calling thread.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -19,7 +19,7 @@ fn lock(cache: &Cache) -> MutexGuard<'_, BTreeMap<Address, Entry>> {
     cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A cache of the names of brokers and controllers, which a thread of its own fills.
+/// A cache of the addresses of brokers and controllers. A background thread fills it.
 #[derive(Default)]
 pub struct Resolver {
     cache: Arc<Cache>,

@@ -1,8 +1,8 @@
 //! Transactions across brokers (`broker/KRAFT.md` F3): a coordinator sends markers to the leaders
 //! of partitions, and a leader asks a coordinator whether a partition belongs to a transaction.
 //!
-//! Invariant: every call is answered once. A failed one is repeated by its caller, which
-//! looks the broker up again first.
+//! Invariant: every call is answered exactly once. After a failure, the caller looks the broker up
+//! again and retries.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -48,7 +48,8 @@ pub trait Call: Sized {
     type Response: message::Message;
     type Key: Ord;
 
-    /// How the response names this call. A request has each key once.
+    /// The key by which the response identifies this call. A request contains each key at most
+    /// once.
     fn key(&self) -> Self::Key;
 
     fn request(calls: &[&Self]) -> Self::Request;
@@ -58,7 +59,7 @@ pub trait Call: Sized {
         false
     }
 
-    /// Answers the caller. What the response does not mention gets a retriable error.
+    /// Passes the result to the caller. A partition that the response omits gets a retriable error.
     fn answer(self, cx: &mut Context<'_>, response: &Self::Response);
 }
 

@@ -37,7 +37,7 @@ impl Fetches {
     /// is then served without one.
     ///
     /// # Errors
-    /// The whole answer's code.
+    /// The top-level error code for the response.
     pub(super) fn update_session(
         &mut self,
         cx: &mut Context<'_>,

@@ -82,7 +82,7 @@ impl DiskReader {
     /// is not blocked, and only a few run at once so that segment rolls are not delayed.
     pub fn search_batch(&mut self, cx: &mut Context<'_>, read: ColdRead, batch: OpenBatch) {
         if self.searches_running == SEARCHES_MAX {
-            // The bytes are found again when it has its turn.
+            // The batch is dropped here, and read again when the search gets its turn.
             self.searches_waiting.push_back(read);
             return;
         }
