@@ -42,7 +42,7 @@ pub use start::{
 };
 pub use stop::{PartitionEnd, StopPlan, checkpoint_steps, delete_dir, stop_plan, stray_dir};
 
-/// The private file that says the directory is ours.
+/// The file that marks a data directory as Ringlog's. Kafka ignores it.
 pub const RINGLOG_PROPERTIES: &str = "ringlog.properties";
 /// The private file of `ringlog_storage::producer::history`.
 pub const PRODUCER_HISTORIES: &str = "ringlog.producers";
@@ -64,12 +64,12 @@ pub const BOOTSTRAP_CHECKPOINT: &str = "bootstrap.checkpoint";
 pub const METADATA_DIR: &str = "__cluster_metadata-0";
 /// The metadata log's first snapshot.
 pub const QUORUM_CHECKPOINT: &str = "00000000000000000000-0000000000.checkpoint";
-/// What a file is called while it is being replaced.
+/// The suffix of the temporary file that is written to replace a file atomically.
 pub const TMP_SUFFIX: &str = ".tmp";
 /// How many unexpected directory entries an error message lists.
 const UNEXPECTED_LISTED_MAX: usize = 3;
 
-/// Something at the root of the data directory.
+/// A file or directory at the root of the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// Its name.
@@ -78,12 +78,14 @@ pub struct Entry {
     pub is_dir: bool,
 }
 
-/// Something to do, atomic and durable before the next. Paths are relative to the data directory.
+/// An atomic file operation, which must be durable before the next step runs. Paths are relative to
+/// the data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Make a directory, unless it is there.
     CreateDir(String),
-    /// Put a file in place whole: `.tmp`, flush, rename, flush the directory.
+    /// Replace a file atomically: write a `.tmp` file, flush it, rename it, and flush the
+    /// directory.
     Replace(String, Vec<u8>),
     /// Remove a file, if it is there.
     Remove(String),
@@ -105,20 +107,20 @@ impl Step {
 /// The classification of a usable data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Nothing is there, or a formatting that did not end: carry out [`format_steps`].
+    /// The directory is empty, or its formatting was interrupted. Run [`format_steps`].
     Blank,
-    /// Ours: [`open`] it.
+    /// The directory is formatted and can be read with [`open`].
     Ours,
 }
 
 /// Why a directory was rejected. It has not been modified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// It belongs to a broker in a cluster, and this is a single node.
+    /// The directory belongs to a broker in a cluster, but this is a single node.
     Member,
-    /// It belongs to a single node, and this broker joins a cluster.
+    /// The directory belongs to a single node, but this broker joins a cluster.
     SingleNode,
-    /// Apache Kafka formatted it.
+    /// Apache Kafka formatted the directory, and this is a single node.
     Kafka,
     /// A broker that ran with ZooKeeper formatted it.
     ZooKeeper,
@@ -136,14 +138,14 @@ pub enum Refusal {
         /// A few of the names in it.
         names: Vec<String>,
     },
-    /// Formatting did not end, yet there is more than formatting writes.
+    /// Formatting was interrupted, and the directory has entries that formatting does not write.
     Unfinished {
         /// A few of the names in it.
         names: Vec<String>,
     },
-    /// A version of Ringlog wrote it that this one does not know.
+    /// The directory has a format version that this build does not know.
     Version {
-        /// What it says.
+        /// The format version that was found.
         found: String,
     },
     /// One of its files is damaged.
@@ -153,14 +155,14 @@ pub enum Refusal {
         /// What is wrong with it.
         why: String,
     },
-    /// It belongs to another node.
+    /// The directory belongs to another node.
     NodeId {
         /// The node it belongs to.
         found: i32,
         /// This node.
         expected: i32,
     },
-    /// A directory in it is not a partition's; Kafka would not start on it either.
+    /// A subdirectory's name is not that of a partition. Kafka would refuse to start too.
     UnexpectedDirectory {
         /// Its name.
         name: String,
@@ -234,11 +236,11 @@ impl Refusal {
 
 impl std::error::Error for Refusal {}
 
-/// What the directory is. `ours` is the content of [`RINGLOG_PROPERTIES`] where there is one.
-/// A broker that `joins` a cluster also takes a directory of Apache Kafka.
+/// Classifies a data directory. `ours` is the content of [`RINGLOG_PROPERTIES`], if that file
+/// exists. A broker that `joins` a cluster also accepts a directory of Apache Kafka.
 ///
 /// # Errors
-/// When the directory is not to be touched.
+/// The directory must not be used or modified.
 pub fn classify(entries: &[Entry], ours: Option<&[u8]>, joins: bool) -> Result<Kind, Refusal> {
     let Some(ours) = ours else {
         if has(entries, META_PROPERTIES) {
@@ -307,7 +309,7 @@ fn ringlog_properties(version: i32, state: &str) -> Vec<u8> {
     format!("{head}\nformat.version={version}\nstate={state}\n").into_bytes()
 }
 
-/// A new cluster's and directory's names.
+/// The ids of a new cluster and of its data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// 22 characters of base64url.
@@ -317,7 +319,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Draws from a source of random ids, passing over those that Kafka's own tools avoid.
+    /// Draws both ids from a random source, skipping the ids that Kafka's own tools avoid.
     pub fn draw(source: &mut dyn FnMut() -> Uuid) -> Identity {
         Identity {
             cluster_id: ids::draw(source, |_| false).to_string(),
@@ -326,8 +328,9 @@ impl Identity {
     }
 }
 
-/// Makes a blank directory ours, as `kafka-storage format --standalone` would: the ids of `node`
-/// and `cluster_id` are new ([`Identity::draw`]), also when an earlier formatting did not end.
+/// The steps that format an empty directory, as `kafka-storage format --standalone` would. The ids
+/// in `node` and `cluster_id` must be new ([`Identity::draw`]), even if an earlier formatting was
+/// interrupted.
 pub fn format_steps(now_ms: i64, node: &Node, cluster_id: &str) -> Vec<Step> {
     let meta = MetaProperties {
         cluster_id: cluster_id.to_string(),

@@ -3,7 +3,7 @@
 //! [`broker_config`] lists them with their types and defaults. The broker's `config` module gathers
 //! them from flags, variables and files, and reports those that have no effect.
 //!
-//! Invariant: the numbers here are those of `set`, or the table's defaults.
+//! Invariant: every field has the value from `set`, or else the default from the table of settings.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -18,9 +18,9 @@ const OVERRIDES: &str = "max.connections.per.ip.overrides";
 /// The broker settings that are read at the start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerDefaults {
-    /// `num.partitions`: of a topic that does not say how many, 1 or more.
+    /// `num.partitions`: the default number of partitions of a new topic, at least 1.
     pub num_partitions: i32,
-    /// `default.replication.factor`: on one node, 1.
+    /// `default.replication.factor`: the default number of replicas, which is 1 on a single node.
     pub default_replication_factor: i16,
     /// `auto.create.topics.enable`.
     pub auto_create_topics_enable: bool,
@@ -28,11 +28,11 @@ pub struct BrokerDefaults {
     pub delete_topic_enable: bool,
     /// `socket.request.max.bytes`: largest request, bytes.
     pub socket_request_max_bytes: i32,
-    /// `max.connections`: of the whole process.
+    /// `max.connections`: the connection limit for the whole process.
     pub max_connections: i32,
-    /// `max.connections.per.ip`: from one address, unless the overrides say otherwise.
+    /// `max.connections.per.ip`: the connection limit for each address that has no override.
     pub max_connections_per_ip: i32,
-    /// `max.connections.per.ip.overrides`: by address.
+    /// `max.connections.per.ip.overrides`: the connection limits for specific addresses.
     pub max_connections_per_ip_overrides: HashMap<IpAddr, usize>,
     /// `connections.max.idle.ms`: an idle connection is closed after this, milliseconds; -1 =
     /// never.
@@ -43,7 +43,7 @@ pub struct BrokerDefaults {
     /// `log.flush.offset.checkpoint.interval.ms`: how often recovery points are written,
     /// milliseconds.
     pub log_flush_offset_checkpoint_interval_ms: i64,
-    /// `fetch.max.bytes`: most bytes of one fetch answer, whatever the client asks.
+    /// `fetch.max.bytes`: the most bytes in one fetch response, whatever the client asks for.
     pub fetch_max_bytes: i32,
     /// What the user set, by name.
     pub set: BTreeMap<String, String>,
@@ -108,7 +108,7 @@ pub fn check(name: &str, value: &str) -> Result<(), String> {
     if name == ASSIGNORS { check_assignors(value) } else { Ok(()) }
 }
 
-/// Consumer groups are assigned by what is built in.
+/// Checks that the list names only built-in assignors.
 fn check_assignors(value: &str) -> Result<(), String> {
     let mut names = value.split(',').map(str::trim);
     match names.find(|name| Assignor::named(name).is_none()) {

@@ -1,4 +1,5 @@
-//! Keeps the metadata true about where this broker's replicas are (`broker/KRAFT.md` A6, C8).
+//! Keeps the directory assignments of this broker's replicas up to date in the metadata
+//! (`broker/KRAFT.md` A6, C8).
 //!
 //! The controller elects a replica only if it is recorded in a directory that its broker has. So
 //! replicas on a replaced disk are reported anew. And a replica whose log keeps failing is reported
@@ -24,18 +25,19 @@ const METADATA_VERSION_MIN: i16 = 17;
 /// The most partitions that a controller takes in one request.
 const PARTITIONS_MAX: usize = 2250;
 
-/// How long a log is offline before its replica leaves the ISR: two attempts to reopen it.
+/// How many milliseconds a log must be offline before its replica leaves the ISR. This allows 2
+/// attempts to reopen the log.
 const RESIGN_AFTER_MS: i64 = 3000;
 
 /// Why a replica is watched.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Watch {
-    /// Its metadata has changed.
+    /// The replica's metadata has changed.
     #[default]
     Changed,
     /// Its log has been offline since this time, in milliseconds.
     OfflineSince(i64),
-    /// It was reported to be in this broker's directory.
+    /// The replica was reported to be in this broker's directory.
     Reported,
 }
 
@@ -57,7 +59,8 @@ impl Directories {
         self.watched.entry(of).or_default();
     }
 
-    /// The assignments that the image lacks. They are returned until it has them.
+    /// The directory assignments that the image lacks. Each is returned again until the image has
+    /// it.
     pub fn missing(
         &mut self,
         now_ms: i64,

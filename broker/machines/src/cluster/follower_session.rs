@@ -13,11 +13,12 @@ use crate::partition::{FetchPosition, TopicPartition};
 #[derive(Debug, Default)]
 pub struct FollowerSession {
     id: i32,
-    /// The epoch of the next request. 0 asks for a new session, and closes the one with `id`.
+    /// The session epoch of the next request. Epoch 0 asks for a new session and closes the session
+    /// `id`.
     epoch: i32,
     positions: BTreeMap<TopicPartition, FetchPosition>,
-    /// Counts full requests. Each begins at another partition, so that none is starved by a leader
-    /// that has no room for a session.
+    /// The number of full fetch requests so far. Each starts at a different partition, so that no
+    /// partition starves if the leader has no room for a session.
     full_requests: usize,
 }
 
@@ -83,7 +84,7 @@ impl FollowerSession {
         }
     }
 
-    /// The leader has answered without an error, for this session or with 0 for none.
+    /// Records a successful response. `session_id` is 0 if the leader has created no session.
     pub fn answered(&mut self, session_id: i32) {
         self.id = session_id;
         self.epoch = if session_id == 0 { 0 } else { next_epoch(self.epoch) };

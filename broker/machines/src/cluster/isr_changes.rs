@@ -13,13 +13,13 @@ use ringlog_wire::api::alter_partition::{
 use super::by_topic;
 use crate::partition::{IsrChange, TopicPartition};
 
-/// The most partitions in one request: well within one batch of the controller's log.
+/// The most partitions in one request, chosen to fit easily into one batch of the controller's log.
 const PARTITIONS_MAX: usize = 2000;
 
 /// The proposals of all leaders on one broker.
 #[derive(Default)]
 pub struct IsrChanges {
-    /// Each with whether the last request had it.
+    /// The proposals that the controller has not decided yet, each with whether it has been sent.
     undecided: BTreeMap<TopicPartition, (IsrChange, bool)>,
 }
 
@@ -47,8 +47,8 @@ impl IsrChanges {
                 let isr = [(broker_id, broker_epoch)].into_iter().chain(change.followers.clone());
                 let isr =
                     isr.map(|(broker_id, broker_epoch)| BrokerState { broker_id, broker_epoch });
-                // A leader has nothing to recover after an unclean election, so the default state
-                // is true from its first moment.
+                // A Ringlog leader needs no recovery after an unclean election, so the default
+                // leader recovery state is always correct.
                 let mut proposal = PartitionProposal {
                     partition_index: of.index,
                     leader_epoch: change.leader_epoch,

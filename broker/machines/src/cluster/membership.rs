@@ -20,26 +20,28 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::metadata::{BrokerImage, Image, features};
 
-/// The pause between requests while this or another broker waits for a change of state.
+/// The interval between requests, in milliseconds, while this or another broker waits for a state
+/// change.
 const HURRIED_INTERVAL_MS: i64 = 25;
 
-/// The pause after a refused request.
+/// The pause after a refused request, in milliseconds.
 const RETRY_MS: i64 = 250;
 
-/// How long a starting broker waits for another session under its id to end: Kafka's
-/// `initial.broker.registration.timeout.ms`, several times the controllers' session timeout.
+/// How many milliseconds a starting broker waits for another session with its id to end. This is
+/// Kafka's `initial.broker.registration.timeout.ms`, which is several times the controllers'
+/// session timeout.
 const DUPLICATE_WAIT_MS: i64 = 60_000;
 
-/// How far a broker is in its life.
+/// The phase of a broker's lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// It registers and catches up with the metadata.
+    /// The broker registers and catches up with the metadata.
     Starting,
-    /// It opens its logs.
+    /// The broker opens its logs.
     Loading,
-    /// It asks to be unfenced, and serves.
+    /// The broker asks to be unfenced, and serves clients.
     Running,
-    /// It waits for its leaderships to move.
+    /// The broker waits for its leaderships to move to other brokers.
     ShuttingDown,
 }
 
@@ -52,13 +54,14 @@ pub enum Request {
     Heartbeat(BrokerHeartbeatRequest),
 }
 
-/// A broker's standing with the controllers.
+/// The state of a broker's registration and heartbeats.
 pub struct Membership {
     registration: BrokerRegistrationRequest,
     interval_ms: i64,
     phase: Phase,
     epoch: Option<i64>,
-    /// The metadata version at the last registration. A newer one may store more of it.
+    /// The metadata version at the last registration. The broker registers again when the version
+    /// changes, because a newer version may store more fields.
     registered_at_version: Option<i16>,
     last_heartbeat: BrokerHeartbeatResponse,
     reported_offset: i64,
@@ -66,7 +69,7 @@ pub struct Membership {
     was_refused: bool,
     /// Whether the last heartbeat asked for the shutdown.
     asked_shutdown: bool,
-    /// Such heartbeats that were accepted.
+    /// How many heartbeats that asked for the shutdown were accepted.
     shutdown_heartbeats: u32,
     duplicate_since_ms: Option<i64>,
 }
@@ -100,7 +103,7 @@ impl Membership {
         self.epoch
     }
 
-    /// The incarnation under which it registers.
+    /// The incarnation id with which the broker registers.
     fn incarnation(&self) -> Uuid {
         self.registration.incarnation_id
     }
@@ -112,7 +115,7 @@ impl Membership {
 
     /// When the next request is due. `applied` is the last metadata offset on all shards.
     pub fn due_ms(&self, image: &Image, applied: i64) -> i64 {
-        // Another broker's controlled shutdown ends when all have reported its offset.
+        // Another broker's controlled shutdown ends only when all brokers have reported its offset.
         let is_leaving = |it: &BrokerImage| it.in_controlled_shutdown && !it.fenced;
         let is_awaited = applied > self.reported_offset && image.brokers.values().any(is_leaving);
         let is_settled = match self.phase {
@@ -137,7 +140,7 @@ impl Membership {
 
     /// Makes the request that is due. One is in flight at a time.
     pub fn request(&mut self, now_ms: i64, image: &Image, applied: i64) -> Request {
-        // Without a response it is repeated as soon as a refused one.
+        // A request that gets no response is retried after the same pause as a refused request.
         (self.sent_ms, self.was_refused) = (now_ms, true);
         let epoch = self.epoch.filter(|_| self.registered_at_version == image.metadata_version());
         let Some(broker_epoch) = epoch else {
@@ -159,8 +162,9 @@ impl Membership {
         })
     }
 
-    /// Before the first registration: this node's last broker epoch, unless its directory vouches
-    /// for that one. The controllers then take the broker for unclean (KIP-966).
+    /// Before the first registration, returns this node's last broker epoch if the data directory
+    /// shows no clean shutdown in that epoch. The controllers then treat the shutdown as unclean
+    /// (KIP-966).
     pub fn unvouched_epoch(&self, image: &Image) -> Option<i64> {
         let last = image.brokers.get(&self.registration.broker_id)?;
         let is_earlier = self.epoch.is_none() && last.incarnation != self.incarnation();
@@ -247,8 +251,9 @@ impl Membership {
             if self.phase != Phase::Starting {
                 return Err(self.id_in_use(holder));
             }
-            // Until the first heartbeat there is no session, so a dead predecessor's registration
-            // that arrives late is accepted. A living rival makes the next attempt a duplicate.
+            // There is no session before the first heartbeat, so the controller accepts a late
+            // registration from a dead predecessor. If the other process is alive, the next attempt
+            // is refused as a duplicate.
             self.register_again(self.incarnation(), None);
         }
         let Some(own) = self.own(image) else { return Ok(()) };
@@ -261,8 +266,9 @@ impl Membership {
         Ok(())
     }
 
-    /// The logs are open. `is_intact` is false if any has less than it is known to have had.
-    /// Returns whether the registration was withdrawn: the request in flight is then void.
+    /// Records that the logs are open. `is_intact` is false if any log lacks records that it was
+    /// known to have. Returns whether the registration was withdrawn, in which case the request in
+    /// flight must be abandoned.
     pub fn loaded(&mut self, is_intact: bool, new_uuid: impl FnOnce() -> Uuid) -> bool {
         self.phase = self.phase.max(Phase::Running);
         let withdraws = !is_intact && self.registration.previous_broker_epoch >= 0;

@@ -24,19 +24,22 @@ use crate::metadata::batches::BATCH_BYTES_MAX;
 use crate::metadata::names::{METADATA_TOPIC, METADATA_TOPIC_ID};
 use crate::metadata::{Delta, Fold, Image, Position, snapshot};
 
-/// How long the leader may hold a fetch that finds nothing new, as with Kafka's brokers.
+/// How many milliseconds the leader may hold a fetch that finds no new records. Kafka's brokers use
+/// the same value.
 const FETCH_WAIT_MS: i32 = 500;
 
-/// The most bytes of a snapshot, or of uncommitted batches, that are held in memory. A million
-/// partitions take about a tenth of it.
+/// The most bytes of a snapshot, or of uncommitted batches, that are held in memory. The metadata
+/// of 1 million partitions takes about 1/10 of this.
 const HELD_BYTES_MAX: usize = 1 << 30;
 
-/// What a response has led to.
+/// The result of handling a controller's response.
 #[derive(Debug, PartialEq)]
 pub enum Observed {
-    /// It came from the active controller. The delta has what it committed, if anything.
+    /// The response came from the active controller. The delta has the newly committed changes, if
+    /// any.
     Leader(Option<Delta>),
-    /// It told of a newer epoch, or the snapshot is gone: ask the same controller again.
+    /// Send the next request to the same controller, for example after a newer epoch or a failed
+    /// snapshot download.
     Again,
     /// The leader is at this host and port.
     Redirect(String, u16),
@@ -66,7 +69,7 @@ pub struct Observer {
     fold: Fold,
     /// The newest epoch of the quorum that any controller has named.
     epoch: i32,
-    /// The leader's high watermark, -1 before the first.
+    /// The leader's high watermark, or -1 until the leader has reported one.
     high_watermark: i64,
     /// Batches above the high watermark, each with the position of its last record.
     uncommitted: VecDeque<(Position, Vec<u8>)>,
@@ -246,7 +249,8 @@ impl Observer {
         Ok(Observed::Leader(self.fold.take_delta()))
     }
 
-    /// Drops what is uncommitted: the part of it that the leader has is fetched again.
+    /// Drops the uncommitted batches after a divergence. Those that the leader has are fetched
+    /// again.
     fn diverged(&mut self) -> Result<Observed, String> {
         if std::mem::take(&mut self.uncommitted).is_empty() {
             return Err(format!(

@@ -5,13 +5,15 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use crate::metadata::Image;
 
-/// For how long an unused rate is saved up. It has to cover the wait of one fetch.
+/// The token bucket's size: unused rate accumulates for at most this many microseconds. This must
+/// cover the wait of one fetch.
 const BURST_MICROS: i64 = 1_000_000;
 
-/// The longest that one transfer blocks the next: the span over which Kafka measures the rate.
+/// The longest time that one transfer may block the next, in microseconds. This is the window over
+/// which Kafka measures the rate.
 const DEBT_MICROS_MAX: i64 = 11_000_000;
 
-/// The end of a transfer that is throttled.
+/// Which side of replication a throttle applies to.
 #[derive(Clone, Copy, Debug)]
 pub enum Side {
     /// `leader.replication.throttled.*`
@@ -40,14 +42,14 @@ pub fn rate(image: &Image, side: Side, node_id: i32, topic: &str, index: i32) ->
 /// A token bucket that all shards share.
 #[derive(Debug, Default)]
 pub struct Throttle {
-    /// When the bytes transferred so far are paid for, in microseconds.
+    /// The time at which the bytes transferred so far no longer exceed the rate, in microseconds.
     free_at_micros: AtomicI64,
-    /// The bytes per second at which that was reckoned.
+    /// The rate with which `free_at_micros` was computed, in bytes per second.
     rate: AtomicI64,
 }
 
 impl Throttle {
-    /// Whether throttled replicas have to wait. A higher `rate` than before cancels the debt.
+    /// Whether throttled replicas have to wait. A higher `rate` than before ends the wait.
     pub fn is_exceeded(&self, now_ms: i64, rate: i64) -> bool {
         rate <= self.rate.load(Ordering::Relaxed)
             && self.free_at_micros.load(Ordering::Relaxed) > now_ms * 1000

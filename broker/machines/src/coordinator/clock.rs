@@ -8,7 +8,7 @@ use ringlog_wire::records::txn::TransactionRecord;
 use crate::group;
 use crate::txn;
 
-/// What the wall clock shows, relative to the steady one.
+/// Readings of the steady clock and the wall clock, taken at the same moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock {
     /// The steady clock, milliseconds.
@@ -17,8 +17,8 @@ pub struct Clock {
     pub wall_ms: i64,
 }
 
-/// A smaller step of the wall clock is not worth a reload, milliseconds. It is the most by which a
-/// loaded timestamp may seem too old.
+/// A coordinator is reloaded if the wall clock is set back by at least this many milliseconds. So a
+/// loaded timestamp can seem too old by at most this much.
 const STEP_MS_MIN: i64 = 10_000;
 
 impl Clock {

@@ -30,9 +30,9 @@ pub enum Event {
 /// A kind of request that changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Query {
-    /// It asks for all groups or all transactions.
+    /// A request that lists all groups or all transactions.
     List,
-    /// It asks about one group or transaction.
+    /// A request about one group or transaction.
     Lookup,
 }
 
@@ -71,7 +71,8 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// About how many bytes of memory it takes, where that may be many.
+    /// The approximate bytes of memory that the response takes. Only responses that can be large
+    /// are measured.
     pub fn bytes(&self) -> usize {
         match self {
             Answer::Group(response) => response.bytes(),
@@ -108,7 +109,7 @@ pub struct Around<'a> {
     pub next_producer_id: &'a mut dyn FnMut() -> Option<i64>,
 }
 
-/// What is done when a decision's records are durable.
+/// An action that runs once a decision's records are durable.
 #[derive(Debug)]
 pub enum Command {
     /// Send a response.
@@ -125,30 +126,32 @@ pub enum Command {
 /// A transaction's markers.
 #[derive(Clone, Debug)]
 pub struct Markers {
-    /// Whose transaction.
+    /// The transactional id.
     pub transactional_id: String,
     /// The producer's id.
     pub producer_id: i64,
-    /// The markers' epoch.
+    /// The producer epoch that the markers carry.
     pub producer_epoch: i16,
     /// The coordinator's epoch.
     pub coordinator_epoch: i32,
-    /// Committed or aborted.
+    /// True for a commit, false for an abort.
     pub committed: bool,
-    /// How the epoch is judged (rule 35 of `wire/PROTOCOL.md`).
+    /// The transaction version, which decides how the producer epoch is validated (rule 35 of
+    /// `wire/PROTOCOL.md`).
     pub transaction_version: i8,
-    /// Where to: topics and partitions.
+    /// The partitions that get a marker, as (topic, index).
     pub partitions: Vec<(String, i32)>,
 }
 
-/// What a coordinator has decided.
+/// The output of one coordinator step: records to append, and commands to run once they are
+/// durable.
 #[derive(Debug, Default)]
 pub struct Decision {
     /// Keys and values for the log, one batch.
     pub records: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// They are part of this producer's transaction: id and epoch.
+    /// The producer's id and epoch, if the records belong to a transaction.
     pub transactional: Option<(i64, i16)>,
-    /// What is done when they are durable, in this order.
+    /// The commands to run, in this order, once the records are durable.
     pub commands: Vec<Command>,
 }
 
@@ -181,7 +184,7 @@ impl Machine {
         Machine { state, clock }
     }
 
-    /// What it coordinates.
+    /// Whether this coordinator manages groups or transactions.
     pub fn kind(&self) -> Kind {
         match &self.state {
             State::Groups(_) => Kind::Groups,
@@ -189,7 +192,7 @@ impl Machine {
         }
     }
 
-    /// About how many bytes it takes.
+    /// The approximate memory use, in bytes.
     pub fn bytes(&self) -> usize {
         match &self.state {
             State::Groups(groups) => groups.bytes(),

@@ -1,6 +1,6 @@
-//! Coordinators: each is a state machine of one partition of `__consumer_offsets`
-//! ([`crate::group`]) or `__transaction_state` ([`crate::txn`]), and that partition's log is all
-//! that it knows after a restart.
+//! Group and transaction coordinators. Each is the state machine of one partition of
+//! `__consumer_offsets` ([`crate::group`]) or `__transaction_state` ([`crate::txn`]). After a
+//! restart, its state is rebuilt from that partition's log alone.
 //!
 //! A machine turns events into records for its log, and commands. The node appends the records as
 //! one batch, and runs the commands (including responses) once that batch and all earlier ones are
@@ -20,16 +20,17 @@ pub use machine::{Answer, Around, Ask, Command, Decision, Event, Machine, Marker
 pub use replay::{Read, Replay, Replayed, replay};
 pub use settings::{group_config, transaction_config};
 
-/// Where committed offsets and groups are kept.
+/// The topic that stores groups and committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// Where transactions are kept.
+/// The topic that stores the state of transactions.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 /// The memory limit, in bytes, of the response for one id or for all ids of one request.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Bytes that a coordinator's open transactions may take even beyond its memory limit, so that
-/// known producers go on when idle state, or that of a failed broker, has used the limit up.
+/// Bytes that a coordinator's open transactions may use beyond its memory limit. This lets known
+/// producers continue when idle state, or state taken over from a failed broker, has used up the
+/// limit.
 pub const OPEN_TRANSACTIONS_BYTES: usize = 256 << 10;
 
 /// What a coordinator coordinates.
@@ -42,7 +43,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The topic that its partitions are of.
+    /// The internal topic that stores the state of this kind of coordinator.
     pub const fn topic(self) -> &'static str {
         match self {
             Kind::Groups => OFFSETS_TOPIC,
@@ -50,7 +51,7 @@ impl Kind {
         }
     }
 
-    /// What the partitions of that topic coordinate, if it is one of these.
+    /// The kind of coordinator that uses this topic, if any.
     pub fn of_topic(name: &str) -> Option<Kind> {
         [Kind::Groups, Kind::Transactions].into_iter().find(|kind| kind.topic() == name)
     }
@@ -66,10 +67,10 @@ pub trait TopicsView {
     fn named(&self, name: &str) -> Option<(Uuid, i32)>;
     /// The name and the number of partitions of the topic of that id.
     fn with_id(&self, id: Uuid) -> Option<(&str, i32)>;
-    /// The names of all topics, in no order that means anything.
+    /// The names of all topics, in arbitrary order.
     fn names(&self) -> Box<dyn Iterator<Item = &str> + '_>;
-    /// Changes with every topic that is created, deleted or given partitions: the metadata log's
-    /// offset as of the last change, or a number that grows like it.
+    /// A number that grows whenever a topic is created, is deleted or gains partitions. It is
+    /// usually the metadata offset of the last such change.
     fn version(&self) -> i64;
     /// The version of the last topic that was created; at most [`TopicsView::version`].
     fn created_version(&self) -> i64;
@@ -130,8 +131,8 @@ impl TopicsView for ImageView<'_> {
     }
 }
 
-/// The partition of a coordinator's topic of so many partitions that a group or transactional id
-/// belongs to. Kafka's rule: Java's hash of the id, made positive, modulo the partitions.
+/// The partition of a coordinator topic that a group id or transactional id belongs to. As in
+/// Kafka, this is the absolute value of Java's hash of the id, modulo `partitions`.
 pub fn partition_of(id: &str, partitions: i32) -> i32 {
     assert!(partitions > 0, "a topic has partitions");
     let hash = id

@@ -22,12 +22,13 @@ pub enum Read {
     OfUnknownType,
 }
 
-/// What a coordinator's log is read into.
+/// The receiver of the records that are replayed from a coordinator's log.
 pub trait Replayed {
-    /// The next record; `producer` is the id and epoch of one in a transaction.
+    /// Applies the next record. For a transactional record, `producer` is the producer's id and
+    /// epoch.
     ///
     /// # Errors
-    /// It cannot be read, and nothing came of it.
+    /// The record cannot be read, and has not changed the state.
     fn record(
         &mut self,
         key: &[u8],
@@ -44,7 +45,7 @@ pub trait Replayed {
 /// The result of replaying a range of a log.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Replay {
-    /// The offset at which its whole batches end.
+    /// The offset after the last complete batch that was replayed.
     pub next: i64,
     /// How many records were of types that this build does not know.
     pub unknown: u64,
@@ -63,11 +64,11 @@ impl Replay {
     }
 }
 
-/// Gives `into` all records of whole batches from offset `from` on.
+/// Replays into `into` all records of the batches in `bytes`, starting at offset `from`.
 ///
 /// # Errors
-/// A batch's frame is broken, so that nobody knows where the next one begins: the disk has lost
-/// something, and the coordinator cannot serve.
+/// A batch's framing is corrupt, so the start of the next batch is unknown. Data is lost, and the
+/// coordinator cannot serve.
 pub fn replay(
     into: &mut dyn Replayed,
     codecs: &mut Codecs,
@@ -121,7 +122,7 @@ fn replay_records(
         return Ok(());
     }
     let producer = header.is_transactional().then_some((header.producer_id, header.producer_epoch));
-    // Where the next record may stand: offsets grow, and end where the batch says.
+    // The lowest valid offset for the next record. Offsets must increase and stay within the batch.
     let mut least = done.next;
     for record in batch.records() {
         let record = record?;

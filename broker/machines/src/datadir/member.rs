@@ -5,7 +5,7 @@ use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 
 use super::{Identity, MEMBER_FORMAT_VERSION, RINGLOG_PROPERTIES, Step, ringlog_properties};
 
-/// Makes a blank directory that of broker `node_id` in a cluster.
+/// The steps that format an empty directory for broker `node_id` in a cluster.
 pub fn member_format_steps(node_id: i32, identity: Identity) -> [Step; 3] {
     let meta = MetaProperties {
         cluster_id: identity.cluster_id,

@@ -4,9 +4,9 @@
 //! Invariants:
 //! - A malformed checkpoint is reported and ignored, since it is only a hint. A malformed
 //!   `meta.properties` prevents the start.
-//! - A directory is a partition's only if its `partition.metadata` names the topic that the image
-//!   has under that name, and this node is among the partition's replicas; otherwise it is set
-//!   aside as `-stray`, never removed, unless the metadata log has its deletion.
+//! - A directory belongs to a partition only if its `partition.metadata` has the id that the image
+//!   has for that topic name, and this node is one of the partition's replicas. Any other directory
+//!   is renamed to `-stray`. It is removed only if the metadata log records its topic's deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,9 +62,9 @@ pub struct Root {
     pub directory: Uuid,
     /// The broker epoch of the last clean stop; `None`: the logs are to be recovered.
     pub clean: Option<i64>,
-    /// Everything below is flushed, by topic and partition.
+    /// The recovery point of each partition: all records below it are flushed.
     pub recovery_points: OffsetCheckpoint,
-    /// Where logs start that start inside a segment.
+    /// The log start offsets of the logs that start in the middle of a segment.
     pub log_starts: OffsetCheckpoint,
     /// High watermarks.
     pub high_watermarks: OffsetCheckpoint,
@@ -74,7 +74,7 @@ pub struct Root {
     pub quorum_state: Option<QuorumState>,
     /// Steps to run before any log is opened; they remove the clean-shutdown marker.
     pub steps: Vec<Step>,
-    /// What was malformed and is treated as absent.
+    /// Warnings about files that were malformed and are treated as absent.
     pub warnings: Vec<String>,
 }
 
@@ -173,7 +173,8 @@ pub fn next_epoch(state: Option<&QuorumState>, log_epoch: i32) -> i32 {
     state.map_or(0, |state| state.leader_epoch).max(log_epoch).max(0) + 1
 }
 
-/// Says durably that this node leads in `epoch`: before the epoch's first record is written.
+/// The step that durably records this node as the leader of `epoch`. It must run before the epoch's
+/// first record is written.
 pub fn quorum_state_step(node_id: i32, epoch: i32) -> Step {
     let state = QuorumState {
         leader_id: node_id,
@@ -185,20 +186,20 @@ pub fn quorum_state_step(node_id: i32, epoch: i32) -> Step {
     Step::Replace(format!("{METADATA_DIR}/{QUORUM_STATE}"), state.render().into_bytes())
 }
 
-/// The directories at the root, by what their names say.
+/// The directories at the root, classified by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Found {
     /// Partitions: the directory's name, topic, number. Their `partition.metadata` is read next,
     /// for [`place`].
     pub partitions: Vec<(String, String, i32)>,
-    /// Deleted topics' directories: to be removed, with all they hold, when there is time.
+    /// The directories of deleted topics, which are removed in the background.
     pub deleted: Vec<String>,
-    /// Set aside before: left alone.
+    /// The `-stray` and `-future` directories, which are left alone.
     pub set_aside: Vec<String>,
 }
 
 impl Found {
-    /// Sorts the directories of a listing.
+    /// Classifies the directories of a listing.
     ///
     /// # Errors
     /// When one is no partition's: Kafka would not start on it either. Also when a replica was

@@ -15,11 +15,11 @@ use ringlog_wire::Uuid;
 
 use super::Step;
 
-/// The end of a directory's name whose topic was deleted.
+/// The suffix of a deleted partition's directory.
 pub const DELETE_SUFFIX: &str = "-delete";
-/// The end of a directory's name that belongs to no partition of this node.
+/// The suffix of a directory that belongs to no partition of this node.
 pub const STRAY_SUFFIX: &str = "-stray";
-/// Longest name of a directory.
+/// The longest name that a directory can have, in bytes.
 const NAME_BYTES_MAX: usize = 255;
 
 /// A partition's offsets, as written to the checkpoint files.
@@ -31,7 +31,8 @@ pub struct PartitionEnd {
     pub partition: i32,
     /// The high watermark.
     pub high_watermark: i64,
-    /// Everything below is flushed; at a stop the log's end.
+    /// The recovery point: all records below it are flushed. After a clean stop it is the log end
+    /// offset.
     pub flushed: i64,
     /// The log's first offset.
     pub log_start: i64,
@@ -72,14 +73,15 @@ impl PartitionEnd {
 /// The files of a clean stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StopPlan {
-    /// Before the logs are closed.
+    /// The steps to run before the logs are closed.
     pub before_close: Vec<Step>,
-    /// After every log was closed.
+    /// The steps to run after every log is closed.
     pub after_close: Vec<Step>,
 }
 
-/// What a clean stop writes, with what the producers' snapshots leave out. `broker_epoch` is `None`
-/// when a log failed, or was not fully loaded: then no marker.
+/// Plans the files that a clean stop writes. `histories` writes the producer state that snapshots
+/// leave out. `broker_epoch` is `None` if a log has failed or was not fully loaded, and then no
+/// clean-shutdown marker is written.
 pub fn stop_plan(ends: &[PartitionEnd], histories: Step, broker_epoch: Option<i64>) -> StopPlan {
     let [high_watermarks, recovery_points, log_starts, cleaner_offsets] = checkpoint_steps(ends);
     let mut after_close = vec![recovery_points, log_starts, cleaner_offsets, histories];

@@ -1,10 +1,9 @@
-//! Broker settings: Kafka 4.3's names, defaults and checks, for all that has a meaning here, and
-//! two of ours (`ringlog.durability`, `ringlog.validation`).
+//! The broker settings that Ringlog uses, with the names, defaults and checks of Kafka 4.3, and
+//! Ringlog's own `ringlog.durability` and `ringlog.validation`.
 //!
-//! Source: `KafkaConfig` and `DynamicBrokerConfig` of Kafka 4.3.1, asked while they ran.
-//! Replication factors default to 1 unless the broker joins a cluster, and listeners are fixed
-//! while the broker runs. What Kafka has and this broker does not use is in
-//! [`super::unused_config`].
+//! The table was taken from `KafkaConfig` and `DynamicBrokerConfig` of a running Kafka 4.3.1.
+//! Replication factors default to 1 unless the broker joins a cluster, and listeners cannot change
+//! while the broker runs. Kafka's remaining settings are in [`super::unused_config`].
 //!
 //! Invariant: every broker setting that is the default of a topic setting is listed here.
 
@@ -38,9 +37,10 @@ pub struct BrokerSetting {
     pub mode: Mode,
 }
 
-/// Longest name of a setting that is not Kafka's, bytes.
+/// The longest name that an unknown setting may have, in bytes.
 pub const NAME_BYTES_MAX: usize = 1000;
-/// Most unknown settings of one broker, or of the cluster default. They never expire.
+/// The most unknown settings that one broker, or the cluster default, may have. A limit is needed
+/// because they never expire.
 pub const UNKNOWN_MAX: usize = 1000;
 
 const NONE: &str = "\0";
@@ -220,7 +220,8 @@ pub fn kind_of(name: &str) -> Option<Kind> {
 pub fn synonyms_of(name: &str) -> Vec<&str> {
     let group = GROUPS.iter().find(|group| group.contains(&name));
     match group {
-        // The flush timer has a name of its own; only asking for the interval tells of both.
+        // The scheduler interval is a synonym of `log.flush.interval.ms`, but not the other way
+        // round.
         Some(group) if name != "log.flush.scheduler.interval.ms" => group.to_vec(),
         _ => vec![name],
     }
@@ -239,7 +240,7 @@ pub fn is_known(name: &str) -> bool {
     find(name).is_some() || unused_config::is_static(name) || unused_config::dynamic(name).is_some()
 }
 
-/// `X` of `listener.name.LISTENER.X`, Kafka's form for a setting of one listener.
+/// Returns `X` from `listener.name.LISTENER.X`, Kafka's form for a per-listener setting.
 pub fn without_listener(name: &str) -> Option<&str> {
     name.strip_prefix("listener.name.")?.split_once('.').map(|(_, rest)| rest)
 }
@@ -247,7 +248,7 @@ pub fn without_listener(name: &str) -> Option<&str> {
 /// Checks that dynamic settings may be set for this broker id, or with `""` for the whole cluster.
 ///
 /// # Errors
-/// Names those that need a listener or a broker id, for the user.
+/// A message for the user that lists the settings that need a listener prefix or a broker id.
 pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), String> {
     let refuse = |text: &str, is_refused: fn(&str) -> bool| {
         let names: Vec<&str> = asked.iter().copied().filter(|name| is_refused(name)).collect();
@@ -291,7 +292,8 @@ pub fn check(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), Strin
     Ok(())
 }
 
-/// An older log may exceed the limit. Its settings can be deleted, but none added.
+/// Limits the number and the name length of unknown settings. An older metadata log may already
+/// exceed the limit. Unknown settings can then be deleted, but not added.
 fn check_unknown(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), String> {
     let is_unknown = |name: &&str| !is_known(name);
     let Some(longest) = asked.iter().copied().filter(is_unknown).map(str::len).max() else {
@@ -311,7 +313,7 @@ pub fn check_one(name: &str, value: &str) -> Result<(), String> {
     let Some(kind) = kind_of(name) else { return Ok(()) };
     let number = trim(value).parse::<i64>();
     let required = match (name, number) {
-        // Kafka takes less than -1 for "for ever".
+        // Kafka also accepts values below -1 as "unlimited".
         ("log.retention.ms" | "log.retention.minutes" | "log.retention.hours", Ok(0)) => {
             Some("unlimited (-1) or, greater than or equal to 1")
         }

@@ -1,15 +1,17 @@
-//! Kafka 4.3's broker settings that mean nothing here: there are no such threads, purgatories,
-//! replicas of other nodes, tiers, or mechanisms yet. They are taken with a warning, so that a
-//! configuration of Kafka's starts; those that Kafka changes while it runs may be changed, and are
-//! kept and shown as they were set.
+//! The broker settings of Kafka 4.3 that configure things Ringlog does not have, such as thread
+//! pools, purgatories, tiered storage and security mechanisms. They are accepted with a warning, so
+//! that Ringlog starts with a Kafka configuration. Those that are dynamic in Kafka may be changed,
+//! and are stored and described as they were set. The two `*.replication.throttled.rate` settings
+//! are an exception: `cluster/throttle.rs` does use them.
 //!
-//! Invariant: a name stands in one table only, of here and of [`super::broker_config`], in order.
+//! Invariant: each table is sorted by name, and a name appears in only one of the tables here and
+//! in [`super::broker_config`].
 
 use super::config_value::{INT_MAX, Kind, LONG_MAX};
 
 use Kind::*;
 
-/// Settings that Kafka changes while it runs, and what they must be.
+/// The settings that are dynamic in Kafka, with their types and valid values.
 pub const DYNAMIC: &[(&str, Kind)] = &[
     ("background.threads", Int(1, INT_MAX)),
     ("config.providers", List),
@@ -74,7 +76,7 @@ pub const DYNAMIC: &[(&str, Kind)] = &[
     ("ssl.truststore.type", Text),
 ];
 
-/// Settings that are read when Kafka starts.
+/// The settings that Kafka reads only at startup.
 #[rustfmt::skip]
 pub const STATIC: &[&str] = &[
     "add.partitions.to.txn.retry.backoff.max.ms", "add.partitions.to.txn.retry.backoff.ms",
