@@ -5,9 +5,9 @@ use std::process::Command;
 
 use super::harness::{Cluster, Kind, Options, RETENTION, Topology, require};
 use crate::Failure;
+use crate::acceptance::promises::Promises;
 use crate::place::Place;
 use crate::process;
-use crate::promises::Promises;
 
 const LONGER_RETENTION: &str = "log.retention.hours=336";
 const APACHE_ID: u8 = 1;
