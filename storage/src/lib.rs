@@ -45,7 +45,7 @@ pub use config::{
 };
 pub use log::{
     AbortedPlan, AbortedSearch, AppendError, Appended, Batches, Cut, CutReason, DiskPlan, Expired,
-    Failure, IndexPlan, Log, LookBack, OpenBatch, OpenError, ReadError, ReadPlan, RecoveryHint,
-    RecoveryReport, SEALED_INDEXES_MAX, TimeAnswer, TimePlan, TimeStep, Truncation,
+    FailedOperation, Failure, IndexPlan, Log, LookBack, OpenBatch, OpenError, ReadError, ReadPlan,
+    RecoveryHint, RecoveryReport, SEALED_INDEXES_MAX, TimeAnswer, TimePlan, TimeStep, Truncation,
 };
 pub use ops::*;

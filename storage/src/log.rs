@@ -19,6 +19,7 @@
 mod append;
 mod close;
 mod compact;
+mod failure;
 mod flush;
 mod follow;
 mod look_back;
@@ -45,6 +46,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
 pub use append::{AppendError, Appended};
+pub use failure::{FailedOperation, Failure};
 pub use look_back::LookBack;
 pub use open::{Cut, CutReason, OpenError, RecoveryHint, RecoveryReport};
 pub use read::{Batches, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};
@@ -55,7 +57,7 @@ pub use truncate::Truncation;
 
 use crate::config::{Durability, LogConfig};
 use crate::epochs::{EpochCache, EpochEnd};
-use crate::ops::{DiskError, DiskErrorKind, FileId, Memory};
+use crate::ops::{FileId, Memory};
 use crate::producer::{ProducerHistory, ProducerTable};
 use crate::segment::Segment;
 use ringlog_wire::Uuid;
@@ -91,35 +93,6 @@ pub(crate) struct Pending {
     pub id: u64,
     pub file: FileId,
     pub purpose: Purpose,
-}
-
-/// The disk failure that stopped the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failure {
-    /// The operation that failed.
-    pub what: &'static str,
-    /// The base offset of the affected segment.
-    pub base_offset: i64,
-    /// The error from the disk.
-    pub error: DiskError,
-}
-
-/// The value of `Failure::what` for a failed flush.
-pub(crate) const A_FLUSH: &str = "a flush";
-
-impl Failure {
-    /// Whether a flush failed. Data written before that flush may be lost without any further
-    /// error.
-    pub fn is_flush(&self) -> bool {
-        self.what == A_FLUSH && self.error.kind != DiskErrorKind::NoDescriptors
-    }
-}
-
-impl std::fmt::Display for Failure {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Failure { what, base_offset, error } = self;
-        write!(out, "{what} of segment {base_offset:020} failed: {error}")
-    }
 }
 
 /// One partition's log. See the module.

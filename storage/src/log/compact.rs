@@ -8,7 +8,7 @@
 use std::ops::Range;
 use std::path::PathBuf;
 
-use super::{Failure, Log};
+use super::{FailedOperation, Failure, Log};
 use crate::cleaner::plan::{LastBatch, Source};
 use crate::cleaner::{Plan, Swap};
 use crate::ops::{DiskError, Memory};
@@ -143,7 +143,8 @@ impl<M: Memory> Log<M> {
         let base_offset = swap.offsets.start;
         self.cleaning.swaps += 1;
         self.removals.delayed.extend(deleted.inspect_err(|&error| {
-            self.failure.get_or_insert(Failure { what: "replacing the files", base_offset, error });
+            let operation = FailedOperation::ReplaceFiles;
+            self.failure.get_or_insert(Failure { operation, base_offset, error });
         })?);
         let first = self.segment_for(base_offset);
         let cleaned = Segment {

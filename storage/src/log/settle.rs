@@ -5,7 +5,7 @@
 //! replaces an earlier error, because it is more severe: the log must not be reopened. A checkpoint
 //! that cannot be written does not fail the log. It is abandoned, and the next checkpoint retries.
 
-use super::{Failure, Log, Pending, Purpose};
+use super::{FailedOperation, Failure, Log, Pending, Purpose};
 use crate::ops::{DiskDone, DiskError, DiskErrorKind, FileId, Memory};
 use crate::segment::{Checkpoint, FileState, SealStep, Writer};
 
@@ -45,7 +45,7 @@ impl<M: Memory> Log<M> {
         let is_known = self.failure.is_some_and(|failure| failure.is_flush());
         if let (false, Some(index)) = (is_known, self.segment_index(file)) {
             let base_offset = self.segments[index].base_offset;
-            self.failure = Some(Failure { what: super::A_FLUSH, base_offset, error });
+            self.failure = Some(Failure { operation: FailedOperation::Flush, base_offset, error });
         }
     }
 
@@ -172,21 +172,21 @@ impl<M: Memory> Log<M> {
     }
 
     fn fail(&mut self, index: usize, purpose: Purpose, error: DiskError) {
-        let what = match purpose {
-            Purpose::Create => "creating the file",
-            Purpose::Allocate { .. } => "allocating space",
-            Purpose::Write => "a write",
-            Purpose::Sync { .. } | Purpose::SealSync => super::A_FLUSH,
-            Purpose::SealTruncate => "cutting the file",
-            Purpose::SealFile => "replacing an index or snapshot",
+        let operation = match purpose {
+            Purpose::Create => FailedOperation::CreateFile,
+            Purpose::Allocate { .. } => FailedOperation::Allocate,
+            Purpose::Write => FailedOperation::Write,
+            Purpose::Sync { .. } | Purpose::SealSync => FailedOperation::Flush,
+            Purpose::SealTruncate => FailedOperation::TruncateFile,
+            Purpose::SealFile => FailedOperation::ReplaceIndex,
             Purpose::CheckpointFile => unreachable!("a recovery point is given up"),
-            Purpose::SealClose => "closing the file",
-            Purpose::Epochs => "replacing leader-epoch-checkpoint",
-            Purpose::Remove => "removing a snapshot",
-            Purpose::Retire => "removing the files",
+            Purpose::SealClose => FailedOperation::CloseFile,
+            Purpose::Epochs => FailedOperation::ReplaceEpochs,
+            Purpose::Remove => FailedOperation::RemoveSnapshot,
+            Purpose::Retire => FailedOperation::RemoveFiles,
         };
         let base_offset = self.segments[index].base_offset;
-        self.failure = Some(Failure { what, base_offset, error });
+        self.failure = Some(Failure { operation, base_offset, error });
     }
 
     #[cfg(test)]
