@@ -452,16 +452,20 @@ impl Common {
     fn check(&self) -> Result<(), Error> {
         within("--connections", self.connections, 1, CONNECTIONS_MAX)?;
         within("--inflight", self.inflight, 1, INFLIGHT_MAX)?;
-        for (name, seconds) in [
-            ("--duration", self.duration.unwrap_or(1.0)),
-            ("--timeout", self.timeout),
-            ("--warmup", self.warmup + 1.0),
-        ] {
+        for (name, seconds) in
+            [("--duration", self.duration.unwrap_or(1.0)), ("--timeout", self.timeout)]
+        {
             if !(seconds > 0.0 && seconds < 1e9) {
                 return Err(Error::Usage(format!(
                     "{name}: expected seconds above 0, found {seconds}"
                 )));
             }
+        }
+        if !(0.0..1e9).contains(&self.warmup) {
+            let found = self.warmup;
+            return Err(Error::Usage(format!(
+                "--warmup: expected 0 or more seconds, found {found}"
+            )));
         }
         if self.partitions.is_some_and(|partitions| partitions < 1) {
             return Err(Error::Usage("--partitions: expected at least 1".into()));

@@ -86,3 +86,13 @@ fn a_broker_that_is_not_there_is_a_failure_with_1() {
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8(output.stderr).unwrap().contains("connect to 127.0.0.1:1"));
 }
+
+#[test]
+fn a_warmup_that_is_no_duration_is_refused() {
+    for warmup in ["--warmup=-0.5", "--warmup=-2", "--warmup=NaN", "--warmup=inf"] {
+        let output = loadgen(&["produce", "--bootstrap", "127.0.0.1:1", warmup]).output().unwrap();
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success(), "{warmup}");
+        assert!(error.contains("--warmup: expected 0 or more seconds"), "{warmup}: {error}");
+    }
+}
