@@ -3,6 +3,8 @@
 //!
 //! Invariant: only a simulation can switch one on. In a build without the shard crate's `sim`
 //! feature, which only tests turn on, [`Bug::is_planted`] is the constant `false`.
+//!
+//! A bug that would reshape the production code is a patch in `tests/sim/planted` instead.
 
 /// One planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,8 +47,6 @@ pub enum Bug {
     TruncateOneLate,
     /// Break 6: the heartbeats of a running broker lag behind the metadata.
     ReportOldMetadata,
-    /// Break 7: a leader gives its batches the previous leader epoch.
-    StampOldEpoch,
     /// Break 8: a marker that another broker has not answered counts as written.
     LoseRemoteMarker,
     /// Break 9: a new coordinator loads only what it knew to be committed as a follower.
@@ -66,7 +66,6 @@ impl Bug {
         Bug::ClaimAfterPowerLoss,
         Bug::TruncateOneLate,
         Bug::ReportOldMetadata,
-        Bug::StampOldEpoch,
         Bug::LoseRemoteMarker,
         Bug::LoadToHighWatermark,
         Bug::ForwardWithoutPrincipal,

@@ -417,16 +417,7 @@ impl Produces {
         verified: Option<Guard>,
     ) -> Result<(), Refusal> {
         let left = self.codecs.left();
-        let shift_epoch = |cx: &mut Context<'_>, by| {
-            if Bug::StampOldEpoch.is_planted()
-                && let Some(hosted) = cx.logs.get_mut(slot)
-            {
-                hosted.partition.leader_epoch += by;
-            }
-        };
-        shift_epoch(cx, -1);
         let appended = self.check_and_append(cx, slot, terms, records, waiter, verified);
-        shift_epoch(cx, 1);
         if self.codecs.left() != left || appended.is_err() {
             // The log has the batch, so the decompression buffers can be released.
             self.codecs.trim();
