@@ -6,7 +6,7 @@
 //! (KIP-1242).
 
 use ringlog_machines::metadata::features;
-use ringlog_wire::api::API_LIST;
+use ringlog_wire::api::Api;
 use ringlog_wire::api::api_versions::{
     API, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeature, SupportedFeature,
 };
@@ -14,8 +14,12 @@ use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, Request, World, frame_reply};
 
-/// Answers an ApiVersions request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
+/// Answers an ApiVersions request. `served` are the APIs of the listener that received it.
+pub fn handle(
+    world: &World,
+    request: &Request<'_>,
+    served: impl Iterator<Item = &'static Api>,
+) -> Outcome {
     let view = match ApiVersionsRequest::decode(request.version, request.body) {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
@@ -24,7 +28,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         || (is_software_name(&view.client_software_name)
             && is_software_name(&view.client_software_version));
     let response = match valid {
-        true => answer(world, request.version),
+        true => answer(world, request.version, served.map(range).collect()),
         false => ApiVersionsResponse {
             error_code: ErrorCode::InvalidRequest,
             ..ApiVersionsResponse::default()
@@ -37,18 +41,17 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
 pub fn unsupported_version(correlation_id: i32) -> Vec<u8> {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion,
-        api_keys: API_LIST.iter().filter(|api| api.key == API.key).map(range).collect(),
+        api_keys: vec![range(&API)],
         ..ApiVersionsResponse::default()
     };
-    let api = ringlog_wire::api::find(API.key).expect("ApiVersions is in the list");
-    frame_reply(api, 0, correlation_id, |out| response.encode(0, out))
+    frame_reply(&API, 0, correlation_id, |out| response.encode(0, out))
 }
 
-fn range(api: &'static ringlog_wire::api::Api) -> ApiVersion {
+fn range(api: &Api) -> ApiVersion {
     ApiVersion { api_key: api.key, min_version: api.advertised_min, max_version: api.max }
 }
 
-fn answer(world: &World, version: i16) -> ApiVersionsResponse {
+fn answer(world: &World, version: i16, api_keys: Vec<ApiVersion>) -> ApiVersionsResponse {
     let mut supported = match world.config.cluster {
         Some(_) => features::supported_as_broker(),
         None => features::supported(),
@@ -65,7 +68,7 @@ fn answer(world: &World, version: i16) -> ApiVersionsResponse {
     });
     ApiVersionsResponse {
         error_code: ErrorCode::None,
-        api_keys: API_LIST.iter().map(range).collect(),
+        api_keys,
         throttle_time_ms: 0,
         supported_features: supported
             .into_iter()

@@ -1,6 +1,6 @@
 //! The requests that a broker in a cluster forwards to the controller (KIP-590).
 
-mod refusals;
+pub(super) mod refusals;
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -33,23 +33,6 @@ pub enum Failure {
     NoResponse,
     /// The controller has refused the envelope with this error.
     Refused(ErrorCode),
-}
-
-/// Whether requests with this API key go to the controller unchecked. Changes of settings go
-/// there too, after the checks of [`super::alter_configs`].
-pub fn is_forwarded(key: i16) -> bool {
-    use ringlog_wire::api::*;
-    let all = [
-        alter_partition_reassignments::API.key,
-        create_partitions::API.key,
-        create_topics::API.key,
-        delete_topics::API.key,
-        describe_quorum::API.key,
-        elect_leaders::API.key,
-        list_partition_reassignments::API.key,
-        update_features::API.key,
-    ];
-    all.contains(&key)
 }
 
 /// Wraps a request, with its client's principal and address.

@@ -6,8 +6,7 @@
 //! `node/data` runs them.
 //!
 //! To add an API: describe its messages in `wire/src/api` and list it in `wire/src/api.rs`, write a
-//! file here (`heartbeat.rs` and `describe_cluster.rs` are small), and add a line to `dispatch.rs`.
-//! If its reply can be large and comes later, list it in `may_answer_much` there too.
+//! file here (`heartbeat.rs` and `describe_cluster.rs` are small), and add a row to [`table`].
 
 pub mod acls;
 pub mod add_offsets_to_txn;
@@ -36,7 +35,6 @@ pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
 pub mod describe_transactions;
-pub mod dispatch;
 pub mod elect_leaders;
 pub mod end_txn;
 pub mod fetch;
@@ -64,6 +62,7 @@ pub mod request;
 pub mod sasl;
 pub mod scram_credentials;
 pub mod sync_group;
+pub mod table;
 pub mod topology;
 pub mod txn_offset_commit;
 pub mod update_features;

@@ -9,12 +9,11 @@ use ringlog_machines::partition::{Advanced, WaitsFor};
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_shard::buf::{Landing, ReadBuf, Slice};
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::{fetch, produce};
 
 use crate::api;
-use crate::api::dispatch::dispatch;
 use crate::api::outcome::{ControllerCall, Respond};
 use crate::api::partitions::Answer;
+use crate::api::table::Handler;
 use crate::api::{Outcome, ReplyTo, Request};
 use crate::node::cluster::handle::{Control, Forward};
 use crate::node::context::Context;
@@ -81,22 +80,22 @@ impl Parts {
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
+        handler: Handler,
         request: &Request<'_>,
         landed: Option<Landing>,
     ) -> usize {
-        const PRODUCE: i16 = produce::API.key;
-        const FETCH: i16 = fetch::API.key;
         let (to, mut decompressed) = (request.reply_to(), 0);
-        match request.api.key {
-            PRODUCE => match api::produce::parse(request) {
+        match handler {
+            Handler::Produce => match api::produce::parse(request) {
                 Ok(view) => decompressed = self.produces.begin(cx, request, &view, landed),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
-            FETCH => match api::fetch::parse(request) {
+            Handler::Fetch => match api::fetch::parse(request) {
                 Ok(view) => self.fetches.begin(cx, to, &view),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
-            _ => self.carry_out(cx, to, dispatch(cx.world, request)),
+            Handler::Plain(handle) => self.carry_out(cx, to, handle(cx.world, request)),
+            Handler::Stateless(handle) => self.carry_out(cx, to, handle(request)),
         }
         self.deliver_events(cx);
         decompressed

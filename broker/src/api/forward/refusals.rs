@@ -37,7 +37,7 @@ use crate::api::{Reply, ReplyTo};
 type Refuse = Box<dyn FnOnce(ReplyTo, ErrorCode, Option<String>) -> Reply<Slice>>;
 
 /// What a broker needs to know about a request that it forwards.
-pub(super) struct Forwardable {
+pub(in crate::api) struct Forwardable {
     /// How long the client is willing to wait, if the request says so.
     pub timeout_ms: Option<i32>,
     /// How many results its error response has.
@@ -56,7 +56,11 @@ impl Forwardable {
     }
 
     /// Decodes the body of a request of any API that is forwarded.
-    pub(super) fn decode(api: &Api, version: i16, body: &[u8]) -> Result<Forwardable, DecodeError> {
+    pub(in crate::api) fn decode(
+        api: &Api,
+        version: i16,
+        body: &[u8],
+    ) -> Result<Forwardable, DecodeError> {
         Ok(match *api {
             create_topics::API => of_create_topics(Message::read(version, body)?),
             create_partitions::API => of_create_partitions(Message::read(version, body)?),

@@ -13,8 +13,7 @@ use ringlog_shard::buf::Slice;
 use ringlog_wire::frame::{SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 
-use crate::api;
-use crate::api::dispatch::may_answer_much;
+use crate::api::table::{self, ListenerKind, Row};
 use crate::api::{Reply, Request};
 use crate::metrics::Refused;
 use crate::node::clients::Clients;
@@ -149,15 +148,16 @@ impl Clients {
         if self.sessions.get(&conn).is_none_or(|session| session.closing) {
             return Frame::Closed;
         }
-        if let Some(why) = self.must_wait(cx, parts, conn, prefix.key, frame.len()) {
+        let row = table::find(ListenerKind::Broker, prefix.key);
+        if let Some(why) = self.must_wait(cx, parts, conn, row, frame.len()) {
             return Frame::Held(why);
         }
-        let Some(api) = ringlog_wire::api::find(prefix.key) else {
+        let Some(row @ &Row { api, .. }) = row else {
             let why = format!("unknown API key {}", prefix.key);
             return self.close_frame(cx, conn, &why);
         };
         if !api.serves(prefix.version) {
-            return self.unserved_version(cx, conn, prefix, api.name);
+            return self.unserved_version(cx, conn, prefix, row);
         }
         let (header, body) = match RequestHeader::parse(api, frame) {
             Ok(parsed) => parsed,
@@ -180,11 +180,11 @@ impl Clients {
             client_id: header.client_id,
             body,
         };
-        if may_answer_much(api.key) {
+        if row.has_large_reply {
             session.hold_behind(sequence);
         }
         let landed = self.take_landed(conn);
-        let decompressed = parts.request(cx, &request, landed);
+        let decompressed = parts.request(cx, row.handler_in(cx.world), &request, landed);
         if decompressed > 0
             && let Some(session) = self.sessions.get_mut(&conn)
         {
@@ -201,16 +201,16 @@ impl Clients {
         cx: &mut Context<'_>,
         conn: ConnId,
         prefix: RequestPrefix,
-        name: &str,
+        row: &Row,
     ) -> Frame {
-        if prefix.key != ringlog_wire::api::api_versions::API.key {
-            let why = format!("{name} v{} is not served", prefix.version);
+        let Some(make_reply) = row.unsupported_version else {
+            let why = format!("{} v{} is not served", row.api.name, prefix.version);
             return self.close_frame(cx, conn, &why);
-        }
+        };
         let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
         let sequence = session.begin(Started { key: prefix.key, at: cx.core.now() });
         cx.counters.request(prefix.key, prefix.version);
-        let reply = api::api_versions::unsupported_version(prefix.correlation_id);
+        let reply = make_reply(prefix.correlation_id);
         self.reply(cx, conn, sequence, Some(reply.into()));
         Frame::Handled
     }
@@ -221,7 +221,7 @@ impl Clients {
         cx: &mut Context<'_>,
         parts: &mut Parts,
         conn: ConnId,
-        key: i16,
+        row: Option<&Row>,
         bytes: usize,
     ) -> Option<Stall> {
         let session = self.sessions.get_mut(&conn)?;
@@ -235,8 +235,7 @@ impl Clients {
         if !session.share.take(self.turn, bytes) {
             return Some(Stall::Turn);
         }
-        // Only Produce waits for memory; other requests are served even under memory pressure.
-        if key != ringlog_wire::api::produce::API.key {
+        if !row.is_some_and(Row::waits_for_memory) {
             return None;
         }
         let bus = parts.produces.bus_memory(&cx.shared.config);
