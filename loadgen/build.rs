@@ -1,5 +1,8 @@
-//! Embeds the commit hash, which reports include.
+//! Embeds the commit hash, for `--version` and for reports. Without git the hash is `none`.
+//!
+//! This is also the build script of the broker.
 
+use std::path::Path;
 use std::process::Command;
 
 fn main() {
@@ -11,8 +14,11 @@ fn main() {
     let commit = git(&["rev-parse", "--short=10", "HEAD"]).unwrap_or_else(|| "none".to_owned());
     println!("cargo:rustc-env=RINGLOG_COMMIT={commit}");
     // The log of HEAD grows with every commit and every checkout.
-    if let Some(path) = git(&["rev-parse", "--git-path", "logs/HEAD"]) {
+    let head_log = git(&["rev-parse", "--git-path", "logs/HEAD"]);
+    // Cargo would rebuild the package every time for a file that does not exist.
+    if let Some(path) = head_log.filter(|path| Path::new(path).exists()) {
         println!("cargo:rerun-if-changed={path}");
     }
-    println!("cargo:rerun-if-changed=build.rs");
+    // This path is valid from the directories of both packages.
+    println!("cargo:rerun-if-changed=../loadgen/build.rs");
 }

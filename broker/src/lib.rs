@@ -10,6 +10,7 @@
 
 pub mod api;
 pub mod check;
+pub mod cli;
 mod clocks;
 pub mod config;
 pub mod connections;

@@ -11,11 +11,13 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use clap::error::ContextKind;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use clap_complete::Shell;
+use ringlog_broker::cli::{BrokerArgs, Cli, Command};
 use ringlog_broker::config::{
     Config, Flags, LogFormat, Machine, Network, Sources, canonical_host_name, cores_of_quota,
 };
-use ringlog_broker::tool::log::{self, LogArgs};
+use ringlog_broker::tool::log;
 use ringlog_broker::tool::topic::{self, TopicArgs};
 use ringlog_broker::{check, loggers, serve};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -34,42 +36,6 @@ const ENDED_BY_SIGNAL: i32 = 130;
 /// The clocks of the process.
 const CLOCKS: serve::Clocks = serve::Clocks { wall_ms, now };
 
-/// Ringlog stores streams of events and serves them to Kafka clients.
-///
-/// Without a command it runs the broker, until Ctrl-C or SIGTERM. An option is taken from its flag,
-/// else from its environment variable, else from the file given with --config. Kafka's broker
-/// settings are read from KAFKA_* variables too, as in Kafka's container image.
-#[derive(Parser)]
-#[command(name = "ringlog", version, args_conflicts_with_subcommands = true)]
-struct Cli {
-    #[command(flatten)]
-    broker: BrokerArgs,
-    #[command(subcommand)]
-    command: Option<Command>,
-}
-
-/// The options of the broker, which `check` takes too.
-#[derive(Args)]
-struct BrokerArgs {
-    /// Kafka's server.properties, or a TOML file with the same keys as the flags and with Kafka's
-    /// broker settings under `[kafka]`
-    #[arg(long, env = "RINGLOG_CONFIG", value_name = "FILE")]
-    config: Option<PathBuf>,
-    #[command(flatten)]
-    flags: Flags,
-}
-
-#[derive(Subcommand)]
-enum Command {
-    /// Say what would keep the broker from starting, and what the kernel, the limits, the file
-    /// system and the disk will do to performance
-    Check(Box<BrokerArgs>),
-    /// Make, list, describe, alter and delete topics, on this or any other Kafka broker
-    Topic(TopicArgs),
-    /// Print or verify the files of a data directory, Ringlog's or Apache Kafka's
-    Log(LogArgs),
-}
-
 fn main() -> ExitCode {
     let matches = Cli::command().try_get_matches().unwrap_or_else(|error| exit_with_usage(&error));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
@@ -81,6 +47,7 @@ fn main() -> ExitCode {
         }
         Some(Command::Topic(args)) => run_topic(&args),
         Some(Command::Log(args)) => Ok(log::run(&args)),
+        Some(Command::Completions { shell }) => Ok(print_completions(shell)),
     };
     match outcome {
         Ok(code) => code,
@@ -150,6 +117,13 @@ fn run_topic(args: &TopicArgs) -> Result<ExitCode, String> {
     let done = topic::run(args, &mut out);
     let printed = print(&out);
     done.map(|()| printed)
+}
+
+fn print_completions(shell: Shell) -> ExitCode {
+    // clap_complete panics if a write fails, so it does not write to standard output itself.
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "ringlog", &mut script);
+    print(&String::from_utf8_lossy(&script))
 }
 
 /// A reader that has seen enough (`| head`) is no failure.

@@ -30,6 +30,7 @@ mod producer_state;
 mod producing;
 mod protocol;
 mod records;
+mod reference;
 mod retention;
 mod security;
 mod switching;

@@ -266,10 +266,36 @@ fn sighup_is_logged_and_does_not_count_as_a_request_to_stop() {
 fn help_says_what_the_program_does_and_lists_only_flags_that_apply() {
     let help = |args: &[&str]| told(Command::new(RINGLOG).args(args).arg("--help")).1;
     assert!(help(&[]).starts_with("Ringlog stores streams of events"));
-    assert!(help(&["check"]).starts_with("Say what") && help(&["check"]).contains("--memory"));
+    assert!(help(&["check"]).starts_with("Check whether") && help(&["check"]).contains("--memory"));
     for text in [help(&["topic"]), help(&["topic", "create"])] {
         assert!(text.contains("--bootstrap-server"), "{text}");
         assert!(["--data-dir", "--shards", "--log"].iter().all(|flag| !text.contains(flag)));
+    }
+}
+
+#[test]
+fn help_groups_the_flags_under_headings() {
+    let (_, help, _) = told(Command::new(RINGLOG).arg("--help"));
+    let order = ["\nNetwork:", "--listen <", "\nCluster:", "--join <", "\nStorage:", "--io <"];
+    let places = order.map(|text| help.find(text).unwrap_or_else(|| panic!("{text}: {help}")));
+    assert!(places.is_sorted(), "{help}");
+}
+
+#[test]
+fn version_names_the_commit() {
+    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("RINGLOG_COMMIT"));
+    let (code, out, _) = told(Command::new(RINGLOG).arg("--version"));
+    assert_eq!((code, out), (0, format!("ringlog {version} (commit {commit})\n")));
+}
+
+#[test]
+fn completions_name_the_commands_and_flags() {
+    for shell in ["bash", "zsh", "fish"] {
+        let (code, script, _) = told(Command::new(RINGLOG).args(["completions", shell]));
+        assert_eq!(code, 0, "{shell}");
+        for word in ["data-dir", "bootstrap-server", "verify"] {
+            assert!(script.contains(word), "the script for {shell} lacks {word}");
+        }
     }
 }
 

@@ -10,11 +10,11 @@ use serde::Deserialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum DurabilityFlag {
-    /// It is in the log's buffers.
+    /// The record is in the broker's memory. It is lost if the process crashes.
     Memory,
-    /// Its write completed: survives the death of the process.
+    /// The record has been written. It survives a crash of the process, but not a power loss.
     Written,
-    /// Its write was flushed: survives power loss.
+    /// The record has been flushed to the disk. It survives a power loss.
     Synced,
 }
 
@@ -42,11 +42,11 @@ impl DurabilityFlag {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Io {
-    /// Past the page cache, but for small writes of a shard with little to do.
+    /// Bypass the page cache, except for small writes while a shard has little to do.
     Auto,
-    /// O_DIRECT.
+    /// Always bypass the page cache (O_DIRECT).
     Direct,
-    /// Through the page cache: for file systems without O_DIRECT, and for comparison.
+    /// Always use the page cache. This suits file systems without O_DIRECT.
     Buffered,
 }
 
@@ -54,11 +54,11 @@ pub enum Io {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FetchPath {
-    /// What measurement says is best here: `copy`.
+    /// Let Ringlog choose. At present it always chooses `copy`.
     Auto,
-    /// Slices of the log's memory, plain sends (the kernel copies once).
+    /// Use ordinary sends, in which the kernel copies the records once.
     Copy,
-    /// Slices of the log's memory, MSG_ZEROCOPY sends (for real network cards).
+    /// Send without a copy (MSG_ZEROCOPY). This helps only with a real network card.
     Zerocopy,
 }
 
@@ -66,75 +66,91 @@ pub enum FetchPath {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people, in colours on a terminal.
+    /// Plain text, with colours on a terminal.
     Auto,
-    /// For people, without colours.
+    /// Plain text without colours.
     Text,
-    /// One JSON object a line.
+    /// One JSON object on each line.
     Json,
 }
+
+// The headings under which `--help` groups the flags.
+const CONFIGURATION: &str = "Configuration";
+const NETWORK: &str = "Network";
+const CLUSTER: &str = "Cluster";
+const STORAGE: &str = "Storage";
+const PERFORMANCE: &str = "Performance";
+const MONITORING: &str = "Monitoring";
 
 /// The flags of `ringlog`, each also `RINGLOG_…` and a key of the TOML file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Flags {
-    /// Directory of the data, one per process, locked while in use [default: ./ringlog-data]
-    #[arg(long, env = "RINGLOG_DATA_DIR")]
-    pub data_dir: Option<PathBuf>,
-    /// Where clients connect: HOST:PORT, :PORT for all addresses, or several NAME://HOST:PORT as in
-    /// Kafka's `listeners` [default: 127.0.0.1:9092]
-    #[arg(long, env = "RINGLOG_LISTEN", value_name = "HOST:PORT")]
-    pub listen: Option<String>,
-    /// Host name that Metadata tells clients [default: the host of --listen]
-    #[arg(long, env = "RINGLOG_ADVERTISED_HOST")]
-    pub advertised_host: Option<String>,
-    /// Port that Metadata tells clients [default: the one it listens on]
-    #[arg(long, env = "RINGLOG_ADVERTISED_PORT")]
-    pub advertised_port: Option<u16>,
-    /// Kafka's node.id [default: 1]
-    #[arg(long, env = "RINGLOG_NODE_ID")]
-    pub node_id: Option<i32>,
-    /// Be a broker of the KRaft cluster that has these controllers [default: a single node]
-    #[arg(long, env = "RINGLOG_JOIN", value_name = "HOST:PORT,…")]
-    pub join: Option<String>,
-    /// The id that the cluster must have [default: the data directory's, the controllers', or new]
-    #[arg(long, env = "RINGLOG_CLUSTER_ID", allow_hyphen_values = true)]
-    pub cluster_id: Option<String>,
-    /// Shards, one core each [default: the cores the process may use]
-    #[arg(long, env = "RINGLOG_SHARDS")]
-    pub shards: Option<usize>,
-    /// Cores to pin shards to, as 0,2,4-7, or `none` for no pinning [default: all allowed, if there
-    /// is a shard for each]
-    #[arg(long, env = "RINGLOG_CPUS")]
-    pub cpus: Option<String>,
-    /// When a record is acknowledged [default: written]
-    #[arg(long, env = "RINGLOG_DURABILITY")]
-    pub durability: Option<DurabilityFlag>,
-    /// How segments are written and read [default: auto]
-    #[arg(long, env = "RINGLOG_IO")]
-    pub io: Option<Io>,
-    /// How fetched bytes reach the socket [default: auto]
-    #[arg(long, env = "RINGLOG_FETCH_PATH")]
-    pub fetch_path: Option<FetchPath>,
-    /// Memory of all shards together, as 512M, 4G or 4Gi [default: a quarter of the
-    /// machine's, or of the control group's limit]
-    #[arg(long, env = "RINGLOG_MEMORY")]
-    pub memory: Option<String>,
-    /// Microseconds that an idle shard spins before it sleeps, while that finds work [default: 30]
-    #[arg(long, env = "RINGLOG_SPIN_MICROS")]
-    pub spin_micros: Option<u64>,
-    /// Log lines for people or as JSON [default: auto]
-    #[arg(long, env = "RINGLOG_LOG_FORMAT")]
-    pub log_format: Option<LogFormat>,
-    /// Which log lines, as `debug` or `info,ringlog_broker=debug` [default: info]
-    #[arg(long, env = "RINGLOG_LOG", value_name = "FILTER")]
-    pub log: Option<String>,
-    /// Address of /metrics, /health and /ready, or `none` [default: 127.0.0.1:9644]
-    #[arg(long, env = "RINGLOG_HTTP_LISTEN", value_name = "HOST:PORT")]
-    pub http_listen: Option<String>,
-    /// A broker setting by Kafka's name, as num.partitions=4; may be repeated
-    #[arg(long = "set", value_name = "KEY=VALUE")]
+    /// Set a broker setting by its Kafka name, such as num.partitions=4. You can repeat this flag
+    #[arg(long = "set", value_name = "KEY=VALUE", help_heading = CONFIGURATION)]
     pub set: Vec<String>,
+    /// The address on which the broker accepts clients: HOST:PORT, :PORT for all addresses, or a
+    /// list of NAME://HOST:PORT as in Kafka's `listeners` [default: 127.0.0.1:9092]
+    #[arg(long, env = "RINGLOG_LISTEN", value_name = "HOST:PORT", help_heading = NETWORK)]
+    pub listen: Option<String>,
+    /// The host name that the broker tells clients to connect to [default: the host of --listen]
+    #[arg(long, env = "RINGLOG_ADVERTISED_HOST", value_name = "HOST", help_heading = NETWORK)]
+    pub advertised_host: Option<String>,
+    /// The port that the broker tells clients to connect to [default: the port it listens on]
+    #[arg(long, env = "RINGLOG_ADVERTISED_PORT", value_name = "PORT", help_heading = NETWORK)]
+    pub advertised_port: Option<u16>,
+    /// The id of this broker, which Kafka calls node.id [default: 1]
+    #[arg(long, env = "RINGLOG_NODE_ID", value_name = "ID", help_heading = CLUSTER)]
+    pub node_id: Option<i32>,
+    /// Join the KRaft cluster that has these controllers, as a broker [default: run as a single
+    /// node]
+    #[arg(long, env = "RINGLOG_JOIN", value_name = "HOST:PORT,…", help_heading = CLUSTER)]
+    pub join: Option<String>,
+    /// The id that the cluster must have. A new single node takes it as its own [default: the id in
+    /// the data directory, the controllers' id, or a new one]
+    #[arg(long, env = "RINGLOG_CLUSTER_ID", allow_hyphen_values = true, value_name = "ID")]
+    #[arg(help_heading = CLUSTER)]
+    pub cluster_id: Option<String>,
+    /// The directory that holds the data. The broker locks it, so that no other process can use it
+    /// [default: ./ringlog-data]
+    #[arg(long, env = "RINGLOG_DATA_DIR", value_name = "DIR", help_heading = STORAGE)]
+    pub data_dir: Option<PathBuf>,
+    /// How safely a record must be stored before the broker acknowledges it [default: written]
+    #[arg(long, env = "RINGLOG_DURABILITY", help_heading = STORAGE)]
+    pub durability: Option<DurabilityFlag>,
+    /// Whether the broker reads and writes log segments through the page cache [default: auto]
+    #[arg(long, env = "RINGLOG_IO", help_heading = STORAGE)]
+    pub io: Option<Io>,
+    /// The number of shards. A shard is a thread that serves a share of the partitions and
+    /// connections on one core [default: the number of cores that the process may use]
+    #[arg(long, env = "RINGLOG_SHARDS", value_name = "COUNT", help_heading = PERFORMANCE)]
+    pub shards: Option<usize>,
+    /// The cores to pin the shards to, such as 0,2,4-7, or `none` to turn pinning off [default: all
+    /// allowed cores, if there is a shard for each]
+    #[arg(long, env = "RINGLOG_CPUS", value_name = "LIST", help_heading = PERFORMANCE)]
+    pub cpus: Option<String>,
+    /// The memory that all shards may use together, such as 512M, 4G or 4Gi [default: a quarter of
+    /// the machine's memory or of the control group's limit]
+    #[arg(long, env = "RINGLOG_MEMORY", value_name = "SIZE", help_heading = PERFORMANCE)]
+    pub memory: Option<String>,
+    /// How the broker sends fetched records to the socket [default: auto]
+    #[arg(long, env = "RINGLOG_FETCH_PATH", help_heading = PERFORMANCE)]
+    pub fetch_path: Option<FetchPath>,
+    /// How many microseconds an idle shard polls for work before it sleeps. A shard polls only as
+    /// long as polling tends to find work [default: 30]
+    #[arg(long, env = "RINGLOG_SPIN_MICROS", value_name = "MICROS", help_heading = PERFORMANCE)]
+    pub spin_micros: Option<u64>,
+    /// The format of the broker's log lines [default: auto]
+    #[arg(long, env = "RINGLOG_LOG_FORMAT", help_heading = MONITORING)]
+    pub log_format: Option<LogFormat>,
+    /// Which log lines the broker prints, such as `debug` or `info,ringlog_broker=debug` [default:
+    /// info]
+    #[arg(long, env = "RINGLOG_LOG", value_name = "FILTER", help_heading = MONITORING)]
+    pub log: Option<String>,
+    /// The address on which the broker serves /metrics, /health and /ready, or `none` to turn them
+    /// off [default: 127.0.0.1:9644]
+    #[arg(long, env = "RINGLOG_HTTP_LISTEN", value_name = "HOST:PORT", help_heading = MONITORING)]
+    pub http_listen: Option<String>,
 }
 
 impl Flags {

@@ -31,7 +31,8 @@ const TIMEOUT_MS: i32 = 15_000;
 /// Which broker, and what to do.
 #[derive(Args, Clone, Debug)]
 pub struct TopicArgs {
-    /// A broker, or several with commas between them; the first that answers is asked
+    /// The address of a broker, or several separated by commas. The command uses the first one that
+    /// answers
     #[arg(
         long,
         visible_alias = "bootstrap",
@@ -48,28 +49,28 @@ pub struct TopicArgs {
 /// The subcommands of `ringlog topic`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum TopicCommand {
-    /// Make a topic
+    /// Create a topic
     Create(CreateArgs),
-    /// Name all topics
+    /// List the names of all topics
     List {
-        /// Leave out Kafka's own
+        /// Leave out internal topics, such as __consumer_offsets
         #[arg(long)]
         exclude_internal: bool,
     },
-    /// Say where a topic's partitions are; all topics' if none is named
+    /// Show which brokers hold the partitions of the named topics, or of all topics
     Describe {
-        /// The topic; may be repeated
+        /// The name of a topic. You can repeat this flag
         #[arg(long)]
         topic: Vec<String>,
     },
-    /// Give a topic more partitions, or other settings
+    /// Add partitions to a topic, or change its settings
     Alter(AlterArgs),
-    /// Remove a topic and all that is in it
+    /// Delete a topic and all its records
     Delete {
-        /// The topic; may be repeated
+        /// The name of a topic. You can repeat this flag
         #[arg(long, required = true)]
         topic: Vec<String>,
-        /// A topic that does not exist is no error
+        /// Do not fail if the topic does not exist
         #[arg(long)]
         if_exists: bool,
     },
@@ -78,19 +79,19 @@ pub enum TopicCommand {
 /// The arguments of `ringlog topic create`.
 #[derive(Args, Clone, Debug)]
 pub struct CreateArgs {
-    /// The topic
+    /// The name of the topic
     #[arg(long)]
     pub topic: String,
-    /// How many partitions [default: the broker's num.partitions]
+    /// The number of partitions [default: the broker's num.partitions]
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
-    /// How many replicas of each [default: the broker's default.replication.factor]
+    /// The number of replicas of each partition [default: the broker's default.replication.factor]
     #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
     pub replication_factor: Option<i16>,
-    /// A setting of the topic, as retention.ms=60000; may be repeated
+    /// A setting of the topic, such as retention.ms=60000. You can repeat this flag
     #[arg(id = "setting", long = "config", value_name = "KEY=VALUE")]
     pub settings: Vec<String>,
-    /// A topic that exists is no error
+    /// Do not fail if the topic already exists
     #[arg(long)]
     pub if_not_exists: bool,
 }
@@ -98,16 +99,17 @@ pub struct CreateArgs {
 /// The arguments of `ringlog topic alter`.
 #[derive(Args, Clone, Debug)]
 pub struct AlterArgs {
-    /// The topic
+    /// The name of the topic
     #[arg(long)]
     pub topic: String,
-    /// How many partitions it has then: more than now
+    /// The new number of partitions, which must be larger than the present one
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
-    /// A setting to make, as retention.ms=60000; may be repeated
+    /// Change a setting of the topic, such as retention.ms=60000. You can repeat this flag
     #[arg(id = "setting", long = "config", value_name = "KEY=VALUE")]
     pub settings: Vec<String>,
-    /// A setting to take away, so that the broker's is used; may be repeated
+    /// Remove a setting from the topic, so that the broker's default applies. You can repeat this
+    /// flag
     #[arg(long, value_name = "KEY")]
     pub delete_config: Vec<String>,
 }

@@ -1,4 +1,5 @@
-//! The short documentation of each setting that DescribeConfigs returns.
+//! The description of each setting. DescribeConfigs returns it, and `docs/reference/settings.md`
+//! is generated from it.
 
 use super::topic_config;
 
@@ -6,196 +7,290 @@ use super::topic_config;
 #[rustfmt::skip]
 const TOPICS: &[(&str, &str)] = &[
     ("cleanup.policy",
-     "What becomes of old records: delete drops them by age and size, compact keeps the last of \
-      each key, both do both, none keeps all."),
-    ("compression.gzip.level", "Effort for gzip, 1 to 9, or -1 for gzip's own choice."),
-    ("compression.lz4.level", "Effort for lz4, 1 to 17."),
+     "What happens to old records. With delete, old segments are deleted by age and size. With \
+      compact, only the latest record of each key is kept. You can name both policies, and an \
+      empty list keeps every record."),
+    ("compression.gzip.level",
+     "The level used when the broker compresses batches with gzip: 1 to 9, or -1 for gzip's \
+      default."),
+    ("compression.lz4.level",
+     "The level with which Kafka compresses batches with lz4. Ringlog's lz4 has only one level."),
     ("compression.type",
-     "How batches are compressed on disk; with producer they stay as they were sent."),
-    ("compression.zstd.level", "Effort for zstd, -131072 to 22."),
+     "The compression with which batches are stored. With producer, the broker keeps them as they \
+      were sent."),
+    ("compression.zstd.level",
+     "The level used when the broker compresses batches with zstd: -131072 to 22."),
     ("delete.retention.ms",
-     "How long a tombstone outlives compaction, so that slow readers still see it; milliseconds."),
+     "How long compaction keeps a tombstone or a transaction marker, so that slow consumers still \
+      see it, in milliseconds."),
     ("file.delete.delay.ms",
-     "How long a dropped file stays on disk before it is removed; milliseconds."),
+     "How long the files of a deleted segment stay on the disk before they are removed, in \
+      milliseconds."),
     ("flush.messages",
-     "Records between two flushes. Stored and shown; ringlog.durability says when a record is \
-      flushed."),
+     "The broker flushes a partition when this many records are unflushed, and the batch that \
+      reaches the number waits for the flush. The value 1 means the same as \
+      ringlog.durability=synced."),
     ("flush.ms",
-     "Milliseconds between two flushes. Stored and shown; ringlog.durability says when a record \
-      is flushed."),
+     "The broker flushes a partition this many milliseconds after the first record that has not \
+      been flushed."),
     ("follower.replication.throttled.replicas",
-     "Followers that are held back while they catch up: partition:broker pairs, or * for all."),
+     "The followers whose replication is throttled while they catch up: a list of \
+      partition:broker pairs, or * for all."),
     ("index.interval.bytes",
-     "Bytes of log for each entry of the index; fewer find offsets faster and cost more memory."),
+     "How many bytes of the log lie between two entries of its index. A smaller value finds \
+      offsets faster and needs more memory."),
     ("leader.replication.throttled.replicas",
-     "Leaders that hold their followers back: partition:broker pairs, or * for all."),
+     "The leaders that throttle followers which are catching up: a list of partition:broker \
+      pairs, or * for all."),
     ("local.retention.bytes",
-     "Bytes kept on local disk when older segments live elsewhere; -2 follows retention.bytes."),
+     "How many bytes Kafka keeps on the local disk with tiered storage; -2 means retention.bytes. \
+      Ringlog has no tiered storage."),
     ("local.retention.ms",
-     "Milliseconds kept on local disk when older segments live elsewhere; -2 follows \
-      retention.ms."),
-    ("max.compaction.lag.ms", "A record is compacted at the latest after this; milliseconds."),
-    ("max.message.bytes", "Largest batch that is taken, as it was sent; bytes."),
+     "How many milliseconds Kafka keeps records on the local disk with tiered storage; -2 means \
+      retention.ms. Ringlog has no tiered storage."),
+    ("max.compaction.lag.ms",
+     "A partition is due for compaction once it has an uncompacted record that is older than \
+      this, in milliseconds."),
+    ("max.message.bytes",
+     "The size of the largest record batch that the broker accepts, in bytes."),
     ("message.timestamp.after.max.ms",
-     "How far a producer's timestamp may lie in the future; milliseconds."),
+     "How far a record's timestamp may be ahead of the broker's clock, in milliseconds."),
     ("message.timestamp.before.max.ms",
-     "How far a producer's timestamp may lie in the past; milliseconds."),
+     "How far a record's timestamp may be behind the broker's clock, in milliseconds."),
     ("message.timestamp.type",
-     "Whose time a record carries: its producer's (CreateTime) or the broker's (LogAppendTime)."),
+     "Whether records carry the producer's timestamp (CreateTime) or the time at which the broker \
+      appended them (LogAppendTime)."),
     ("min.cleanable.dirty.ratio",
-     "Share of a log that must be uncompacted before compaction is worth its work; 0 to 1."),
-    ("min.compaction.lag.ms", "A record is left alone by compaction for this long; milliseconds."),
+     "The share of a partition that must be uncompacted before it is compacted again, from 0 to \
+      1."),
+    ("min.compaction.lag.ms",
+     "How old a record must be before compaction may remove it, in milliseconds."),
     ("min.insync.replicas",
-     "A produce request with acks=all is refused while fewer replicas than this are in sync."),
-    ("preallocate", "Take a segment's whole space when it is begun. Stored and shown."),
-    ("remote.log.copy.disable", "Stop copying to a second tier. There is none here."),
-    ("remote.log.delete.on.disable", "Drop a second tier when it is disabled. There is none here."),
-    ("remote.storage.enable", "Keep old segments in a second tier. There is none here."),
+     "The broker refuses a produce request with acks=all while fewer replicas than this are in \
+      sync."),
+    ("preallocate",
+     "Whether Kafka allocates the whole file when it creates a segment. Ringlog decides by itself \
+      when to allocate space."),
+    ("remote.log.copy.disable",
+     "Whether Kafka stops copying segments to tiered storage. Ringlog has no tiered storage."),
+    ("remote.log.delete.on.disable",
+     "Whether Kafka deletes remote segments when tiered storage is turned off. Ringlog has no \
+      tiered storage."),
+    ("remote.storage.enable",
+     "Whether old segments move to tiered storage. Ringlog has no tiered storage and refuses the \
+      value true."),
     ("retention.bytes",
-     "Bytes of a partition above which its oldest segments are dropped; -1 for no limit."),
+     "With cleanup.policy=delete, the oldest segments are deleted when a partition is larger than \
+      this many bytes. The value -1 means no limit."),
     ("retention.ms",
-     "Age at which a segment is dropped by cleanup.policy delete; milliseconds, -1 for never."),
+     "With cleanup.policy=delete, a segment is deleted when its newest record is older than this, \
+      in milliseconds. The value -1 means no limit."),
     ("ringlog.durability",
-     "When a record counts as acknowledged: memory, written (survives the process), synced \
-      (survives power loss)."),
+     "How safely a record is stored before the broker acknowledges it: memory (lost if the \
+      process crashes), written (survives a crash of the process) or synced (survives a power \
+      loss)."),
     ("ringlog.validation",
-     "How far a compressed batch is looked into: records (all of them) or header (trust the \
-      producer)."),
-    ("segment.bytes", "A segment is closed before it grows past this; bytes."),
-    ("segment.index.bytes", "Space for a segment's index; bytes."),
+     "How thoroughly the broker checks a compressed batch. With records, it decompresses the \
+      batch and checks every record. With header, it trusts the producer's records."),
+    ("segment.bytes",
+     "The broker starts a new segment before the current one grows beyond this many bytes."),
+    ("segment.index.bytes",
+     "The broker starts a new segment before an index of the current one grows beyond this many \
+      bytes."),
     ("segment.jitter.ms",
-     "At most this much is taken off segment.ms at random, so that segments do not all close at \
-      once; milliseconds. Stored and shown."),
-    ("segment.ms", "A segment is closed when its records span more than this; milliseconds."),
+     "Each segment is closed up to this many milliseconds earlier than segment.ms says, so that \
+      partitions do not all start new segments at once."),
+    ("segment.ms",
+     "The broker starts a new segment when the records of the current one would span more than \
+      this many milliseconds."),
     ("unclean.leader.election.enable",
-     "Let a replica lead that may lack acknowledged records, when no other is left."),
+     "Whether a replica that is out of sync may become the leader when no other is left. This can \
+      lose acknowledged records. In a cluster, the controllers apply this setting."),
 ];
 
 /// Broker settings that are not the default of a topic setting, ascending by name.
 #[rustfmt::skip]
 const BROKERS: &[(&str, &str)] = &[
-    ("advertised.listeners", "The address that the clients of each listener are told."),
-    ("authorizer.class.name", "Who decides what a client may do; none here."),
-    ("auto.create.topics.enable", "Create a topic when a client asks for its metadata."),
+    ("advertised.listeners",
+     "For each listener, the address that the broker tells clients to connect to."),
+    ("authorizer.class.name",
+     "Kafka's authorizer. Ringlog has no authorization and refuses to start unless this is empty."),
+    ("auto.create.topics.enable",
+     "Whether the broker creates a missing topic when a client asks for its metadata."),
     ("broker.heartbeat.interval.ms",
-     "How often a broker reports to the controller; milliseconds."),
+     "How often a broker in a cluster sends a heartbeat to the controller, in milliseconds."),
     ("broker.id", "The older name of node.id."),
-    ("broker.rack", "Brokers of one rack share their fate, so replicas are spread."),
-    ("connections.max.idle.ms", "An idle connection is closed after this; milliseconds."),
-    ("controlled.shutdown.enable", "Hand partitions over before stopping; always done."),
-    ("controller.listener.names", "The listeners that belong to controllers; they are not opened."),
-    ("controller.quorum.bootstrap.servers", "Where the cluster's controllers are found."),
+    ("broker.rack",
+     "The rack of this broker. The controller spreads the replicas of a partition over different \
+      racks."),
+    ("connections.max.idle.ms",
+     "The broker closes a connection that has been idle for this many milliseconds. The value -1 \
+      means never."),
+    ("controlled.shutdown.enable",
+     "Whether a Kafka broker hands over its leaderships before it stops. Ringlog always does so."),
+    ("controller.listener.names",
+     "The names of the listeners that belong to controllers. Ringlog does not open these \
+      listeners."),
+    ("controller.quorum.bootstrap.servers",
+     "The addresses at which the broker looks for the cluster's controllers."),
     ("controller.quorum.voters", "The ids and addresses of the cluster's controllers."),
-    ("default.replication.factor", "Replicas of a topic that does not say how many."),
-    ("delete.topic.enable", "Let topics be deleted."),
-    ("fetch.max.bytes", "Most bytes of one fetch answer, whatever the client asks."),
+    ("default.replication.factor",
+     "The number of replicas of a topic that is created without a replication factor."),
+    ("delete.topic.enable", "Whether clients may delete topics."),
+    ("fetch.max.bytes",
+     "The most bytes of records in one fetch response, even if the client asks for more."),
     ("group.consumer.assignment.interval.ms",
-     "Shortest time between two assignments of a consumer group; milliseconds."),
+     "The shortest time between two assignments of a consumer group, in milliseconds."),
     ("group.consumer.assignors",
-     "How consumer groups may have the broker assign partitions; the first is the default."),
+     "The assignors with which the broker can assign partitions to the members of a consumer \
+      group. The first is the default."),
     ("group.consumer.heartbeat.interval.ms",
-     "How often members of consumer groups report; milliseconds."),
+     "How often the members of a consumer group send heartbeats, in milliseconds."),
     ("group.consumer.max.assignment.interval.ms",
-     "Largest assignment interval that a group may have; milliseconds."),
+     "The longest assignment interval that can be set for a consumer group, in milliseconds."),
     ("group.consumer.max.heartbeat.interval.ms",
-     "Largest heartbeat interval that a group may have; milliseconds."),
+     "The longest heartbeat interval that can be set for a consumer group, in milliseconds."),
     ("group.consumer.max.session.timeout.ms",
-     "Largest session timeout that a group may have; milliseconds."),
-    ("group.consumer.max.size", "Members of one consumer group at most."),
+     "The longest session timeout that can be set for a consumer group, in milliseconds."),
+    ("group.consumer.max.size",
+     "The largest number of members in a group that uses the consumer protocol."),
     ("group.consumer.migration.policy",
-     "Which way a group may change its protocol while members are in it."),
+     "Whether a group that has members may change from the classic protocol to the consumer \
+      protocol (upgrade), the other way (downgrade), both ways (bidirectional) or not at all \
+      (disabled)."),
     ("group.consumer.min.assignment.interval.ms",
-     "Smallest assignment interval that a group may have; milliseconds."),
+     "The shortest assignment interval that can be set for a consumer group, in milliseconds."),
     ("group.consumer.min.heartbeat.interval.ms",
-     "Smallest heartbeat interval that a group may have; milliseconds."),
+     "The shortest heartbeat interval that can be set for a consumer group, in milliseconds."),
     ("group.consumer.min.session.timeout.ms",
-     "Smallest session timeout that a group may have; milliseconds."),
+     "The shortest session timeout that can be set for a consumer group, in milliseconds."),
     ("group.consumer.regex.refresh.interval.ms",
-     "How often subscriptions by regular expression are matched again; milliseconds."),
+     "How often subscriptions with a regular expression are matched against the topics again, in \
+      milliseconds."),
     ("group.consumer.session.timeout.ms",
-     "After how long without a heartbeat a member of a consumer group is dead; milliseconds."),
+     "A member is removed from its consumer group after this many milliseconds without a \
+      heartbeat."),
     ("group.initial.rebalance.delay.ms",
-     "How long an empty group waits for more members before its first rebalance; milliseconds."),
+     "How long an empty classic group waits for more members before its first rebalance, in \
+      milliseconds."),
     ("group.max.session.timeout.ms",
-     "Largest session timeout that a member may ask for; milliseconds."),
-    ("group.max.size", "Members of one group at most."),
+     "The longest session timeout that a member of a classic group may ask for, in milliseconds."),
+    ("group.max.size", "The largest number of members in a classic group."),
     ("group.min.session.timeout.ms",
-     "Smallest session timeout that a member may ask for; milliseconds."),
+     "The shortest session timeout that a member of a classic group may ask for, in milliseconds."),
     ("inter.broker.listener.name",
      "The listener through which the brokers of a cluster reach each other."),
-    ("listener.security.protocol.map", "Each listener's protocol."),
-    ("listeners", "Where the broker listens: --listen."),
-    ("log.cleaner.backoff.ms", "The cleaner's pause when no log needs compaction; milliseconds."),
+    ("listener.security.protocol.map",
+     "The security protocol of each listener. Ringlog serves only PLAINTEXT."),
+    ("listeners",
+     "The addresses on which the broker accepts connections. The flag --listen sets them too."),
+    ("log.cleaner.backoff.ms",
+     "How long the log cleaner pauses when no partition needs compaction, in milliseconds."),
     ("log.cleaner.dedupe.buffer.size",
-     "Memory for the keys of a round of compaction, 24 bytes each, over all shards; bytes."),
-    ("log.cleaner.enable", "Compact the topics whose cleanup.policy asks for it."),
-    ("log.cleaner.io.buffer.load.factor", "How full the cleaner's map of keys may get; 0 to 1."),
-    ("log.cleaner.io.buffer.size", "What the cleaner writes at a time, 4 KiB to 4 MiB; bytes."),
-    ("log.cleaner.io.max.bytes.per.second", "Limit of the cleaner's reads and writes together."),
-    ("log.dir", "The older name of log.dirs."),
-    ("log.dirs", "Where the data is: --data-dir."),
+     "How many bytes of memory all shards together may use for keys during compaction. Each key \
+      takes 24 bytes."),
+    ("log.cleaner.enable",
+     "Whether the broker compacts the topics whose cleanup.policy includes compact."),
+    ("log.cleaner.io.buffer.load.factor",
+     "How full the log cleaner's map of keys may get, from 0 to 1."),
+    ("log.cleaner.io.buffer.size",
+     "How many bytes the log cleaner writes at a time. Ringlog keeps the value between 4 KiB and \
+      4 MiB."),
+    ("log.cleaner.io.max.bytes.per.second",
+     "The most bytes per second that the log cleaner reads and writes together."),
+    ("log.dir", "The data directory, if log.dirs is not set."),
+    ("log.dirs", "The data directory. Ringlog accepts only one. The flag --data-dir sets it too."),
     ("log.flush.offset.checkpoint.interval.ms",
-     "How often recovery points are written; milliseconds."),
-    ("log.initial.task.delay.ms", "The wait before the first retention check; milliseconds."),
-    ("log.retention.check.interval.ms", "How often expired segments are looked for; milliseconds."),
-    ("max.connections", "Most connections of the whole process."),
-    ("max.connections.per.ip", "Most connections from one address."),
+     "How often the broker records the offset from which each log has to be recovered after a \
+      crash, in milliseconds."),
+    ("log.initial.task.delay.ms",
+     "How long the broker waits after its start before it first looks for expired segments, in \
+      milliseconds."),
+    ("log.retention.check.interval.ms",
+     "How often the broker looks for expired segments, in milliseconds."),
+    ("max.connections", "The largest number of connections that the broker accepts in total."),
+    ("max.connections.per.ip",
+     "The largest number of connections that the broker accepts from one IP address."),
     ("max.connections.per.ip.overrides",
-     "Addresses with connection limits of their own, as 127.0.0.1:200,10.0.0.7:5."),
-    ("max.incremental.fetch.session.cache.slots", "Fetch sessions that are remembered."),
+     "Connection limits for particular IP addresses, such as 127.0.0.1:200,10.0.0.7:5."),
+    ("max.incremental.fetch.session.cache.slots",
+     "The number of fetch sessions that a Kafka broker remembers."),
     ("metadata.log.max.record.bytes.between.snapshots",
-     "So much new metadata causes a snapshot; bytes."),
+     "The broker writes a metadata snapshot after this many bytes of new metadata records."),
     ("metadata.log.max.snapshot.interval.ms",
-     "Changed metadata gets a snapshot this long after the last one; milliseconds, 0 is never."),
-    ("metadata.log.segment.bytes", "Largest segment of the metadata log; bytes."),
-    ("metadata.log.segment.ms", "The metadata log rolls after this; milliseconds."),
+     "If the metadata has changed, the broker writes a snapshot this many milliseconds after the \
+      previous one. The value 0 turns this off."),
+    ("metadata.log.segment.bytes", "The largest size of a segment of the metadata log, in bytes."),
+    ("metadata.log.segment.ms",
+     "The broker starts a new segment of the metadata log after this many milliseconds."),
     ("metadata.max.retention.bytes",
-     "Size of the metadata log and its snapshots above which the oldest are deleted; bytes."),
+     "When the metadata log and its snapshots are larger than this many bytes, the oldest of them \
+      are deleted."),
     ("metadata.max.retention.ms",
-     "Age at which a metadata snapshot is deleted, if there is a newer one; milliseconds."),
-    ("node.id", "This broker's number in the cluster: --node-id."),
-    ("num.partitions", "Partitions of a topic that does not say how many."),
-    ("offset.metadata.max.bytes", "Largest note that may be kept with a committed offset; bytes."),
+     "A metadata snapshot is deleted when it is older than this many milliseconds and a newer one \
+      exists."),
+    ("node.id", "The id of this broker. The flag --node-id sets it too."),
+    ("num.partitions",
+     "The number of partitions of a topic that is created without a partition count."),
+    ("offset.metadata.max.bytes",
+     "The size of the longest metadata string that a client may store with a committed offset, in \
+      bytes."),
     ("offsets.commit.timeout.ms",
-     "How long a group's requests wait for the replicas of its offsets; milliseconds."),
+     "How long a group's request waits for its changes to be replicated, in milliseconds."),
     ("offsets.retention.check.interval.ms",
-     "How often old committed offsets are looked for; milliseconds."),
+     "How often the broker looks for expired committed offsets, in milliseconds."),
     ("offsets.retention.minutes",
-     "How long committed offsets are kept when nobody uses their group; minutes."),
-    ("offsets.topic.num.partitions", "Partitions of the topic of committed offsets."),
-    ("offsets.topic.replication.factor", "Replicas of the topic of committed offsets."),
-    ("offsets.topic.segment.bytes", "Segment size of the topic of committed offsets."),
-    ("process.roles", "broker joins a cluster; broker,controller is a single node."),
+     "How long committed offsets are kept after their group has stopped using them, in minutes."),
+    ("offsets.topic.num.partitions",
+     "The number of partitions with which __consumer_offsets is created."),
+    ("offsets.topic.replication.factor",
+     "The number of replicas with which __consumer_offsets is created. In a cluster the default \
+      is 3."),
+    ("offsets.topic.segment.bytes",
+     "The segment size with which __consumer_offsets is created, in bytes."),
+    ("process.roles",
+     "With broker, Ringlog joins a cluster. With broker,controller, it runs as a single node."),
     ("producer.id.expiration.ms",
-     "How long an idle producer's sequence numbers are remembered; milliseconds."),
+     "How long a partition remembers the sequence numbers of an idle producer, in milliseconds."),
     ("replica.fetch.max.bytes",
-     "Most bytes of one partition in a follower's fetch."),
-    ("replica.fetch.response.max.bytes",
-     "Most bytes of a follower's fetch."),
+     "The most bytes that a follower fetches for one partition in one request."),
+    ("replica.fetch.response.max.bytes", "The most bytes that a follower fetches in one request."),
     ("replica.fetch.wait.max.ms",
-     "How long a follower's fetch waits for records; milliseconds."),
+     "How long a follower's fetch request waits for new records, in milliseconds."),
     ("replica.lag.time.max.ms",
-     "A follower that lags for this long is no longer in sync; milliseconds."),
+     "A follower is no longer in sync when it has not caught up with the leader for this many \
+      milliseconds."),
     ("replica.selector.class",
-     "Kafka's RackAwareReplicaSelector sends consumers to a replica in their rack."),
+     "Name Kafka's RackAwareReplicaSelector here to let consumers fetch from a replica in their \
+      own rack."),
     ("replica.socket.timeout.ms",
-     "A follower reconnects to a leader that is silent for this long; milliseconds."),
-    ("security.inter.broker.protocol", "How brokers speak to each other."),
-    ("socket.request.max.bytes", "Largest request that is read; bytes."),
+     "A follower reconnects to a leader that has been silent for this many milliseconds."),
+    ("security.inter.broker.protocol",
+     "The security protocol between brokers. Ringlog accepts only PLAINTEXT."),
+    ("socket.request.max.bytes",
+     "The size of the largest request that the broker accepts, in bytes."),
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms",
-     "How often transactions are looked for that take too long; milliseconds."),
+     "How often the broker looks for transactions that have timed out and aborts them, in \
+      milliseconds."),
     ("transaction.max.timeout.ms",
-     "Longest timeout that a transactional producer may ask for; milliseconds."),
+     "The longest transaction timeout that a producer may ask for, in milliseconds."),
     ("transaction.partition.verification.enable",
-     "Whether a partition asks if a transaction knows it before it takes its records."),
+     "Whether a partition checks with the coordinator that it belongs to a transaction before it \
+      accepts the transaction's records."),
     ("transaction.remove.expired.transaction.cleanup.interval.ms",
-     "How often unused transactional ids are looked for; milliseconds."),
-    ("transaction.state.log.min.isr", "Replicas in sync that the topic of transactions needs."),
-    ("transaction.state.log.num.partitions", "Partitions of the topic of transactions."),
-    ("transaction.state.log.replication.factor", "Replicas of the topic of transactions."),
-    ("transaction.state.log.segment.bytes", "Segment size of the topic of transactions."),
+     "How often the broker looks for expired transactional ids, in milliseconds."),
+    ("transaction.state.log.min.isr",
+     "The min.insync.replicas with which __transaction_state is created. In a cluster the default \
+      is 2."),
+    ("transaction.state.log.num.partitions",
+     "The number of partitions with which __transaction_state is created."),
+    ("transaction.state.log.replication.factor",
+     "The number of replicas with which __transaction_state is created. In a cluster the default \
+      is 3."),
+    ("transaction.state.log.segment.bytes",
+     "The segment size with which __transaction_state is created, in bytes."),
     ("transactional.id.expiration.ms",
-     "How long a transactional id is kept when nobody uses it; milliseconds."),
+     "How long the broker keeps a transactional id that no producer uses, in milliseconds."),
 ];
 
 fn look_up(table: &'static [(&'static str, &'static str)], name: &str) -> Option<&'static str> {
@@ -214,11 +309,15 @@ pub fn of_broker(name: &str) -> Option<String> {
         return look_up(BROKERS, name).map(str::to_string);
     };
     let (unit, text) = match name {
-        _ if name.ends_with(".hours") => (" Here in hours.", of_topic(setting.name)?),
-        _ if name.ends_with(".minutes") => (" Here in minutes.", of_topic(setting.name)?),
+        _ if name.ends_with(".hours") => {
+            (" This broker setting is given in hours instead.", of_topic(setting.name)?)
+        }
+        _ if name.ends_with(".minutes") => {
+            (" This broker setting is given in minutes instead.", of_topic(setting.name)?)
+        }
         _ => ("", of_topic(setting.name)?),
     };
-    Some(format!("What topics have that do not set {}. {text}{unit}", setting.name))
+    Some(format!("The default for topics that do not set {}. {text}{unit}", setting.name))
 }
 
 #[cfg(test)]

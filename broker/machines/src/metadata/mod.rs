@@ -21,7 +21,7 @@ pub mod batches;
 pub mod bootstrap;
 pub mod broker_config;
 pub mod command;
-mod config_docs;
+pub mod config_docs;
 pub mod config_value;
 pub mod controller;
 mod create;

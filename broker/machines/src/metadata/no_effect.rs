@@ -18,8 +18,8 @@ const NO_GROUP_TYPE: &str = "has no effect: share and streams groups are not ser
 const UNUSED: &str = "has no effect in this broker";
 const UNKNOWN: &str = "has no effect: Kafka 4.3 has no broker setting of this name";
 
-/// Why a topic setting has no effect, or `None` if the broker honours the setting.
-fn of_topic(name: &str) -> Option<&'static str> {
+/// Why a topic setting has no effect; `None` if the broker behaves as it says.
+pub fn of_topic(name: &str) -> Option<&'static str> {
     match name {
         "compression.lz4.level"
         | "local.retention.bytes"
@@ -31,7 +31,12 @@ fn of_topic(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Why a broker setting has no effect, or `None` if the broker honours the setting.
+/// Why a group setting has no effect; `None` if the broker behaves as it says.
+pub fn of_group(name: &str) -> Option<&'static str> {
+    (!name.starts_with("consumer.")).then_some(NO_GROUP_TYPE)
+}
+
+/// Why a broker setting has no effect; `None` if the broker behaves as it says.
 pub fn of_broker(name: &str) -> Option<&'static str> {
     if let Some(setting) = topic_config::with_broker_name(name) {
         return of_topic(setting.name);
@@ -64,7 +69,7 @@ pub fn warnings(delta: &Delta) -> Vec<String> {
                 }
                 RESOURCE_TOPIC => ("topic", of_topic(name)),
                 RESOURCE_BROKER => ("broker", of_broker(name)),
-                RESOURCE_GROUP if !name.starts_with("consumer.") => ("group", Some(NO_GROUP_TYPE)),
+                RESOURCE_GROUP => ("group", of_group(name)),
                 _ => continue,
             };
             let Some(reason) = reason else { continue };

@@ -26,7 +26,7 @@ use self::records::Decoder;
 pub struct LogArgs {
     #[command(subcommand)]
     command: Command,
-    /// Print one JSON object for each line
+    /// Print each line as a JSON object
     #[arg(long, global = true)]
     json: bool,
 }
@@ -41,11 +41,12 @@ enum Command {
         /// Print the records of each batch too
         #[arg(long)]
         records: bool,
-        /// How to read keys and values; implies --records [default: by the directory's name]
+        /// How to decode keys and values. This implies --records [default: chosen by the name of
+        /// the directory]
         #[arg(long)]
         decode: Option<Decoder>,
     },
-    /// Check CRCs, offsets, indexes and snapshots, while no broker runs on them
+    /// Check CRCs, offsets, indexes and snapshots. No broker may be using the files
     Verify {
         /// Files, partition directories or data directories
         #[arg(required = true)]

@@ -13,13 +13,13 @@ use super::output::fields;
 /// How keys and values are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Decoder {
-    /// As they are
+    /// Do not decode them
     Raw,
-    /// As records of __cluster_metadata
+    /// Decode them as records of __cluster_metadata
     Metadata,
-    /// As records of __consumer_offsets
+    /// Decode them as records of __consumer_offsets
     Groups,
-    /// As records of __transaction_state
+    /// Decode them as records of __transaction_state
     Transactions,
 }
 

@@ -1,0 +1,59 @@
+//! The command line of `ringlog`. This one definition gives the parser, `--help`, the shell
+//! completions and `docs/reference/flags.md`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand};
+use clap_complete::Shell;
+
+use crate::config::Flags;
+use crate::tool::log::LogArgs;
+use crate::tool::topic::TopicArgs;
+
+/// What `--version` prints after the program's name.
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("RINGLOG_COMMIT"), ")");
+
+/// Ringlog stores streams of events and serves them to Kafka clients.
+///
+/// Without a command, it runs the broker until you press Ctrl-C or send SIGTERM. A flag overrides
+/// its environment variable, and the variable overrides the file given with --config. Ringlog also
+/// reads Kafka's broker settings from KAFKA_* variables, as Kafka's container image does.
+#[derive(Parser)]
+#[command(name = "ringlog", version = VERSION, args_conflicts_with_subcommands = true)]
+pub struct Cli {
+    /// The options with which the broker runs if there is no command.
+    #[command(flatten)]
+    pub broker: BrokerArgs,
+    /// What to do instead of running the broker.
+    #[command(subcommand)]
+    pub command: Option<Command>,
+}
+
+/// The options of the broker, which `check` takes too.
+#[derive(Args)]
+pub struct BrokerArgs {
+    /// Read the configuration from this file. It is either Kafka's server.properties, or a TOML
+    /// file whose keys are the names of these flags, with Kafka's broker settings under `[kafka]`
+    #[arg(long, env = "RINGLOG_CONFIG", value_name = "FILE", help_heading = "Configuration")]
+    pub config: Option<PathBuf>,
+    /// The options that the file can give too.
+    #[command(flatten)]
+    pub flags: Flags,
+}
+
+/// The commands of `ringlog`.
+#[derive(Subcommand)]
+pub enum Command {
+    /// Check whether the kernel, the resource limits, the file system and the disk suit Ringlog,
+    /// and say how to fix them. This command takes the same options as the broker
+    Check(Box<BrokerArgs>),
+    /// Create, list, describe, alter and delete topics on Ringlog or any other Kafka broker
+    Topic(TopicArgs),
+    /// Print or verify the files in a data directory of Ringlog or Apache Kafka
+    Log(LogArgs),
+    /// Print a script that lets a shell complete the commands and flags of ringlog
+    Completions {
+        /// The shell that will run the script
+        shell: Shell,
+    },
+}
