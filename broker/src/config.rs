@@ -295,8 +295,8 @@ impl Config {
     }
 
     /// The settings of a log of `topic`.
-    pub fn log_config(&self, around: ConfigSources<'_>, topic: &str) -> LogConfig {
-        let mut config = rules::log_config(around, &self.defaults, topic);
+    pub fn log_config(&self, sources: ConfigSources<'_>, topic: &str) -> LogConfig {
+        let mut config = rules::log_config(sources, &self.defaults, topic);
         if self.cluster.is_some() {
             // Other replicas rely on what this one has sent or acknowledged, also after `kill -9`.
             config.durability = config.durability.max(ringlog_storage::Durability::Written);
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn the_control_thread_listens_where_it_is_told() {
+    fn the_http_thread_listens_where_it_is_told() {
         let listen = |text: Option<&str>| {
             let http_listen = text.map(str::to_string);
             let config = resolve(Flags { http_listen, ..Flags::default() }).unwrap();

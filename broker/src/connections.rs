@@ -62,9 +62,9 @@ impl Connections {
     }
 
     /// Applies the dynamic broker settings to new connections; open ones stay.
-    pub fn reconfigure(&self, around: ConfigSources<'_>) {
-        let number = |name| trim(around.dynamic_value(name)?).parse().ok();
-        let overrides = around.dynamic_value("max.connections.per.ip.overrides");
+    pub fn reconfigure(&self, sources: ConfigSources<'_>) {
+        let number = |name| trim(sources.dynamic_value(name)?).parse().ok();
+        let overrides = sources.dynamic_value("max.connections.per.ip.overrides");
         let overrides = overrides.and_then(|text| parse_overrides(text).ok());
         let next = Limits {
             all: number("max.connections").unwrap_or(self.limits.all),

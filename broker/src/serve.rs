@@ -485,7 +485,7 @@ fn open_log(
     live: &datadir::LivePartition,
     is_tiered: bool,
 ) -> OpenedLog {
-    let around = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
+    let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
     let key = (live.topic.clone(), live.partition);
     let hint = RecoveryHint {
         clean: root.clean.is_some() || (is_tiered && !live.exists),
@@ -494,7 +494,7 @@ fn open_log(
         cleaner_offset: root.cleaner_offsets.offsets.get(&key).copied().unwrap_or(0),
         log_start: root.log_starts.offsets.get(&key).copied().unwrap_or(0),
     };
-    let log_config = config.log_config(around, &live.topic);
+    let log_config = config.log_config(sources, &live.topic);
     let history = histories.get(&(live.topic_id, live.partition));
     let look_back = LookBack { history, ..look_back };
     let id = live.topic_id;

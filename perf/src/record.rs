@@ -44,7 +44,7 @@ pub struct Arguments {
 }
 
 /// What one connection's requests were, until they are answered: correlation id to key and version.
-type Asked = Arc<Mutex<HashMap<[u8; 4], [u8; 4]>>>;
+type InFlight = Arc<Mutex<HashMap<[u8; 4], [u8; 4]>>>;
 
 struct Recorder {
     into: PathBuf,
@@ -63,7 +63,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         let broker = TcpStream::connect(arguments.broker)?;
         client.set_nodelay(true)?;
         broker.set_nodelay(true)?;
-        let asked = Asked::default();
+        let asked = InFlight::default();
         let pairs = [(client.try_clone()?, broker.try_clone()?), (broker, client)];
         for (is_answer, (from, to)) in pairs.into_iter().enumerate() {
             let (recorder, asked) = (recorder.clone(), asked.clone());
@@ -82,7 +82,7 @@ impl Recorder {
         &self,
         mut from: TcpStream,
         mut to: &TcpStream,
-        asked: &Asked,
+        asked: &InFlight,
         is_answer: bool,
     ) -> io::Result<()> {
         loop {
@@ -99,7 +99,7 @@ impl Recorder {
         }
     }
 
-    fn keep(&self, content: &[u8], asked: &Asked, is_answer: bool) -> io::Result<()> {
+    fn keep(&self, content: &[u8], asked: &InFlight, is_answer: bool) -> io::Result<()> {
         let mut asked = asked.lock().expect("no thread panics while it holds this");
         if is_answer {
             let Some((id, rest)) = content.split_first_chunk::<4>() else { return Ok(()) };

@@ -36,7 +36,7 @@ const EDGES: [(&str, &[&str]); 7] = [
     ("perf", &["loadgen", "wire"]),
 ];
 /// Where `unsafe` may stand: these modules and what lies under them.
-const UNSAFE_DRAWER: [&str; 3] = ["shard/src/uring", "shard/src/ring", "shard/src/buf"];
+const UNSAFE_DRAWER: [&str; 3] = ["shard/src/uring", "shard/src/lane", "shard/src/buf"];
 /// Spelled so that this file does not contain them.
 const UNFINISHED: [&str; 3] = [concat!("FIX", "ME"), concat!("TO", "DO"), concat!("XX", "X")];
 const UNFINISHED_MACROS: [&str; 3] = ["todo!", "dbg!", "unimplemented!"];
@@ -122,7 +122,7 @@ fn unsafe_has_one_drawer() {
             offenders.push(format!("{}: does not forbid unsafe code", source.path));
         }
     }
-    assert_none("unsafe outside shard's uring, ring and buf", &offenders);
+    assert_none("unsafe outside shard's uring, lane and buf", &offenders);
 }
 
 #[test]

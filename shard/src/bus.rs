@@ -12,7 +12,7 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use crate::ring::{Receiver, Sender, lane};
+use crate::lane::{Receiver, Sender, lane};
 use crate::service::ShardId;
 use crate::uring::EventFd;
 

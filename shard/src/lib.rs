@@ -7,7 +7,7 @@
 //! - One turn of the loop is *take messages → reap completions → call the service → `turn_end` →
 //!   submit once*.
 //! - Memory that the kernel may touch is owned by the ring until the kernel has said it is done.
-//! - `unsafe` lives in `uring`, `ring` and `buf` only.
+//! - `unsafe` lives in `uring`, `lane` and `buf` only.
 //! - Time, randomness, sockets, files and threads can be simulated (`seam`, and `sim` in tests).
 
 // This crate is where the clock, files and sockets come from; see clippy.toml.
@@ -29,12 +29,12 @@ mod host_bare;
 #[cfg(feature = "glommio")]
 mod host_glommio;
 mod idle;
+#[allow(unsafe_code)]
+pub mod lane;
 pub mod net;
 mod output;
 pub mod probe;
 pub mod process;
-#[allow(unsafe_code)]
-pub mod ring;
 mod seam;
 mod service;
 #[cfg(feature = "sim")]

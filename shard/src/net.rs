@@ -1,4 +1,4 @@
-//! Blocking sockets for threads other than shards: the control thread's listener, and the
+//! Blocking sockets for threads other than shards: the HTTP thread's listener, and the
 //! connections of command line tools. Nothing of the data path is here.
 
 use std::io;

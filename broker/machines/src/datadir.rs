@@ -115,7 +115,7 @@ pub enum Kind {
 
 /// Why a directory was rejected. It has not been modified.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum DataDirError {
     /// The directory belongs to a broker in a cluster, but this is a single node.
     Member,
     /// The directory belongs to a single node, but this broker joins a cluster.
@@ -169,64 +169,70 @@ pub enum Refusal {
     },
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for DataDirError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}. Nothing was touched.", self.reason())
     }
 }
 
-impl Refusal {
+impl DataDirError {
     /// What is wrong, and what the operator can do.
     fn reason(&self) -> String {
         match self {
-            Refusal::Member => "the data directory belongs to a broker in a cluster: start with \
+            DataDirError::Member => {
+                "the data directory belongs to a broker in a cluster: start with \
                 --join, or choose another --data-dir"
-                .into(),
-            Refusal::SingleNode => "the data directory belongs to a single node, which is a \
+                    .into()
+            }
+            DataDirError::SingleNode => "the data directory belongs to a single node, which is a \
                 cluster of its own: start without --join, or choose another --data-dir"
                 .into(),
-            Refusal::Kafka => "Apache Kafka wrote this data directory (it has a meta.properties \
+            DataDirError::Kafka => {
+                "Apache Kafka wrote this data directory (it has a meta.properties \
                 and no ringlog.properties). A broker's is taken over with --join; a controller's \
                 is not supported yet: choose another --data-dir"
-                .into(),
-            Refusal::ZooKeeper => "the data directory belongs to a broker that ran with \
+                    .into()
+            }
+            DataDirError::ZooKeeper => "the data directory belongs to a broker that ran with \
                 ZooKeeper (its meta.properties has version 0). Migrate the cluster to KRaft first"
                 .into(),
-            Refusal::Controller => "the data directory belongs to a node that is also a \
+            DataDirError::Controller => "the data directory belongs to a node that is also a \
                 controller, and Ringlog can only replace its broker. Add Ringlog under a new node \
                 id, and reassign the partitions to it"
                 .into(),
-            Refusal::UnknownRetention => "the data directory belongs to an Apache broker, which \
+            DataDirError::UnknownRetention => {
+                "the data directory belongs to an Apache broker, which \
                 may have kept records for longer than the 7 days that Ringlog keeps by default. \
                 Give Ringlog that broker's settings with --config server.properties, or state the \
                 retention, for example with --set log.retention.hours=168"
-                .into(),
-            Refusal::UnfinishedMove { name } => format!(
+                    .into()
+            }
+            DataDirError::UnfinishedMove { name } => format!(
                 "the directory {name} is a replica that Apache Kafka was moving between two \
                  log.dirs. Start Apache Kafka again, and let it finish the move"
             ),
-            Refusal::Foreign { names } => format!(
+            DataDirError::Foreign { names } => format!(
                 "the data directory is neither empty nor Ringlog's (it has {}): choose another \
                  --data-dir",
                 names.join(", ")
             ),
-            Refusal::Unfinished { names } => format!(
+            DataDirError::Unfinished { names } => format!(
                 "formatting of the data directory was interrupted, and since then {} came into \
                  it: remove what is not Ringlog's, or choose another --data-dir",
                 names.join(", ")
             ),
-            Refusal::Version { found } => format!(
+            DataDirError::Version { found } => format!(
                 "the data directory has format.version {found} (in {RINGLOG_PROPERTIES}), this \
                  version of Ringlog reads {FORMAT_VERSION}: start the version that wrote it"
             ),
-            Refusal::Damaged { file, why } => {
+            DataDirError::Damaged { file, why } => {
                 format!("{file} in the data directory is damaged: {why}. Restore it from a backup")
             }
-            Refusal::NodeId { found, expected } => format!(
+            DataDirError::NodeId { found, expected } => format!(
                 "the data directory belongs to node.id {found}, this node is {expected}: start \
                  with --node-id {found} or choose another --data-dir"
             ),
-            Refusal::UnexpectedDirectory { name } => format!(
+            DataDirError::UnexpectedDirectory { name } => format!(
                 "the directory {name} in the data directory is no partition (topic-number): move \
                  it away"
             ),
@@ -234,32 +240,36 @@ impl Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for DataDirError {}
 
 /// Classifies a data directory. `ours` is the content of [`RINGLOG_PROPERTIES`], if that file
 /// exists. A broker that `joins` a cluster also accepts a directory of Apache Kafka.
 ///
 /// # Errors
 /// The directory must not be used or modified.
-pub fn classify(entries: &[Entry], ours: Option<&[u8]>, joins: bool) -> Result<Kind, Refusal> {
+pub fn classify(entries: &[Entry], ours: Option<&[u8]>, joins: bool) -> Result<Kind, DataDirError> {
     let Some(ours) = ours else {
         if has(entries, META_PROPERTIES) {
-            return if joins { Ok(Kind::Ours) } else { Err(Refusal::Kafka) };
+            return if joins { Ok(Kind::Ours) } else { Err(DataDirError::Kafka) };
         }
         let first_write = format!("{RINGLOG_PROPERTIES}{TMP_SUFFIX}");
         let names = unexpected_entries(entries, &[LOCK, LOST_AND_FOUND, &first_write]);
-        return if names.is_empty() { Ok(Kind::Blank) } else { Err(Refusal::Foreign { names }) };
+        return if names.is_empty() {
+            Ok(Kind::Blank)
+        } else {
+            Err(DataDirError::Foreign { names })
+        };
     };
     let keys = properties(ours);
     let is_member = match keys.get("format.version").map(String::as_str) {
         Some(version) if version == FORMAT_VERSION.to_string() => false,
         Some(version) if version == MEMBER_FORMAT_VERSION.to_string() => true,
-        Some(version) => return Err(Refusal::Version { found: version.to_string() }),
+        Some(version) => return Err(DataDirError::Version { found: version.to_string() }),
         None => return Err(damaged(RINGLOG_PROPERTIES, "format.version is missing".into())),
     };
     match keys.get("state").map(String::as_str) {
-        Some("ready") if is_member && !joins => Err(Refusal::Member),
-        Some("ready") if joins && !is_member => Err(Refusal::SingleNode),
+        Some("ready") if is_member && !joins => Err(DataDirError::Member),
+        Some("ready") if joins && !is_member => Err(DataDirError::SingleNode),
         Some("ready") => Ok(Kind::Ours),
         Some("formatting") => {
             let files = [RINGLOG_PROPERTIES, META_PROPERTIES, BOOTSTRAP_CHECKPOINT];
@@ -268,7 +278,7 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>, joins: bool) -> Result<K
             known.extend(files);
             known.extend(being_written.iter().map(String::as_str));
             let names = unexpected_entries(entries, &known);
-            if names.is_empty() { Ok(Kind::Blank) } else { Err(Refusal::Unfinished { names }) }
+            if names.is_empty() { Ok(Kind::Blank) } else { Err(DataDirError::Unfinished { names }) }
         }
         state => {
             let found = state.unwrap_or("nothing");
@@ -291,8 +301,8 @@ fn unexpected_entries(entries: &[Entry], known: &[&str]) -> Vec<String> {
     names
 }
 
-fn damaged(file: &'static str, why: String) -> Refusal {
-    Refusal::Damaged { file, why }
+fn damaged(file: &'static str, why: String) -> DataDirError {
+    DataDirError::Damaged { file, why }
 }
 
 fn properties(bytes: &[u8]) -> BTreeMap<String, String> {

@@ -266,7 +266,7 @@ impl Default for Sessions {
 }
 
 /// A partition as a request names it.
-pub type Asked = (Named, Arc<TopicName>, i32, Wanted);
+pub type RequestedPartition = (Named, Arc<TopicName>, i32, Wanted);
 
 impl Sessions {
     /// An empty cache with limits on sessions and on their total partitions.
@@ -298,7 +298,7 @@ impl Sessions {
         draw: &mut dyn FnMut() -> u32,
         (shard, shards): (usize, usize),
         owner: Owner,
-        asked: Vec<Asked>,
+        asked: Vec<RequestedPartition>,
     ) -> Option<Key> {
         if has_overlong_name(&asked)
             || !self.make_room(now_ms, owner, asked.len())
@@ -417,7 +417,7 @@ impl Sessions {
         &mut self,
         key: Key,
         now_ms: i64,
-        asked: &[Asked],
+        asked: &[RequestedPartition],
         forgotten: &[(Named, i32)],
     ) -> bool {
         let Some(session) = self.table.get_mut(key) else { return false };
@@ -449,7 +449,7 @@ impl Sessions {
 
 /// Whether a name is too long for a topic. Such names are not cached, because the cache's limit
 /// counts partitions, not bytes.
-fn has_overlong_name(asked: &[Asked]) -> bool {
+fn has_overlong_name(asked: &[RequestedPartition]) -> bool {
     asked.iter().any(|(_, topic, ..)| topic.name.len() > TOPIC_NAME_BYTES_MAX)
 }
 
@@ -465,7 +465,7 @@ mod tests {
     const CONSUMER: Owner = Owner { by_id: true, is_follower: false };
     const NONE: [(Named, i32); 0] = [];
 
-    fn asked(indexes: &[i32]) -> Vec<Asked> {
+    fn asked(indexes: &[i32]) -> Vec<RequestedPartition> {
         let name = Arc::new(TopicName { name: "t".into(), id: Uuid([1; 16]) });
         let wanted = Wanted {
             leader_epoch: -1,

@@ -62,7 +62,7 @@ pub enum Role {
     /// The node has a replica, but another node leads or there is no leader.
     Follower,
     /// The node has no replica, and therefore no log.
-    Elsewhere,
+    NoReplica,
 }
 
 impl Role {
@@ -71,7 +71,7 @@ impl Role {
         match metadata.replicas.contains(&node_id) {
             true if metadata.leader == node_id => Role::Leader,
             true => Role::Follower,
-            false => Role::Elsewhere,
+            false => Role::NoReplica,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! One shard's table of all topics and of where each partition is. Requests are routed with it.
 //!
-//! Invariant: the entries by name and by id agree. The key in a [`Place::Open`] identifies the
+//! Invariant: the entries by name and by id agree. The key in a [`Place::Leader`] identifies the
 //! partition's log in this shard's table of logs.
 
 use std::collections::HashMap;
@@ -16,15 +16,15 @@ use crate::slab::Key;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     /// The shard with this index owns the partition.
-    Remote(usize),
+    OtherShard(usize),
     /// This shard owns the partition, and its log is being opened.
     Opening,
     /// This shard owns the partition, and this node leads it. The key identifies its log.
-    Open(Key),
+    Leader(Key),
     /// This shard owns the partition, but this node does not lead it. The key identifies its log.
     Follower(Key),
     /// The partition maps to this shard, but this node has no replica of it.
-    Elsewhere,
+    NoReplica,
     /// This shard owns the partition, but its log could not be opened.
     Failed,
 }

@@ -34,7 +34,7 @@ const ZSTD_VERSION_MIN: i16 = 7;
 
 /// Why a batch is refused: the error code, and the details that Produce v8+ returns (KIP-467).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ProduceError {
     /// The error code of the response.
     pub code: ErrorCode,
     /// The error message, which may be empty.
@@ -52,15 +52,15 @@ pub struct RecordProblem {
     pub why: String,
 }
 
-impl From<(ErrorCode, &'static str)> for Refusal {
-    fn from((code, why): (ErrorCode, &'static str)) -> Refusal {
-        Refusal { code, why, records: Vec::new() }
+impl From<(ErrorCode, &'static str)> for ProduceError {
+    fn from((code, why): (ErrorCode, &'static str)) -> ProduceError {
+        ProduceError { code, why, records: Vec::new() }
     }
 }
 
 /// The context in which a batch is validated.
 #[derive(Clone, Copy, Debug)]
-pub struct Around<'a> {
+pub struct BatchContext<'a> {
     /// The settings of the batch's topic.
     pub rules: &'a TopicRules,
     /// The version of the Produce request that carries the batch.
@@ -77,26 +77,26 @@ pub struct Around<'a> {
 /// Kafka's code for the first rule that is broken.
 pub fn check<'a>(
     records: Option<&'a [u8]>,
-    around: Around<'_>,
+    context: BatchContext<'_>,
     codecs: &'a mut Codecs,
-) -> Result<Batch<'a>, Refusal> {
-    let batch = only_batch(records.unwrap_or_default(), around.produce_version)?;
-    check_header(&batch, around.rules)?;
+) -> Result<Batch<'a>, ProduceError> {
+    let batch = only_batch(records.unwrap_or_default(), context.produce_version)?;
+    check_header(&batch, context.rules)?;
     batch.verify_crc().map_err(refuse)?;
     check_header_fields(batch.header())?;
     let compression = batch.header().compression().map_err(refuse)?;
-    match around.rules.recompress {
+    match context.rules.recompress {
         Recompress::To(to, level) if to != compression => {
-            recompressed(&batch, around, codecs, to, level)
+            recompressed(&batch, context, codecs, to, level)
         }
         _ if compression == Compression::None => {
             let summary = batch.walk().map_err(refuse)?;
-            check_records(&batch, &summary, around, codecs)?;
-            Ok(stamped(batch, around, summary.max_timestamp))
+            check_records(&batch, &summary, context, codecs)?;
+            Ok(stamped(batch, context, summary.max_timestamp))
         }
         _ => {
-            let max_timestamp = compressed(&batch, around, codecs)?;
-            Ok(stamped(batch, around, max_timestamp))
+            let max_timestamp = compressed(&batch, context, codecs)?;
+            Ok(stamped(batch, context, max_timestamp))
         }
     }
 }
@@ -104,7 +104,7 @@ pub fn check<'a>(
 /// Checks that `records` is exactly one batch, in a format and compression that the request's
 /// version allows (rule 14 of `wire/PROTOCOL.md`). As in Kafka, trailing bytes that are not a whole
 /// batch are ignored.
-fn only_batch(records: &[u8], produce_version: i16) -> Result<Batch<'_>, Refusal> {
+fn only_batch(records: &[u8], produce_version: i16) -> Result<Batch<'_>, ProduceError> {
     let Some((first, rest)) = next_batch(records)? else {
         return Err((ErrorCode::InvalidRecord, "Expected one record batch, found none.").into());
     };
@@ -126,7 +126,7 @@ type BatchAndRest<'a> = (&'a [u8], &'a [u8]);
 
 /// Splits `bytes` into the first batch, in any format, and the rest. Kafka does this in
 /// `ByteBufferLogInputStream`.
-fn next_batch(bytes: &[u8]) -> Result<Option<BatchAndRest<'_>>, Refusal> {
+fn next_batch(bytes: &[u8]) -> Result<Option<BatchAndRest<'_>>, ProduceError> {
     let Some(&[a, b, c, d]) = bytes.get(LENGTH_AT..OVERHEAD_BYTES) else { return Ok(None) };
     let length = i32::from_be_bytes([a, b, c, d]);
     let corrupt = |why| Err((ErrorCode::CorruptMessage, why).into());
@@ -141,7 +141,7 @@ fn next_batch(bytes: &[u8]) -> Result<Option<BatchAndRest<'_>>, Refusal> {
     Ok(bytes.split_at_checked(OVERHEAD_BYTES + length))
 }
 
-fn check_header(batch: &Batch<'_>, rules: &TopicRules) -> Result<(), Refusal> {
+fn check_header(batch: &Batch<'_>, rules: &TopicRules) -> Result<(), ProduceError> {
     let header = batch.header();
     assert!(header.size() >= HEADER_BYTES, "parse() checked it");
     let refusal = if header.base_offset != 0 {
@@ -155,7 +155,7 @@ fn check_header(batch: &Batch<'_>, rules: &TopicRules) -> Result<(), Refusal> {
 }
 
 /// Validates the header's record and producer fields.
-fn check_header_fields(header: &BatchHeader) -> Result<(), Refusal> {
+fn check_header_fields(header: &BatchHeader) -> Result<(), ProduceError> {
     use ErrorCode::InvalidRecord;
     let count = header.records_count;
     let is_idempotent = header.producer_id >= 0;
@@ -175,13 +175,17 @@ fn check_header_fields(header: &BatchHeader) -> Result<(), Refusal> {
 
 /// Validates a compressed batch that is stored unchanged. Returns its largest timestamp.
 #[cold]
-fn compressed(batch: &Batch<'_>, around: Around<'_>, codecs: &mut Codecs) -> Result<i64, Refusal> {
-    if around.rules.validation == Validation::Header {
-        check_stated_timestamps(batch.header(), around)?;
+fn compressed(
+    batch: &Batch<'_>,
+    context: BatchContext<'_>,
+    codecs: &mut Codecs,
+) -> Result<i64, ProduceError> {
+    if context.rules.validation == Validation::Header {
+        check_stated_timestamps(batch.header(), context)?;
         return Ok(batch.header().max_timestamp);
     }
     let summary = batch.walk_opened(codecs).map_err(refuse)?;
-    check_records(batch, &summary, around, codecs)?;
+    check_records(batch, &summary, context, codecs)?;
     Ok(summary.max_timestamp)
 }
 
@@ -190,26 +194,26 @@ fn compressed(batch: &Batch<'_>, around: Around<'_>, codecs: &mut Codecs) -> Res
 #[cold]
 fn recompressed<'a>(
     batch: &Batch<'_>,
-    around: Around<'_>,
+    context: BatchContext<'_>,
     codecs: &'a mut Codecs,
     to: Compression,
     level: i32,
-) -> Result<Batch<'a>, Refusal> {
-    let bytes_max = around.rules.message_bytes_max.saturating_sub(HEADER_BYTES);
+) -> Result<Batch<'a>, ProduceError> {
+    let bytes_max = context.rules.message_bytes_max.saturating_sub(HEADER_BYTES);
     let (summary, header) = batch.recompress(codecs, to, level, bytes_max).map_err(refuse)?;
-    check_records(batch, &summary, around, codecs)?;
-    Ok(stamped(Batch::from_parts(header, codecs.body()), around, summary.max_timestamp))
+    check_records(batch, &summary, context, codecs)?;
+    Ok(stamped(Batch::from_parts(header, codecs.body()), context, summary.max_timestamp))
 }
 
 /// Sets the header's timestamp type and largest timestamp as Kafka does (rule 17 of
 /// `wire/PROTOCOL.md`). The largest timestamp comes from the records, or is the broker's time with
 /// LogAppendTime.
 #[inline]
-fn stamped<'a>(batch: Batch<'a>, around: Around<'_>, max_timestamp: i64) -> Batch<'a> {
-    let kind = around.rules.timestamp_type;
+fn stamped<'a>(batch: Batch<'a>, context: BatchContext<'_>, max_timestamp: i64) -> Batch<'a> {
+    let kind = context.rules.timestamp_type;
     let max_timestamp = match kind {
         TimestampType::CreateTime => max_timestamp.max(NO_TIMESTAMP),
-        TimestampType::LogAppendTime => around.now_ms,
+        TimestampType::LogAppendTime => context.now_ms,
     };
     let header = batch.header();
     if header.timestamp_type() == kind && header.max_timestamp == max_timestamp {
@@ -225,34 +229,35 @@ fn stamped<'a>(batch: Batch<'a>, around: Around<'_>, max_timestamp: i64) -> Batc
 fn check_records(
     batch: &Batch<'_>,
     summary: &WalkSummary,
-    around: Around<'_>,
+    context: BatchContext<'_>,
     codecs: &mut Codecs,
-) -> Result<(), Refusal> {
-    let rules = around.rules;
+) -> Result<(), ProduceError> {
+    let rules = context.rules;
     let is_ours = is_marked(batch.header(), rules);
     let lacks_keys = rules.compacted && summary.null_keys > 0;
     // If timestamps overflowed, the summary is useless, so check each record.
     let has_wrapped = summary.min_timestamp > summary.max_timestamp;
     let is_off = rules.timestamp_type == TimestampType::CreateTime
         && (has_wrapped
-            || summary.min_timestamp < around.now_ms.saturating_sub(rules.timestamp_before_max_ms)
-            || summary.max_timestamp > around.now_ms.saturating_add(rules.timestamp_after_max_ms));
-    if lacks_keys || is_off || is_ours { find_problems(batch, around, codecs) } else { Ok(()) }
+            || summary.min_timestamp
+                < context.now_ms.saturating_sub(rules.timestamp_before_max_ms)
+            || summary.max_timestamp > context.now_ms.saturating_add(rules.timestamp_after_max_ms));
+    if lacks_keys || is_off || is_ours { find_problems(batch, context, codecs) } else { Ok(()) }
 }
 
 /// Fails with a list of the records that break a rule, if there are any.
 #[cold]
 fn find_problems(
     batch: &Batch<'_>,
-    around: Around<'_>,
+    context: BatchContext<'_>,
     codecs: &mut Codecs,
-) -> Result<(), Refusal> {
+) -> Result<(), ProduceError> {
     let mut records = Vec::new();
     let mut code = None;
-    let is_ours = is_marked(batch.header(), around.rules);
-    let records_max = around.problems_max.min(RECORD_PROBLEMS_MAX);
+    let is_ours = is_marked(batch.header(), context.rules);
+    let records_max = context.problems_max.min(RECORD_PROBLEMS_MAX);
     let note = |seen: &Seen| {
-        if let Some(problem) = problem_of(seen, is_ours, around) {
+        if let Some(problem) = problem_of(seen, is_ours, context) {
             // A timestamp error takes precedence over other errors.
             if code != Some(ErrorCode::InvalidTimestamp) {
                 code = Some(problem.code());
@@ -275,7 +280,7 @@ fn find_problems(
         Some(ErrorCode::InvalidTimestamp) => "Records have timestamps that the topic refuses.",
         Some(_) => "Records without a key cannot be written to a compacted topic.",
     };
-    Err(Refusal { code: code.expect("it was just matched"), why, records })
+    Err(ProduceError { code: code.expect("it was just matched"), why, records })
 }
 
 /// Whether a client has marked its batch as LogAppendTime on a LogAppendTime topic, which rule 15
@@ -311,8 +316,8 @@ impl Problem {
     }
 }
 
-fn problem_of(seen: &Seen, is_ours: bool, around: Around<'_>) -> Option<Problem> {
-    let Around { rules, now_ms, .. } = around;
+fn problem_of(seen: &Seen, is_ours: bool, context: BatchContext<'_>) -> Option<Problem> {
+    let BatchContext { rules, now_ms, .. } = context;
     if rules.compacted && !seen.has_key {
         return Some(Problem::NoKey);
     }
@@ -320,7 +325,7 @@ fn problem_of(seen: &Seen, is_ours: bool, around: Around<'_>) -> Option<Problem>
         return Some(Problem::Marked);
     }
     let limits = rules.timestamp_type == TimestampType::CreateTime;
-    if !limits || seen.timestamp == NO_TIMESTAMP || is_timestamp_in_range(seen.timestamp, around) {
+    if !limits || seen.timestamp == NO_TIMESTAMP || is_timestamp_in_range(seen.timestamp, context) {
         return None;
     }
     let (timestamp, low) = (seen.timestamp, now_ms.saturating_sub(rules.timestamp_before_max_ms));
@@ -330,16 +335,20 @@ fn problem_of(seen: &Seen, is_ours: bool, around: Around<'_>) -> Option<Problem>
 
 /// Whether `timestamp` is within the topic's limits. As in Kafka, the subtraction wraps on
 /// overflow.
-fn is_timestamp_in_range(timestamp: i64, around: Around<'_>) -> bool {
-    let age = around.now_ms.wrapping_sub(timestamp);
-    age <= around.rules.timestamp_before_max_ms
-        && age.wrapping_neg() <= around.rules.timestamp_after_max_ms
+fn is_timestamp_in_range(timestamp: i64, context: BatchContext<'_>) -> bool {
+    let age = context.now_ms.wrapping_sub(timestamp);
+    age <= context.rules.timestamp_before_max_ms
+        && age.wrapping_neg() <= context.rules.timestamp_after_max_ms
 }
 
 /// Checks the header's timestamps, for a batch whose records are not decompressed.
-fn check_stated_timestamps(header: &BatchHeader, around: Around<'_>) -> Result<(), Refusal> {
-    let limits = around.rules.timestamp_type == TimestampType::CreateTime;
-    let is_off = |timestamp| timestamp != NO_TIMESTAMP && !is_timestamp_in_range(timestamp, around);
+fn check_stated_timestamps(
+    header: &BatchHeader,
+    context: BatchContext<'_>,
+) -> Result<(), ProduceError> {
+    let limits = context.rules.timestamp_type == TimestampType::CreateTime;
+    let is_off =
+        |timestamp| timestamp != NO_TIMESTAMP && !is_timestamp_in_range(timestamp, context);
     if limits && (is_off(header.max_timestamp) || is_off(header.base_timestamp)) {
         let why = "The batch's timestamps are outside the topic's range.";
         return Err((ErrorCode::InvalidTimestamp, why).into());
@@ -348,7 +357,7 @@ fn check_stated_timestamps(header: &BatchHeader, around: Around<'_>) -> Result<(
 }
 
 /// Maps the errors of an unreadable batch to Kafka's error codes.
-fn refuse(error: BatchError) -> Refusal {
+fn refuse(error: BatchError) -> ProduceError {
     let refusal = match error {
         BatchError::Crc { .. } => (ErrorCode::CorruptMessage, "The batch's CRC does not match."),
         BatchError::Compression(_) => {
@@ -385,9 +394,9 @@ mod tests {
 
     fn code(records: Option<&[u8]>, rules: &TopicRules, produce_version: i16) -> ErrorCode {
         let problems_max = RECORD_PROBLEMS_MAX;
-        let around = Around { rules, produce_version, now_ms: 1000, problems_max };
+        let context = BatchContext { rules, produce_version, now_ms: 1000, problems_max };
         let mut codecs = Codecs::new();
-        let checked = check(records, around, &mut codecs);
+        let checked = check(records, context, &mut codecs);
         checked.map_or_else(|refusal| refusal.code, |_| ErrorCode::None)
     }
     const COUNT_AT: usize = HEADER_BYTES - 4;
@@ -526,10 +535,11 @@ mod tests {
             recompress: Recompress::To(Compression::None, 0),
             ..timely()
         };
-        let around = Around { rules: &rules, produce_version: 9, now_ms: 1000, problems_max: 9 };
+        let context =
+            BatchContext { rules: &rules, produce_version: 9, now_ms: 1000, problems_max: 9 };
         let mut codecs = Codecs::new();
         let small = compressed(&plain, Compression::Gzip);
-        let checked = check(Some(&small), around, &mut codecs).expect("no time is no problem");
+        let checked = check(Some(&small), context, &mut codecs).expect("no time is no problem");
         assert_eq!(checked.body(), &plain[HEADER_BYTES..]);
         codecs.trim();
         assert!(codecs.kept_bytes() < 1 << 20, "it is given back once the log has it");
@@ -538,13 +548,14 @@ mod tests {
     #[test]
     fn batches_of_a_request_share_what_they_may_open_to() {
         let rules = TopicRules { message_bytes_max: 1 << 20, ..rules() };
-        let around = Around { rules: &rules, produce_version: 9, now_ms: 1000, problems_max: 9 };
+        let context =
+            BatchContext { rules: &rules, produce_version: 9, now_ms: 1000, problems_max: 9 };
         let plain = at(0, &[1000], 4 << 20);
         for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
             let small = compressed(&plain, codec);
             let mut codecs = Codecs::new();
             codecs.allow(9 << 20);
-            let taken = |codecs: &mut Codecs| check(Some(&small), around, codecs).is_ok();
+            let taken = |codecs: &mut Codecs| check(Some(&small), context, codecs).is_ok();
             let took = [(); 4].map(|()| taken(&mut codecs));
             assert_eq!((took, codecs.left() < 1 << 20), ([true, true, false, false], true));
             codecs.allow(9 << 20);
@@ -557,9 +568,10 @@ mod tests {
         let (bytes, rules) = (at(0, &[5000; 300], 1), timely());
         let rules = TopicRules { message_bytes_max: 1 << 20, ..rules };
         for (problems_max, named) in [(0, 0), (7, 7), (1000, RECORD_PROBLEMS_MAX)] {
-            let around = Around { rules: &rules, produce_version: 9, now_ms: 1000, problems_max };
+            let context =
+                BatchContext { rules: &rules, produce_version: 9, now_ms: 1000, problems_max };
             let mut codecs = Codecs::new();
-            let refusal = check(Some(&bytes), around, &mut codecs).expect_err("the future");
+            let refusal = check(Some(&bytes), context, &mut codecs).expect_err("the future");
             assert_eq!(refusal.code, ErrorCode::InvalidTimestamp);
             assert_eq!(refusal.records.len(), named);
         }

@@ -16,7 +16,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let (id, version) = (view.transactional_id.clone(), request.version);
     let offsets_partition = world.offsets_partition_of(&view.group_id);
     let event = move |to| Event::AddOffsets { to, version, request: view, offsets_partition };
-    request.ask_transaction(world, &id, event, |answer| match answer {
+    request.call_transaction(world, &id, event, |answer| match answer {
         Ok(Response::AddOffsets(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::txn::{Event, Refused, Response};
 use ringlog_wire::api::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -33,10 +33,10 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         return Outcome::too_many_partitions(request.api);
     }
     let unheard = transactions.clone();
-    let asks = transactions.into_iter().map(|transaction| {
+    let subrequests = transactions.into_iter().map(|transaction| {
         let (id, refused) = (transaction.transactional_id.clone(), unknown(world, &transaction));
         let event = move |to| Event::AddPartitions { to, version, transaction, refused };
-        (id, Ask::Transaction(Box::new(event)))
+        (id, CoordinatorRequest::Transaction(Box::new(event)))
     });
     let respond = move |answers: Vec<_>| {
         let results = unheard.into_iter().zip(answers).map(|(asked, answer)| match answer {
@@ -46,7 +46,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         });
         response(version, results.collect())
     };
-    request.ask_coordinators(world, Kind::Transactions, asks, Weight::Light, respond)
+    request.call_coordinators(world, Kind::Transactions, subrequests, Weight::Light, respond)
 }
 
 /// Up to version 3 a request has one transaction, in fields of its own.

@@ -10,7 +10,7 @@ use ringlog_machines::metadata::alter::{
     ConfigChanges, Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding,
 };
 use ringlog_machines::metadata::image::RESOURCE_BROKER;
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_wire::api::alter_configs::AlterConfigsRequest;
 use ringlog_wire::api::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use ringlog_wire::error::ErrorCode;
@@ -75,20 +75,20 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
 fn pass_on(
     world: &World,
     request: &Request<'_>,
-    ask: ConfigChanges,
+    changes: ConfigChanges,
     named: Vec<Resource>,
     bytes: usize,
 ) -> Outcome {
     let to = request.reply_to();
-    if let [resource] = &ask.resources[..]
+    if let [resource] = &changes.resources[..]
         && resource.kind == RESOURCE_BROKER_LOGGER
-        && !ask.replace
+        && !changes.replace
     {
-        let result = broker_loggers::alter(resource, ask.validate_only);
+        let result = broker_loggers::alter(resource, changes.validate_only);
         return Outcome::Reply(reply(to, named.into_iter().zip([result])));
     }
     if world.config.cluster.is_some() {
-        let results: Vec<_> = ask.resources.iter().map(check_before_forwarding).collect();
+        let results: Vec<_> = changes.resources.iter().map(check_before_forwarding).collect();
         if results.iter().all(Result::is_ok) {
             return forward::handle(request);
         }
@@ -109,7 +109,11 @@ fn pass_on(
         assert!(named.len() == results.len(), "a result for each resource");
         reply(to, named.into_iter().zip(results))
     });
-    Outcome::AskController(ControllerCall { ask: ControlAsk::AlterConfigs(ask), bytes, respond })
+    Outcome::CallController(ControllerCall {
+        subrequest: ControllerRequest::AlterConfigs(changes),
+        bytes,
+        respond,
+    })
 }
 
 /// The name under which a resource is stored in the metadata log, or the reason why the name is

@@ -47,7 +47,7 @@ fn answer(world: &World, view: &AlterReplicaLogDirsRequest) -> AlterReplicaLogDi
             error_code: match world.placed(name, partition_index) {
                 _ if !is_own => ErrorCode::LogDirNotFound,
                 Err(code) => code,
-                Ok((of, _)) if world.role(of) == Role::Elsewhere => ErrorCode::ReplicaNotAvailable,
+                Ok((of, _)) if world.role(of) == Role::NoReplica => ErrorCode::ReplicaNotAvailable,
                 Ok((of, _)) if world.offline.cause(of.topic, of.index).is_some() => {
                     ErrorCode::KafkaStorageError
                 }

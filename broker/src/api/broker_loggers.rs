@@ -2,14 +2,14 @@
 //!
 //! The levels belong to the process, so no controller is asked.
 
-use ringlog_machines::metadata::alter::{Change, Op, Refusal, ResourceChange, check_form};
+use ringlog_machines::metadata::alter::{Change, MetadataError, Op, ResourceChange, check_form};
 use ringlog_wire::error::ErrorCode;
 use tracing::level_filters::LevelFilter;
 
 use crate::loggers::{self, LEVELS, Loggers, ROOT};
 
 /// Makes all changes of a broker logger resource, or none of them.
-pub(super) fn alter(resource: &ResourceChange, validate_only: bool) -> Result<(), Refusal> {
+pub(super) fn alter(resource: &ResourceChange, validate_only: bool) -> Result<(), MetadataError> {
     let invalid = |text: &str| (ErrorCode::InvalidRequest, text.to_string());
     check_form(resource)?;
     resource.name.as_ref().map_err(|why| invalid(why))?;
@@ -31,7 +31,7 @@ pub(super) fn alter(resource: &ResourceChange, validate_only: bool) -> Result<()
 fn new_level(
     loggers: &Loggers,
     (name, op, value): &Change,
-) -> Result<Option<LevelFilter>, Refusal> {
+) -> Result<Option<LevelFilter>, MetadataError> {
     let refuse = |code, text: &str| Err((code, text.to_string()));
     match op {
         Op::Append | Op::Subtract | Op::Unknown(_) => {

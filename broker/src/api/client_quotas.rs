@@ -18,7 +18,7 @@ const MATCH_EXACT: i8 = 0;
 const MATCH_DEFAULT: i8 = 1;
 const MATCH_ANY: i8 = 2;
 
-type Refusal = (ErrorCode, &'static str);
+type QuotaError = (ErrorCode, &'static str);
 
 /// Answers a DescribeClientQuotas request.
 pub fn describe(request: &Request<'_>) -> Outcome {
@@ -56,7 +56,7 @@ fn alter_entity(world: &World, EntryData { entity, ops }: EntryData) -> EntryRes
     EntryResult { error_code, error_message: refusal.map(String::from), entity }
 }
 
-fn check_filter(components: &[ComponentData]) -> Result<(), Refusal> {
+fn check_filter(components: &[ComponentData]) -> Result<(), QuotaError> {
     check_entity_types(components.iter().map(|component| component.entity_type.as_str()))?;
     components.iter().try_for_each(|component| match (component.match_type, &component.r#match) {
         (MATCH_EXACT, Some(_)) | (MATCH_DEFAULT | MATCH_ANY, None) => Ok(()),
@@ -67,7 +67,7 @@ fn check_filter(components: &[ComponentData]) -> Result<(), Refusal> {
 }
 
 /// An entity is a user, a client id, both of these, or an IP address.
-fn check_entity_types<'a>(types: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
+fn check_entity_types<'a>(types: impl Iterator<Item = &'a str>) -> Result<(), QuotaError> {
     let mut seen = Vec::new();
     for name in types {
         match name {
@@ -86,6 +86,6 @@ fn check_entity_types<'a>(types: impl Iterator<Item = &'a str>) -> Result<(), Re
     Ok(())
 }
 
-fn invalid(text: &'static str) -> Result<(), Refusal> {
+fn invalid(text: &'static str) -> Result<(), QuotaError> {
     Err((ErrorCode::InvalidRequest, text))
 }

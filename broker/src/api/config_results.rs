@@ -1,6 +1,6 @@
 //! The response of AlterConfigs and IncrementalAlterConfigs.
 
-use ringlog_machines::metadata::alter::Refusal;
+use ringlog_machines::metadata::alter::MetadataError;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::alter_configs::{AlterConfigsResourceResponse, AlterConfigsResponse};
 use ringlog_wire::error::ErrorCode;
@@ -14,7 +14,7 @@ pub type Resource = (i8, String);
 /// The reply that tells for each resource whether it was changed.
 pub fn reply(
     to: ReplyTo,
-    results: impl Iterator<Item = (Resource, Result<(), Refusal>)>,
+    results: impl Iterator<Item = (Resource, Result<(), MetadataError>)>,
 ) -> Reply<Slice> {
     let responses = results.map(|((kind, name), result)| {
         let (error_code, error_message) = match result {

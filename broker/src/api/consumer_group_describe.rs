@@ -2,7 +2,7 @@
 //!
 //! v1: which protocol each member speaks (KIP-848, KIP-1099; rule 75 of `wire/PROTOCOL.md`).
 
-use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::group::{Event, Response};
 use ringlog_machines::metadata::features::GROUP_VERSION;
 use ringlog_wire::api::consumer_group_describe::{
@@ -30,10 +30,10 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         let refusal = ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups };
         return Outcome::Reply(request.reply_to().answer(&refusal));
     }
-    let asks = ids.clone().into_iter().map(|id| {
+    let subrequests = ids.clone().into_iter().map(|id| {
         let asked = id.clone();
         let event = move |to| Event::ConsumerDescribe { to, group_id: id };
-        (asked, Ask::Group(Box::new(event)))
+        (asked, CoordinatorRequest::Group(Box::new(event)))
     });
     let respond = move |answers: Vec<_>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
@@ -48,7 +48,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         }
         ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups }
     };
-    request.ask_coordinators(world, Kind::Groups, asks, Weight::LargeAnswers, respond)
+    request.call_coordinators(world, Kind::Groups, subrequests, Weight::LargeAnswers, respond)
 }
 
 /// The result for a group whose coordinator could not answer.

@@ -28,7 +28,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let id = view.group_id.clone();
     let (client, version) = (request.client(), request.version);
     let event = move |to| Event::ConsumerHeartbeat { to, client, version, request: view };
-    request.ask_group(world, &id, event, |answer| match answer {
+    request.call_group(world, &id, event, |answer| match answer {
         Ok(Response::ConsumerHeartbeat(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => ConsumerGroupHeartbeatResponse { error_code, ..Default::default() },

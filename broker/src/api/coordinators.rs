@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use ringlog_machines::coordinator::{Answer, Ask, Kind, Ticket};
+use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind, Ticket};
 use ringlog_machines::group::{self, Client};
 use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_machines::txn;
@@ -44,26 +44,29 @@ pub(super) fn available(answers: CoordinatorAnswers) -> Result<Vec<Answer>, Erro
 impl Request<'_> {
     /// Sends a request to the coordinator of each id, and replies with the response that `respond`
     /// builds from the results.
-    pub fn ask_coordinators<R: Message>(
+    pub fn call_coordinators<R: Message>(
         &self,
         world: &World,
         kind: Kind,
-        asks: impl IntoIterator<Item = (impl AsRef<str>, Ask)>,
+        subrequests: impl IntoIterator<Item = (impl AsRef<str>, CoordinatorRequest)>,
         weight: Weight,
         respond: impl FnOnce(CoordinatorAnswers) -> R + 'static,
     ) -> Outcome {
         let partition = |id: &str| world.coordinator_of(kind, id);
-        let questions = asks.into_iter().map(|(id, ask)| (partition(id.as_ref()), ask)).collect();
+        let subrequests = subrequests
+            .into_iter()
+            .map(|(id, subrequest)| (partition(id.as_ref()), subrequest))
+            .collect();
         let respond = self.respond(respond);
-        Outcome::AskCoordinators(CoordinatorCall { questions, weight, respond })
+        Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
     /// Sends a request to every coordinator of this kind whose partition this broker leads.
-    pub fn ask_each_coordinator<R: Message>(
+    pub fn call_each_coordinator<R: Message>(
         &self,
         world: &World,
         kind: Kind,
-        ask: impl Fn() -> Ask,
+        subrequest: impl Fn() -> CoordinatorRequest,
         respond: impl FnOnce(CoordinatorAnswers) -> R + 'static,
     ) -> Outcome {
         let partitions = world.topics.named(kind.topic()).into_iter().flat_map(|topic| {
@@ -71,27 +74,27 @@ impl Request<'_> {
             indexes.map(|index| TopicPartition { topic: topic.name.id, index })
         });
         let here = partitions.filter(|of| world.role(*of) == Role::Leader);
-        let questions = here.map(|of| (Ok(of), ask())).collect();
+        let subrequests = here.map(|of| (Ok(of), subrequest())).collect();
         let respond = self.respond(respond);
-        Outcome::AskCoordinators(CoordinatorCall { questions, weight: Weight::Light, respond })
+        Outcome::CallCoordinators(CoordinatorCall { subrequests, weight: Weight::Light, respond })
     }
 
     /// Sends a request to the coordinator of group `id`, and replies with the response that
     /// `respond` builds from the result.
-    pub fn ask_group<R: Message>(
+    pub fn call_group<R: Message>(
         &self,
         world: &World,
         id: &str,
         event: impl FnOnce(Ticket) -> group::Event + Send + 'static,
         respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
-        let asks = [(id, Ask::Group(Box::new(event)))];
-        self.ask_coordinators(world, Kind::Groups, asks, Weight::Light, |mut answers| {
+        let subrequests = [(id, CoordinatorRequest::Group(Box::new(event)))];
+        self.call_coordinators(world, Kind::Groups, subrequests, Weight::Light, |mut answers| {
             respond(answers.remove(0).map(Answer::into_group))
         })
     }
 
-    /// Like [`Request::ask_group`], for a commit: it counts towards a budget while it waits.
+    /// Like [`Request::call_group`], for a commit: it counts towards a budget while it waits.
     pub fn commit_offsets<R: Message>(
         &self,
         world: &World,
@@ -100,24 +103,28 @@ impl Request<'_> {
         respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
         let weight = Weight::Commit(OFFSETS_HELD * self.body.len());
-        let asks = [(id, Ask::Group(Box::new(event)))];
-        self.ask_coordinators(world, Kind::Groups, asks, weight, |mut answers| {
+        let subrequests = [(id, CoordinatorRequest::Group(Box::new(event)))];
+        self.call_coordinators(world, Kind::Groups, subrequests, weight, |mut answers| {
             respond(answers.remove(0).map(Answer::into_group))
         })
     }
 
-    /// Like [`Request::ask_group`], for the coordinator of a transactional id.
-    pub fn ask_transaction<R: Message>(
+    /// Like [`Request::call_group`], for the coordinator of a transactional id.
+    pub fn call_transaction<R: Message>(
         &self,
         world: &World,
         id: &str,
         event: impl FnOnce(Ticket) -> txn::Event + Send + 'static,
         respond: impl FnOnce(Result<txn::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
-        let asks = [(id, Ask::Transaction(Box::new(event)))];
-        self.ask_coordinators(world, Kind::Transactions, asks, Weight::Light, |mut answers| {
-            respond(answers.remove(0).map(Answer::into_transaction))
-        })
+        let subrequests = [(id, CoordinatorRequest::Transaction(Box::new(event)))];
+        self.call_coordinators(
+            world,
+            Kind::Transactions,
+            subrequests,
+            Weight::Light,
+            |mut answers| respond(answers.remove(0).map(Answer::into_transaction)),
+        )
     }
 
     /// Who sent the request, as groups remember it; the host is written as Java writes it.

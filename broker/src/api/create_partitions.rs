@@ -4,7 +4,7 @@
 //! has opened its new partitions.
 
 use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
@@ -23,8 +23,8 @@ pub fn handle(_: &World, request: &Request<'_>) -> Outcome {
         return Outcome::too_many_elements(request.api);
     };
     let names = view.topics.iter().map(|topic| topic.name.clone()).collect();
-    let ask = ControlAsk::CreatePartitions(view);
-    request.ask_controller(ask, bytes, |_, answer| match answer {
+    let subrequest = ControllerRequest::CreatePartitions(view);
+    request.call_controller(subrequest, bytes, |_, answer| match answer {
         Ok(Reply::CreatePartitions(response)) => response,
         other => refused(names, error_of(other)),
     })

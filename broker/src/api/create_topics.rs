@@ -5,7 +5,7 @@
 //! the answer back.
 
 use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 
@@ -22,8 +22,8 @@ pub fn handle(_: &World, request: &Request<'_>) -> Outcome {
         return Outcome::too_many_elements(request.api);
     };
     let names = view.topics.iter().map(|topic| topic.name.clone()).collect();
-    let ask = ControlAsk::CreateTopics(view);
-    request.ask_controller(ask, bytes, |_, answer| match answer {
+    let subrequest = ControllerRequest::CreateTopics(view);
+    request.call_controller(subrequest, bytes, |_, answer| match answer {
         Ok(Reply::CreateTopics(response)) => response,
         other => refused(names, error_of(other)),
     })

@@ -4,7 +4,7 @@
 //!
 //! Only empty groups are deleted; others get NON_EMPTY_GROUP.
 
-use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
@@ -25,10 +25,10 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         return Outcome::Close(format!("DeleteGroups names more than {IDS_MAX} groups"));
     }
     let ids = each_once(view.groups_names);
-    let asks = ids.clone().into_iter().map(|id| {
+    let subrequests = ids.clone().into_iter().map(|id| {
         let asked = id.clone();
         let event = move |to| Event::Delete { to, group_id: id };
-        (asked, Ask::Group(Box::new(event)))
+        (asked, CoordinatorRequest::Group(Box::new(event)))
     });
     let respond = move |answers: Vec<_>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
@@ -39,7 +39,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         let results = each.collect();
         DeleteGroupsResponse { throttle_time_ms: 0, results }
     };
-    request.ask_coordinators(world, Kind::Groups, asks, Weight::Light, respond)
+    request.call_coordinators(world, Kind::Groups, subrequests, Weight::Light, respond)
 }
 
 /// The result for a group whose coordinator could not answer.

@@ -13,7 +13,7 @@ use ringlog_wire::api::delete_records::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::partitions::{Answer, Answers, Question};
+use super::partitions::{Answer, Answers, PartitionRequest};
 use super::{Outcome, Request, World};
 
 /// Deletes the oldest records of partitions.
@@ -22,19 +22,21 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let mut questions = Vec::new();
+    let mut subrequests = Vec::new();
     for topic in &view.topics {
         for partition in &topic.partitions {
-            let question =
-                Question::DeleteRecords { before: partition.offset, timeout_ms: view.timeout_ms };
+            let subrequest = PartitionRequest::DeleteRecords {
+                before: partition.offset,
+                timeout_ms: view.timeout_ms,
+            };
             let placed = world.placed(&topic.name, partition.partition_index);
-            questions.push(match placed {
+            subrequests.push(match placed {
                 Ok(_) if is_internal(&topic.name) => Err(ErrorCode::InvalidTopicException),
-                placed => placed.map(|(of, place)| (of, place, question)),
+                placed => placed.map(|(of, place)| (of, place, subrequest)),
             });
         }
     }
-    request.ask_partitions(questions, move |answers| response(&view, answers))
+    request.call_partitions(subrequests, move |answers| response(&view, answers))
 }
 
 fn response(request: &DeleteRecordsRequest, answers: Answers) -> DeleteRecordsResponse {

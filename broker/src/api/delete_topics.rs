@@ -4,7 +4,7 @@
 //! has removed the topics' logs.
 
 use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_wire::api::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };
@@ -25,8 +25,8 @@ pub fn handle(request: &Request<'_>) -> Outcome {
     let by_name = view.topic_names.iter().map(|name| (Some(name.clone()), Uuid::ZERO));
     let by_state = view.topics.iter().map(|topic| (topic.name.clone(), topic.topic_id));
     let targets = by_name.chain(by_state).collect();
-    let ask = ControlAsk::DeleteTopics(view);
-    request.ask_controller(ask, bytes, |_, answer| match answer {
+    let subrequest = ControllerRequest::DeleteTopics(view);
+    request.call_controller(subrequest, bytes, |_, answer| match answer {
         Ok(Reply::DeleteTopics(response)) => response,
         other => refused(targets, error_of(other)),
     })

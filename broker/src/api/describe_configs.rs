@@ -27,7 +27,7 @@ const ANSWER_BYTES_MAX: usize = 32 << 20;
 /// `ConfigSource` of a broker logger's level.
 const SOURCE_LOGGER: i8 = 6;
 
-type Refusal = (ErrorCode, String);
+type ResourceError = (ErrorCode, String);
 /// The broker's static settings, computed on first use.
 type Statics = Option<BTreeMap<String, String>>;
 
@@ -96,7 +96,7 @@ fn entries_of(
     world: &World,
     resource: &DescribeConfigsResource,
     statics: &mut Statics,
-) -> Result<Vec<Entry>, Refusal> {
+) -> Result<Vec<Entry>, ResourceError> {
     let name = resource.resource_name.as_str();
     let wanted = Wanted::new(resource.configuration_keys.as_deref());
     let invalid = |text: String| (ErrorCode::InvalidRequest, text);
@@ -123,8 +123,8 @@ fn entries_of(
                 statics.extend(learned.map(|(_, it)| (it.name.to_string(), it.value.clone())));
                 statics
             });
-            let around = ConfigSources { statics, ..world.config_sources() };
-            Ok(around.describe_broker(&wanted))
+            let sources = ConfigSources { statics, ..world.config_sources() };
+            Ok(sources.describe_broker(&wanted))
         }
         RESOURCE_BROKER_LOGGER if name.is_empty() => {
             Err(invalid("Broker id must not be empty".into()))

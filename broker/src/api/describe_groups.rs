@@ -3,7 +3,7 @@
 //! v3: authorized operations.  v4: static members.  v5: flexible.  v6: GROUP_ID_NOT_FOUND instead
 //! of the state Dead (rule 74 of `wire/PROTOCOL.md`).
 
-use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
@@ -26,10 +26,10 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let version = request.version;
     let with_operations = view.include_authorized_operations;
     let ids = each_once(view.groups);
-    let asks = ids.clone().into_iter().map(|id| {
+    let subrequests = ids.clone().into_iter().map(|id| {
         let asked = id.clone();
         let event = move |to| Event::Describe { to, version, group_id: id };
-        (asked, Ask::Group(Box::new(event)))
+        (asked, CoordinatorRequest::Group(Box::new(event)))
     });
     let respond = move |answers: Vec<_>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
@@ -44,7 +44,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         }
         DescribeGroupsResponse { throttle_time_ms: 0, groups }
     };
-    request.ask_coordinators(world, Kind::Groups, asks, Weight::LargeAnswers, respond)
+    request.call_coordinators(world, Kind::Groups, subrequests, Weight::LargeAnswers, respond)
 }
 
 /// The result for a group whose coordinator could not answer.

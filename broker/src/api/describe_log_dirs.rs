@@ -17,11 +17,11 @@ use ringlog_wire::api::describe_log_dirs::{
 use ringlog_wire::error::ErrorCode;
 
 use super::outcome::PartitionCall;
-use super::partitions::{Answer, Answers, Question};
+use super::partitions::{Answer, Answers, PartitionRequest};
 use super::{Outcome, PARTITIONS_MAX, Request, World};
 
 /// A requested partition: its topic and its index.
-type Asked = (Arc<TopicName>, i32);
+type NamedPartition = (Arc<TopicName>, i32);
 
 /// Answers a DescribeLogDirs request.
 pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
@@ -29,7 +29,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let asked: Vec<Asked> = match &view.topics {
+    let asked: Vec<NamedPartition> = match &view.topics {
         Some(topics)
             if topics.iter().map(|t| t.partitions.len()).sum::<usize>() > PARTITIONS_MAX =>
         {
@@ -54,16 +54,16 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
             all.collect()
         }
     };
-    let questions = asked.iter().map(|(name, index)| {
-        world.placed(&name.name, *index).map(|(of, place)| (of, place, Question::Size))
+    let subrequests = asked.iter().map(|(name, index)| {
+        world.placed(&name.name, *index).map(|(of, place)| (of, place, PartitionRequest::Size))
     });
-    let questions: Vec<_> = questions.collect();
+    let subrequests: Vec<_> = subrequests.collect();
     let dir = world.config.data_dir.display().to_string();
     let respond = request.respond(|answers| response(dir, asked, answers));
-    Outcome::AskPartitions(PartitionCall { questions, with_volume: true, respond })
+    Outcome::CallPartitions(PartitionCall { subrequests, with_volume: true, respond })
 }
 
-fn response(dir: String, asked: Vec<Asked>, answers: Answers) -> DescribeLogDirsResponse {
+fn response(dir: String, asked: Vec<NamedPartition>, answers: Answers) -> DescribeLogDirsResponse {
     let mut topics: BTreeMap<Box<str>, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     let mut volume = (-1, -1);
     let mut answers = answers.into_iter();

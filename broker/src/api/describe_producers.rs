@@ -1,8 +1,8 @@
 //! DescribeProducers · key 61 · v0.
 //!
 //! Lists a partition's idempotent producers (rule 43 of `wire/PROTOCOL.md`). Each shard reports a
-//! bounded number per request (`node/data/queries.rs`); further partitions get UNKNOWN_SERVER_ERROR
-//! and must be queried separately.
+//! bounded number per request (`node/data/partition_calls.rs`); further partitions get
+//! UNKNOWN_SERVER_ERROR and must be queried separately.
 
 use ringlog_machines::metadata::names::check_topic_name;
 use ringlog_wire::api::describe_producers::{
@@ -10,7 +10,7 @@ use ringlog_wire::api::describe_producers::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::partitions::{Answer, Answers, Question};
+use super::partitions::{Answer, Answers, PartitionRequest};
 use super::{Outcome, Request, World};
 
 /// Answers a DescribeProducers request.
@@ -19,19 +19,19 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let mut questions = Vec::new();
+    let mut subrequests = Vec::new();
     for topic in &view.topics {
         let is_name = check_topic_name(&topic.name).is_ok();
         for index in &topic.partition_indexes {
-            questions.push(match is_name {
+            subrequests.push(match is_name {
                 true => world
                     .placed(&topic.name, *index)
-                    .map(|(of, place)| (of, place, Question::Producers)),
+                    .map(|(of, place)| (of, place, PartitionRequest::Producers)),
                 false => Err(ErrorCode::InvalidTopicException),
             });
         }
     }
-    request.ask_partitions(questions, move |answers| response(&view, answers))
+    request.call_partitions(subrequests, move |answers| response(&view, answers))
 }
 
 fn response(request: &DescribeProducersRequest, answers: Answers) -> DescribeProducersResponse {

@@ -4,7 +4,7 @@
 //! log.
 
 use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_wire::api::describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
 
 use super::outcome::error_of;
@@ -20,8 +20,8 @@ pub fn handle(request: &Request<'_>) -> Outcome {
     let Some(bytes) = request.bytes_with(view.topics.len() + partitions) else {
         return Outcome::too_many_elements(request.api);
     };
-    let ask = ControlAsk::DescribeQuorum(view);
-    request.ask_controller(ask, bytes, |_, answer| match answer {
+    let subrequest = ControllerRequest::DescribeQuorum(view);
+    request.call_controller(subrequest, bytes, |_, answer| match answer {
         Ok(Reply::DescribeQuorum(response)) => response,
         other => DescribeQuorumResponse { error_code: error_of(other), ..Default::default() },
     })

@@ -2,7 +2,7 @@
 //!
 //! Describes the state of each requested transactional id (KIP-664).
 
-use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::txn::{Event, Response};
 use ringlog_wire::api::describe_transactions::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState,
@@ -25,10 +25,10 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         ));
     }
     let ids = each_once(view.transactional_ids);
-    let asks = ids.clone().into_iter().map(|id| {
+    let subrequests = ids.clone().into_iter().map(|id| {
         let asked = id.clone();
         let event = move |to| Event::Describe { to, transactional_id: id };
-        (asked, Ask::Transaction(Box::new(event)))
+        (asked, CoordinatorRequest::Transaction(Box::new(event)))
     });
     let respond = move |answers: Vec<_>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
@@ -39,7 +39,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         let transaction_states = each.collect();
         DescribeTransactionsResponse { throttle_time_ms: 0, transaction_states }
     };
-    request.ask_coordinators(world, Kind::Transactions, asks, Weight::LargeAnswers, respond)
+    request.call_coordinators(world, Kind::Transactions, subrequests, Weight::LargeAnswers, respond)
 }
 
 /// The result for a transactional id whose coordinator could not answer.

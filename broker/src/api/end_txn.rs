@@ -17,7 +17,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     };
     let (id, version) = (view.transactional_id.clone(), request.version);
     let event = move |to| Event::EndTxn { to, version, request: view };
-    request.ask_transaction(world, &id, event, |answer| match answer {
+    request.call_transaction(world, &id, event, |answer| match answer {
         Ok(Response::EndTxn(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => EndTxnResponse { error_code, ..EndTxnResponse::default() },

@@ -28,7 +28,7 @@ const PARTITIONS_FEW: usize = 16;
 pub type Groups = Vec<(Arc<TopicName>, usize)>;
 
 /// The requested topics, and each requested partition with its location or an error.
-pub type Planned = (Groups, Vec<(FetchAsk, Result<Place, ErrorCode>)>);
+pub type Planned = (Groups, Vec<(PartitionFetch, Result<Place, ErrorCode>)>);
 
 /// Who sends a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +73,7 @@ impl Requester {
 
 /// What a fetch asks of one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct FetchAsk {
+pub struct PartitionFetch {
     /// The partition's position in the request.
     pub entry: u32,
     /// The partition to read.
@@ -125,10 +125,10 @@ pub struct Fetched {
 
 impl Fetched {
     /// An answer without records.
-    pub fn error(ask: &FetchAsk, error: ErrorCode) -> Fetched {
+    pub fn error(fetch: &PartitionFetch, error: ErrorCode) -> Fetched {
         Fetched {
-            entry: ask.entry,
-            index: ask.from.index,
+            entry: fetch.entry,
+            index: fetch.from.index,
             error,
             high_watermark: -1,
             last_stable: -1,
@@ -192,7 +192,7 @@ pub fn parse<'a>(request: &Request<'a>) -> Result<RequestView<'a>, Outcome> {
 /// Lists the partitions of a request without a session. As in Kafka, a partition that is listed
 /// twice keeps its first position and takes the parameters of its last entry.
 pub fn plan(world: &World, view: &RequestView<'_>) -> Planned {
-    let (mut topics, mut asks): Planned = Default::default();
+    let (mut topics, mut fetches): Planned = Default::default();
     let by_id = view.version() >= 13;
     let count: usize = view.topics().map(|topic| topic.partitions().len()).sum();
     let mut table = (count > PARTITIONS_FEW).then(|| HashMap::with_capacity(count));
@@ -202,7 +202,7 @@ pub fn plan(world: &World, view: &RequestView<'_>) -> Planned {
             false => world.topics.named(view.name),
         };
         let name = topic_name(world, &view, by_id);
-        let before = asks.len();
+        let before = fetches.len();
         for partition in view.partitions() {
             let place = topic.and_then(|topic| topic.place(partition.index));
             let place = match (place, topic, by_id) {
@@ -211,17 +211,17 @@ pub fn plan(world: &World, view: &RequestView<'_>) -> Planned {
                 (None, _, _) => Err(ErrorCode::UnknownTopicOrPartition),
             };
             let from = TopicPartition { topic: name.id, index: partition.index };
-            match earlier(&asks, table.as_mut(), from) {
-                Some(at) => asks[at] = (ask(at, from, &partition), place),
-                None => asks.push((ask(asks.len(), from, &partition), place)),
+            match earlier(&fetches, table.as_mut(), from) {
+                Some(at) => fetches[at] = (fetch(at, from, &partition), place),
+                None => fetches.push((fetch(fetches.len(), from, &partition), place)),
             }
         }
-        match asks.len() - before {
+        match fetches.len() - before {
             0 => {}
             count => topics.push((name, count)),
         }
     }
-    (topics, asks)
+    (topics, fetches)
 }
 
 /// The name and id of a requested topic. For an unknown topic, they are taken from the request.
@@ -239,7 +239,7 @@ pub fn topic_name(world: &World, view: &TopicView<'_>, by_id: bool) -> Arc<Topic
 /// The position of an earlier entry for the same partition. Duplicates of unknown topic names are
 /// not detected.
 fn earlier(
-    asks: &[(FetchAsk, Result<Place, ErrorCode>)],
+    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
     table: Option<&mut HashMap<TopicPartition, usize>>,
     from: TopicPartition,
 ) -> Option<usize> {
@@ -247,19 +247,19 @@ fn earlier(
         return None;
     }
     let Some(table) = table else {
-        return asks.iter().position(|(ask, _)| ask.from == from);
+        return fetches.iter().position(|(fetch, _)| fetch.from == from);
     };
     match table.entry(from) {
         hash_map::Entry::Occupied(at) => Some(*at.get()),
         hash_map::Entry::Vacant(free) => {
-            free.insert(asks.len());
+            free.insert(fetches.len());
             None
         }
     }
 }
 
-fn ask(entry: usize, from: TopicPartition, view: &PartitionView) -> FetchAsk {
-    FetchAsk {
+fn fetch(entry: usize, from: TopicPartition, view: &PartitionView) -> PartitionFetch {
+    PartitionFetch {
         entry: entry as u32,
         from,
         leader_epoch: view.current_leader_epoch,

@@ -6,7 +6,7 @@
 //! types are refused, as in Kafka.
 
 use ringlog_machines::coordinator::{Kind, partition_of};
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use ringlog_wire::api::find_coordinator::{
@@ -42,15 +42,15 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         return Outcome::Close(format!("FindCoordinator names more than {KEYS_MAX} keys"));
     }
     let to = request.reply_to();
-    let asks = request.version < 4 || !view.coordinator_keys.is_empty();
+    let has_keys = request.version < 4 || !view.coordinator_keys.is_empty();
     if let Some(kind) = kind_of(view.key_type)
         && world.topics.named(kind.topic()).is_none()
-        && asks
+        && has_keys
         && !world.stopping
     {
-        let ask = ControlAsk::CreateTopics(creation(world, kind));
+        let subrequest = ControllerRequest::CreateTopics(creation(world, kind));
         // If the topic could not be created, there is no coordinator, and the answer says so.
-        return request.ask_controller(ask, request.body.len(), move |world, _| {
+        return request.call_controller(subrequest, request.body.len(), move |world, _| {
             answer(to.version, view, &mut locator(world, to.listener))
         });
     }

@@ -16,7 +16,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     };
     let id = view.group_id.clone();
     let event = move |to| Event::Heartbeat { to, request: view };
-    request.ask_group(world, &id, event, |answer| match answer {
+    request.call_group(world, &id, event, |answer| match answer {
         Ok(Response::Heartbeat(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         // As in Kafka, a heartbeat succeeds while the coordinator is loading.

@@ -31,7 +31,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         Some(id) => {
             let version = request.version;
             let event = move |to| Event::InitProducerId { to, version, request: view };
-            return request.ask_transaction(world, &id, event, |answer| match answer {
+            return request.call_transaction(world, &id, event, |answer| match answer {
                 Ok(Response::InitProducerId(response)) => response,
                 Ok(_) => unreachable!("a coordinator answers what it is asked"),
                 Err(code) => response(Err(code)),

@@ -20,7 +20,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let (id, member_id) = (view.group_id.clone(), view.member_id.clone());
     let (client, version) = (request.client(), request.version);
     let event = move |to| Event::Join { to, client, version, request: view };
-    request.ask_group(world, &id, event, move |answer| match answer {
+    request.call_group(world, &id, event, move |answer| match answer {
         Ok(Response::Join(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => JoinGroupResponse { error_code, member_id, ..Default::default() },

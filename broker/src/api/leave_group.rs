@@ -17,7 +17,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     let id = view.group_id.clone();
     let version = request.version;
     let event = move |to| Event::Leave { to, version, request: view };
-    request.ask_group(world, &id, event, |answer| match answer {
+    request.call_group(world, &id, event, |answer| match answer {
         Ok(Response::Leave(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => LeaveGroupResponse { error_code, ..Default::default() },

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::group::{Event, Filters, Response};
 use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use ringlog_wire::error::ErrorCode;
@@ -21,12 +21,12 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     // All coordinators share one copy of the filters, because the filters can be as large as a
     // request.
     let filters = Arc::new(Filters::of(&view));
-    let ask = move || {
+    let subrequest = move || {
         let filters = Arc::clone(&filters);
-        Ask::Group(Box::new(move |to| Event::List { to, filters }))
+        CoordinatorRequest::Group(Box::new(move |to| Event::List { to, filters }))
     };
     let respond = move |answers: Vec<_>| together(answers);
-    request.ask_each_coordinator(world, Kind::Groups, ask, respond)
+    request.call_each_coordinator(world, Kind::Groups, subrequest, respond)
 }
 
 /// Merges the lists of all coordinators.

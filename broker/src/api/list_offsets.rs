@@ -19,7 +19,7 @@ use ringlog_wire::api::list_offsets::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::partitions::{OffsetAsk, OffsetFound};
+use super::partitions::{OffsetFound, OffsetLookup};
 use super::{Outcome, PARTITIONS_MAX, Request, World};
 
 /// Answers a ListOffsets request.
@@ -32,7 +32,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         return Outcome::Close(format!("ListOffsets names more than {PARTITIONS_MAX} partitions"));
     }
     let mut topics = Vec::with_capacity(view.topics.len());
-    let mut asks = Vec::new();
+    let mut lookups = Vec::new();
     let mut places = Vec::new();
     let isolation = match view.replica_id {
         -1 => Isolation::of(view.isolation_level),
@@ -56,8 +56,8 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
                 topic: known.map_or(ringlog_wire::Uuid::ZERO, |topic| topic.name.id),
                 index,
             };
-            asks.push(OffsetAsk {
-                entry: asks.len() as u32,
+            lookups.push(OffsetLookup {
+                entry: lookups.len() as u32,
                 of,
                 leader_epoch: partition.current_leader_epoch,
                 timestamp: partition.timestamp,
@@ -83,7 +83,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         unknown.for_each(|it| it.error = ErrorCode::LeaderNotAvailable);
         response(&topics, &found)
     });
-    Outcome::FindOffsets(asks.into_iter().zip(places).collect(), respond)
+    Outcome::FindOffsets(lookups.into_iter().zip(places).collect(), respond)
 }
 
 /// The partitions that a request lists more than once. They get INVALID_REQUEST (rule 57 of

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use regex::RegexBuilder;
-use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::txn::{self, Event, Filters, IdFilter, Response};
 use ringlog_wire::api::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 use ringlog_wire::error::ErrorCode;
@@ -33,12 +33,12 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     };
     // All coordinators share one copy of the filters, because the filters can be as large as a
     // request.
-    let ask = move || {
+    let subrequest = move || {
         let filters = Arc::clone(&filters);
-        Ask::Transaction(Box::new(move |to| Event::List { to, filters }))
+        CoordinatorRequest::Transaction(Box::new(move |to| Event::List { to, filters }))
     };
     let respond = move |answers: Vec<_>| together(answers, unknown);
-    request.ask_each_coordinator(world, Kind::Transactions, ask, respond)
+    request.call_each_coordinator(world, Kind::Transactions, subrequest, respond)
 }
 
 /// Parses the request's filters. Also returns the state names that are unknown.

@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use ringlog_machines::coordinator::Kind;
-use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
+use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::metadata::{Reply as ControlReply, TopicImage, names};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
@@ -56,8 +56,8 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         },
     });
     let create = CreateTopicsRequest { topics: topics.collect(), ..CreateTopicsRequest::default() };
-    let ask = ControlAsk::CreateTopics(create);
-    request.ask_controller(ask, request.body.len(), move |world, answer| {
+    let subrequest = ControllerRequest::CreateTopics(create);
+    request.call_controller(subrequest, request.body.len(), move |world, answer| {
         created(world, to, &view, answer)
     })
 }

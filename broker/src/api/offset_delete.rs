@@ -15,7 +15,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     };
     let id = view.group_id.clone();
     let event = move |to| Event::DeleteOffsets { to, request: view };
-    request.ask_group(world, &id, event, |answer| match answer {
+    request.call_group(world, &id, event, |answer| match answer {
         Ok(Response::DeleteOffsets(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => OffsetDeleteResponse { error_code, ..Default::default() },

@@ -4,7 +4,7 @@
 //!
 //! Offsets that are not known are -1 without an error (rule 73 of `wire/PROTOCOL.md`).
 
-use ringlog_machines::coordinator::{Answer, Ask, Kind};
+use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
@@ -36,10 +36,10 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         return Outcome::too_many_partitions(request.api);
     }
     let unheard = groups.clone();
-    let asks = groups.into_iter().map(|group| {
+    let subrequests = groups.into_iter().map(|group| {
         let id = group.group_id.clone();
         let event = move |to| Event::Fetch { to, version, require_stable, group };
-        (id, Ask::Group(Box::new(event)))
+        (id, CoordinatorRequest::Group(Box::new(event)))
     });
     let respond = move |answers: Vec<_>| {
         let groups = unheard.into_iter().zip(answers).map(|(group, answer)| match answer {
@@ -54,7 +54,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         });
         response(version, groups.collect())
     };
-    request.ask_coordinators(world, Kind::Groups, asks, Weight::LargeAnswers, respond)
+    request.call_coordinators(world, Kind::Groups, subrequests, Weight::LargeAnswers, respond)
 }
 
 /// Up to version 7 a request has one group, in fields of its own.

@@ -11,7 +11,7 @@ use ringlog_wire::api::offset_for_leader_epoch::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::partitions::{Answer, Answers, Question};
+use super::partitions::{Answer, Answers, PartitionRequest};
 use super::{Outcome, Request, World};
 
 /// Answers an OffsetForLeaderEpoch request.
@@ -20,18 +20,18 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let mut questions = Vec::new();
+    let mut subrequests = Vec::new();
     for topic in &view.topics {
         for partition in &topic.partitions {
-            let question = Question::EpochEnd {
+            let subrequest = PartitionRequest::EpochEnd {
                 current_epoch: partition.current_leader_epoch,
                 epoch: partition.leader_epoch,
             };
             let placed = world.placed(&topic.topic, partition.partition);
-            questions.push(placed.map(|(of, place)| (of, place, question)));
+            subrequests.push(placed.map(|(of, place)| (of, place, subrequest)));
         }
     }
-    request.ask_partitions(questions, move |answers| response(&view, answers))
+    request.call_partitions(subrequests, move |answers| response(&view, answers))
 }
 
 fn response(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringlog_machines::coordinator;
-use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
+use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::topics::Place;
 use ringlog_shard::buf::Slice;
@@ -13,7 +13,7 @@ use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
 
-use super::partitions::{Answers, OffsetAsk, OffsetFound, Questions};
+use super::partitions::{Answers, OffsetFound, OffsetLookup, PartitionRequests};
 use super::request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, Request};
 use super::world::World;
 
@@ -31,13 +31,13 @@ pub enum Outcome {
     /// Close the connection, and log this reason.
     Close(String),
     /// Send requests to group or transaction coordinators.
-    AskCoordinators(CoordinatorCall),
+    CallCoordinators(CoordinatorCall),
     /// Send requests to partitions, on whichever shards own them.
-    AskPartitions(PartitionCall),
+    CallPartitions(PartitionCall),
     /// Look up offsets in partitions, which may take reads from the disk.
-    FindOffsets(Vec<(OffsetAsk, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
+    FindOffsets(Vec<(OffsetLookup, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
     /// Ask the controller.
-    AskController(ControllerCall),
+    CallController(ControllerCall),
     /// Forward the request to the cluster's controller, and wait at most this long for its
     /// response.
     Forward(EnvelopeRequest, Duration),
@@ -49,7 +49,7 @@ pub enum Outcome {
 pub struct CoordinatorCall {
     /// The requests. Each has its coordinator's partition, or the error from looking that partition
     /// up.
-    pub questions: Vec<(Result<TopicPartition, ErrorCode>, coordinator::Ask)>,
+    pub subrequests: Vec<(Result<TopicPartition, ErrorCode>, coordinator::CoordinatorRequest)>,
     /// How the call's memory is bounded.
     pub weight: Weight,
     /// Makes the reply.
@@ -70,7 +70,7 @@ pub enum Weight {
 /// Requests to partitions, with the function that builds the client's reply.
 pub struct PartitionCall {
     /// The operation for each partition.
-    pub questions: Questions,
+    pub subrequests: PartitionRequests,
     /// Whether the size of the data volume is appended after the last result.
     pub with_volume: bool,
     /// Makes the reply.
@@ -80,7 +80,7 @@ pub struct PartitionCall {
 /// A request to the controller.
 pub struct ControllerCall {
     /// The request.
-    pub ask: ControlAsk,
+    pub subrequest: ControllerRequest,
     /// The approximate bytes of memory that the request holds while it waits.
     pub bytes: usize,
     /// Makes the reply.
@@ -136,29 +136,29 @@ impl Request<'_> {
 
     /// Sends requests to partitions, and replies with the response that `respond` builds from their
     /// results.
-    pub fn ask_partitions<R: Message>(
+    pub fn call_partitions<R: Message>(
         &self,
-        questions: Questions,
+        subrequests: PartitionRequests,
         respond: impl FnOnce(Answers) -> R + 'static,
     ) -> Outcome {
-        if questions.len() > PARTITIONS_MAX {
+        if subrequests.len() > PARTITIONS_MAX {
             return Outcome::too_many_partitions(self.api);
         }
         let respond = self.respond(respond);
-        Outcome::AskPartitions(PartitionCall { questions, with_volume: false, respond })
+        Outcome::CallPartitions(PartitionCall { subrequests, with_volume: false, respond })
     }
 
     /// Sends the controller a request of about `bytes`, and replies with the response that
     /// `respond` builds from the result.
-    pub fn ask_controller<R: Message>(
+    pub fn call_controller<R: Message>(
         &self,
-        ask: ControlAsk,
+        subrequest: ControllerRequest,
         bytes: usize,
         respond: impl FnOnce(&World, ControlAnswer) -> R + 'static,
     ) -> Outcome {
         let to = self.reply_to();
         let respond = Box::new(move |world: &World, answer| to.answer(&respond(world, answer)));
-        Outcome::AskController(ControllerCall { ask, bytes, respond })
+        Outcome::CallController(ControllerCall { subrequest, bytes, respond })
     }
 }
 

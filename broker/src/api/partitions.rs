@@ -10,7 +10,7 @@ use ringlog_wire::error::ErrorCode;
 /// An operation on a partition.
 #[allow(missing_docs, reason = "each variant says what its fields are for")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum PartitionRequest {
     /// Finds where leader epoch `epoch` ends. `current_epoch` is the client's current leader epoch,
     /// or -1.
     EpochEnd { current_epoch: i32, epoch: i32 },
@@ -27,22 +27,22 @@ pub enum Question {
 
 /// A list of operations. Each has its partition and that partition's location, or the error from
 /// looking the partition up.
-pub type Questions = Vec<Result<(TopicPartition, Place, Question), ErrorCode>>;
+pub type PartitionRequests = Vec<Result<(TopicPartition, Place, PartitionRequest), ErrorCode>>;
 
 /// The result of an operation. The variant corresponds to the operation.
 #[derive(Clone, Debug)]
 pub enum Answer {
-    /// The result of [`Question::EpochEnd`], or `None` if no such epoch is known.
+    /// The result of [`PartitionRequest::EpochEnd`], or `None` if no such epoch is known.
     EpochEnd(Option<EpochEnd>),
-    /// The result of [`Question::DeleteRecords`]: the new log start offset.
+    /// The result of [`PartitionRequest::DeleteRecords`]: the new log start offset.
     LowWatermark(i64),
-    /// The result of [`Question::Producers`], in ascending order of producer id.
+    /// The result of [`PartitionRequest::Producers`], in ascending order of producer id.
     Producers(Vec<ProducerState>),
-    /// The result of [`Question::Size`], in bytes.
+    /// The result of [`PartitionRequest::Size`], in bytes.
     Size(u64),
     /// The total and free bytes of the data volume. This result belongs to no partition.
     Volume(u64, u64),
-    /// The result of [`Question::WriteMarker`]: the marker is replicated.
+    /// The result of [`PartitionRequest::WriteMarker`]: the marker is replicated.
     Written,
 }
 
@@ -51,7 +51,7 @@ pub type Answers = Vec<Result<Answer, ErrorCode>>;
 
 /// What ListOffsets asks of one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct OffsetAsk {
+pub struct OffsetLookup {
     /// The partition's position in the request.
     pub entry: u32,
     /// The partition.
@@ -84,13 +84,13 @@ pub type Found = Option<(i64, i64, i32)>;
 
 impl OffsetFound {
     /// An error instead of an offset.
-    pub fn error(ask: &OffsetAsk, error: ErrorCode) -> OffsetFound {
-        OffsetFound { entry: ask.entry, error, offset: -1, timestamp: -1, leader_epoch: -1 }
+    pub fn error(lookup: &OffsetLookup, error: ErrorCode) -> OffsetFound {
+        OffsetFound { entry: lookup.entry, error, offset: -1, timestamp: -1, leader_epoch: -1 }
     }
 
     /// The result of a lookup.
-    pub fn of(ask: &OffsetAsk, found: Found) -> OffsetFound {
+    pub fn of(lookup: &OffsetLookup, found: Found) -> OffsetFound {
         let (offset, timestamp, leader_epoch) = found.unwrap_or((-1, -1, -1));
-        OffsetFound { entry: ask.entry, error: ErrorCode::None, offset, timestamp, leader_epoch }
+        OffsetFound { entry: lookup.entry, error: ErrorCode::None, offset, timestamp, leader_epoch }
     }
 }

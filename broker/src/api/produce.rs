@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use ringlog_machines::partition::{Acks, TopicName};
-use ringlog_machines::validate::Refusal;
+use ringlog_machines::validate::ProduceError;
 use ringlog_wire::api::produce::{PartitionResult, RecordError, RequestView, ResponseWriter};
 use ringlog_wire::batch::BatchHeader;
 use ringlog_wire::error::ErrorCode;
@@ -25,7 +25,7 @@ pub struct Entry {
     /// Why the batch was not appended, if it was not.
     pub error: ErrorCode,
     /// The message and the records that go with the error.
-    pub refusal: Option<Box<Refusal>>,
+    pub refusal: Option<Box<ProduceError>>,
     /// The first record's offset, -1 on error.
     pub base_offset: i64,
     /// The broker's timestamp if the topic uses `LogAppendTime`, otherwise -1.
@@ -53,7 +53,7 @@ impl Entry {
     }
 
     /// Refused with a code and a message.
-    pub fn refused_for(index: i32, refusal: Refusal) -> Entry {
+    pub fn refused_for(index: i32, refusal: ProduceError) -> Entry {
         let error = refusal.code;
         Entry { refusal: Some(Box::new(refusal)), ..Entry::refused(index, error) }
     }
@@ -93,7 +93,7 @@ pub fn acks_of(acks: i16) -> Option<Acks> {
 }
 
 /// A reason to refuse every partition of a request.
-pub fn refuse_all(view: &RequestView<'_>) -> Option<Refusal> {
+pub fn refuse_all(view: &RequestView<'_>) -> Option<ProduceError> {
     if acks_of(view.acks()).is_none() {
         return Some((ErrorCode::InvalidRequiredAcks, "acks must be 0, 1 or -1.").into());
     }
@@ -102,7 +102,7 @@ pub fn refuse_all(view: &RequestView<'_>) -> Option<Refusal> {
 
 /// Refuses transactional records that lack a transactional id or come from several producers. In
 /// Kafka: `KafkaApis.handleProduceRequest`, `ReplicaManager.handleProduceAppend`.
-pub fn refuse_transaction(view: &RequestView<'_>, landed: Option<&[u8]>) -> Option<Refusal> {
+pub fn refuse_transaction(view: &RequestView<'_>, landed: Option<&[u8]>) -> Option<ProduceError> {
     let records = view.topics().flat_map(|topic| topic.partitions()).map(|it| it.records);
     let (is_transactional, _, several) = producers_of(records.chain([landed]));
     if is_transactional && view.transactional_id().is_none() {

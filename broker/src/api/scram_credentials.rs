@@ -17,11 +17,11 @@ use ringlog_wire::api::describe_user_scram_credentials::{
 
 use super::{Outcome, Request};
 
-type Refusal = (ErrorCode, &'static str);
+type ScramError = (ErrorCode, &'static str);
 
-const NOT_FOUND: Refusal = (ErrorCode::ResourceNotFound, "The user has no SCRAM credential.");
-const DUPLICATE: Refusal = (ErrorCode::DuplicateResource, "The request names the user twice.");
-const UNSUPPORTED: Refusal =
+const NOT_FOUND: ScramError = (ErrorCode::ResourceNotFound, "The user has no SCRAM credential.");
+const DUPLICATE: ScramError = (ErrorCode::DuplicateResource, "The request names the user twice.");
+const UNSUPPORTED: ScramError =
     (ErrorCode::UnsupportedSaslMechanism, "This broker has no SASL, so it stores no credentials.");
 
 /// Answers a DescribeUserScramCredentials request.
@@ -63,8 +63,8 @@ pub fn alter(request: &Request<'_>) -> Outcome {
 
 /// Replaces the refusals of a user who is named more than once by one [`DUPLICATE`].
 fn once_per_user(
-    refusals: impl Iterator<Item = (String, Refusal)>,
-) -> impl Iterator<Item = (String, Refusal)> {
+    refusals: impl Iterator<Item = (String, ScramError)>,
+) -> impl Iterator<Item = (String, ScramError)> {
     let mut users = BTreeMap::new();
     for (user, refusal) in refusals {
         users.entry(user).and_modify(|known| *known = DUPLICATE).or_insert(refusal);

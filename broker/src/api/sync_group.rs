@@ -24,7 +24,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     }
     let id = view.group_id.clone();
     let event = move |to| Event::Sync { to, request: view };
-    request.ask_group(world, &id, event, |answer| match answer {
+    request.call_group(world, &id, event, |answer| match answer {
         Ok(Response::Sync(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         // This is the only retriable code that Java consumers handle here.

@@ -5,7 +5,7 @@
 //! has applied the new levels, so the next ApiVersions response shows them.
 
 use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_wire::api::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use super::outcome::error_of;
@@ -23,8 +23,8 @@ pub fn handle(request: &Request<'_>) -> Outcome {
     if view.feature_updates.len() > FEATURES_MAX {
         return Outcome::Close(format!("UpdateFeatures names more than {FEATURES_MAX} features"));
     }
-    let ask = ControlAsk::UpdateFeatures(request.version, view);
-    request.ask_controller(ask, request.body.len(), |_, answer| match answer {
+    let subrequest = ControllerRequest::UpdateFeatures(request.version, view);
+    request.call_controller(subrequest, request.body.len(), |_, answer| match answer {
         Ok(Reply::UpdateFeatures(response)) => response,
         other => UpdateFeaturesResponse { error_code: error_of(other), ..Default::default() },
     })

@@ -89,10 +89,10 @@ impl World {
 
     /// The rules of a topic's partitions, and the settings of their logs.
     pub fn settings_of(&self, topic: &str) -> (TopicRules, LogConfig) {
-        let around = self.config_sources();
-        let mut log_config = self.config.log_config(around, topic);
-        self.holds.restrain(around, topic, &mut log_config);
-        (TopicRules::of(around, topic), log_config)
+        let sources = self.config_sources();
+        let mut log_config = self.config.log_config(sources, topic);
+        self.holds.restrain(sources, topic, &mut log_config);
+        (TopicRules::of(sources, topic), log_config)
     }
 
     /// Where this broker's configuration falls short of its cluster's, for the log and `/health`.
@@ -169,7 +169,7 @@ impl World {
     /// This node's role for a partition, whichever shard has it.
     pub fn role(&self, of: TopicPartition) -> Role {
         let metadata = self.image.partition(of.topic, of.index);
-        metadata.map_or(Role::Elsewhere, |metadata| Role::of(self.config.node_id, metadata))
+        metadata.map_or(Role::NoReplica, |metadata| Role::of(self.config.node_id, metadata))
     }
 
     /// The current leader and leader epoch to return with `error`, if that error means that the

@@ -13,7 +13,7 @@ use ringlog_wire::api::write_txn_markers::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::partitions::{Answers, Question};
+use super::partitions::{Answers, PartitionRequest};
 use super::{Outcome, Request, World};
 
 /// Answers a WriteTxnMarkers request.
@@ -22,7 +22,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         Ok(view) => view,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let mut questions = Vec::new();
+    let mut subrequests = Vec::new();
     for ending in &view.markers {
         let marker = Marker {
             producer_id: ending.producer_id,
@@ -31,14 +31,14 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
             coordinator_epoch: ending.coordinator_epoch,
         };
         let version = ending.transaction_version;
-        let question = Question::WriteMarker { marker, version, is_own: false };
+        let subrequest = PartitionRequest::WriteMarker { marker, version, is_own: false };
         for topic in &ending.topics {
-            questions.extend(topic.partition_indexes.iter().map(|index| {
-                world.placed(&topic.name, *index).map(|(of, place)| (of, place, question))
+            subrequests.extend(topic.partition_indexes.iter().map(|index| {
+                world.placed(&topic.name, *index).map(|(of, place)| (of, place, subrequest))
             }));
         }
     }
-    request.ask_partitions(questions, move |answers| response(&view, answers))
+    request.call_partitions(subrequests, move |answers| response(&view, answers))
 }
 
 /// Builds a response with one result per producer. Given several results, Kafka's coordinator would

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use mio::net::TcpStream;
 
-use super::request::{self, HEAD_BYTES_MAX, Page, Refusal, Response};
+use super::request::{self, HEAD_BYTES_MAX, HttpError, Page, Response};
 
 /// The longest time that a request may take to arrive.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,7 +21,7 @@ pub(super) enum Next {
     /// Wait until the socket is ready again.
     Wait,
     /// A request has arrived and needs a response.
-    Answer(Result<Page, Refusal>),
+    Answer(Result<Page, HttpError>),
     /// A response is ready to be written.
     Write,
     /// Close the connection.

@@ -109,7 +109,7 @@ impl Http {
         poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
         let (remote, stop) = (Arc::new(OnceLock::new()), Arc::new(AtomicBool::new(false)));
-        let control = Control {
+        let http = HttpThread {
             poll,
             listener,
             connections: (0..CONNECTIONS_MAX).map(|_| None).collect(),
@@ -117,9 +117,8 @@ impl Http {
             clocks,
             stop: stop.clone(),
         };
-        let thread = std::thread::Builder::new()
-            .name("ringlog-control".into())
-            .spawn(move || control.run())?;
+        let thread =
+            std::thread::Builder::new().name("ringlog-http".into()).spawn(move || http.run())?;
         Ok(Http { address, remote, stop, waker, thread: Some(thread) })
     }
 
@@ -146,7 +145,7 @@ impl Drop for Http {
     }
 }
 
-struct Control {
+struct HttpThread {
     poll: Poll,
     listener: mio::net::TcpListener,
     connections: Vec<Option<Connection>>,
@@ -155,7 +154,7 @@ struct Control {
     stop: Arc<AtomicBool>,
 }
 
-impl Control {
+impl HttpThread {
     fn run(mut self) {
         let mut events = Events::with_capacity(2 * CONNECTIONS_MAX);
         while !self.stop.load(Ordering::Acquire) {

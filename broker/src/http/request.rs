@@ -20,7 +20,7 @@ pub enum Page {
 
 /// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum HttpError {
     /// The input is not valid HTTP.
     Malformed,
     /// The head is larger than [`HEAD_BYTES_MAX`] or has too many headers.
@@ -32,26 +32,26 @@ pub enum Refusal {
 }
 
 /// Parses a request's head. Returns `None` if the head is incomplete. Any body is ignored.
-pub fn parse(bytes: &[u8]) -> Option<Result<Page, Refusal>> {
+pub fn parse(bytes: &[u8]) -> Option<Result<Page, HttpError>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
     match request.parse(bytes) {
         Ok(httparse::Status::Complete(_)) => {}
         Ok(httparse::Status::Partial) if bytes.len() < HEAD_BYTES_MAX => return None,
         Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
-            return Some(Err(Refusal::TooLarge));
+            return Some(Err(HttpError::TooLarge));
         }
-        Err(_) => return Some(Err(Refusal::Malformed)),
+        Err(_) => return Some(Err(HttpError::Malformed)),
     }
     if request.method != Some("GET") {
-        return Some(Err(Refusal::Method));
+        return Some(Err(HttpError::Method));
     }
     let path = request.path.unwrap_or("").split('?').next();
     Some(match path {
         Some("/metrics") => Ok(Page::Metrics),
         Some("/health") => Ok(Page::Health),
         Some("/ready") => Ok(Page::Ready),
-        _ => Err(Refusal::NotFound),
+        _ => Err(HttpError::NotFound),
     })
 }
 
@@ -76,14 +76,16 @@ impl Response {
     }
 
     /// The error response for a refused request.
-    pub fn refusal(why: Refusal) -> Response {
+    pub fn refusal(why: HttpError) -> Response {
         let (status, body) = match why {
-            Refusal::Malformed => ("400 Bad Request", "This is not HTTP/1.1.\n"),
-            Refusal::TooLarge => {
+            HttpError::Malformed => ("400 Bad Request", "This is not HTTP/1.1.\n"),
+            HttpError::TooLarge => {
                 ("431 Request Header Fields Too Large", "The request's head is too large.\n")
             }
-            Refusal::Method => ("405 Method Not Allowed", "Only GET is served here.\n"),
-            Refusal::NotFound => ("404 Not Found", "There is /metrics, /health and /ready here.\n"),
+            HttpError::Method => ("405 Method Not Allowed", "Only GET is served here.\n"),
+            HttpError::NotFound => {
+                ("404 Not Found", "There is /metrics, /health and /ready here.\n")
+            }
         };
         Response::new(status, "text/plain; charset=utf-8", body.into())
     }
@@ -95,16 +97,16 @@ mod tests {
 
     #[test]
     fn requests_are_told_apart() {
-        let cases: [(&str, Result<Page, Refusal>); 9] = [
+        let cases: [(&str, Result<Page, HttpError>); 9] = [
             ("GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n", Ok(Page::Metrics)),
             ("GET /metrics?name=x HTTP/1.0\r\n\r\n", Ok(Page::Metrics)),
             ("GET /health HTTP/1.1\r\n\r\n", Ok(Page::Health)),
             ("GET /ready HTTP/1.1\r\n\r\nbody", Ok(Page::Ready)),
-            ("GET / HTTP/1.1\r\n\r\n", Err(Refusal::NotFound)),
-            ("GET /metrics/../etc HTTP/1.1\r\n\r\n", Err(Refusal::NotFound)),
-            ("POST /metrics HTTP/1.1\r\n\r\n", Err(Refusal::Method)),
-            ("\u{0}\u{0}\u{0}\u{1a}\u{0}\u{12}\r\n\r\n", Err(Refusal::Malformed)),
-            ("GET /metrics HTTP/2.0\r\n\r\n", Err(Refusal::Malformed)),
+            ("GET / HTTP/1.1\r\n\r\n", Err(HttpError::NotFound)),
+            ("GET /metrics/../etc HTTP/1.1\r\n\r\n", Err(HttpError::NotFound)),
+            ("POST /metrics HTTP/1.1\r\n\r\n", Err(HttpError::Method)),
+            ("\u{0}\u{0}\u{0}\u{1a}\u{0}\u{12}\r\n\r\n", Err(HttpError::Malformed)),
+            ("GET /metrics HTTP/2.0\r\n\r\n", Err(HttpError::Malformed)),
         ];
         for (text, expected) in cases {
             assert_eq!(parse(text.as_bytes()), Some(expected), "{text:?}");
@@ -118,9 +120,9 @@ mod tests {
             assert_eq!(parse(&whole[..cut]), None, "cut at {cut}");
         }
         let long = [b"GET /health HTTP/1.1\r\nA: ".as_slice(), &[b'a'; HEAD_BYTES_MAX]].concat();
-        assert_eq!(parse(&long[..HEAD_BYTES_MAX]), Some(Err(Refusal::TooLarge)));
+        assert_eq!(parse(&long[..HEAD_BYTES_MAX]), Some(Err(HttpError::TooLarge)));
         let many = "GET /health HTTP/1.1\r\n".to_string() + &"A: b\r\n".repeat(100) + "\r\n";
-        assert_eq!(parse(many.as_bytes()), Some(Err(Refusal::TooLarge)));
+        assert_eq!(parse(many.as_bytes()), Some(Err(HttpError::TooLarge)));
     }
 
     #[test]

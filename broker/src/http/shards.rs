@@ -71,13 +71,13 @@ impl Shards {
                 "a shard does not answer\n".into(),
             );
         }
-        let around = ProcessInfo {
+        let info = ProcessInfo {
             process: process::stats(),
             started_seconds: self.started_seconds,
             node_id: self.node_id,
             status: self.status.lock().clone(),
         };
-        let page: Arc<str> = report::page(&snapshots, &around).into();
+        let page: Arc<str> = report::page(&snapshots, &info).into();
         self.page = Some(Kept { at: (self.clocks.now)(), what: page.clone() });
         Response::new("200 OK", TEXT, page)
     }

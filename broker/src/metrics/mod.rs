@@ -2,7 +2,7 @@
 //! each shard and renders the copies in Prometheus' format.
 //!
 //! ```text
-//! shard: Counters ──Message::Snapshot──► Snapshot ──► control thread: report ──► text
+//! shard: Counters ──Message::Snapshot──► Snapshot ──► HTTP thread: report ──► text
 //! ```
 //!
 //! Invariants: a counter is a plain number that only its shard touches. A request costs a few

@@ -40,7 +40,7 @@ pub struct ProcessInfo {
 }
 
 /// Renders the metrics page. `snapshots` has one entry for each shard that answered.
-pub fn page(snapshots: &[Snapshot], around: &ProcessInfo) -> String {
+pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     let mut text = Text::default();
     let shards: Vec<Shard<'_>> = snapshots
         .iter()
@@ -55,14 +55,14 @@ pub fn page(snapshots: &[Snapshot], around: &ProcessInfo) -> String {
     partitions(&mut text, &shards);
     let controller = snapshots.iter().find_map(|snapshot| snapshot.controller);
     replicas(&mut text, &shards, controller);
-    standing(&mut text, snapshots, &around.status);
+    standing(&mut text, snapshots, &info.status);
     cleaner(&mut text, &shards);
     loops(&mut text, &shards);
     disks(&mut text, &shards);
     if let Some(snapshot) = snapshots.first() {
         space(&mut text, snapshot.space);
     }
-    process(&mut text, around);
+    process(&mut text, info);
     text.finish()
 }
 
@@ -522,8 +522,8 @@ fn disks(text: &mut Text, shards: &[Shard<'_>]) {
     }
 }
 
-fn process(text: &mut Text, around: &ProcessInfo) {
-    let process = &around.process;
+fn process(text: &mut Text, info: &ProcessInfo) {
+    let process = &info.process;
     let mut gauge = |name, help, value: Option<u64>| {
         if let Some(value) = value {
             text.single(name, Kind::Gauge, help, value);
@@ -539,8 +539,8 @@ fn process(text: &mut Text, around: &ProcessInfo) {
         text.single("process_cpu_seconds_total", Kind::Counter, help, seconds);
     }
     let help = "When the process started, seconds since 1970.";
-    text.single("process_start_time_seconds", Kind::Gauge, help, around.started_seconds);
+    text.single("process_start_time_seconds", Kind::Gauge, help, info.started_seconds);
     text.family("ringlog_build_info", Kind::Gauge, "1, with what was built as labels.");
-    let node = around.node_id.to_string();
+    let node = info.node_id.to_string();
     text.sample(&[("version", env!("CARGO_PKG_VERSION")), ("node_id", &node)], 1);
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_machines::cluster::holds::Holds;
-use ringlog_machines::coordinator::{Ask, Kind};
+use ringlog_machines::coordinator::{CoordinatorRequest, Kind};
 use ringlog_machines::metadata::Image;
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::topics::{Place, Topics};
 use ringlog_machines::txn;
@@ -159,11 +159,16 @@ impl Context<'_> {
     }
 
     /// Sends the controller a request that holds about `bytes`; `caller` gets the answer.
-    pub fn ask_controller(&mut self, caller: ControllerCaller, ask: ControlAsk, bytes: usize) {
+    pub fn call_controller(
+        &mut self,
+        caller: ControllerCaller,
+        subrequest: ControllerRequest,
+        bytes: usize,
+    ) {
         let Some(cluster) = &self.shared.cluster else {
-            return self.post(0, Message::Control { caller, ask, bytes });
+            return self.post(0, Message::Control { caller, subrequest, bytes });
         };
-        cluster.post(Control::Ask(self.world.shard, ask));
+        cluster.post(Control::Request(self.world.shard, subrequest));
         if let ControllerCaller::Client(_) = caller {
             // As with Kafka, a client that auto-creates a topic retries until the topic exists.
             self.post(
@@ -189,23 +194,23 @@ impl Context<'_> {
             partitions,
             add,
         };
-        self.ask_coordinator(caller, of, Ask::Transaction(Box::new(event)));
+        self.call_coordinator(caller, of, CoordinatorRequest::Transaction(Box::new(event)));
     }
 
     /// Sends a request to the coordinator of partition `of`, on whichever shard it runs. `caller`
     /// gets the response, or the error if `of` is one.
-    pub fn ask_coordinator(
+    pub fn call_coordinator(
         &mut self,
         caller: CoordinatorCaller,
         of: Result<TopicPartition, ErrorCode>,
-        ask: Ask,
+        subrequest: CoordinatorRequest,
     ) {
         let shard = match of.ok().and_then(|of| self.world.place(of)) {
-            Some(Place::Remote(shard)) => shard,
+            Some(Place::OtherShard(shard)) => shard,
             _ => self.world.shard,
         };
         let message = match of {
-            Ok(of) => Message::Coordinate { caller, of, ask },
+            Ok(of) => Message::Coordinate { caller, of, subrequest },
             Err(code) => Message::Coordinated { caller, answer: Err(code) },
         };
         self.post(shard, message);
@@ -237,7 +242,7 @@ impl Context<'_> {
     /// The counters to update for a topic: those of the leader's log if it is open here, otherwise
     /// those kept per topic or for deleted topics.
     pub fn topic_counts(&mut self, place: Place, topic: Uuid) -> &mut TopicCounters {
-        if let Place::Open(slot) = place
+        if let Place::Leader(slot) = place
             && let Some(hosted) = self.logs.get_mut(slot)
         {
             return &mut hosted.counts;

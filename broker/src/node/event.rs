@@ -27,7 +27,7 @@ pub struct Verification {
 /// A transaction's markers for the partitions that one other broker leads.
 pub struct RemoteMarker {
     /// The key of the pending request that gets a result for each partition.
-    pub query: Key,
+    pub call_key: Key,
     pub markers: Markers,
 }
 

@@ -16,11 +16,11 @@ use ringlog_machines::cluster::holds::Holds;
 use ringlog_machines::coordinator;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::Delta;
-use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
+use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::metadata::snapshot_schedule::SnapshotFile;
 use ringlog_machines::partition::{Acks, Isolation, IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;
-use ringlog_machines::validate::Refusal;
+use ringlog_machines::validate::ProduceError;
 use ringlog_shard::ConnId;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Swap, Traffic};
 use ringlog_storage::{AbortedPlan, AbortedSearch, DiskError, Log, OpenError, RecoveryReport};
@@ -28,8 +28,8 @@ use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::records::PartitionChangeRecord;
 
-use crate::api::fetch::{FetchAsk, Fetched, Requester};
-use crate::api::partitions::{Answer, OffsetAsk, OffsetFound, Question};
+use crate::api::fetch::{Fetched, PartitionFetch, Requester};
+use crate::api::partitions::{Answer, OffsetFound, OffsetLookup, PartitionRequest};
 use crate::api::{ReplyTo, forward};
 use crate::metrics::{Detail, Snapshot};
 use crate::node::disk::handles::FileJob;
@@ -111,7 +111,7 @@ pub struct Produced {
     /// The error code, or `ErrorCode::None` on success.
     pub error: ErrorCode,
     /// Details of the error. The number of records that they list is bounded.
-    pub refusal: Option<Box<Refusal>>,
+    pub refusal: Option<Box<ProduceError>>,
     /// The first record's offset, -1 on error.
     pub base_offset: i64,
     /// The broker's timestamp if the topic uses `LogAppendTime`, otherwise -1.
@@ -122,7 +122,7 @@ pub struct Produced {
 
 impl Produced {
     /// The result for records that were not appended, or whose fate is unknown.
-    pub fn failed(entry: u32, error: ErrorCode, refusal: Option<Box<Refusal>>) -> Produced {
+    pub fn failed(entry: u32, error: ErrorCode, refusal: Option<Box<ProduceError>>) -> Produced {
         let none = -1;
         Produced {
             entry,
@@ -153,18 +153,18 @@ pub struct FetchPart {
     /// data.
     pub session: Option<Key>,
     /// The partitions to read.
-    pub asks: Vec<FetchAsk>,
+    pub fetches: Vec<PartitionFetch>,
 }
 
 /// A request to one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct Query {
+pub struct RequestEntry {
     /// The position of this entry in the client's request.
     pub entry: u32,
     /// The partition that is addressed.
     pub of: TopicPartition,
     /// The operation to perform.
-    pub question: Question,
+    pub subrequest: PartitionRequest,
 }
 
 /// One partition's response, on its way back to the requesting shard.
@@ -232,19 +232,23 @@ pub enum Message {
     /// The partitions at these positions of a fetch session have changed.
     Moved { session: Key, places: Vec<u32> },
     /// Asks the owner to look up offsets. The lookup is abandoned once `wanted` has no holder.
-    Offsets { request: Key, asks: Vec<OffsetAsk>, wanted: Weak<()> },
+    Offsets { request: Key, lookups: Vec<OffsetLookup>, wanted: Weak<()> },
     /// The answer to [`Message::Offsets`].
     OffsetsFound { request: Key, results: Vec<OffsetFound> },
     /// Requests to partitions that the receiving shard owns.
-    Ask { request: Key, asks: Vec<Query> },
-    /// The answers to [`Message::Ask`], in any order.
+    Subrequests { request: Key, entries: Vec<RequestEntry> },
+    /// The answers to [`Message::Subrequests`], in any order.
     Answers { request: Key, answers: Vec<Answered> },
     /// A request to the coordinator of partition `of`, which answers with [`Message::Coordinated`].
-    Coordinate { caller: CoordinatorCaller, of: TopicPartition, ask: coordinator::Ask },
+    Coordinate {
+        caller: CoordinatorCaller,
+        of: TopicPartition,
+        subrequest: coordinator::CoordinatorRequest,
+    },
     /// The coordinator's answer.
     Coordinated { caller: CoordinatorCaller, answer: Result<coordinator::Answer, ErrorCode> },
     /// For the controller on shard 0.
-    Control { caller: ControllerCaller, ask: ControlAsk, bytes: usize },
+    Control { caller: ControllerCaller, subrequest: ControllerRequest, bytes: usize },
     /// From outside the shards: a change for the controller to write.
     ChangePartition(Box<PartitionChangeRecord>),
     /// The controller's answer.

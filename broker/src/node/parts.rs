@@ -4,7 +4,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
+use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::partition::{Advanced, WaitsFor};
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_shard::buf::{Landing, ReadBuf, Slice};
@@ -22,8 +22,8 @@ use crate::node::coordinators::Coordinators;
 use crate::node::coordinators::calls::CoordinatorCalls;
 use crate::node::data::fetch::Fetches;
 use crate::node::data::offsets::OffsetLookups;
+use crate::node::data::partition_calls::PartitionCalls;
 use crate::node::data::produce::{Produces, fail_unacked};
-use crate::node::data::queries::Queries;
 use crate::node::disk::caches;
 use crate::node::disk::read::{ColdRead, ReadFor, ReadOwner};
 use crate::node::disk::reader::DiskReader;
@@ -51,7 +51,7 @@ pub struct Parts {
     pub produces: Produces,
     pub fetches: Fetches,
     pub offsets: OffsetLookups,
-    pub queries: Queries,
+    pub partition_calls: PartitionCalls,
     pub coordinators: Coordinators,
     pub coordinator_calls: CoordinatorCalls,
     /// The controller of a single node. Only shard 0 has it.
@@ -105,14 +105,14 @@ impl Parts {
         match outcome {
             Outcome::Reply(reply) => cx.reply(to, reply),
             Outcome::Close(why) => cx.close(to.conn, why),
-            Outcome::AskCoordinators(call) => self.coordinator_calls.begin(cx, to, call),
-            Outcome::AskPartitions(call) => {
-                self.queries.begin(cx, &mut self.coordinators, to, call)
+            Outcome::CallCoordinators(call) => self.coordinator_calls.begin(cx, to, call),
+            Outcome::CallPartitions(call) => {
+                self.partition_calls.begin(cx, &mut self.coordinators, to, call)
             }
-            Outcome::FindOffsets(asks, respond) => self.offsets.begin(cx, to, asks, respond),
-            Outcome::AskController(ControllerCall { ask, bytes, respond }) => {
+            Outcome::FindOffsets(lookups, respond) => self.offsets.begin(cx, to, lookups, respond),
+            Outcome::CallController(ControllerCall { subrequest, bytes, respond }) => {
                 let key = self.controller_calls.insert((to, respond));
-                cx.ask_controller(ControllerCaller::Client(key), ask, bytes);
+                cx.call_controller(ControllerCaller::Client(key), subrequest, bytes);
             }
             Outcome::Forward(envelope, wait) => {
                 let cluster = cx.shared.cluster.as_ref().expect("a single node forwards nothing");
@@ -174,7 +174,7 @@ impl Parts {
         self.notify(cx, slot, &mut advanced);
         self.advanced = advanced;
         replication::propose_isr(cx, slot);
-        self.queries.check_deletions(cx, slot);
+        self.partition_calls.check_deletions(cx, slot);
         match &mut self.controller {
             Some(controller) if cx.logs.metadata == Some(slot) => controller.progress(cx),
             _ => self.coordinators.progress(cx, slot),
@@ -197,7 +197,12 @@ impl Parts {
                 WaitsFor::Marker => {
                     let result = if error.is_none() { Ok(Answer::Written) } else { Err(error) };
                     let answer = Answered { entry: waiter.entry, result };
-                    self.queries.answered(cx, &mut self.coordinators, waiter.request, [answer]);
+                    self.partition_calls.answered(
+                        cx,
+                        &mut self.coordinators,
+                        waiter.request,
+                        [answer],
+                    );
                 }
             }
         }
@@ -205,7 +210,7 @@ impl Parts {
 
     /// A message from shard `from`, or from a helper thread.
     pub fn message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
-        let Parts { produces, fetches, offsets, queries, coordinators, .. } = self;
+        let Parts { produces, fetches, offsets, partition_calls, coordinators, .. } = self;
         match message {
             Message::Produce(forwarded) => produces.serve_shard(cx, from, forwarded),
             Message::Produced { request, results } => produces.produced(cx, request, results),
@@ -217,20 +222,20 @@ impl Parts {
             Message::Wake { .. } if Bug::DropRemoteWake.is_planted() => {}
             Message::Wake { request } => fetches.wake_fetch(cx, request),
             Message::Moved { session, places } => fetches.session_moved(cx, session, &places),
-            Message::Offsets { request, asks, wanted } => {
-                offsets.serve_shard(cx, from, (request, wanted), asks);
+            Message::Offsets { request, lookups, wanted } => {
+                offsets.serve_shard(cx, from, (request, wanted), lookups);
             }
             Message::OffsetsFound { request, results } => {
                 offsets.offsets_found(cx, request, results);
             }
-            Message::Ask { request, asks } => {
-                queries.serve_shard(cx, coordinators, from, request, &asks);
+            Message::Subrequests { request, entries } => {
+                partition_calls.serve_shard(cx, coordinators, from, request, &entries);
             }
             Message::Answers { request, answers } => {
-                queries.answered(cx, coordinators, request, answers);
+                partition_calls.answered(cx, coordinators, request, answers);
             }
-            Message::Coordinate { caller, of, ask } => {
-                coordinators.asked(cx, from, caller, of, ask);
+            Message::Coordinate { caller, of, subrequest } => {
+                coordinators.asked(cx, from, caller, of, subrequest);
             }
             Message::Coordinated { caller, answer } => match caller {
                 CoordinatorCaller::Client(key, entry) => {
@@ -249,13 +254,17 @@ impl Parts {
     fn control_message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
         let Parts { coordinators, lifecycle, .. } = self;
         match message {
-            Message::Control { caller, ask, bytes } => {
+            Message::Control { caller, subrequest, bytes } => {
                 if let Some(controller) = &mut self.controller {
-                    controller.asked(cx, from, caller, ask, bytes);
+                    controller.asked(cx, from, caller, subrequest, bytes);
                 }
             }
             Message::ChangePartition(change) => {
-                cx.ask_controller(ControllerCaller::Nobody, ControlAsk::ChangePartition(change), 0);
+                cx.call_controller(
+                    ControllerCaller::Nobody,
+                    ControllerRequest::ChangePartition(change),
+                    0,
+                );
             }
             Message::Controlled { caller, answer } => self.controlled(cx, caller, answer),
             Message::Forwarded(to, response) => cx.reply(to, api::forward::reply(&response)),
@@ -341,7 +350,7 @@ impl Parts {
                 }
             }
             Completion::VolumeMeasured(key, answer) => {
-                self.queries.answered(cx, &mut self.coordinators, key, [answer]);
+                self.partition_calls.answered(cx, &mut self.coordinators, key, [answer]);
             }
         }
     }
@@ -364,7 +373,7 @@ impl Parts {
                 cx.counters.disk_ended(begun, now, bytes);
                 cx.disk.scheduler.end(now, &cx.shared.volume_load, ticket, bytes.unwrap_or(0));
                 match by {
-                    ReadOwner::Asking(read) => self.reader.read_done(cx, read, result, buffer),
+                    ReadOwner::Request(read) => self.reader.read_done(cx, read, result, buffer),
                     ReadOwner::Ahead(key) => self.reader.on_prefetch_done(cx, key, result, buffer),
                 }
             }
@@ -394,7 +403,12 @@ impl Parts {
                     self.offsets.offset_search_done(cx, request, at, Ok(found));
                 }
                 Event::WriteMarkers(coordinator, markers) => {
-                    self.queries.write_markers(cx, &mut self.coordinators, coordinator, markers);
+                    self.partition_calls.write_markers(
+                        cx,
+                        &mut self.coordinators,
+                        coordinator,
+                        markers,
+                    );
                 }
                 Event::OutOfDescriptors => self.lifecycle.outages.out_of_descriptors(cx.core.now()),
             }
@@ -472,7 +486,7 @@ impl Parts {
     /// Housekeeping, once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.produces.expire(cx);
-        self.queries.tick(cx);
+        self.partition_calls.tick(cx);
         replication::tick(cx);
         self.space.tick(cx);
         self.writer.tick(cx);

@@ -138,8 +138,8 @@ fn add_topic(cx: &mut Context<'_>, topic: &TopicImage) {
     for index in entry.places.len() as i32..topic.partitions.len() as i32 {
         let home = placement::shard_of(topic.id, index, shards);
         entry.places.push(match home == cx.world.shard {
-            true => Place::Elsewhere,
-            false => Place::Remote(home),
+            true => Place::NoReplica,
+            false => Place::OtherShard(home),
         });
     }
 }
@@ -160,7 +160,7 @@ fn refresh_partitions(cx: &mut Context<'_>, delta: &Delta) {
 fn refresh_topic(cx: &mut Context<'_>, id: Uuid) {
     let Some(topic) = cx.world.topics.with_id(id).map(Arc::clone) else { return };
     let slots = topic.places.iter().filter_map(|place| match *place {
-        Place::Open(slot) | Place::Follower(slot) => Some(slot),
+        Place::Leader(slot) | Place::Follower(slot) => Some(slot),
         _ => None,
     });
     let slots: Vec<Key> = slots.collect();

@@ -35,15 +35,15 @@ pub fn snapshot(
                 Place::Opening => logs_opening += 1,
                 Place::Failed => logs_failed += 1,
                 // The log will be reopened soon, and serves no requests until then.
-                Place::Open(slot) | Place::Follower(slot) if is_failed(cx, *slot) => {
+                Place::Leader(slot) | Place::Follower(slot) if is_failed(cx, *slot) => {
                     logs_failed += 1;
                     let log = cx.logs.get(*slot).map(|hosted| &hosted.partition.log);
                     let failure = log.and_then(|log| log.failure());
                     let is_lost = failure.is_some_and(|failure| failure.is_flush());
                     *(if is_lost { &mut logs_lost } else { &mut logs_open }) += 1;
                 }
-                Place::Open(_) | Place::Follower(_) => logs_open += 1,
-                Place::Remote(_) | Place::Elsewhere => {}
+                Place::Leader(_) | Place::Follower(_) => logs_open += 1,
+                Place::OtherShard(_) | Place::NoReplica => {}
             }
         }
     }

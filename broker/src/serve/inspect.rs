@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use ringlog_machines::cluster::survey::{Answers, SURVEY_FILE};
-use ringlog_machines::datadir::{self, Found, Kind, OwnedFiles, Refusal, Root, takeover};
+use ringlog_machines::datadir::{self, DataDirError, Found, Kind, OwnedFiles, Root, takeover};
 use ringlog_machines::metadata::{Image, ids, tiering};
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
@@ -30,7 +30,7 @@ pub(super) struct Contents {
 /// # Errors
 /// Why the broker must not use the directory.
 pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents>, String> {
-    let told = |refusal: Refusal| refusal.to_string();
+    let told = |refusal: DataDirError| refusal.to_string();
     let entries = list(data).map_err(|error| error.to_string())?;
     let ours = read(data, datadir::RINGLOG_PROPERTIES)?;
     let kind = datadir::classify(&entries, ours.as_deref(), config.cluster.is_some());
@@ -48,7 +48,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
         takeover::check(&entries, &root, config.node_id, knows_retention).map_err(told)?;
     }
     let answers = Answers::parse(&read(data, SURVEY_FILE)?.unwrap_or_default())
-        .map_err(|why| told(Refusal::Damaged { file: SURVEY_FILE, why }))?;
+        .map_err(|why| told(DataDirError::Damaged { file: SURVEY_FILE, why }))?;
     Ok(Some(Contents { root, found, is_takeover: takeover::is_first_start(&entries), answers }))
 }
 

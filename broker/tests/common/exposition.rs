@@ -159,7 +159,7 @@ fn quoted(text: &str) -> (String, &str) {
 
 /// Sends `request` and reads to the end: status line and headers, and body.
 pub fn exchange(to: SocketAddr, request: &[u8]) -> (String, String) {
-    let mut stream = TcpStream::connect(to).expect("the control thread listens");
+    let mut stream = TcpStream::connect(to).expect("the HTTP thread listens");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     stream.write_all(request).expect("it reads");
     let mut answer = String::new();

@@ -183,10 +183,10 @@ impl Producer {
             }
         }
         match answered {
-            Some(Answered::Again(code) | Answered::Elsewhere(code)) => {
+            Some(Answered::Again(code) | Answered::Moved(code)) => {
                 self.tally.error(code.name(), || code.name().to_owned());
                 coordination.backoff.wait(now);
-                if let Some(Answered::Elsewhere(_)) = answered {
+                if let Some(Answered::Moved(_)) = answered {
                     coordination.lost(now);
                 }
             }

@@ -33,7 +33,7 @@ pub struct ApiVersions {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Question {
+enum TxnRequest {
     Add(Vec<i32>),
     End,
 }
@@ -49,7 +49,7 @@ pub enum Answered {
     /// Retry after a pause.
     Again(ErrorCode),
     /// Look up the coordinator again, then retry.
-    Elsewhere(ErrorCode),
+    Moved(ErrorCode),
 }
 
 /// The transactions of one producer.
@@ -61,7 +61,7 @@ pub struct Transactions {
     requests: u64,
     left: u64,
     added: BTreeSet<i32>,
-    question: Option<Question>,
+    pending: Option<TxnRequest>,
     is_in_flight: bool,
     correlation_id: i32,
 }
@@ -81,7 +81,7 @@ impl Transactions {
             requests,
             left: requests,
             added: BTreeSet::new(),
-            question: None,
+            pending: None,
             is_in_flight: false,
             correlation_id: 0,
         }
@@ -95,18 +95,18 @@ impl Transactions {
     /// Whether a request to these partitions may be begun now.
     pub fn allows(&self, mut partitions: impl Iterator<Item = i32>) -> bool {
         let is_added = |partition| self.api_versions.is_implicit || self.added.contains(&partition);
-        self.question.is_none() && self.left > 0 && partitions.all(is_added)
+        self.pending.is_none() && self.left > 0 && partitions.all(is_added)
     }
 
     /// A request was begun.
     pub fn begun(&mut self) {
-        assert!(self.left > 0 && self.question.is_none(), "the engine has asked `allows`");
+        assert!(self.left > 0 && self.pending.is_none(), "the engine has asked `allows`");
         self.left -= 1;
     }
 
     /// Whether a transaction is open, or a request to the coordinator is pending.
     pub fn is_open(&self) -> bool {
-        self.question.is_some() || self.left < self.requests || !self.added.is_empty()
+        self.pending.is_some() || self.left < self.requests || !self.added.is_empty()
     }
 
     /// Whether a request to the coordinator is in flight.
@@ -118,29 +118,29 @@ impl Transactions {
     /// requests are acknowledged, and `is_last` that no more will follow. `next` has the partitions
     /// of the next Produce request.
     pub fn plan_request(&mut self, is_idle: bool, is_last: bool, next: impl Iterator<Item = i32>) {
-        if self.question.is_some() {
+        if self.pending.is_some() {
             return;
         }
         let is_over = self.left == 0 || is_last;
         if is_over && is_idle && self.is_open() {
-            self.question = Some(Question::End);
+            self.pending = Some(TxnRequest::End);
         } else if !is_over && !self.api_versions.is_implicit {
             let missing: Vec<i32> = next.filter(|one| !self.added.contains(one)).collect();
-            self.question = (!missing.is_empty()).then_some(Question::Add(missing));
+            self.pending = (!missing.is_empty()).then_some(TxnRequest::Add(missing));
         }
     }
 
     /// Encodes the planned request into `out`, unless it is already in flight.
     pub fn ask(&mut self, producer_id: i64, producer_epoch: i16, out: &mut Vec<u8>) {
-        if self.is_in_flight || self.question.is_none() {
+        if self.is_in_flight || self.pending.is_none() {
             return;
         }
         self.is_in_flight = true;
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let id = self.correlation_id;
         let transactional_id = self.id.clone();
-        match &self.question {
-            Some(Question::Add(partitions)) => {
+        match &self.pending {
+            Some(TxnRequest::Add(partitions)) => {
                 let request = add::AddPartitionsToTxnRequest {
                     v3_and_below_transactional_id: transactional_id,
                     v3_and_below_producer_id: producer_id,
@@ -178,8 +178,8 @@ impl Transactions {
         if !std::mem::take(&mut self.is_in_flight) {
             return Err(Error::protocol("the coordinator answers what it was not asked"));
         }
-        match &self.question {
-            Some(Question::Add(_)) => self.is_added(content),
+        match &self.pending {
+            Some(TxnRequest::Add(_)) => self.is_added(content),
             _ => self.is_ended(content),
         }
     }
@@ -197,7 +197,7 @@ impl Transactions {
         if let Some(code) = failed {
             return self.refused("AddPartitionsToTxn", code);
         }
-        if let Some(Question::Add(partitions)) = self.question.take() {
+        if let Some(TxnRequest::Add(partitions)) = self.pending.take() {
             self.added.extend(partitions);
         }
         Ok(Answered::Added)
@@ -209,7 +209,7 @@ impl Transactions {
         if !answer.error_code.is_none() {
             return self.refused("EndTxn", answer.error_code);
         }
-        self.question = None;
+        self.pending = None;
         self.left = self.requests;
         self.added.clear();
         let is_told = version >= end::VERSION_OF_EPOCHS_MIN && answer.producer_id >= 0;
@@ -244,7 +244,7 @@ impl Transactions {
 fn judge(code: ErrorCode) -> Option<Answered> {
     match code {
         ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => {
-            Some(Answered::Elsewhere(code))
+            Some(Answered::Moved(code))
         }
         ErrorCode::ConcurrentTransactions
         | ErrorCode::CoordinatorLoadInProgress

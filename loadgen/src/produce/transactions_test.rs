@@ -115,7 +115,7 @@ fn errors_that_pass_are_asked_again_and_others_end_the_run() {
     one.lost();
     assert!(asked(&mut one).is_some(), "over another connection");
     let moved = ErrorCode::NotCoordinator;
-    assert_eq!(one.answer(&added(3, &[(4, moved)])).unwrap(), Answered::Elsewhere(moved));
+    assert_eq!(one.answer(&added(3, &[(4, moved)])).unwrap(), Answered::Moved(moved));
     asked(&mut one);
     let fenced = added(4, &[(4, ErrorCode::ProducerFenced), (5, busy)]);
     let error = one.answer(&fenced).unwrap_err().to_string();

@@ -11,7 +11,7 @@ use crate::group::{self, Groups};
 use crate::txn::{self, Transactions};
 
 /// A request to a coordinator, which becomes an event once it has a [`Ticket`].
-pub enum Ask {
+pub enum CoordinatorRequest {
     /// For a group coordinator.
     Group(Box<dyn FnOnce(Ticket) -> group::Event + Send>),
     /// For a transaction coordinator.
@@ -29,7 +29,7 @@ pub enum Event {
 
 /// A kind of request that changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Query {
+pub enum QueryKind {
     /// A request that lists all groups or all transactions.
     List,
     /// A request about one group or transaction.
@@ -38,25 +38,25 @@ pub enum Query {
 
 impl Event {
     /// The kind of query that this event is, if it changes nothing.
-    pub fn query(&self) -> Option<Query> {
+    pub fn query(&self) -> Option<QueryKind> {
         use group::Event::{ConsumerDescribe, Describe, Fetch, List};
         match self {
             Event::Group(List { .. }) | Event::Transaction(txn::Event::List { .. }) => {
-                Some(Query::List)
+                Some(QueryKind::List)
             }
             Event::Group(Describe { .. } | ConsumerDescribe { .. } | Fetch { .. })
-            | Event::Transaction(txn::Event::Describe { .. }) => Some(Query::Lookup),
+            | Event::Transaction(txn::Event::Describe { .. }) => Some(QueryKind::Lookup),
             _ => None,
         }
     }
 }
 
-impl Ask {
+impl CoordinatorRequest {
     /// The event whose response will carry `ticket`.
     pub fn event(self, ticket: Ticket) -> Event {
         match self {
-            Ask::Group(event) => Event::Group(event(ticket)),
-            Ask::Transaction(event) => Event::Transaction(event(ticket)),
+            CoordinatorRequest::Group(event) => Event::Group(event(ticket)),
+            CoordinatorRequest::Transaction(event) => Event::Transaction(event(ticket)),
         }
     }
 }
@@ -98,7 +98,7 @@ impl Answer {
 }
 
 /// A coordinator's environment for one step: the time, the topics and the sources of ids.
-pub struct Around<'a> {
+pub struct StepContext<'a> {
     /// What time it is.
     pub clock: Clock,
     /// The topics.
@@ -225,11 +225,11 @@ impl Machine {
     }
 
     /// Ends the replay and starts serving in the partition's leader epoch.
-    pub fn loaded(&mut self, around: Around<'_>, leader_epoch: i32) -> Decision {
-        self.clock = around.clock;
+    pub fn loaded(&mut self, context: StepContext<'_>, leader_epoch: i32) -> Decision {
+        self.clock = context.clock;
         let now_ms = self.clock.now_ms;
         match &mut self.state {
-            State::Groups(groups) => of_groups(groups.loaded(now_ms, &around.topics), self.clock),
+            State::Groups(groups) => of_groups(groups.loaded(now_ms, &context.topics), self.clock),
             State::Transactions(transactions) => {
                 of_transactions(transactions.loaded(now_ms, leader_epoch), self.clock)
             }
@@ -237,8 +237,8 @@ impl Machine {
     }
 
     /// Handles one event.
-    pub fn step(&mut self, event: Event, around: Around<'_>) -> Decision {
-        let Around { clock, topics, new_uuid, next_producer_id } = around;
+    pub fn step(&mut self, event: Event, context: StepContext<'_>) -> Decision {
+        let StepContext { clock, topics, new_uuid, next_producer_id } = context;
         self.clock = clock;
         match (&mut self.state, event) {
             (State::Groups(groups), Event::Group(event)) => {
@@ -252,11 +252,13 @@ impl Machine {
         }
     }
 
-    /// Answers a [`Query`]. The replay need not have ended: the answer is as of its last record.
+    /// Answers a [`QueryKind`]. The replay need not have ended: the answer is as of its last
+    /// record.
     pub fn query(&mut self, event: Event, clock: Clock, topics: ImageView<'_>) -> Answer {
         assert!(event.query().is_some(), "only a query may come before the end of the replay");
         let (new_uuid, next_producer_id) = (&mut Uuid::default, &mut || None);
-        let mut decision = self.step(event, Around { clock, topics, new_uuid, next_producer_id });
+        let mut decision =
+            self.step(event, StepContext { clock, topics, new_uuid, next_producer_id });
         assert!(decision.records.is_empty(), "a query changes nothing");
         match decision.commands.pop() {
             Some(Command::Reply { answer, .. }) => answer,
@@ -265,8 +267,8 @@ impl Machine {
     }
 
     /// Handles expired timers.
-    pub fn timer(&mut self, around: Around<'_>) -> Decision {
-        let Around { clock, topics, next_producer_id, .. } = around;
+    pub fn timer(&mut self, context: StepContext<'_>) -> Decision {
+        let StepContext { clock, topics, next_producer_id, .. } = context;
         self.clock = clock;
         match &mut self.state {
             State::Groups(groups) => of_groups(groups.timer(clock.now_ms, &topics), clock),

@@ -16,7 +16,9 @@ use ringlog_wire::Uuid;
 use crate::metadata::topic_config::ConfigSources;
 
 pub use clock::Clock;
-pub use machine::{Answer, Around, Ask, Command, Decision, Event, Machine, Markers, Query};
+pub use machine::{
+    Answer, Command, CoordinatorRequest, Decision, Event, Machine, Markers, QueryKind, StepContext,
+};
 pub use replay::{Read, Replay, Replayed, replay};
 pub use settings::{group_config, transaction_config};
 

@@ -24,7 +24,7 @@ use ringlog_wire::batch::Batch;
 use ringlog_wire::records::MetadataRecord;
 
 use super::stop::{DELETE_SUFFIX, STRAY_SUFFIX, stray_dir};
-use super::{Entry, LOST_AND_FOUND, METADATA_DIR, Refusal, Step, damaged, properties};
+use super::{DataDirError, Entry, LOST_AND_FOUND, METADATA_DIR, Step, damaged, properties};
 use crate::metadata::image::Image;
 use crate::metadata::names::check_topic_name;
 
@@ -109,17 +109,21 @@ impl Root {
 ///
 /// # Errors
 /// When it is another node's, or its identity cannot be read.
-pub fn open(node_id: i32, files: &OwnedFiles, spare_id: Option<Uuid>) -> Result<Root, Refusal> {
+pub fn open(
+    node_id: i32,
+    files: &OwnedFiles,
+    spare_id: Option<Uuid>,
+) -> Result<Root, DataDirError> {
     let meta = files.meta.as_deref();
     let meta = meta.ok_or_else(|| damaged(META_PROPERTIES, "it is missing".into()))?;
     let keys = properties(meta);
     if keys.contains_key("broker.id") && keys.get("version").is_none_or(|it| it == "0") {
-        return Err(Refusal::ZooKeeper);
+        return Err(DataDirError::ZooKeeper);
     }
     let mut meta =
         MetaProperties::parse(meta).map_err(|error| damaged(META_PROPERTIES, error.to_string()))?;
     if meta.node_id != node_id {
-        return Err(Refusal::NodeId { found: meta.node_id, expected: node_id });
+        return Err(DataDirError::NodeId { found: meta.node_id, expected: node_id });
     }
     let mut steps = vec![Step::Remove(CLEAN_SHUTDOWN.into())];
     if let (None, Some(id)) = (&meta.directory_id, spare_id) {
@@ -204,7 +208,7 @@ impl Found {
     /// # Errors
     /// When one is no partition's: Kafka would not start on it either. Also when a replica was
     /// being moved between directories.
-    pub fn sort(entries: &[Entry]) -> Result<Found, Refusal> {
+    pub fn sort(entries: &[Entry]) -> Result<Found, DataDirError> {
         let mut found = Found::default();
         for entry in entries.iter().filter(|entry| entry.is_dir && entry.name != METADATA_DIR) {
             let name = entry.name.clone();
@@ -213,13 +217,13 @@ impl Found {
             } else if is_deleted_partition(&name) {
                 found.deleted.push(name);
             } else if name.ends_with(FUTURE_SUFFIX) {
-                return Err(Refusal::UnfinishedMove { name });
+                return Err(DataDirError::UnfinishedMove { name });
             } else if name.ends_with(STRAY_SUFFIX) {
                 found.set_aside.push(name);
             } else if let Some((topic, number)) = topic_and_number(&name) {
                 found.partitions.push((name.clone(), topic.to_string(), number));
             } else {
-                return Err(Refusal::UnexpectedDirectory { name });
+                return Err(DataDirError::UnexpectedDirectory { name });
             }
         }
         Ok(found)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ringlog_storage::checkpoint::offsets::RECOVERY_POINT;
 
-use super::{Entry, METADATA_DIR, RINGLOG_PROPERTIES, Refusal, Root, has};
+use super::{DataDirError, Entry, METADATA_DIR, RINGLOG_PROPERTIES, Root, has};
 use crate::metadata::broker_config;
 
 /// How the names of Ringlog's own files begin.
@@ -22,7 +22,7 @@ pub fn check(
     root: &Root,
     node_id: i32,
     knows_retention: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), DataDirError> {
     let is_voter = root.quorum_state.as_ref().is_some_and(|state| {
         // An observer never leads and never votes.
         state.leader_id == node_id
@@ -30,11 +30,11 @@ pub fn check(
             || state.voters.as_ref().is_some_and(|voters| voters.contains(&node_id))
     });
     if is_voter {
-        return Err(Refusal::Controller);
+        return Err(DataDirError::Controller);
     }
     // Only Apache brokers keep the metadata log on their disks.
     let is_apache = !has(entries, RINGLOG_PROPERTIES) || has(entries, METADATA_DIR);
-    if is_apache && !knows_retention { Err(Refusal::UnknownRetention) } else { Ok(()) }
+    if is_apache && !knows_retention { Err(DataDirError::UnknownRetention) } else { Ok(()) }
 }
 
 /// Whether the static settings say for how long records are kept.

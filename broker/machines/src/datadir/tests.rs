@@ -83,7 +83,7 @@ impl Dir {
         self.0.get(path).cloned().flatten()
     }
 
-    fn classify(&self) -> Result<Kind, Refusal> {
+    fn classify(&self) -> Result<Kind, DataDirError> {
         classify(&self.entries(), self.file(RINGLOG_PROPERTIES).as_deref(), false)
     }
 }
@@ -98,11 +98,11 @@ fn blank_directories() {
 #[test]
 fn other_peoples_directories_are_refused_by_name() {
     let kafka = Dir::of(&[".lock", "meta.properties", "__cluster_metadata-0/", "t-0/"]);
-    assert_eq!(kafka.classify(), Err(Refusal::Kafka));
-    assert!(Refusal::Kafka.to_string().contains("Apache Kafka"));
+    assert_eq!(kafka.classify(), Err(DataDirError::Kafka));
+    assert!(DataDirError::Kafka.to_string().contains("Apache Kafka"));
     let foreign = Dir::of(&["notes.txt", "a/", "b/", "c/"]);
     let names = ["a", "b", "c"].map(str::to_string).to_vec();
-    assert_eq!(foreign.classify(), Err(Refusal::Foreign { names }));
+    assert_eq!(foreign.classify(), Err(DataDirError::Foreign { names }));
 }
 
 #[test]
@@ -113,11 +113,11 @@ fn our_own_words_are_read_strictly() {
         dir.classify()
     };
     assert_eq!(with("#x\nformat.version=1\nstate=ready\n"), Ok(Kind::Ours));
-    assert_eq!(with("format.version=2\nstate=ready\n"), Err(Refusal::Member));
+    assert_eq!(with("format.version=2\nstate=ready\n"), Err(DataDirError::Member));
     let found = "3".to_string();
-    assert_eq!(with("format.version=3\nstate=ready\n"), Err(Refusal::Version { found }));
+    assert_eq!(with("format.version=3\nstate=ready\n"), Err(DataDirError::Version { found }));
     for text in ["", "state=ready", "format.version=1", "format.version=1\nstate=odd"] {
-        assert!(matches!(with(text), Err(Refusal::Damaged { .. })), "{text}");
+        assert!(matches!(with(text), Err(DataDirError::Damaged { .. })), "{text}");
     }
 }
 
@@ -147,7 +147,7 @@ fn what_came_into_an_unfinished_directory_is_not_touched() {
     let mut dir = Dir::of(&["orders-0/"]);
     dir.carry_out(&steps[0]);
     let names = vec!["orders-0".to_string()];
-    assert_eq!(dir.classify(), Err(Refusal::Unfinished { names }));
+    assert_eq!(dir.classify(), Err(DataDirError::Unfinished { names }));
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn the_files_of_formatting() {
     let root = open(1, &files, None).expect("ours");
     assert_eq!((root.cluster_id.as_str(), root.directory), ("lLfJmTdgQ3Gd5eBVDUgyIw", id(0xd1)));
     assert_eq!((root.clean, root.warnings.len()), (None, 0));
-    assert_eq!(open(2, &files, None), Err(Refusal::NodeId { found: 1, expected: 2 }));
+    assert_eq!(open(2, &files, None), Err(DataDirError::NodeId { found: 1, expected: 2 }));
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn malformed_hints_are_told_and_absent() {
     assert_eq!(root.recovery_points, OffsetCheckpoint::default());
     for meta in [None, garbage(), Some(b"version=1\nnode.id=1\ncluster.id=c\n".to_vec())] {
         let refused = open(1, &OwnedFiles { meta, ..Default::default() }, None);
-        assert!(matches!(refused, Err(Refusal::Damaged { file: "meta.properties", .. })));
+        assert!(matches!(refused, Err(DataDirError::Damaged { file: "meta.properties", .. })));
     }
 }
 
@@ -264,7 +264,10 @@ fn directories_are_sorted_by_name() {
     assert_eq!(found.set_aside, ["u-0.00-stray"]);
     for name in ["ringlog", "t-", "-0", "t-x", "t-01", "t-+1", "a b-0", "t-4294967296"] {
         let entries = Dir::of(&[&format!("{name}/")]).entries();
-        assert_eq!(Found::sort(&entries), Err(Refusal::UnexpectedDirectory { name: name.into() }));
+        assert_eq!(
+            Found::sort(&entries),
+            Err(DataDirError::UnexpectedDirectory { name: name.into() })
+        );
     }
 }
 

@@ -17,7 +17,7 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::classic::{ClassicGroup, Turn};
-use super::consumer::{Answer, ConsumerGroup, Context, Downgrade, Member, Refusal};
+use super::consumer::{Answer, ConsumerGroup, Context, Downgrade, GroupError, Member};
 use super::event::{Client, Output};
 use super::kind::{AnyGroup, Group};
 use super::records::{self, GroupRecord};
@@ -62,8 +62,8 @@ fn known_bytes(member: &Member) -> usize {
     texts.map(|text| text.len() + TEXT_BYTES).sum()
 }
 
-fn not_found(message: String) -> Refusal {
-    Refusal::new(ErrorCode::GroupIdNotFound, message)
+fn not_found(message: String) -> GroupError {
+    GroupError::new(ErrorCode::GroupIdNotFound, message)
 }
 
 impl Groups {
@@ -89,13 +89,13 @@ impl Groups {
         call: &HeartbeatCall,
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Output,
-    ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
+    ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
         let HeartbeatCall { client, version, request } = call;
         ConsumerGroup::check_heartbeat(*version, request, &self.config.consumer)?;
         let id = &request.group_id;
         if !self.has_room_for_heartbeat(call) {
             let message = "The coordinator has no room for more members.";
-            return Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, message));
+            return Err(GroupError::new(ErrorCode::CoordinatorNotAvailable, message));
         }
         let joins = request.member_epoch == EPOCH_JOIN;
         match self.groups.get(id.as_str()) {
@@ -147,7 +147,7 @@ impl Groups {
         call: &HeartbeatCall,
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Output,
-    ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
+    ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
         let HeartbeatCall { client, version, request } = call;
         let id = request.group_id.as_str();
         let config = &self.config.consumer.for_group(id, now.topics);
@@ -171,7 +171,7 @@ impl Groups {
         records.extend(answer.records);
         if !records::fit(&records, self.config.batch_bytes_max) {
             let code = ErrorCode::UnknownServerError;
-            return Err(Refusal::new(code, "The group's change is larger than a batch may be."));
+            return Err(GroupError::new(code, "The group's change is larger than a batch may be."));
         }
         self.retire(now.now_ms, id, out);
         let id: Arc<str> = id.into();

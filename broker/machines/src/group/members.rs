@@ -27,38 +27,38 @@ impl Groups {
     pub(super) fn join(
         &mut self,
         at: Now<'_>,
-        asks: Joining,
+        joining: Joining,
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Output,
     ) {
-        let (group_id, id) = (asks.request.group_id.clone(), asks.request.member_id.clone());
+        let (group_id, id) = (joining.request.group_id.clone(), joining.request.member_id.clone());
         let refuse = |error_code| {
             let member_id = id.clone();
             Response::Join(JoinGroupResponse { member_id, error_code, ..Default::default() })
         };
         if group_id.is_empty() {
-            return out.reply(asks.to, refuse(ErrorCode::InvalidGroupId));
+            return out.reply(joining.to, refuse(ErrorCode::InvalidGroupId));
         }
-        let instance_bytes = asks.request.group_instance_id.as_ref().map_or(0, String::len);
+        let instance_bytes = joining.request.group_instance_id.as_ref().map_or(0, String::len);
         if id.len().max(instance_bytes) > MEMBER_ID_BYTES_MAX {
-            return out.reply(asks.to, refuse(ErrorCode::InvalidRequest));
+            return out.reply(joining.to, refuse(ErrorCode::InvalidRequest));
         }
         let sessions = self.config.session_timeout_ms_min..=self.config.session_timeout_ms_max;
-        if !sessions.contains(&asks.request.session_timeout_ms) {
-            return out.reply(asks.to, refuse(ErrorCode::InvalidSessionTimeout));
+        if !sessions.contains(&joining.request.session_timeout_ms) {
+            return out.reply(joining.to, refuse(ErrorCode::InvalidSessionTimeout));
         }
         let group = self.groups.get(group_id.as_str());
         let is_consumers = matches!(group, Some(Group::Consumer(_)));
         // An empty consumer group is replaced by a classic one.
         let exists = group.is_some_and(|group| !is_consumers || !group.any().is_empty());
         if !exists && !id.is_empty() {
-            return out.reply(asks.to, refuse(ErrorCode::UnknownMemberId));
+            return out.reply(joining.to, refuse(ErrorCode::UnknownMemberId));
         }
-        if !self.has_room_for(&group_id, &asks) {
-            return out.reply(asks.to, refuse(ErrorCode::CoordinatorNotAvailable));
+        if !self.has_room_for(&group_id, &joining) {
+            return out.reply(joining.to, refuse(ErrorCode::CoordinatorNotAvailable));
         }
         if is_consumers && exists {
-            return self.join_consumers(at, asks, ids, out);
+            return self.join_consumers(at, joining, ids, out);
         }
         if let Some(group) = self.groups.get(group_id.as_str()).filter(|_| is_consumers) {
             let ends = group.any().tombstones();
@@ -71,18 +71,18 @@ impl Groups {
             self.position += 1;
             self.insert(Arc::from(group_id.as_str()), Group::Classic(Box::new(group)));
         }
-        self.on_classic(at.now_ms, &group_id, out, |group, turn| group.join(turn, asks, ids));
+        self.on_classic(at.now_ms, &group_id, out, |group, turn| group.join(turn, joining, ids));
     }
 
     /// A classic-protocol member joins a consumer group; it is answered immediately.
     fn join_consumers(
         &mut self,
         at: Now<'_>,
-        asks: Joining,
+        joining: Joining,
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Output,
     ) {
-        let Joining { to, client, version, request } = asks;
+        let Joining { to, client, version, request } = joining;
         let join = |group: &mut ConsumerGroup, at: &Context<'_>| {
             group.classic_join(at, &client, version, &request, ids).unwrap_or_else(|refusal| {
                 let member_id = request.member_id.clone();
@@ -95,15 +95,15 @@ impl Groups {
     }
 
     /// Whether the join fits the memory limit; a quarter is reserved for existing members.
-    fn has_room_for(&self, group_id: &str, asks: &Joining) -> bool {
-        let id = asks.request.member_id.as_str();
+    fn has_room_for(&self, group_id: &str, joining: &Joining) -> bool {
+        let id = joining.request.member_id.as_str();
         let known = self.groups.get(group_id).and_then(|group| match group {
             Group::Classic(group) => {
                 group.member(id).map(|member| classic::protocols_bytes(&member.protocols))
             }
             Group::Consumer(group) => group.members().get(id).map(Member::classic_bytes),
         });
-        let bytes = asks.bytes();
+        let bytes = joining.bytes();
         match known {
             Some(before) => {
                 bytes <= before || self.bytes() + bytes - before <= self.config.memory_bytes_max

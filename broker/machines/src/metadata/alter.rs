@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::{ClearElrRecord, ConfigRecord, MetadataRecord};
 
-pub use super::command::Refusal;
+pub use super::command::MetadataError;
 use super::command::{Command, Reply};
 use super::config_value::{list_items, trim};
 use super::controller::Controller;
@@ -84,40 +84,45 @@ pub struct ConfigChanges {
 
 type Configs = BTreeMap<String, String>;
 
-fn refuse<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, Refusal> {
+fn refuse<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, MetadataError> {
     Err((code, text.into()))
 }
 
 impl Controller {
     /// Changes configs. The reply carries `token` and a result for each resource, in request order.
-    pub fn alter_configs(&mut self, now_ms: i64, token: u64, ask: &ConfigChanges) -> Vec<Command> {
+    pub fn alter_configs(
+        &mut self,
+        now_ms: i64,
+        token: u64,
+        changes: &ConfigChanges,
+    ) -> Vec<Command> {
         let mut out = Vec::new();
         if let Some(code) = self.refusal() {
-            let results = refuse_all(ask, &(code, code.name().to_string()));
+            let results = refuse_all(changes, &(code, code.name().to_string()));
             return vec![Command::Reply(token, Reply::AlterConfigs(results))];
         }
         let mut times = HashMap::new();
-        for resource in &ask.resources {
+        for resource in &changes.resources {
             *times.entry((resource.kind, &resource.name)).or_insert(0) += 1;
         }
         let mut records = Vec::new();
         let mut group_count = self.staged.staged().indexes.configured_group_count;
-        let mut results = Vec::with_capacity(ask.resources.len());
-        for resource in &ask.resources {
+        let mut results = Vec::with_capacity(changes.resources.len());
+        for resource in &changes.resources {
             results.push(if times[&(resource.kind, &resource.name)] > 1 {
                 refuse(ErrorCode::InvalidRequest, "Each resource must appear at most once.")
             } else {
-                let planned = self.plan_change(ask.replace, resource, &mut group_count);
+                let planned = self.plan_change(changes.replace, resource, &mut group_count);
                 planned.map(|mut changed| records.append(&mut changed))
             });
         }
         records.extend(self.clear_elr_for(&records));
-        if ask.validate_only {
+        if changes.validate_only {
             if records.len() > super::batches::BATCH_RECORDS_MAX {
-                results = refuse_all(ask, &too_large());
+                results = refuse_all(changes, &too_large());
             }
         } else if !records.is_empty() && self.append_atomic(now_ms, records, &mut out).is_err() {
-            results = refuse_all(ask, &too_large());
+            results = refuse_all(changes, &too_large());
         }
         self.reply(token, Reply::AlterConfigs(results), &mut out);
         out
@@ -130,7 +135,7 @@ impl Controller {
         replace: bool,
         resource: &ResourceChange,
         group_count: &mut usize,
-    ) -> Result<Vec<MetadataRecord>, Refusal> {
+    ) -> Result<Vec<MetadataRecord>, MetadataError> {
         check_form(resource)?;
         let name = match &resource.name {
             Ok(name) => name,
@@ -173,7 +178,7 @@ impl Controller {
         Ok(records_between(resource.kind, name, &existing, &next))
     }
 
-    fn check_topic(&self, name: &str, next: &Configs) -> Result<(), Refusal> {
+    fn check_topic(&self, name: &str, next: &Configs) -> Result<(), MetadataError> {
         if name.is_empty() {
             return refuse(ErrorCode::InvalidRequest, "Default topic resources are not allowed.");
         }
@@ -188,7 +193,7 @@ impl Controller {
         Ok(())
     }
 
-    fn check_group(&self, id: &str, next: &Configs) -> Result<(), Refusal> {
+    fn check_group(&self, id: &str, next: &Configs) -> Result<(), MetadataError> {
         if id.is_empty() {
             return refuse(ErrorCode::InvalidRequest, "Default group resources are not allowed.");
         }
@@ -243,7 +248,7 @@ impl Controller {
         resource: &ResourceChange,
         existing: &Configs,
         next: &Configs,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), MetadataError> {
         let asked = resource.changes.iter().filter(|(_, op, _)| *op != Op::Delete);
         let asked: Vec<&str> = asked.map(|(name, _, _)| name.as_str()).collect();
         broker_config::check(&borrowed(next), &asked)
@@ -297,7 +302,7 @@ impl Controller {
 }
 
 /// Checks that a group may get its first config when `group_count` other groups have configs.
-fn check_room_for_group(id: &str, group_count: usize) -> Result<(), Refusal> {
+fn check_room_for_group(id: &str, group_count: usize) -> Result<(), MetadataError> {
     use group_config::{GROUPS_MAX, ID_BYTES_MAX};
     if id.len() > ID_BYTES_MAX {
         let text = format!("The id of a group with configs has at most {ID_BYTES_MAX} bytes.");
@@ -316,7 +321,7 @@ fn check_room_for_group(id: &str, group_count: usize) -> Result<(), Refusal> {
 /// # Errors
 /// INVALID_REQUEST for loggers, another broker's id, a setting that is not dynamic, or an invalid
 /// value.
-pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Refusal> {
+pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), MetadataError> {
     if resource.kind == RESOURCE_BROKER_LOGGER {
         return refuse(ErrorCode::InvalidRequest, LOGGERS_ALONE);
     }
@@ -336,7 +341,7 @@ pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Refusal>
 ///
 /// # Errors
 /// INVALID_REQUEST for a name that appears twice, or for a missing value.
-pub fn check_form(resource: &ResourceChange) -> Result<(), Refusal> {
+pub fn check_form(resource: &ResourceChange) -> Result<(), MetadataError> {
     let mut seen = BTreeSet::new();
     if !resource.changes.iter().all(|(name, _, _)| seen.insert(name)) {
         return refuse(ErrorCode::InvalidRequest, "Error due to duplicate config keys");
@@ -356,7 +361,7 @@ fn apply_changes(
     resource: &ResourceChange,
     mut next: Configs,
     existing: &Configs,
-) -> Result<Configs, Refusal> {
+) -> Result<Configs, MetadataError> {
     for (name, op, value) in &resource.changes {
         let value = value.as_deref().unwrap_or_default();
         let changed = match op {
@@ -380,7 +385,7 @@ fn apply_changes(
 }
 
 /// The current items of a list: the resource's own, else Kafka's default.
-fn list_of(kind: i8, name: &str, op: Op, existing: &Configs) -> Result<Vec<String>, Refusal> {
+fn list_of(kind: i8, name: &str, op: Op, existing: &Configs) -> Result<Vec<String>, MetadataError> {
     let (setting, default) = match kind {
         RESOURCE_TOPIC => {
             let setting = topic_config::find(name);
@@ -454,8 +459,8 @@ fn borrowed(configs: &Configs) -> BTreeMap<&str, &str> {
     configs.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
 }
 
-fn refuse_all(ask: &ConfigChanges, refusal: &Refusal) -> Vec<Result<(), Refusal>> {
-    ask.resources.iter().map(|_| Err(refusal.clone())).collect()
+fn refuse_all(changes: &ConfigChanges, refusal: &MetadataError) -> Vec<Result<(), MetadataError>> {
+    changes.resources.iter().map(|_| Err(refusal.clone())).collect()
 }
 
 #[cfg(test)]

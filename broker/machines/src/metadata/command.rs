@@ -14,7 +14,7 @@ use super::delta::Delta;
 use super::image::Voter;
 
 /// The error code and message with which a change is rejected.
-pub type Refusal = (ErrorCode, String);
+pub type MetadataError = (ErrorCode, String);
 
 /// What the broker's configuration says about topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub enum Reply {
     /// The reply to [`super::Controller::delete_topics`].
     DeleteTopics(DeleteTopicsResponse),
     /// The reply to [`super::Controller::alter_configs`], with a result for each resource.
-    AlterConfigs(Vec<Result<(), Refusal>>),
+    AlterConfigs(Vec<Result<(), MetadataError>>),
     /// The reply to [`super::Controller::describe_quorum`].
     DescribeQuorum(DescribeQuorumResponse),
     /// The reply to [`super::Controller::update_features`].

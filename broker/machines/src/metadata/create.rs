@@ -15,7 +15,7 @@ use ringlog_wire::records::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::command::{Command, Refusal, Reply};
+use super::command::{Command, MetadataError, Reply};
 use super::controller::Controller;
 use super::ids;
 use super::image::{Image, RESOURCE_TOPIC};
@@ -95,7 +95,7 @@ impl Controller {
         }
     }
 
-    fn check_partition_total(&self, request: &CreateTopicsRequest) -> Result<(), Refusal> {
+    fn check_partition_total(&self, request: &CreateTopicsRequest) -> Result<(), MetadataError> {
         let count = |topic: &CreatableTopic| match (topic.assignments.len(), topic.num_partitions) {
             (0, -1) => i64::from(self.settings.num_partitions),
             (0, number) => i64::from(number.max(0)),
@@ -112,7 +112,11 @@ impl Controller {
         Ok(())
     }
 
-    fn plan(&self, topic: &CreatableTopic, ids: &mut dyn FnMut() -> Uuid) -> Result<Plan, Refusal> {
+    fn plan(
+        &self,
+        topic: &CreatableTopic,
+        ids: &mut dyn FnMut() -> Uuid,
+    ) -> Result<Plan, MetadataError> {
         let image = self.staged.staged();
         check_name(image, &topic.name)?;
         let configs = check_configs(self.config_sources(), topic)?;
@@ -122,7 +126,7 @@ impl Controller {
     }
 
     /// Assigns replicas to a topic without a manual assignment.
-    fn place(&self, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, Refusal> {
+    fn place(&self, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, MetadataError> {
         let factor = topic.replication_factor;
         if factor == 0 || factor < -1 {
             let text = "Replication factor must be larger than 0, or -1 to use the default value.";
@@ -144,7 +148,7 @@ impl Controller {
         &self,
         factor: i16,
         count: usize,
-    ) -> Result<Vec<Vec<i32>>, Refusal> {
+    ) -> Result<Vec<Vec<i32>>, MetadataError> {
         if factor > 1 {
             let text = format!(
                 "Unable to replicate the partition {factor} time(s): The target replication \
@@ -225,7 +229,7 @@ impl Controller {
 /// Each name once, in the request's order; a duplicate name is rejected.
 fn distinct_topics(
     request: &CreateTopicsRequest,
-) -> impl Iterator<Item = (&CreatableTopic, Result<(), Refusal>)> {
+) -> impl Iterator<Item = (&CreatableTopic, Result<(), MetadataError>)> {
     let mut seen = BTreeMap::<&str, usize>::new();
     for topic in &request.topics {
         *seen.entry(&topic.name).or_default() += 1;
@@ -236,7 +240,7 @@ fn distinct_topics(
     })
 }
 
-fn check_name(image: &Image, name: &str) -> Result<(), Refusal> {
+fn check_name(image: &Image, name: &str) -> Result<(), MetadataError> {
     if name == METADATA_TOPIC {
         let text = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
         return Err((ErrorCode::InvalidRequest, text));
@@ -257,7 +261,7 @@ fn check_name(image: &Image, name: &str) -> Result<(), Refusal> {
 fn check_configs(
     sources: ConfigSources<'_>,
     topic: &CreatableTopic,
-) -> Result<BTreeMap<String, String>, Refusal> {
+) -> Result<BTreeMap<String, String>, MetadataError> {
     let refuse = |text: String| (ErrorCode::InvalidConfig, text);
     let nulls = topic.configs.iter().filter(|config| config.value.is_none());
     let nulls: BTreeSet<&str> = nulls.map(|config| config.name.as_str()).collect();
@@ -274,7 +278,7 @@ fn check_configs(
 }
 
 /// Validates a topic's manual assignment, and returns the replicas of each partition.
-fn assigned(image: &Image, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, Refusal> {
+fn assigned(image: &Image, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, MetadataError> {
     let given_twice = |what: &str| {
         let text =
             format!("A manual partition assignment was specified, but {what} was not set to -1.");
@@ -311,7 +315,7 @@ pub(super) fn check_replicas(
     image: &Image,
     assignment: &CreatableReplicaAssignment,
     factor: Option<usize>,
-) -> Result<(), Refusal> {
+) -> Result<(), MetadataError> {
     check_assignment(image, assignment, factor)
         .map_err(|text| (ErrorCode::InvalidReplicaAssignment, text))?;
     let active = |id: &i32| {
@@ -358,16 +362,16 @@ fn check_assignment(
     }
 }
 
-pub(super) fn too_large() -> Refusal {
+pub(super) fn too_large() -> MetadataError {
     (ErrorCode::PolicyViolation, "Unable to perform excessively large batch operation.".into())
 }
 
-fn refuse_all(request: &CreateTopicsRequest, refusal: &Refusal) -> CreateTopicsResponse {
+fn refuse_all(request: &CreateTopicsRequest, refusal: &MetadataError) -> CreateTopicsResponse {
     let topics = distinct_topics(request).map(|(topic, _)| refused_topic(&topic.name, refusal));
     CreateTopicsResponse { throttle_time_ms: 0, topics: topics.collect() }
 }
 
-fn refused_topic(name: &str, refusal: &Refusal) -> CreatableTopicResult {
+fn refused_topic(name: &str, refusal: &MetadataError) -> CreatableTopicResult {
     CreatableTopicResult {
         name: name.to_string(),
         error_code: refusal.0,

@@ -8,7 +8,7 @@ use ringlog_wire::api::delete_topics::{
 use ringlog_wire::records::{MetadataRecord, RemoveTopicRecord};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::command::{Command, Refusal, Reply};
+use super::command::{Command, MetadataError, Reply};
 use super::controller::Controller;
 
 /// How a request identifies a topic.
@@ -79,7 +79,7 @@ impl Controller {
     /// Topics that the request lists both by id and by name.
     fn meant_twice(
         &self,
-        targets: &[(DeleteTopicState, Result<Target, Refusal>)],
+        targets: &[(DeleteTopicState, Result<Target, MetadataError>)],
     ) -> BTreeSet<Uuid> {
         let meant = || targets.iter().filter_map(|(_, target)| target.as_ref().ok());
         let by_id: BTreeSet<Uuid> = meant()
@@ -99,7 +99,7 @@ impl Controller {
         &self,
         target: &Target,
         twice: &BTreeSet<Uuid>,
-    ) -> Result<(String, Uuid), Refusal> {
+    ) -> Result<(String, Uuid), MetadataError> {
         let image = self.staged.staged();
         let refuse = |code: ErrorCode, text: &str| Err((code, text.to_string()));
         if !self.settings.delete_topic_enable {
@@ -137,7 +137,7 @@ fn request_states(request: &DeleteTopicsRequest) -> impl Iterator<Item = DeleteT
 /// and an id, or has neither.
 fn targets(
     request: &DeleteTopicsRequest,
-) -> impl Iterator<Item = (DeleteTopicState, Result<Target, Refusal>)> {
+) -> impl Iterator<Item = (DeleteTopicState, Result<Target, MetadataError>)> {
     let refuse = |text: &str| Err((ErrorCode::InvalidRequest, text.to_string()));
     let target = move |state: &DeleteTopicState| match (&state.name, state.topic_id) {
         (None, Uuid::ZERO) => refuse("Neither topic name nor id were specified."),
@@ -160,7 +160,7 @@ fn targets(
     })
 }
 
-fn refused(state: &DeleteTopicState, refusal: &Refusal) -> DeletableTopicResult {
+fn refused(state: &DeleteTopicState, refusal: &MetadataError) -> DeletableTopicResult {
     DeletableTopicResult {
         name: state.name.clone(),
         topic_id: state.topic_id,

@@ -17,7 +17,7 @@ use ringlog_wire::api::create_partitions::{
 use ringlog_wire::api::create_topics::CreatableReplicaAssignment;
 use ringlog_wire::records::MetadataRecord;
 
-use super::command::{Command, Refusal, Reply};
+use super::command::{Command, MetadataError, Reply};
 use super::controller::Controller;
 use super::create::{self, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX};
 
@@ -101,7 +101,7 @@ impl Controller {
         first: i32,
         factor: usize,
         assignments: &[CreatePartitionsAssignment],
-    ) -> Result<Vec<Vec<i32>>, Refusal> {
+    ) -> Result<Vec<Vec<i32>>, MetadataError> {
         let check = |(index, assignment): (i32, &CreatePartitionsAssignment)| {
             let broker_ids = assignment.broker_ids.clone();
             let assignment = CreatableReplicaAssignment { partition_index: index, broker_ids };

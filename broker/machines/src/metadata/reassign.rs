@@ -5,7 +5,7 @@
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableReplicaAssignment;
 
-use super::command::Refusal;
+use super::command::MetadataError;
 use super::create;
 use super::image::{Image, PartitionImage};
 
@@ -20,7 +20,7 @@ pub fn check_move(
     partition: &PartitionImage,
     replicas: &[i32],
     factor_may_change: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), MetadataError> {
     let assignment =
         CreatableReplicaAssignment { partition_index: index, broker_ids: replicas.to_vec() };
     create::check_replicas(image, &assignment, None)?;

@@ -15,7 +15,7 @@ use crate::partition::TopicPartition;
 
 /// A request from a shard to the controller.
 #[derive(Debug)]
-pub enum ControlAsk {
+pub enum ControllerRequest {
     /// Create topics.
     CreateTopics(CreateTopicsRequest),
     /// Add partitions to topics.
@@ -39,7 +39,7 @@ pub enum ControlAsk {
 /// The controller's reply, or an error code if the controller is not accepting requests.
 pub type ControlAnswer = Result<Reply, ErrorCode>;
 
-impl ControlAsk {
+impl ControllerRequest {
     /// Hands the request to the controller, whose [`Command::Reply`] will carry `token`.
     pub fn submit(
         self,
@@ -49,25 +49,29 @@ impl ControlAsk {
         new_uuid: &mut impl FnMut() -> Uuid,
     ) -> Vec<Command> {
         match self {
-            ControlAsk::CreateTopics(create) => {
+            ControllerRequest::CreateTopics(create) => {
                 controller.create_topics(now_ms, token, &create, new_uuid)
             }
-            ControlAsk::CreatePartitions(create) => {
+            ControllerRequest::CreatePartitions(create) => {
                 controller.create_partitions(now_ms, token, &create)
             }
-            ControlAsk::DeleteTopics(delete) => controller.delete_topics(now_ms, token, &delete),
-            ControlAsk::AlterConfigs(alter) => controller.alter_configs(now_ms, token, &alter),
-            ControlAsk::DescribeQuorum(describe) => {
+            ControllerRequest::DeleteTopics(delete) => {
+                controller.delete_topics(now_ms, token, &delete)
+            }
+            ControllerRequest::AlterConfigs(alter) => {
+                controller.alter_configs(now_ms, token, &alter)
+            }
+            ControllerRequest::DescribeQuorum(describe) => {
                 controller.describe_quorum(now_ms, token, &describe)
             }
-            ControlAsk::UpdateFeatures(version, update) => {
+            ControllerRequest::UpdateFeatures(version, update) => {
                 controller.update_features(now_ms, token, version, &update)
             }
-            ControlAsk::ChangePartition(change) => {
+            ControllerRequest::ChangePartition(change) => {
                 controller.change_partition(now_ms, token, *change)
             }
-            ControlAsk::ProducerIds => controller.allocate_producer_ids(now_ms, token),
-            ControlAsk::LeadAgain(TopicPartition { topic, index }) => {
+            ControllerRequest::ProducerIds => controller.allocate_producer_ids(now_ms, token),
+            ControllerRequest::LeadAgain(TopicPartition { topic, index }) => {
                 controller.lead_again(now_ms, token, topic, index)
             }
         }

@@ -87,7 +87,7 @@ impl Clients {
     /// Allocates memory for the records, aligned as the log will need them unless another append
     /// comes first.
     fn landing_for(&mut self, cx: &mut Context<'_>, plan: &Plan<'_>) -> Option<Landing> {
-        let Place::Open(slot) = plan.place else { return None };
+        let Place::Leader(slot) = plan.place else { return None };
         let start = cx.logs.get(slot)?.partition.log.last_block_bytes();
         let end = start + plan.records_bytes + plan.after_bytes;
         // Chunks are cached whole: one that is mostly empty is a waste.

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ringlog_machines::cluster::throttle::Throttle;
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_machines::partition::{IsrChange, TopicPartition};
 use ringlog_shard::{Remote, ShardId};
 use ringlog_wire::api::envelope::EnvelopeRequest;
@@ -40,7 +40,7 @@ pub enum Control {
     /// A leader proposes a new ISR.
     ChangeIsr(TopicPartition, IsrChange),
     /// The given shard needs producer ids, or asks for topics to be auto-created.
-    Ask(usize, ControlAsk),
+    Request(usize, ControllerRequest),
     /// A client's request for the controller.
     Forward(Forward),
     /// The helper thread has written the file of the survey.

@@ -20,7 +20,7 @@ use ringlog_machines::cluster::admission::{self, Applicant};
 use ringlog_machines::cluster::directories::Directories;
 use ringlog_machines::cluster::membership::{Membership, Phase, Request};
 use ringlog_machines::cluster::survey::Answers;
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_machines::metadata::{Delta, DeltaQueue, Image};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::ReadBuf;
@@ -347,13 +347,15 @@ impl Service for ControlThread {
                 self.unsent = self.deltas.as_mut().and_then(DeltaQueue::shard_applied);
             }
             (Control::ChangeIsr(of, change), _) => self.requests.isr_changes.propose(of, change),
-            (Control::Ask(shard, ControlAsk::ProducerIds), _) => {
+            (Control::Request(shard, ControllerRequest::ProducerIds), _) => {
                 self.requests.wanting_ids.push_back(shard)
             }
-            (Control::Ask(_, ControlAsk::CreateTopics(request)), _) => {
+            (Control::Request(_, ControllerRequest::CreateTopics(request)), _) => {
                 self.requests.create(request.topics)
             }
-            (Control::Ask(_, ask), _) => unreachable!("{ask:?} is forwarded, or for a single node"),
+            (Control::Request(_, ask), _) => {
+                unreachable!("{ask:?} is forwarded, or for a single node")
+            }
             (Control::Forward(request), Some(shards)) => {
                 self.forwarding.push(core.now(), &shards.remote, request)
             }

@@ -15,7 +15,7 @@ mod snapshots;
 use std::sync::Arc;
 
 use ringlog_machines::metadata::names::METADATA_TOPIC_ID;
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_machines::metadata::snapshot_schedule::SnapshotSchedule;
 use ringlog_machines::metadata::{
     Append, Command, Controller, Delta, DeltaQueue, Image, PartitionImage, Reply, names,
@@ -28,7 +28,7 @@ use ringlog_storage::Log;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::Batch;
 
-use self::queue::{Asked, Queue};
+use self::queue::{Queue, QueuedRequest};
 use self::replies::{Origin, PendingReplies};
 use self::snapshots::Snapshots;
 use crate::metrics::snapshot::ControllerFigures;
@@ -124,10 +124,10 @@ impl LocalController {
         cx: &mut Context<'_>,
         from: usize,
         caller: ControllerCaller,
-        ask: ControlAsk,
+        request: ControllerRequest,
         bytes: usize,
     ) {
-        let asked = Asked { from, caller, ask, bytes };
+        let asked = QueuedRequest { from, caller, request, bytes };
         let refusal = match () {
             () if self.failed => Some(ErrorCode::KafkaStorageError),
             () if cx.world.stopping => Some(ErrorCode::NotController),
@@ -146,11 +146,12 @@ impl LocalController {
         // stack.
         while self.current.is_none()
             && !self.replies.is_full()
-            && let Some(Asked { from, caller, ask, bytes }) = self.queue.pop()
+            && let Some(QueuedRequest { from, caller, request, bytes }) = self.queue.pop()
         {
             self.current = Some(Origin { shard: from, caller, bytes });
             // Only one request is in progress at a time, so the token is always 0.
-            let commands = ask.submit(&mut self.machine, cx.core.wall_ms(), 0, &mut random_uuid);
+            let commands =
+                request.submit(&mut self.machine, cx.core.wall_ms(), 0, &mut random_uuid);
             self.run_commands(cx, commands);
         }
     }

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
+use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
 use ringlog_wire::ErrorCode;
 
 use crate::api::ReplyTo;
@@ -59,7 +59,7 @@ impl ProducerIdPool {
     /// Asks for the next block if this one is used up.
     pub fn refill(&mut self, cx: &mut Context<'_>) {
         if self.block.is_empty() && !std::mem::replace(&mut self.is_refilling, true) {
-            cx.ask_controller(ControllerCaller::ProducerIds, ControlAsk::ProducerIds, 0);
+            cx.call_controller(ControllerCaller::ProducerIds, ControllerRequest::ProducerIds, 0);
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use ringlog_machines::metadata::request::ControlAsk;
+use ringlog_machines::metadata::request::ControllerRequest;
 
 use crate::node::message::ControllerCaller;
 
@@ -16,13 +16,13 @@ pub const BYTES_MAX: usize = 32 << 20;
 
 /// A request that waits for the controller.
 #[derive(Debug)]
-pub struct Asked {
+pub struct QueuedRequest {
     /// The shard that sent the request.
     pub from: usize,
     /// The component of that shard that gets the response.
     pub caller: ControllerCaller,
     /// The request itself.
-    pub ask: ControlAsk,
+    pub request: ControllerRequest,
     /// The approximate size of the request, in bytes.
     pub bytes: usize,
 }
@@ -30,27 +30,27 @@ pub struct Asked {
 /// A bounded queue of requests.
 #[derive(Debug, Default)]
 pub struct Queue {
-    asks: VecDeque<Asked>,
+    requests: VecDeque<QueuedRequest>,
     bytes: usize,
 }
 
 impl Queue {
     /// Adds a request at the end; false if there is no room for it.
-    pub fn push(&mut self, asked: Asked) -> bool {
-        let is_full = self.asks.len() >= REQUESTS_MAX || self.bytes + asked.bytes > BYTES_MAX;
-        if is_full && !self.asks.is_empty() {
+    pub fn push(&mut self, queued: QueuedRequest) -> bool {
+        let is_full = self.requests.len() >= REQUESTS_MAX || self.bytes + queued.bytes > BYTES_MAX;
+        if is_full && !self.requests.is_empty() {
             return false;
         }
-        self.bytes += asked.bytes;
-        self.asks.push_back(asked);
+        self.bytes += queued.bytes;
+        self.requests.push_back(queued);
         true
     }
 
     /// Takes the request that waits longest.
-    pub fn pop(&mut self) -> Option<Asked> {
-        let asked = self.asks.pop_front()?;
-        self.bytes -= asked.bytes;
-        Some(asked)
+    pub fn pop(&mut self) -> Option<QueuedRequest> {
+        let queued = self.requests.pop_front()?;
+        self.bytes -= queued.bytes;
+        Some(queued)
     }
 }
 
@@ -58,11 +58,11 @@ impl Queue {
 mod tests {
     use super::*;
 
-    fn asked(bytes: usize) -> Asked {
-        Asked {
+    fn queued(bytes: usize) -> QueuedRequest {
+        QueuedRequest {
             from: 0,
             caller: ControllerCaller::ProducerIds,
-            ask: ControlAsk::ProducerIds,
+            request: ControllerRequest::ProducerIds,
             bytes,
         }
     }
@@ -70,15 +70,17 @@ mod tests {
     #[test]
     fn requests_are_bounded_in_number_and_bytes() {
         let mut queue = Queue::default();
-        assert!((0..REQUESTS_MAX).all(|_| queue.push(asked(0))));
-        assert!(!queue.push(asked(0)));
-        assert!(queue.pop().is_some() && queue.push(asked(0)));
+        assert!((0..REQUESTS_MAX).all(|_| queue.push(queued(0))));
+        assert!(!queue.push(queued(0)));
+        assert!(queue.pop().is_some() && queue.push(queued(0)));
 
         let mut queue = Queue::default();
-        assert!(queue.push(asked(BYTES_MAX - 1)) && queue.push(asked(1)) && !queue.push(asked(1)));
-        assert!(queue.pop().is_some() && queue.push(asked(BYTES_MAX - 1)));
+        assert!(
+            queue.push(queued(BYTES_MAX - 1)) && queue.push(queued(1)) && !queue.push(queued(1))
+        );
+        assert!(queue.pop().is_some() && queue.push(queued(BYTES_MAX - 1)));
         while queue.pop().is_some() {}
         // However large it is, it need not wait for ever.
-        assert!(queue.push(asked(BYTES_MAX + 1)) && !queue.push(asked(0)));
+        assert!(queue.push(queued(BYTES_MAX + 1)) && !queue.push(queued(0)));
     }
 }

@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 
-use ringlog_machines::coordinator::{ANSWER_BYTES_MAX, Answer, Ask};
+use ringlog_machines::coordinator::{ANSWER_BYTES_MAX, Answer, CoordinatorRequest};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_wire::error::ErrorCode;
@@ -27,11 +27,11 @@ const GATHERED_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 const LARGE_AT_ONCE: usize = 4;
 
 /// A request to a coordinator, with the coordinator's partition or the error from looking it up.
-type Question = (Result<TopicPartition, ErrorCode>, Ask);
+type RoutedRequest = (Result<TopicPartition, ErrorCode>, CoordinatorRequest);
 
 /// The entries of one client request and the responses gathered so far.
 struct Gathering {
-    questions: VecDeque<Question>,
+    subrequests: VecDeque<RoutedRequest>,
     answers: Vec<Result<Answer, ErrorCode>>,
     /// The number of entries that were sent and are not answered yet.
     outstanding: usize,
@@ -41,20 +41,20 @@ struct Gathering {
 }
 
 impl Gathering {
-    fn new(questions: VecDeque<Question>, at_once: usize, room: usize) -> Self {
-        let answers = vec![Err(ErrorCode::UnknownServerError); questions.len()];
-        Gathering { questions, answers, outstanding: 0, at_once, room }
+    fn new(subrequests: VecDeque<RoutedRequest>, at_once: usize, room: usize) -> Self {
+        let answers = vec![Err(ErrorCode::UnknownServerError); subrequests.len()];
+        Gathering { subrequests, answers, outstanding: 0, at_once, room }
     }
 
     /// The next entry to send, with its position. Returns `None` if nothing may be sent now.
-    fn next(&mut self) -> Option<(usize, Question)> {
+    fn next(&mut self) -> Option<(usize, RoutedRequest)> {
         if self.outstanding >= self.at_once {
             return None;
         }
-        let entry = self.answers.len() - self.questions.len();
-        let question = self.questions.pop_front()?;
+        let entry = self.answers.len() - self.subrequests.len();
+        let subrequest = self.subrequests.pop_front()?;
         self.outstanding += 1;
-        Some((entry, question))
+        Some((entry, subrequest))
     }
 
     fn take(&mut self, entry: usize, answer: Result<Answer, ErrorCode>) {
@@ -65,14 +65,14 @@ impl Gathering {
         self.room = self.room.saturating_sub(answer.as_ref().map_or(0, Answer::bytes));
         self.answers[entry] = answer;
         if self.room == 0 && !self.is_done() {
-            let (all, unasked) = (self.answers.len(), self.questions.len());
+            let (all, unasked) = (self.answers.len(), self.subrequests.len());
             tracing::warn!(all, unasked, "a request asks for more than an answer may have");
-            self.questions.clear();
+            self.subrequests.clear();
         }
     }
 
     fn is_done(&self) -> bool {
-        self.outstanding == 0 && self.questions.is_empty()
+        self.outstanding == 0 && self.subrequests.is_empty()
     }
 }
 
@@ -109,11 +109,11 @@ impl CoordinatorCalls {
         let MemoryUse { used, budget, .. } = self.memory(&cx.shared.config);
         // A commit that is alone may be larger than the budget.
         if commit_bytes > 0 && used > 0 && used + commit_bytes as u64 > budget {
-            let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.questions.len()];
+            let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.subrequests.len()];
             return cx.respond((to, call.respond), refused);
         }
         self.commit_bytes += commit_bytes;
-        let gathering = Gathering::new(call.questions.into(), at_once, room);
+        let gathering = Gathering::new(call.subrequests.into(), at_once, room);
         let key = self.calls.insert(Call { gathering, commit_bytes, client: (to, call.respond) });
         self.proceed(cx, key);
     }
@@ -134,8 +134,8 @@ impl CoordinatorCalls {
     /// Sends the entries that may be sent now, and replies to the client once all are answered.
     fn proceed(&mut self, cx: &mut Context<'_>, key: Key) {
         let Some(call) = self.calls.get_mut(key) else { return };
-        while let Some((entry, (of, ask))) = call.gathering.next() {
-            cx.ask_coordinator(CoordinatorCaller::Client(key, entry), of, ask);
+        while let Some((entry, (of, subrequest))) = call.gathering.next() {
+            cx.call_coordinator(CoordinatorCaller::Client(key, entry), of, subrequest);
         }
         if call.gathering.is_done()
             && let Some(call) = self.calls.remove(key)
@@ -156,10 +156,11 @@ mod tests {
     use super::*;
 
     fn gathering(count: usize, room: usize) -> Gathering {
-        let question = |to| Event::Describe { to, version: 0, group_id: String::new() };
-        let ask = || (Err(ErrorCode::NotCoordinator), Ask::Group(Box::new(question)));
-        let questions = (0..count).map(|_| ask()).collect();
-        Gathering::new(questions, 4, room)
+        let event = |to| Event::Describe { to, version: 0, group_id: String::new() };
+        let subrequest =
+            || (Err(ErrorCode::NotCoordinator), CoordinatorRequest::Group(Box::new(event)));
+        let subrequests = (0..count).map(|_| subrequest()).collect();
+        Gathering::new(subrequests, 4, room)
     }
 
     fn of_bytes(bytes: usize) -> Result<Answer, ErrorCode> {

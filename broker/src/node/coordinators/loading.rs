@@ -176,7 +176,7 @@ impl Coordinators {
         let of = coordinator.of;
         coordinator.reader = None;
         let epoch = cx.world.leader_epoch(of.topic, of.index);
-        self.decide(cx, slot, |machine, around| machine.loaded(around, epoch));
+        self.decide(cx, slot, |machine, context| machine.loaded(context, epoch));
     }
 
     /// Retries loads that failed or lacked memory, and looks for logs that are stalled.
@@ -214,14 +214,15 @@ impl Coordinators {
             return;
         }
         for ticket in self.waiting_for(slot) {
-            self.answer_asker(cx, ticket, Err(ErrorCode::NotCoordinator));
+            self.answer_caller(cx, ticket, Err(ErrorCode::NotCoordinator));
         }
     }
 
     /// The requests that wait for the coordinator of a log.
     pub(super) fn waiting_for(&self, slot: Key) -> Vec<Ticket> {
-        let askers = &self.askers;
-        let waiting = askers.keys().filter(|key| askers.get(*key).is_some_and(|a| a.slot == slot));
+        let callers = &self.callers;
+        let waiting =
+            callers.keys().filter(|key| callers.get(*key).is_some_and(|a| a.slot == slot));
         waiting.map(|key| Ticket(key.to_u64())).collect()
     }
 

@@ -17,7 +17,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_machines::coordinator::{
-    Answer, Around, Ask, Clock, Command, Decision, Event, ImageView, Kind, Machine, Markers, Ticket,
+    Answer, Clock, Command, CoordinatorRequest, Decision, Event, ImageView, Kind, Machine, Markers,
+    StepContext, Ticket,
 };
 use ringlog_machines::metadata::Delta;
 use ringlog_machines::partition::{TopicName, TopicPartition};
@@ -80,7 +81,7 @@ impl Coordinator {
 }
 
 /// A request that waits for a coordinator's answer.
-struct Asker {
+struct PendingCaller {
     shard: usize,
     caller: CoordinatorCaller,
     /// The coordinator's log.
@@ -96,7 +97,7 @@ pub struct Coordinators {
     /// The memory use of all coordinators together, in bytes.
     bytes: usize,
     deadlines: BTreeSet<(i64, Key)>,
-    askers: Slab<Asker>,
+    callers: Slab<PendingCaller>,
     /// Transactional commits that wait for their transaction's coordinator.
     verifying: Slab<offsets::Verification>,
     /// Producer ids for transactional and idempotent producers.
@@ -200,22 +201,22 @@ impl Coordinators {
         from: usize,
         caller: CoordinatorCaller,
         of: TopicPartition,
-        ask: Ask,
+        subrequest: CoordinatorRequest,
     ) {
         let slot = match self.find(cx, of) {
             Ok(slot) => slot,
             Err(code) => return cx.post(from, Message::Coordinated { caller, answer: Err(code) }),
         };
         self.reload_if_stalled(cx, slot);
-        let asker = Asker { shard: from, caller, slot, query: None };
-        let ticket = Ticket(self.askers.insert(asker).to_u64());
-        let event = ask.event(ticket);
+        let pending = PendingCaller { shard: from, caller, slot, query: None };
+        let ticket = Ticket(self.callers.insert(pending).to_u64());
+        let event = subrequest.event(ticket);
         if !self.by_log.get(&slot).is_some_and(Coordinator::is_serving) {
             let answer = self.answer_while_loading(cx, slot, event);
-            return self.answer_asker(cx, ticket, answer);
+            return self.answer_caller(cx, ticket, answer);
         }
         if !cx.make_room(ROOM_BYTES) {
-            return self.answer_asker(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
+            return self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
         }
         self.keep_query(cx, ticket, &event);
         let is_under_min_isr = cx.logs.get(slot).is_some_and(|it| it.partition.is_under_min_isr());
@@ -228,19 +229,19 @@ impl Coordinators {
                      delete that group while an Apache broker coordinates it"
                 );
             }
-            return self.answer_asker(cx, ticket, Err(code));
+            return self.answer_caller(cx, ticket, Err(code));
         }
         match event {
             // A commit's records would stall the log, and so the heartbeats of all its groups.
             Event::Group(group::Event::Commit { .. } | group::Event::TxnCommit { .. })
                 if is_under_min_isr =>
             {
-                self.answer_asker(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
+                self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
             Event::Group(event @ group::Event::TxnCommit { .. }) => {
                 self.verify_offsets(cx, slot, ticket, event);
             }
-            event => self.decide(cx, slot, |machine, around| machine.step(event, around)),
+            event => self.decide(cx, slot, |machine, context| machine.step(event, context)),
         }
     }
 
@@ -248,11 +249,11 @@ impl Coordinators {
     fn find(&self, cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
         match cx.world.place(of) {
             _ if cx.world.stopping => Err(ErrorCode::NotCoordinator),
-            Some(Place::Open(slot)) if self.by_log.contains_key(&slot) => Ok(slot),
-            Some(Place::Open(_)) => Err(ErrorCode::NotCoordinator),
+            Some(Place::Leader(slot)) if self.by_log.contains_key(&slot) => Ok(slot),
+            Some(Place::Leader(_)) => Err(ErrorCode::NotCoordinator),
             Some(Place::Opening) => Err(ErrorCode::CoordinatorLoadInProgress),
             Some(Place::Failed) => Err(ErrorCode::CoordinatorNotAvailable),
-            Some(Place::Remote(_) | Place::Follower(_) | Place::Elsewhere) | None => {
+            Some(Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica) | None => {
                 Err(ErrorCode::NotCoordinator)
             }
         }
@@ -272,14 +273,14 @@ impl Coordinators {
         &mut self,
         cx: &mut Context<'_>,
         slot: Key,
-        event: impl FnOnce(&mut Machine, Around<'_>) -> Decision,
+        event: impl FnOnce(&mut Machine, StepContext<'_>) -> Decision,
     ) {
         let topics = self.topics(cx);
         let coordinator = self.by_log.get_mut(&slot);
         let serving = coordinator.filter(|coordinator| coordinator.is_serving());
         let Some(coordinator) = serving else { return };
         let producer_ids = &mut self.producer_ids;
-        let around = Around {
+        let context = StepContext {
             clock: clock(cx),
             topics,
             new_uuid: &mut random_uuid,
@@ -291,7 +292,7 @@ impl Coordinators {
         coordinator.machine.limit_bytes(bytes_max);
         let (sources, kind) = (cx.world.config_sources(), coordinator.machine.kind());
         coordinator.machine.suspend_expiration(cx.world.holds.suspends_expiration(sources, kind));
-        let decision = event(&mut coordinator.machine, around);
+        let decision = event(&mut coordinator.machine, context);
         let deadline = coordinator.machine.next_deadline_ms();
         // An overdue timer runs again in a later turn, not in this one.
         let deadline = deadline.map(|at| at.max(cx.core.steady_ms() + 1));
@@ -381,7 +382,7 @@ impl Coordinators {
 
     fn run_command(&mut self, cx: &mut Context<'_>, slot: Key, command: Command) {
         match command {
-            Command::Reply { to, answer } => self.answer_asker(cx, to, Ok(answer)),
+            Command::Reply { to, answer } => self.answer_caller(cx, to, Ok(answer)),
             Command::WriteMarkers(markers) => {
                 let Some(incarnation) = self.incarnation_of(slot) else { return };
                 cx.emit(event::Event::WriteMarkers((slot, incarnation), markers));
@@ -389,14 +390,14 @@ impl Coordinators {
         }
     }
 
-    fn answer_asker(
+    fn answer_caller(
         &mut self,
         cx: &mut Context<'_>,
         to: Ticket,
         answer: Result<Answer, ErrorCode>,
     ) {
-        let asker = self.askers.remove(Key::from_u64(to.0));
-        let Some(Asker { shard, caller, .. }) = asker else {
+        let pending = self.callers.remove(Key::from_u64(to.0));
+        let Some(PendingCaller { shard, caller, .. }) = pending else {
             return tracing::error!(?to, "a coordinator answered somebody twice");
         };
         cx.post(shard, Message::Coordinated { caller, answer });
@@ -411,7 +412,7 @@ impl Coordinators {
             let committed = committed || Bug::CommitAbortedOffsets.is_planted();
             let event = group::Event::EndTransaction { producer_id, producer_epoch, committed };
             let event = Event::Group(event);
-            self.decide(cx, slot, |machine, around| machine.step(event, around));
+            self.decide(cx, slot, |machine, context| machine.step(event, context));
         }
     }
 
@@ -440,7 +441,7 @@ impl Coordinators {
                 result: error.unwrap_or(ErrorCode::None),
             };
             let event = Event::Transaction(event);
-            self.decide(cx, slot, |machine, around| machine.step(event, around));
+            self.decide(cx, slot, |machine, context| machine.step(event, context));
         }
     }
 
@@ -455,7 +456,7 @@ impl Coordinators {
                 self.set_deadline(slot, Some(now_ms + 100));
                 continue;
             }
-            self.decide(cx, slot, |machine, around| machine.timer(around));
+            self.decide(cx, slot, |machine, context| machine.timer(context));
         }
     }
 
@@ -480,7 +481,7 @@ impl Coordinators {
                     topics: names.map(|(name, _)| name).collect(),
                 }),
             };
-            self.decide(cx, slot, |machine, around| machine.step(event, around));
+            self.decide(cx, slot, |machine, context| machine.step(event, context));
         }
     }
 }

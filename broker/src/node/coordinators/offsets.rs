@@ -52,7 +52,7 @@ impl Coordinators {
         let guard = match begun.unwrap_or(Err(ErrorCode::NotCoordinator)) {
             Ok(Some(guard)) => guard,
             Ok(None) => return self.decide_offsets(cx, slot, event),
-            Err(code) => return self.answer_asker(cx, ticket, Err(code)),
+            Err(code) => return self.answer_caller(cx, ticket, Err(code)),
         };
         let transactional_id = request.transactional_id.clone();
         let partition = cx.world.offsets_partition_of(&request.group_id);
@@ -78,7 +78,7 @@ impl Coordinators {
     ) {
         let Some(waiting) = self.verifying.remove(key) else { return };
         let Verification { slot, ticket, event, version, producer, guard } = waiting;
-        if self.askers.get(Key::from_u64(ticket.0)).is_none() {
+        if self.callers.get(Key::from_u64(ticket.0)).is_none() {
             // The coordinator was unloaded meanwhile, and the client has already got an error.
             return;
         }
@@ -86,13 +86,13 @@ impl Coordinators {
             .and_then(|()| self.check_offsets_verification(cx, slot, producer, guard))
         {
             Ok(()) => self.decide_offsets(cx, slot, event),
-            Err(code) => self.answer_asker(cx, ticket, Err(code)),
+            Err(code) => self.answer_caller(cx, ticket, Err(code)),
         }
     }
 
     fn decide_offsets(&mut self, cx: &mut Context<'_>, slot: Key, event: group::Event) {
         let event = Event::Group(event);
-        self.decide(cx, slot, |machine, around| machine.step(event, around));
+        self.decide(cx, slot, |machine, context| machine.step(event, context));
     }
 
     fn check_offsets_verification(

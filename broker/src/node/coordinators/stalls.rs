@@ -11,7 +11,7 @@
 //! at its election. Until then it only contributes to lists, which would otherwise hide the groups
 //! and transactions of all other partitions too.
 
-use ringlog_machines::coordinator::{Answer, Event, Kind, Query, Ticket};
+use ringlog_machines::coordinator::{Answer, Event, Kind, QueryKind, Ticket};
 use ringlog_machines::group;
 use ringlog_machines::slab::Key;
 use ringlog_wire::error::ErrorCode;
@@ -79,12 +79,13 @@ impl Coordinators {
             coordinator.unreplicated = unreplicated;
         }
         for ticket in waiting {
-            let query = self.askers.get_mut(Key::from_u64(ticket.0)).and_then(|it| it.query.take());
+            let query =
+                self.callers.get_mut(Key::from_u64(ticket.0)).and_then(|it| it.query.take());
             let answer = match query {
                 Some(query) => self.answer_while_loading(cx, slot, *query),
                 None => Err(ErrorCode::CoordinatorNotAvailable),
             };
-            self.answer_asker(cx, ticket, answer);
+            self.answer_caller(cx, ticket, answer);
         }
     }
 
@@ -92,12 +93,12 @@ impl Coordinators {
     /// can answer it if the log stalls.
     pub(super) fn keep_query(&mut self, cx: &Context<'_>, ticket: Ticket, event: &Event) {
         if event.query().is_some()
-            && let Some(asker) = self.askers.get_mut(Key::from_u64(ticket.0))
-            && let Some(hosted) = cx.logs.get(asker.slot)
+            && let Some(pending) = self.callers.get_mut(Key::from_u64(ticket.0))
+            && let Some(hosted) = cx.logs.get(pending.slot)
             && hosted.partition.high_watermark() < hosted.partition.log.end_offset()
             && !hosted.partition.followers().is_empty()
         {
-            asker.query = Some(Box::new(event.clone()));
+            pending.query = Some(Box::new(event.clone()));
         }
     }
 
@@ -117,7 +118,7 @@ impl Coordinators {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         match (event.query(), &event) {
-            (Some(Query::Lookup), _) if partition.is_high_watermark_stale() => {
+            (Some(QueryKind::Lookup), _) if partition.is_high_watermark_stale() => {
                 Err(ErrorCode::CoordinatorNotAvailable)
             }
             (Some(_), _) => Ok(coordinator.machine.query(event, clock(cx), topics)),

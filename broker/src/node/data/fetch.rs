@@ -28,7 +28,7 @@ use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::FxHashMap;
 
-use crate::api::fetch::{FetchAsk, Fetched, Groups, Requester};
+use crate::api::fetch::{Fetched, Groups, PartitionFetch, Requester};
 use crate::api::{ReplyTo, fetch};
 use crate::node::context::Context;
 use crate::node::disk::read::{ColdRead, ReadFor, within_a_read};
@@ -94,7 +94,7 @@ struct Pass {
     /// The pending disk reads, as (entry, byte limit, data to read).
     colds: Vec<(usize, usize, Cold)>,
     /// Entries that other shards own.
-    remote: Vec<(usize, Vec<FetchAsk>)>,
+    remote: Vec<(usize, Vec<PartitionFetch>)>,
 }
 
 /// A fetch in progress.
@@ -105,7 +105,7 @@ pub struct PendingFetch {
     requester: Requester,
     /// Each topic, with the number of requested partitions that belong to it.
     topics: Groups,
-    asks: Vec<(FetchAsk, Result<Place, ErrorCode>)>,
+    fetches: Vec<(PartitionFetch, Result<Place, ErrorCode>)>,
     results: Vec<Fetched>,
     /// Reads and other shards that have not answered in this pass.
     outstanding: usize,
@@ -138,9 +138,10 @@ impl PendingFetch {
             // Bytes that a throttle holds back do not count towards `min_bytes`.
             return false;
         }
-        let counted = self.asks.iter().zip(&self.results);
-        let bytes: usize =
-            counted.map(|((ask, _), it)| enough::bytes_available(ask, it, self.isolation)).sum();
+        let counted = self.fetches.iter().zip(&self.results);
+        let bytes: usize = counted
+            .map(|((fetch, _), it)| enough::bytes_available(fetch, it, self.isolation))
+            .sum();
         bytes >= self.bytes_min
     }
 }
@@ -156,7 +157,7 @@ fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -
         requester,
         reader,
         topics: Vec::new(),
-        asks: Vec::new(),
+        fetches: Vec::new(),
         results: Vec::new(),
         outstanding: 0,
         pass: 0,
@@ -170,7 +171,7 @@ fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -
     };
     // With a session, each pass takes its partitions from the session.
     if !matches!(reader, Reader::Session(_)) {
-        (pending.topics, pending.asks) = fetch::plan(cx.world, view);
+        (pending.topics, pending.fetches) = fetch::plan(cx.world, view);
     }
     pending
 }
@@ -314,27 +315,27 @@ impl Fetches {
     /// Reads everything the fetch asks for, once.
     fn fetch_pass(&mut self, cx: &mut Context<'_>, key: Key) {
         let Some(reader) = self.pending.get(key).map(|pending| pending.reader) else { return };
-        let asks = match reader {
-            Reader::Session(session) => Some(self.session_asks(cx, session).unwrap_or_default()),
+        let fetches = match reader {
+            Reader::Session(session) => Some(self.session_fetches(cx, session).unwrap_or_default()),
             _ => None,
         };
         let Some(pending) = self.pending.get_mut(key) else { return };
-        if let Some(asks) = asks {
-            (pending.topics, pending.asks) = asks;
+        if let Some(fetches) = fetches {
+            (pending.topics, pending.fetches) = fetches;
         }
         pending.pass = pending.pass.wrapping_add(1);
         (pending.woken, pending.is_short) = (false, false);
         let pass = pending.pass;
-        let asks = std::mem::take(&mut pending.asks);
+        let fetches = std::mem::take(&mut pending.fetches);
         if pending.isolation == Isolation::Replica {
-            cx.counters.replication.partition_reads += asks.len() as u64;
+            cx.counters.replication.partition_reads += fetches.len() as u64;
         }
         let PendingFetch { bytes_max, isolation, requester, .. } = *pending;
         let Pass { results, colds, remote } =
-            self.read_asks(cx, &asks, bytes_max, (requester, isolation));
+            self.read_fetches(cx, &fetches, bytes_max, (requester, isolation));
         let Some(pending) = self.pending.get_mut(key) else { return };
-        pending.rests_until = cx.core.now() + rest_after(asks.len());
-        pending.asks = asks;
+        pending.rests_until = cx.core.now() + rest_after(fetches.len());
+        pending.fetches = fetches;
         pending.results = results;
         pending.outstanding = colds.len() + remote.len();
         if pending.outstanding == 0 {
@@ -344,10 +345,10 @@ impl Fetches {
             Reader::Session(session) => Some(session),
             _ => None,
         };
-        for (shard, asks) in remote {
+        for (shard, fetches) in remote {
             // Each owning shard gets the limit of the whole response. Any excess is dropped later.
             let part =
-                FetchPart { request: key, pass, bytes_max, requester, isolation, session, asks };
+                FetchPart { request: key, pass, bytes_max, requester, isolation, session, fetches };
             cx.post(shard, Message::Fetch(part));
         }
         for (at, bytes_max, cold) in colds {
@@ -356,32 +357,32 @@ impl Fetches {
     }
 
     /// Reads each entry from memory, and lists the entries that need the disk or another shard.
-    fn read_asks(
+    fn read_fetches(
         &mut self,
         cx: &mut Context<'_>,
-        asks: &[(FetchAsk, Result<Place, ErrorCode>)],
+        fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
         bytes_max: usize,
         reading: (Requester, Isolation),
     ) -> Pass {
         let mut left = bytes_max;
-        let mut results = Vec::with_capacity(asks.len());
-        let (mut colds, mut remote) = (Vec::new(), Vec::<(_, Vec<FetchAsk>)>::new());
+        let mut results = Vec::with_capacity(fetches.len());
+        let (mut colds, mut remote) = (Vec::new(), Vec::<(_, Vec<PartitionFetch>)>::new());
         let mut found = false;
-        for (at, (ask, place)) in asks.iter().enumerate() {
+        for (at, (fetch, place)) in fetches.iter().enumerate() {
             let result = match *place {
-                Ok(Place::Remote(shard)) => {
-                    let ask = FetchAsk { bytes_max: ask.bytes_max.min(left), ..*ask };
-                    let result = Fetched::error(&ask, ErrorCode::None);
+                Ok(Place::OtherShard(shard)) => {
+                    let fetch = PartitionFetch { bytes_max: fetch.bytes_max.min(left), ..*fetch };
+                    let result = Fetched::error(&fetch, ErrorCode::None);
                     match remote.iter_mut().find(|(other, _)| *other == shard) {
-                        Some((_, asks)) => asks.push(ask),
-                        None => remote.push((shard, vec![ask])),
+                        Some((_, fetches)) => fetches.push(fetch),
+                        None => remote.push((shard, vec![fetch])),
                     }
                     result
                 }
                 place => {
-                    let bytes_max = ask.bytes_max.min(left);
+                    let bytes_max = fetch.bytes_max.min(left);
                     let (result, cold) =
-                        self.fetch_partition(cx, ask, place, reading, bytes_max, !found);
+                        self.fetch_partition(cx, fetch, place, reading, bytes_max, !found);
                     // Skip the disk read if the response is already full.
                     let cold = cold.filter(|_| bytes_max > 0 || !found);
                     left = left.saturating_sub(result.bytes());
@@ -407,9 +408,9 @@ impl Fetches {
         cold: Cold,
     ) {
         let Some(pending) = self.pending.get(request).filter(|p| p.pass == pass) else { return };
-        let (ask, place) = pending.asks[at];
-        let (from, upto) = (ask.offset, pending.results[at].readable(pending.isolation));
-        let Ok(Place::Open(slot) | Place::Follower(slot)) = place else { return };
+        let (fetch, place) = pending.fetches[at];
+        let (from, upto) = (fetch.offset, pending.results[at].readable(pending.isolation));
+        let Ok(Place::Leader(slot) | Place::Follower(slot)) = place else { return };
         match cold {
             Cold::Records(plan) => {
                 let purpose = ReadFor::Fetch { request, pass, at, from, upto, bytes_max };
@@ -425,23 +426,23 @@ impl Fetches {
     fn fetch_partition(
         &self,
         cx: &mut Context<'_>,
-        ask: &FetchAsk,
+        fetch: &PartitionFetch,
         place: Result<Place, ErrorCode>,
         (requester, isolation): (Requester, Isolation),
         bytes_max: usize,
         min_one: bool,
     ) -> (Fetched, Option<Cold>) {
-        let error = |code| (Fetched::error(ask, code), None);
+        let error = |code| (Fetched::error(fetch, code), None);
         let slot = match place {
-            Ok(Place::Open(slot) | Place::Follower(slot)) => slot,
+            Ok(Place::Leader(slot) | Place::Follower(slot)) => slot,
             Ok(Place::Failed) => return error(ErrorCode::KafkaStorageError),
-            Ok(Place::Opening | Place::Remote(_) | Place::Elsewhere) => {
+            Ok(Place::Opening | Place::OtherShard(_) | Place::NoReplica) => {
                 return error(ErrorCode::NotLeaderOrFollower);
             }
             Err(code) => return error(code),
         };
-        let mut result = replicas::admit(cx, slot, ask, requester)
-            .unwrap_or_else(|code| Fetched::error(ask, code));
+        let mut result = replicas::admit(cx, slot, fetch, requester)
+            .unwrap_or_else(|code| Fetched::error(fetch, code));
         let Some(hosted) = cx.logs.get(slot).filter(|_| !result.is_urgent()) else {
             return (result, None);
         };
@@ -450,11 +451,12 @@ impl Fetches {
         {
             return (result, None);
         }
-        let (bytes, cold) = match hosted.partition.read(ask.offset, isolation, bytes_max, min_one) {
+        let (bytes, cold) = match hosted.partition.read(fetch.offset, isolation, bytes_max, min_one)
+        {
             Ok(ReadPlan::Empty) => (0, None),
             Ok(ReadPlan::Memory { slices, .. }) => {
                 result.slices = slices;
-                let next = self.add_aborted(cx, ask, place, isolation, &mut result);
+                let next = self.add_aborted(cx, fetch, place, isolation, &mut result);
                 (result.bytes(), next.map(Cold::Aborted))
             }
             Ok(plan) => (bytes_at_most(&plan, bytes_max), Some(Cold::Records(within_a_read(plan)))),
@@ -483,7 +485,7 @@ impl Fetches {
                 pending.results[at].slices = slices;
                 return self.search_aborted(cx, (request, pass, at));
             }
-            Err(code) => pending.results[at] = Fetched::error(&pending.asks[at].0, code),
+            Err(code) => pending.results[at] = Fetched::error(&pending.fetches[at].0, code),
         }
         self.fetch_part_done(cx, request);
     }
@@ -517,7 +519,7 @@ impl Fetches {
             Reader::Session(session) => self.sessions.get(session).is_some(),
             _ => false,
         };
-        let is_empty = pending.asks.is_empty() && !has_session;
+        let is_empty = pending.fetches.is_empty() && !has_session;
         if is_empty || cx.world.stopping || pending.is_enough(cx.core.now()) {
             return self.answer_fetch(cx, key);
         }
@@ -526,7 +528,7 @@ impl Fetches {
         // memory.
         let moved = pending.woken
             || pending
-                .asks
+                .fetches
                 .iter()
                 .zip(&pending.results)
                 .any(|((_, place), result)| !self.is_as_seen(cx, *place, result));
@@ -556,8 +558,8 @@ impl Fetches {
     /// Begins or ends watching the partitions of fetch `key` that are here.
     fn watch_all(&mut self, cx: &mut Context<'_>, key: Key, watcher: Watcher, begin: bool) {
         let Some(pending) = self.pending.get(key) else { return };
-        for (_, place) in &pending.asks {
-            let Ok(Place::Open(slot) | Place::Follower(slot)) = *place else { continue };
+        for (_, place) in &pending.fetches {
+            let Ok(Place::Leader(slot) | Place::Follower(slot)) = *place else { continue };
             let Some(hosted) = cx.logs.get_mut(slot) else { continue };
             match begin {
                 true => hosted.partition.watch(watcher),
@@ -625,7 +627,7 @@ impl Fetches {
         self.deadlines.remove(&(pending.deadline, key));
         let Origin::Client(to) = pending.origin else { return };
         let results = std::mem::take(&mut pending.results);
-        let mut results = within(results, &pending.asks, pending.bytes_max);
+        let mut results = within(results, &pending.fetches, pending.bytes_max);
         self.by_connection.remove(&to.conn);
         // An empty response is legal, and keeps a client that does not read from pinning more
         // memory.
@@ -637,7 +639,7 @@ impl Fetches {
                 cx.counters.replication.bytes_out +=
                     results.iter().map(Fetched::bytes).sum::<usize>() as u64;
             }
-            _ => count_fetched(cx, &pending.asks, &results),
+            _ => count_fetched(cx, &pending.fetches, &results),
         }
         let (topics, results, session) = match pending.reader {
             Reader::Sessionless => (pending.topics, results, 0),
@@ -658,12 +660,13 @@ impl Fetches {
 
     /// Another shard's fetch wants these partitions of this shard.
     pub fn serve_shard(&mut self, cx: &mut Context<'_>, shard: usize, part: FetchPart) {
-        let FetchPart { request, pass, bytes_max, requester, isolation, session, asks } = part;
-        let place = |ask: &FetchAsk| {
-            let topic = cx.world.topics.with_id(ask.from.topic).ok_or(ErrorCode::UnknownTopicId)?;
-            topic.place(ask.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)
+        let FetchPart { request, pass, bytes_max, requester, isolation, session, fetches } = part;
+        let place = |fetch: &PartitionFetch| {
+            let topic =
+                cx.world.topics.with_id(fetch.from.topic).ok_or(ErrorCode::UnknownTopicId)?;
+            topic.place(fetch.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)
         };
-        let places: Vec<_> = asks.iter().map(place).collect();
+        let places: Vec<_> = fetches.iter().map(place).collect();
         let pending = PendingFetch {
             origin: Origin::Shard { shard, request, pass, session },
             requester,
@@ -671,7 +674,7 @@ impl Fetches {
             topics: Vec::new(),
             bytes_max,
             isolation,
-            asks: asks.into_iter().zip(places).collect(),
+            fetches: fetches.into_iter().zip(places).collect(),
             results: Vec::new(),
             outstanding: 0,
             pass: 0,
@@ -694,14 +697,14 @@ impl Fetches {
     ) {
         let Some(pending) = self.pending.get(key) else { return };
         let moved: Vec<u32> = pending
-            .asks
+            .fetches
             .iter()
             .zip(&pending.results)
             .filter(|((_, place), result)| {
-                matches!(*place, Ok(Place::Open(slot) | Place::Follower(slot))
+                matches!(*place, Ok(Place::Leader(slot) | Place::Follower(slot))
                     if result.high_watermark >= 0 && self.marks(cx, slot) != Some(result.marks()))
             })
-            .map(|((ask, _), _)| ask.place)
+            .map(|((fetch, _), _)| fetch.place)
             .collect();
         match session {
             None => self.watch_all(cx, key, Watcher { shard, request }, true),
@@ -721,10 +724,10 @@ impl Fetches {
     /// here.
     fn watch_places(&mut self, cx: &mut Context<'_>, key: Key, shard: usize, session: Key) {
         let Some(pending) = self.pending.get(key) else { return };
-        for (ask, place) in &pending.asks {
-            let Ok(Place::Open(slot) | Place::Follower(slot)) = *place else { continue };
+        for (fetch, place) in &pending.fetches {
+            let Ok(Place::Leader(slot) | Place::Follower(slot)) = *place else { continue };
             let Some(hosted) = cx.logs.get_mut(slot) else { continue };
-            let watcher = SessionWatcher { shard, session, place: ask.place };
+            let watcher = SessionWatcher { shard, session, place: fetch.place };
             hosted.partition.watch_session(watcher);
         }
     }
@@ -753,14 +756,14 @@ impl Fetches {
 /// in parallel.
 fn within(
     mut results: Vec<Fetched>,
-    asks: &[(FetchAsk, Result<Place, ErrorCode>)],
+    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
     bytes_max: usize,
 ) -> Vec<Fetched> {
     let mut left = bytes_max;
     let mut found = false;
-    for (result, (ask, _)) in results.iter_mut().zip(asks) {
+    for (result, (fetch, _)) in results.iter_mut().zip(fetches) {
         let bytes = result.bytes();
-        if found && bytes > left.min(ask.bytes_max) {
+        if found && bytes > left.min(fetch.bytes_max) {
             result.clear();
             continue;
         }
@@ -773,13 +776,13 @@ fn within(
 /// Adds the answer to a fetch to the metrics.
 fn count_fetched(
     cx: &mut Context<'_>,
-    asks: &[(FetchAsk, Result<Place, ErrorCode>)],
+    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
     results: &[Fetched],
 ) {
-    for ((ask, place), result) in asks.iter().zip(results) {
+    for ((fetch, place), result) in fetches.iter().zip(results) {
         let is_error = !result.error.is_none();
         let bytes = result.bytes() as u64;
-        let counts = cx.topic_counts(place.unwrap_or(Place::Failed), ask.from.topic);
+        let counts = cx.topic_counts(place.unwrap_or(Place::Failed), fetch.from.topic);
         counts.fetch_requests += 1;
         counts.fetch_failed += u64::from(is_error);
         counts.bytes_out += bytes;

@@ -3,5 +3,5 @@
 
 pub mod fetch;
 pub mod offsets;
+pub mod partition_calls;
 pub mod produce;
-pub mod queries;

@@ -15,7 +15,7 @@ use ringlog_wire::error::ErrorCode;
 
 use crate::api::ReplyTo;
 use crate::api::outcome::Respond;
-use crate::api::partitions::{Found, OffsetAsk, OffsetFound};
+use crate::api::partitions::{Found, OffsetFound, OffsetLookup};
 use crate::node::context::Context;
 use crate::node::disk::read::{ColdRead, ReadFor};
 use crate::node::event::Event;
@@ -30,7 +30,7 @@ enum Origin {
 /// A ListOffsets request, or another shard's part of one.
 struct PendingOffsets {
     origin: Origin,
-    asks: Vec<OffsetAsk>,
+    lookups: Vec<OffsetLookup>,
     results: Vec<OffsetFound>,
     outstanding: usize,
 }
@@ -47,11 +47,11 @@ impl OffsetLookups {
         &mut self,
         cx: &mut Context<'_>,
         to: ReplyTo,
-        asks: Vec<(OffsetAsk, Result<Place, ErrorCode>)>,
+        lookups: Vec<(OffsetLookup, Result<Place, ErrorCode>)>,
         respond: Respond<Vec<OffsetFound>>,
     ) {
-        let (asks, places) = asks.into_iter().unzip();
-        self.look_up_offsets(cx, Origin::Client(to, respond, Arc::new(())), asks, places);
+        let (lookups, places) = lookups.into_iter().unzip();
+        self.look_up_offsets(cx, Origin::Client(to, respond, Arc::new(())), lookups, places);
     }
 
     /// Whether that lookup is still in progress.
@@ -75,37 +75,37 @@ impl OffsetLookups {
         &mut self,
         cx: &mut Context<'_>,
         origin: Origin,
-        asks: Vec<OffsetAsk>,
+        lookups: Vec<OffsetLookup>,
         places: Vec<Result<Place, ErrorCode>>,
     ) {
         let mut results: Vec<_> =
-            asks.iter().map(|ask| OffsetFound::error(ask, ErrorCode::None)).collect();
-        let mut remote: Vec<(usize, Vec<OffsetAsk>)> = Vec::new();
+            lookups.iter().map(|lookup| OffsetFound::error(lookup, ErrorCode::None)).collect();
+        let mut remote: Vec<(usize, Vec<OffsetLookup>)> = Vec::new();
         let mut searches = Vec::new();
-        for (at, (ask, place)) in asks.iter().zip(&places).enumerate() {
+        for (at, (lookup, place)) in lookups.iter().zip(&places).enumerate() {
             match *place {
-                Err(code) => results[at] = OffsetFound::error(ask, code),
-                Ok(Place::Open(slot)) => match self.offset_here(cx, ask, slot) {
-                    Ok(Ok(found)) => results[at] = OffsetFound::of(ask, found),
+                Err(code) => results[at] = OffsetFound::error(lookup, code),
+                Ok(Place::Leader(slot)) => match self.offset_here(cx, lookup, slot) {
+                    Ok(Ok(found)) => results[at] = OffsetFound::of(lookup, found),
                     Ok(Err(search)) => {
-                        if hides_committed(cx, ask, slot) {
+                        if hides_committed(cx, lookup, slot) {
                             results[at].error = ErrorCode::OffsetNotAvailable;
                         }
                         searches.push((at, slot, search));
                     }
-                    Err(code) => results[at] = OffsetFound::error(ask, code),
+                    Err(code) => results[at] = OffsetFound::error(lookup, code),
                 },
-                Ok(Place::Remote(shard)) => {
+                Ok(Place::OtherShard(shard)) => {
                     match remote.iter_mut().find(|(other, _)| *other == shard) {
-                        Some((_, asks)) => asks.push(*ask),
-                        None => remote.push((shard, vec![*ask])),
+                        Some((_, lookups)) => lookups.push(*lookup),
+                        None => remote.push((shard, vec![*lookup])),
                     }
                 }
-                Ok(Place::Opening | Place::Follower(_) | Place::Elsewhere) => {
-                    results[at] = OffsetFound::error(ask, ErrorCode::NotLeaderOrFollower);
+                Ok(Place::Opening | Place::Follower(_) | Place::NoReplica) => {
+                    results[at] = OffsetFound::error(lookup, ErrorCode::NotLeaderOrFollower);
                 }
                 Ok(Place::Failed) => {
-                    results[at] = OffsetFound::error(ask, ErrorCode::KafkaStorageError);
+                    results[at] = OffsetFound::error(lookup, ErrorCode::KafkaStorageError);
                 }
             }
         }
@@ -116,11 +116,11 @@ impl OffsetLookups {
             Origin::Client(.., wanted) => Arc::downgrade(wanted),
             Origin::Shard(.., wanted) => Weak::clone(wanted),
         };
-        let key = self.pending.insert(PendingOffsets { origin, asks, results, outstanding });
+        let key = self.pending.insert(PendingOffsets { origin, lookups, results, outstanding });
 
-        for (shard, asks) in remote {
+        for (shard, lookups) in remote {
             let wanted = Weak::clone(&wanted);
-            cx.post(shard, Message::Offsets { request: key, asks, wanted });
+            cx.post(shard, Message::Offsets { request: key, lookups, wanted });
         }
         for (at, slot, (target, from, upto)) in searches {
             let purpose = ReadFor::Offsets { request: key, at, target, from, upto };
@@ -135,24 +135,25 @@ impl OffsetLookups {
     fn offset_here(
         &self,
         cx: &Context<'_>,
-        ask: &OffsetAsk,
+        lookup: &OffsetLookup,
         slot: Key,
     ) -> Result<Result<Found, (i64, i64, i64)>, ErrorCode> {
         let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let partition = &hosted.partition;
-        partition.check_epoch(ask.leader_epoch)?;
-        if [LATEST, MAX_TIMESTAMP].contains(&ask.timestamp) && hides_committed(cx, ask, slot) {
+        partition.check_epoch(lookup.leader_epoch)?;
+        if [LATEST, MAX_TIMESTAMP].contains(&lookup.timestamp) && hides_committed(cx, lookup, slot)
+        {
             return Err(ErrorCode::OffsetNotAvailable);
         }
         let start = partition.log.log_start_offset();
-        let high = partition.readable_offset(ask.isolation);
+        let high = partition.readable_offset(lookup.isolation);
         let high_watermark = partition.readable_offset(Isolation::Uncommitted);
         // The present epoch begins at the end of the log, with or without a record.
         let epoch_at = |offset| match partition.log.epochs().epoch_for_offset(offset) {
             None if offset == partition.log.end_offset() => partition.leader_epoch,
             epoch => epoch.unwrap_or(-1),
         };
-        Ok(match ask.timestamp {
+        Ok(match lookup.timestamp {
             LATEST => Ok(Some((high, -1, partition.leader_epoch))),
             EARLIEST | EARLIEST_LOCAL => Ok(Some((start, -1, epoch_at(start)))),
             LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
@@ -185,12 +186,12 @@ impl OffsetLookups {
         found: Result<Found, ErrorCode>,
     ) {
         let Some(pending) = self.pending.get_mut(request) else { return };
-        let ask = &pending.asks[at];
+        let lookup = &pending.lookups[at];
         pending.results[at] = match found {
             // The error code for an empty result was chosen when the search began.
-            Ok(None) => OffsetFound::error(ask, pending.results[at].error),
-            Ok(found) => OffsetFound::of(ask, found),
-            Err(code) => OffsetFound::error(ask, code),
+            Ok(None) => OffsetFound::error(lookup, pending.results[at].error),
+            Ok(found) => OffsetFound::of(lookup, found),
+            Err(code) => OffsetFound::error(lookup, code),
         };
         self.offset_part_done(cx, request);
     }
@@ -218,14 +219,14 @@ impl OffsetLookups {
         cx: &mut Context<'_>,
         from: usize,
         (request, wanted): (Key, Weak<()>),
-        asks: Vec<OffsetAsk>,
+        lookups: Vec<OffsetLookup>,
     ) {
-        let place = |ask: &OffsetAsk| {
-            let place = cx.world.place(ask.of);
+        let place = |lookup: &OffsetLookup| {
+            let place = cx.world.place(lookup.of);
             place.ok_or(ErrorCode::UnknownTopicOrPartition)
         };
-        let places = asks.iter().map(place).collect();
-        self.look_up_offsets(cx, Origin::Shard(from, request, wanted), asks, places);
+        let places = lookups.iter().map(place).collect();
+        self.look_up_offsets(cx, Origin::Shard(from, request, wanted), lookups, places);
     }
 
     /// Another shard has found its part.
@@ -240,7 +241,7 @@ impl OffsetLookups {
 }
 
 /// Whether a client may have seen more records at the previous leader than it can here (KIP-207).
-fn hides_committed(cx: &Context<'_>, ask: &OffsetAsk, slot: Key) -> bool {
-    ask.isolation != Isolation::Replica
+fn hides_committed(cx: &Context<'_>, lookup: &OffsetLookup, slot: Key) -> bool {
+    lookup.isolation != Isolation::Replica
         && cx.logs.get(slot).is_some_and(|it| it.partition.is_high_watermark_stale())
 }

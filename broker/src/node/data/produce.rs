@@ -22,7 +22,7 @@ use ringlog_machines::partition::{
 };
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_machines::topics::Place;
-use ringlog_machines::validate::{self, Around, Refusal};
+use ringlog_machines::validate::{self, BatchContext, ProduceError};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Landing;
 use ringlog_storage::Appended;
@@ -102,7 +102,7 @@ struct Plan {
     /// The key under which the request will wait.
     key: Key,
     terms: Terms,
-    refusal: Option<Refusal>,
+    refusal: Option<ProduceError>,
     /// Whether the request's error takes precedence over an unknown partition.
     refused_first: bool,
     /// Kafka's own tools may write to the coordinators' topics (rule 24 of `wire/PROTOCOL.md`).
@@ -169,7 +169,7 @@ fn admit_in_order(
     is_overtaking: bool,
     has_space: bool,
     steady_ms: i64,
-) -> Result<(), Refusal> {
+) -> Result<(), ProduceError> {
     // A log that knows the producer detects sequence gaps itself.
     let is_unknown = || hosted.partition.log.producers().get(header.producer_id).is_none();
     let overtakes = (early.must_wait(hosted.of, header) || is_overtaking) && is_unknown();
@@ -345,7 +345,7 @@ impl Produces {
         let entry = plan.pending.entries.len() as u32;
         let acks = plan.pending.acks;
         match place {
-            Place::Open(slot) => {
+            Place::Leader(slot) => {
                 let waiter = Waiter {
                     what: WaitsFor::Produce,
                     shard: cx.world.shard,
@@ -363,7 +363,7 @@ impl Produces {
                     }
                 }
             }
-            Place::Remote(shard) => {
+            Place::OtherShard(shard) => {
                 let records = plan.terms.records(records).unwrap_or_default();
                 let records = OnBus::new(records, &self.bus_bytes);
                 let part =
@@ -377,7 +377,7 @@ impl Produces {
                     _ => Entry::waiting(to.index),
                 }
             }
-            Place::Opening | Place::Failed | Place::Follower(_) | Place::Elsewhere => {
+            Place::Opening | Place::Failed | Place::Follower(_) | Place::NoReplica => {
                 let records = plan.terms.records(records);
                 Entry::refused(to.index, self.refuse_early(cx, to, Some(place), records))
             }
@@ -415,7 +415,7 @@ impl Produces {
         records: Option<&[u8]>,
         waiter: Waiter,
         verified: Option<Guard>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ProduceError> {
         let left = self.codecs.left();
         let appended = self.check_and_append(cx, slot, terms, records, waiter, verified);
         if self.codecs.left() != left || appended.is_err() {
@@ -436,7 +436,7 @@ impl Produces {
         records: Option<&[u8]>,
         waiter: Waiter,
         verified: Option<Guard>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ProduceError> {
         let Terms { acks, version: produce_version, problems_left: problems_max, .. } = *terms;
         let landed = terms.landed.take();
         let records = records.or(landed.as_deref());
@@ -446,8 +446,8 @@ impl Produces {
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or(gone)?;
         let now_ms = cx.core.wall_ms();
         let rules = &hosted.partition.rules;
-        let around = Around { rules, produce_version, now_ms, problems_max };
-        let batch = validate::check(records, around, &mut self.codecs)?;
+        let context = BatchContext { rules, produce_version, now_ms, problems_max };
+        let batch = validate::check(records, context, &mut self.codecs)?;
         let header = *batch.header();
         let has_space = cx.disk.space.admit(&cx.shared.space, header.size() as u64);
         admit_in_order(
@@ -542,7 +542,7 @@ impl Produces {
                 log_append_time: -1,
             };
             let appended = match place {
-                Some(Place::Open(slot)) => {
+                Some(Place::Leader(slot)) => {
                     self.append(cx, slot, &mut terms, Some(&records), waiter, None)
                 }
                 _ => Err((self.refuse_early(cx, to, place, Some(&records)), "").into()),

@@ -54,7 +54,7 @@ pub struct ColdRead {
 #[derive(Debug)]
 pub enum ReadOwner {
     /// A request is waiting for the read.
-    Asking(ColdRead),
+    Request(ColdRead),
     /// A read-ahead that no request has asked for yet.
     Ahead(Key),
 }

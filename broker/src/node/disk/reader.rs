@@ -105,7 +105,7 @@ impl DiskReader {
             // retriable error.
             return end_read(cx, read.purpose, Ok(Vec::new()));
         };
-        self.read_file(cx, ReadOwner::Asking(read), &file, plan, buffer);
+        self.read_file(cx, ReadOwner::Request(read), &file, plan, buffer);
     }
 
     /// Hands a read to the ring.
@@ -118,7 +118,7 @@ impl DiskReader {
         buffer: ReadBuf,
     ) {
         let begun = cx.counters.disk_begun(DiskKindOf::Read, cx.core.now());
-        let class = if let ReadOwner::Asking(read) = &by { class_of(read) } else { Class::Read };
+        let class = if let ReadOwner::Request(read) = &by { class_of(read) } else { Class::Read };
         let ticket = cx.disk.scheduler.begin(cx.core.now(), class, plan.bytes);
         let token = cx.disk.in_flight.insert(DiskWork::Read { by, ticket, begun }).to_u64();
         cx.core.read(file, plan.at, buffer, plan.bytes, token);

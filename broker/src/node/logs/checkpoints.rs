@@ -96,7 +96,7 @@ impl Checkpoints {
         self.writing = true;
         self.in_write = std::mem::take(&mut self.waiting);
         // A shard may have reported a topic before it learned of its deletion.
-        self.ends.retain(|of, _| cx.world.role(*of) != Role::Elsewhere);
+        self.ends.retain(|of, _| cx.world.role(*of) != Role::NoReplica);
         let ends: Vec<_> = self.ends.values().cloned().collect();
         let data = cx.shared.data.clone();
         // Unchanged files are left alone, unless a failed attempt may have left one unflushed.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ringlog_machines::datadir;
 use ringlog_machines::datadir::PartitionEnd;
-use ringlog_machines::metadata::request::{ControlAnswer, ControlAsk};
+use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::partition::{Advanced, Leader, Partition, Role, TopicName, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
@@ -107,13 +107,13 @@ impl Lifecycle {
     /// gets its role once it is open.
     pub fn apply_role(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
         match cx.world.place(of) {
-            Some(Place::Elsewhere) if cx.world.role(of) != Role::Elsewhere => {
+            Some(Place::NoReplica) if cx.world.role(of) != Role::NoReplica => {
                 cx.world.set_place(of, Place::Opening);
                 self.changing += 1;
                 self.open_log(cx, of, RecoveryHint::default(), true);
             }
-            Some(place) if cx.world.role(of) == Role::Elsewhere => self.drop_replica(cx, of, place),
-            Some(Place::Open(slot) | Place::Follower(slot)) => lead_or_follow(cx, slot),
+            Some(place) if cx.world.role(of) == Role::NoReplica => self.drop_replica(cx, of, place),
+            Some(Place::Leader(slot) | Place::Follower(slot)) => lead_or_follow(cx, slot),
             _ => {}
         }
     }
@@ -365,7 +365,11 @@ impl Lifecycle {
         // On a full disk the log would fail again, and each new epoch would use up the reserve.
         if !hosted.awaits_epoch && self.outages.has_space(cx) {
             self.set_awaits_epoch(cx, slot, true);
-            cx.ask_controller(ControllerCaller::FailedLog(slot), ControlAsk::LeadAgain(of), 0);
+            cx.call_controller(
+                ControllerCaller::FailedLog(slot),
+                ControllerRequest::LeadAgain(of),
+                0,
+            );
         }
         true
     }
@@ -446,14 +450,15 @@ impl Lifecycle {
     /// A reassignment has taken a replica from this node.
     fn drop_replica(&mut self, cx: &mut Context<'_>, of: TopicPartition, place: Place) {
         let topic = cx.world.topics.with_id(of.topic).map(|topic| Arc::clone(&topic.name));
-        let (Some(topic), false) = (topic, matches!(place, Place::Remote(_) | Place::Elsewhere))
+        let (Some(topic), false) =
+            (topic, matches!(place, Place::OtherShard(_) | Place::NoReplica))
         else {
             return;
         };
         self.opening.remove(&of);
         self.to_open.retain(|other| *other != of);
         self.drop_log(cx, &topic, of.index, place, ErrorCode::NotLeaderOrFollower);
-        cx.world.set_place(of, Place::Elsewhere);
+        cx.world.set_place(of, Place::NoReplica);
     }
 
     /// Schedules a log for removal once it has no operation in flight. Requests that wait for the
@@ -467,8 +472,8 @@ impl Lifecycle {
         code: ErrorCode,
     ) {
         let slot = match place {
-            Place::Remote(_) | Place::Elsewhere => return,
-            Place::Open(slot) | Place::Follower(slot) => slot,
+            Place::OtherShard(_) | Place::NoReplica => return,
+            Place::Leader(slot) | Place::Follower(slot) => slot,
             Place::Opening | Place::Failed => {
                 self.changing += 1;
                 return match self.in_flight.get_mut(&TopicPartition { topic: topic.id, index }) {
@@ -576,8 +581,8 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
         cx.counters.replication.isr_expands += u64::from(metadata.isr.len() > in_sync_before);
     }
     // A leader that resumes with a reopened log has lost its coordinator.
-    let is_new = has_changed || cx.world.place(of) != Some(Place::Open(slot));
-    cx.world.set_place(of, if leads { Place::Open(slot) } else { Place::Follower(slot) });
+    let is_new = has_changed || cx.world.place(of) != Some(Place::Leader(slot));
+    cx.world.set_place(of, if leads { Place::Leader(slot) } else { Place::Follower(slot) });
     if has_changed && led {
         cx.emit(Event::Resigned(slot));
     }

@@ -100,7 +100,7 @@ impl Outages {
         let has_space = self.has_space(cx);
         for (of, failed_at) in self.partitions.clone() {
             let is_over = match cx.world.place(of) {
-                Some(Place::Open(slot) | Place::Follower(slot)) => {
+                Some(Place::Leader(slot) | Place::Follower(slot)) => {
                     let failure = cx.logs.get(slot).and_then(|it| it.partition.log.failure());
                     if let Some(&failure) = failure {
                         // A flush may have failed after the first error.
@@ -110,7 +110,7 @@ impl Outages {
                     has_space && cx.core.now() >= failed_at + QUIET_PERIOD
                 }
                 Some(Place::Opening | Place::Failed) => false,
-                Some(Place::Remote(_) | Place::Elsewhere) | None => true,
+                Some(Place::OtherShard(_) | Place::NoReplica) | None => true,
             };
             if is_over {
                 self.partitions.remove(&of);

@@ -34,7 +34,7 @@ pub fn propose_isr(cx: &mut Context<'_>, slot: Key) {
 /// The controller has refused a proposal.
 pub fn isr_change_refused(cx: &mut Context<'_>, of: TopicPartition, change: &IsrChange) {
     cx.counters.replication.isr_refusals += 1;
-    if let Some(Place::Open(slot)) = cx.world.place(of)
+    if let Some(Place::Leader(slot)) = cx.world.place(of)
         && let Some(hosted) = cx.logs.get_mut(slot)
     {
         hosted.partition.isr_change_refused(change);

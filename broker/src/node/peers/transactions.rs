@@ -179,7 +179,7 @@ impl Call for RemoteMarker {
         });
         cx.post(
             cx.world.shard,
-            Message::Answers { request: self.query, answers: answers.collect() },
+            Message::Answers { request: self.call_key, answers: answers.collect() },
         );
     }
 }

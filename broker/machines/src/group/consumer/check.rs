@@ -6,7 +6,7 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 };
 
 use super::member::{Epochs, Member};
-use super::{ConsumerGroup, ConsumerGroupConfig, Refusal};
+use super::{ConsumerGroup, ConsumerGroupConfig, GroupError};
 use crate::group::config::MEMBER_ID_BYTES_MAX;
 
 /// From this ConsumerGroupHeartbeat version on, a member generates its own id (KIP-1082).
@@ -19,7 +19,7 @@ impl ConsumerGroup {
         version: i16,
         request: &ConsumerGroupHeartbeatRequest,
         config: &ConsumerGroupConfig,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupError> {
         let epoch = request.member_epoch;
         if version >= OWN_MEMBER_ID_VERSION || epoch > EPOCH_JOIN || epoch == EPOCH_LEAVE {
             not_blank(Some(&request.member_id), "MemberId")?;
@@ -46,7 +46,7 @@ impl ConsumerGroup {
             "ServerAssignor {wanted} is not supported. Supported assignors: {}.",
             names.join(", ")
         );
-        Err(Refusal::new(ErrorCode::UnsupportedAssignor, message))
+        Err(GroupError::new(ErrorCode::UnsupportedAssignor, message))
     }
 
     /// Fails with GROUP_MAX_SIZE_REACHED if the member is new and the group is full.
@@ -55,21 +55,21 @@ impl ConsumerGroup {
         member_id: &str,
         instance_id: Option<&str>,
         config: &ConsumerGroupConfig,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupError> {
         let known = instance_id.is_some_and(|instance| self.has_static(instance))
             || self.members.contains_key(member_id);
         if known || self.members.len() < config.members_max {
             return Ok(());
         }
         let max = config.members_max;
-        Err(Refusal::new(
+        Err(GroupError::new(
             ErrorCode::GroupMaxSizeReached,
             format!("The consumer group has reached its maximum capacity of {max} members."),
         ))
     }
 }
 
-fn joins_in_full(request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
+fn joins_in_full(request: &ConsumerGroupHeartbeatRequest) -> Result<(), GroupError> {
     if request.rebalance_timeout_ms == -1 {
         return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
     }
@@ -85,18 +85,18 @@ fn joins_in_full(request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal>
     Ok(())
 }
 
-fn invalid(message: &str) -> Refusal {
-    Refusal::new(ErrorCode::InvalidRequest, message)
+fn invalid(message: &str) -> GroupError {
+    GroupError::new(ErrorCode::InvalidRequest, message)
 }
 
-fn not_blank(value: Option<&str>, field: &str) -> Result<(), Refusal> {
+fn not_blank(value: Option<&str>, field: &str) -> Result<(), GroupError> {
     match value {
         Some(text) if text.trim().is_empty() => Err(invalid(&format!("{field} can't be empty."))),
         _ => Ok(()),
     }
 }
 
-fn not_long(value: Option<&str>, field: &str) -> Result<(), Refusal> {
+fn not_long(value: Option<&str>, field: &str) -> Result<(), GroupError> {
     match value {
         Some(text) if text.len() > MEMBER_ID_BYTES_MAX => {
             Err(invalid(&format!("{field} can't be longer than {MEMBER_ID_BYTES_MAX} bytes.")))
@@ -111,7 +111,7 @@ pub(super) fn member_epoch(
     member: &Member,
     received: i32,
     owned: Option<&[TopicPartitions]>,
-) -> Result<(), Refusal> {
+) -> Result<(), GroupError> {
     if received == EPOCH_JOIN || received == member.epoch {
         return Ok(());
     }
@@ -125,7 +125,7 @@ pub(super) fn member_epoch(
          by the group coordinator ({}). The member must abandon all its partitions and rejoin.",
         member.epoch
     );
-    Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
+    Err(GroupError::new(ErrorCode::FencedMemberEpoch, message))
 }
 
 fn lists_only(owned: Option<&[TopicPartitions]>, assigned: &Epochs) -> bool {
@@ -136,9 +136,9 @@ fn lists_only(owned: Option<&[TopicPartitions]>, assigned: &Epochs) -> bool {
     })
 }
 
-pub(super) fn unknown_instance(instance_id: &str) -> Refusal {
+pub(super) fn unknown_instance(instance_id: &str) -> GroupError {
     let message = format!("Instance id {instance_id} is unknown.");
-    Refusal::new(ErrorCode::UnknownMemberId, message)
+    GroupError::new(ErrorCode::UnknownMemberId, message)
 }
 
 /// Fails with FENCED_INSTANCE_ID if another member has taken over the instance id.
@@ -146,7 +146,7 @@ pub(super) fn instance_not_fenced(
     member: &Member,
     received_id: &str,
     instance_id: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), GroupError> {
     if member.id == received_id {
         return Ok(());
     }
@@ -154,7 +154,7 @@ pub(super) fn instance_not_fenced(
         "Static member {received_id} with instance id {instance_id} was fenced by member {}.",
         member.id
     );
-    Err(Refusal::new(ErrorCode::FencedInstanceId, message))
+    Err(GroupError::new(ErrorCode::FencedInstanceId, message))
 }
 
 /// Fails with UNRELEASED_INSTANCE_ID if the member that holds the instance id has not left.
@@ -162,7 +162,7 @@ pub(super) fn instance_released(
     member: &Member,
     received_id: &str,
     instance_id: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), GroupError> {
     if member.is_away() {
         return Ok(());
     }
@@ -171,5 +171,5 @@ pub(super) fn instance_released(
          the instance id is owned by {} member.",
         member.id
     );
-    Err(Refusal::new(ErrorCode::UnreleasedInstanceId, message))
+    Err(GroupError::new(ErrorCode::UnreleasedInstanceId, message))
 }

@@ -19,7 +19,7 @@ use super::heartbeat::MemberUpdate;
 use super::member::{Member, MemberState};
 use super::step::Context;
 use super::timers::TimerKind;
-use super::{Answer, Client, ConsumerGroup, MigrationPolicy, Refusal, check, migrate};
+use super::{Answer, Client, ConsumerGroup, GroupError, MigrationPolicy, check, migrate};
 
 /// From this JoinGroup version on, a dynamic member must obtain its id before it can join.
 const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
@@ -45,7 +45,7 @@ impl ConsumerGroup {
         version: i16,
         request: &JoinGroupRequest,
         ids: &mut dyn FnMut() -> Uuid,
-    ) -> Result<Answer<JoinGroupResponse>, Refusal> {
+    ) -> Result<Answer<JoinGroupResponse>, GroupError> {
         self.check_join(at, request)?;
         let is_new = request.member_id.is_empty();
         let id = if is_new { ids().to_string() } else { request.member_id.clone() };
@@ -83,7 +83,7 @@ impl ConsumerGroup {
         Ok(Answer { records, response: join_response(&member), downgrade: None })
     }
 
-    fn check_join(&self, at: &Context<'_>, request: &JoinGroupRequest) -> Result<(), Refusal> {
+    fn check_join(&self, at: &Context<'_>, request: &JoinGroupRequest) -> Result<(), GroupError> {
         if at.config.migration_policy != MigrationPolicy::Disabled {
             return Ok(());
         }
@@ -92,10 +92,10 @@ impl ConsumerGroup {
              migration is disabled.",
             request.group_id
         );
-        Err(Refusal::new(ErrorCode::InconsistentGroupProtocol, message))
+        Err(GroupError::new(ErrorCode::InconsistentGroupProtocol, message))
     }
 
-    fn check_protocols(&self, id: &str, request: &JoinGroupRequest) -> Result<(), Refusal> {
+    fn check_protocols(&self, id: &str, request: &JoinGroupRequest) -> Result<(), GroupError> {
         let of_all = |name: &str| {
             self.classic.protocols.get(name).copied().unwrap_or(0) == self.classic.members
         };
@@ -105,7 +105,7 @@ impl ConsumerGroup {
             return Ok(());
         }
         let message = format!("Member {id}'s protocols are not supported.");
-        Err(Refusal::new(ErrorCode::InconsistentGroupProtocol, message))
+        Err(GroupError::new(ErrorCode::InconsistentGroupProtocol, message))
     }
 
     fn expect_classic(&mut self, now_ms: i64, member: &Member, join: &Join<'_>) {
@@ -123,7 +123,7 @@ impl ConsumerGroup {
         &mut self,
         at: &Context<'_>,
         update: MemberUpdate<'_>,
-    ) -> Result<Answer<JoinGroupResponse>, Refusal> {
+    ) -> Result<Answer<JoinGroupResponse>, GroupError> {
         let subscribed = self.subscribe(at, &update)?;
         let (mut records, mut member) = (subscribed.records, update.after);
         let rebalance = self.target_epoch < subscribed.bumped.epoch;
@@ -145,7 +145,7 @@ impl ConsumerGroup {
         let Some(mut downgrade) = self.downgraded(at, &BTreeSet::new(), Some(&member), &records)
         else {
             let message = format!("Cannot downgrade the classic group {}.", self.id);
-            return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
+            return Err(GroupError::new(ErrorCode::GroupIdNotFound, message));
         };
         downgrade.rebalance = rebalance;
         let response = join_response(&member);
@@ -159,7 +159,7 @@ impl ConsumerGroup {
         &mut self,
         at: &Context<'_>,
         request: &SyncGroupRequest,
-    ) -> Result<SyncGroupResponse, Refusal> {
+    ) -> Result<SyncGroupResponse, GroupError> {
         let member =
             self.classic_member(&request.member_id, request.group_instance_id.as_deref())?.clone();
         check_generation(&member, request.generation_id)?;
@@ -171,7 +171,7 @@ impl ConsumerGroup {
                 "A new rebalance is triggered in group {} and member {} should rejoin to catch up.",
                 self.id, member.id
             );
-            return Err(Refusal::new(ErrorCode::RebalanceInProgress, message));
+            return Err(GroupError::new(ErrorCode::RebalanceInProgress, message));
         }
         let metadata = first_protocol(&member).map_or(&[][..], |protocol| &protocol.metadata);
         let version = consumer_protocol::read_version(metadata).unwrap_or(0);
@@ -193,7 +193,7 @@ impl ConsumerGroup {
         &mut self,
         at: &Context<'_>,
         request: &HeartbeatRequest,
-    ) -> Result<HeartbeatResponse, Refusal> {
+    ) -> Result<HeartbeatResponse, GroupError> {
         let member =
             self.classic_member(&request.member_id, request.group_instance_id.as_deref())?.clone();
         check_generation(&member, request.generation_id)?;
@@ -218,7 +218,7 @@ impl ConsumerGroup {
         &mut self,
         at: &Context<'_>,
         request: &LeaveGroupRequest,
-    ) -> Result<Answer<LeaveGroupResponse>, Refusal> {
+    ) -> Result<Answer<LeaveGroupResponse>, GroupError> {
         let mut leaving = BTreeSet::new();
         let mut members = Vec::new();
         for identity in &request.members {
@@ -235,7 +235,7 @@ impl ConsumerGroup {
         Ok(Answer { records: fenced.records, response, downgrade: fenced.downgrade })
     }
 
-    fn leaving_member(&self, identity: &MemberIdentity) -> Result<&Member, Refusal> {
+    fn leaving_member(&self, identity: &MemberIdentity) -> Result<&Member, GroupError> {
         let Some(instance) = identity.group_instance_id.as_deref() else {
             return self.member(&identity.member_id);
         };
@@ -247,14 +247,14 @@ impl ConsumerGroup {
         Ok(member)
     }
 
-    fn validated_static(&self, id: &str, instance: &str) -> Result<&Member, Refusal> {
+    fn validated_static(&self, id: &str, instance: &str) -> Result<&Member, GroupError> {
         let member =
             self.static_member(instance).ok_or_else(|| check::unknown_instance(instance))?;
         check::instance_not_fenced(member, id, instance)?;
         Ok(member)
     }
 
-    fn classic_member(&self, id: &str, instance: Option<&str>) -> Result<&Member, Refusal> {
+    fn classic_member(&self, id: &str, instance: Option<&str>) -> Result<&Member, GroupError> {
         let member = match instance {
             None => self.member(id)?,
             Some(instance) => self.validated_static(id, instance)?,
@@ -263,7 +263,7 @@ impl ConsumerGroup {
             return Ok(member);
         }
         let message = format!("Member {} does not use the classic protocol.", member.id);
-        Err(Refusal::new(ErrorCode::UnknownMemberId, message))
+        Err(GroupError::new(ErrorCode::UnknownMemberId, message))
     }
 
     fn expect_join(&mut self, now_ms: i64, member: &Member) {
@@ -293,10 +293,10 @@ fn read_join<'a>(
     at: &Context<'_>,
     client: &'a Client,
     request: &'a JoinGroupRequest,
-) -> Result<Join<'a>, Refusal> {
+) -> Result<Join<'a>, GroupError> {
     let metadata = request.protocols.first().map_or(&[][..], |protocol| &protocol.metadata);
     let subscription = ConsumerProtocolSubscription::from_bytes(metadata).map_err(|_| {
-        Refusal::new(
+        GroupError::new(
             ErrorCode::InconsistentGroupProtocol,
             "Malformed embedded consumer protocol in subscription deserialization.",
         )
@@ -349,7 +349,7 @@ fn join_response(member: &Member) -> JoinGroupResponse {
     }
 }
 
-fn check_generation(member: &Member, generation: i32) -> Result<(), Refusal> {
+fn check_generation(member: &Member, generation: i32) -> Result<(), GroupError> {
     if member.epoch == generation {
         return Ok(());
     }
@@ -357,10 +357,10 @@ fn check_generation(member: &Member, generation: i32) -> Result<(), Refusal> {
         "The request generation id {generation} is not equal to the member epoch {} of member {}.",
         member.epoch, member.id
     );
-    Err(Refusal::new(ErrorCode::IllegalGeneration, message))
+    Err(GroupError::new(ErrorCode::IllegalGeneration, message))
 }
 
-fn check_same_protocol(member: &Member, request: &SyncGroupRequest) -> Result<(), Refusal> {
+fn check_same_protocol(member: &Member, request: &SyncGroupRequest) -> Result<(), GroupError> {
     let id = &member.id;
     let name = first_protocol(member).map_or("", |protocol| &protocol.name);
     let message = match (&request.protocol_type, &request.protocol_name) {
@@ -374,5 +374,5 @@ fn check_same_protocol(member: &Member, request: &SyncGroupRequest) -> Result<()
         ),
         _ => return Ok(()),
     };
-    Err(Refusal::new(ErrorCode::InconsistentGroupProtocol, message))
+    Err(GroupError::new(ErrorCode::InconsistentGroupProtocol, message))
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::member::Member;
 use super::step::Context;
 use super::timers::TimerKind;
-use super::{Answer, ConsumerGroup, Refusal, records};
+use super::{Answer, ConsumerGroup, GroupError, records};
 
 impl ConsumerGroup {
     /// Takes members out of the group. When only members of the classic protocol are left, and
@@ -14,7 +14,7 @@ impl ConsumerGroup {
         &mut self,
         at: &Context<'_>,
         ids: &BTreeSet<String>,
-    ) -> Result<Answer<()>, Refusal> {
+    ) -> Result<Answer<()>, GroupError> {
         if ids.is_empty() {
             return Ok(Answer::only(()));
         }

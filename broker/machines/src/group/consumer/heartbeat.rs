@@ -15,7 +15,7 @@ use super::resolving::Resolving;
 use super::step::Context;
 use super::target::{Bumped, Change};
 use super::timers::TimerKind;
-use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig, Refusal, check, records};
+use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig, GroupError, check, records};
 use crate::group::assignor::Partitions;
 
 /// The result of a heartbeat or join, computed but not yet applied to the group.
@@ -84,7 +84,7 @@ impl ConsumerGroup {
         client: &Client,
         request: &ConsumerGroupHeartbeatRequest,
         ids: &mut dyn FnMut() -> Uuid,
-    ) -> Result<Answer<ConsumerGroupHeartbeatResponse>, Refusal> {
+    ) -> Result<Answer<ConsumerGroupHeartbeatResponse>, GroupError> {
         let joins = request.member_epoch == EPOCH_JOIN;
         self.check_size(&request.member_id, request.instance_id.as_deref(), at.config)?;
         let id = match request.member_id.as_str() {
@@ -128,7 +128,7 @@ impl ConsumerGroup {
         &self,
         at: &Context<'_>,
         update: MemberUpdate<'_>,
-    ) -> Result<Decided, Refusal> {
+    ) -> Result<Decided, GroupError> {
         let MemberUpdate { before, after, owned, .. } = &update;
         let change = Change { before, after };
         let Subscribed { mut records, bumped, changed, resolve } = self.subscribe(at, &update)?;
@@ -147,7 +147,7 @@ impl ConsumerGroup {
         &self,
         at: &Context<'_>,
         update: &MemberUpdate<'_>,
-    ) -> Result<Subscribed, Refusal> {
+    ) -> Result<Subscribed, GroupError> {
         let change = Change { before: &update.before, after: &update.after };
         let mut records = update.records.clone();
         if update.before != update.after {
@@ -169,7 +169,7 @@ impl ConsumerGroup {
         target: &Partitions,
         subscription_changed: bool,
         owned: Option<&[TopicPartitions]>,
-    ) -> Result<Member, Refusal> {
+    ) -> Result<Member, GroupError> {
         if !subscription_changed && member.is_reconciled_to(target_epoch) {
             return Ok(member.clone());
         }
@@ -221,7 +221,7 @@ impl ConsumerGroup {
         &self,
         id: &str,
         request: &ConsumerGroupHeartbeatRequest,
-    ) -> Result<Member, Refusal> {
+    ) -> Result<Member, GroupError> {
         let member = match self.members.get(id) {
             Some(member) => member.clone(),
             None if request.member_epoch == EPOCH_JOIN => return Ok(Member::new(id)),
@@ -237,7 +237,7 @@ impl ConsumerGroup {
         instance_id: &str,
         request: &ConsumerGroupHeartbeatRequest,
         records: &mut Vec<GroupRecord>,
-    ) -> Result<Member, Refusal> {
+    ) -> Result<Member, GroupError> {
         if request.member_epoch == EPOCH_JOIN {
             return self.joining_static_member(id, instance_id, false, records);
         }
@@ -258,7 +258,7 @@ impl ConsumerGroup {
         instance_id: &str,
         classic: bool,
         records: &mut Vec<GroupRecord>,
-    ) -> Result<Member, Refusal> {
+    ) -> Result<Member, GroupError> {
         let Some(existing) = self.static_member(instance_id) else {
             return Ok(self.members.get(id).cloned().unwrap_or_else(|| Member::new(id)));
         };
@@ -281,7 +281,7 @@ impl ConsumerGroup {
         &mut self,
         at: &Context<'_>,
         request: &ConsumerGroupHeartbeatRequest,
-    ) -> Result<Answer<ConsumerGroupHeartbeatResponse>, Refusal> {
+    ) -> Result<Answer<ConsumerGroupHeartbeatResponse>, GroupError> {
         let member = match request.instance_id.as_deref() {
             None => self.member(&request.member_id)?,
             Some(instance) => {
@@ -313,12 +313,12 @@ impl ConsumerGroup {
         &self,
         records: &[GroupRecord],
         config: &ConsumerGroupConfig,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), GroupError> {
         if batch_bytes(records) <= config.batch_bytes_max {
             return Ok(());
         }
         let code = ErrorCode::UnknownServerError;
-        Err(Refusal::new(code, "The change of the group is larger than a batch may be."))
+        Err(GroupError::new(code, "The change of the group is larger than a batch may be."))
     }
 }
 

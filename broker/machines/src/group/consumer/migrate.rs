@@ -14,7 +14,7 @@ use super::member::{Epochs, Member};
 use super::snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
 use super::step::Context;
 use super::timers::TimerKind;
-use super::{ConsumerGroup, Refusal, records};
+use super::{ConsumerGroup, GroupError, records};
 use crate::coordinator::TopicsView;
 use crate::group::assignor::Partitions;
 
@@ -25,7 +25,7 @@ impl ConsumerGroup {
     pub fn from_classic(
         at: &Context<'_>,
         classic: &ClassicSnapshot,
-    ) -> Result<(ConsumerGroup, Vec<GroupRecord>), Refusal> {
+    ) -> Result<(ConsumerGroup, Vec<GroupRecord>), GroupError> {
         check_upgrade(at, classic)?;
         let mut group = ConsumerGroup::new(&classic.group_id);
         for member in &classic.members {
@@ -133,7 +133,7 @@ fn about_bytes(member: &ClassicMember) -> usize {
     names + protocols + member.assignment.len() + 64
 }
 
-fn check_upgrade(at: &Context<'_>, classic: &ClassicSnapshot) -> Result<(), Refusal> {
+fn check_upgrade(at: &Context<'_>, classic: &ClassicSnapshot) -> Result<(), GroupError> {
     let why = if !at.config.migration_policy.allows_upgrade() {
         "online upgrade is disabled."
     } else if classic.protocol_type.as_deref() != Some(PROTOCOL_TYPE) {
@@ -146,10 +146,10 @@ fn check_upgrade(at: &Context<'_>, classic: &ClassicSnapshot) -> Result<(), Refu
     Err(cannot_upgrade(classic, why))
 }
 
-fn cannot_upgrade(classic: &ClassicSnapshot, why: &str) -> Refusal {
+fn cannot_upgrade(classic: &ClassicSnapshot, why: &str) -> GroupError {
     let id = &classic.group_id;
     let message = format!("Cannot upgrade classic group {id} to consumer group because {why}");
-    Refusal::new(ErrorCode::GroupIdNotFound, message)
+    GroupError::new(ErrorCode::GroupIdNotFound, message)
 }
 
 /// Converts a classic member into a stable member with its assignment of the last generation.
@@ -157,7 +157,7 @@ fn upgraded(
     at: &Context<'_>,
     classic: &ClassicSnapshot,
     old: &ClassicMember,
-) -> Result<Member, Refusal> {
+) -> Result<Member, GroupError> {
     let malformed = || cannot_upgrade(classic, "the embedded consumer protocol is malformed.");
     let agreed = classic.protocol_name.as_ref();
     let protocol = agreed.and_then(|name| old.protocols.iter().find(|own| own.name == *name));

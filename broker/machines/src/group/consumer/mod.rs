@@ -59,7 +59,7 @@ pub use config::{ConsumerGroupConfig, MigrationPolicy};
 pub use member::{Epochs, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
 pub use offsets::CommitCheck;
 pub use snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
-pub use step::{Answer, Context, Refusal};
+pub use step::{Answer, Context, GroupError};
 
 /// The topics that a regular expression matched when it was last resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -237,10 +237,10 @@ impl ConsumerGroup {
         self.owners.get(&topic)?.get(&partition).map(|id| &**id)
     }
 
-    fn member(&self, id: &str) -> Result<&Member, Refusal> {
+    fn member(&self, id: &str) -> Result<&Member, GroupError> {
         self.members.get(id).ok_or_else(|| {
             let message = format!("Member {id} is not a member of group {}.", self.id);
-            Refusal::new(ErrorCode::UnknownMemberId, message)
+            GroupError::new(ErrorCode::UnknownMemberId, message)
         })
     }
 

@@ -3,7 +3,7 @@
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::member::Member;
-use super::{ConsumerGroup, Refusal};
+use super::{ConsumerGroup, GroupError};
 
 /// The first OffsetCommit version that carries a member epoch.
 const COMMIT_WITH_EPOCH_VERSION: i16 = 9;
@@ -26,7 +26,7 @@ pub enum CommitCheck<'a> {
 impl CommitCheck<'_> {
     /// Checks that a partition may be committed. Fails with STALE_MEMBER_EPOCH, or with
     /// ILLEGAL_GENERATION for a classic-protocol member.
-    pub fn partition(&self, topic: &str, id: Uuid, partition: i32) -> Result<(), Refusal> {
+    pub fn partition(&self, topic: &str, id: Uuid, partition: i32) -> Result<(), GroupError> {
         let CommitCheck::HeldSince { member, epoch } = self else { return Ok(()) };
         let message = match member.held_since(id, partition) {
             Some(since) if *epoch >= since => return Ok(()),
@@ -41,7 +41,7 @@ impl CommitCheck<'_> {
                 "Partition {topic}-{partition} is not assigned or pending revocation for member."
             ),
         };
-        Err(Refusal::new(stale(member), message))
+        Err(GroupError::new(stale(member), message))
     }
 }
 
@@ -59,7 +59,7 @@ impl ConsumerGroup {
         epoch: i32,
         transactional: bool,
         version: i16,
-    ) -> Result<CommitCheck<'_>, Refusal> {
+    ) -> Result<CommitCheck<'_>, GroupError> {
         // A non-member may commit only while the group is empty.
         if epoch < 0 && self.members.is_empty() {
             return Ok(CommitCheck::Any);
@@ -70,7 +70,7 @@ impl ConsumerGroup {
         }
         let member = self.member(member_id)?;
         if !transactional && !member.is_classic() && version < COMMIT_WITH_EPOCH_VERSION {
-            return Err(Refusal::new(
+            return Err(GroupError::new(
                 ErrorCode::UnsupportedVersion,
                 "OffsetCommit version 9 or above must be used by members using the consumer \
                  group protocol",
@@ -86,12 +86,12 @@ impl ConsumerGroup {
         let current = member.epoch;
         let message =
             format!("Received {what} {epoch} is newer than current member epoch {current}.");
-        Err(Refusal::new(stale(member), message))
+        Err(GroupError::new(stale(member), message))
     }
 
     /// Checks that a member may fetch offsets. A client that sends no member id and a negative
     /// epoch always may. Fails with UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH or ILLEGAL_GENERATION.
-    pub fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), Refusal> {
+    pub fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), GroupError> {
         if member_id.is_none() && epoch < 0 {
             return Ok(());
         }
@@ -104,6 +104,6 @@ impl ConsumerGroup {
             "The received {what} {epoch} does not match the expected member epoch {}.",
             member.epoch
         );
-        Err(Refusal::new(stale(member), message))
+        Err(GroupError::new(stale(member), message))
     }
 }

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use ringlog_wire::api::consumer_group_heartbeat::TopicPartitions;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::Refusal;
+use super::GroupError;
 use super::member::{Epochs, Member, MemberState};
 use crate::group::assignor::Partitions;
 
@@ -37,7 +37,7 @@ pub(super) struct Goal<'a> {
 impl Goal<'_> {
     /// Reconciles a member that is behind its target or has changed its subscription. Fails with
     /// FENCED_MEMBER_EPOCH if its state is unknown and it still owns partitions.
-    pub fn reconcile(&self, member: &Member) -> Result<Member, Refusal> {
+    pub fn reconcile(&self, member: &Member) -> Result<Member, GroupError> {
         Ok(match member.state {
             MemberState::Stable if member.epoch != self.epoch => self.next(member),
             MemberState::Stable => self.drop_unsubscribed(member),
@@ -52,7 +52,7 @@ impl Goal<'_> {
                 self.next(member)
             }
             MemberState::Unknown if self.owned.is_none_or(|owned| !owned.is_empty()) => {
-                return Err(Refusal::new(
+                return Err(GroupError::new(
                     ErrorCode::FencedMemberEpoch,
                     "The consumer group member is in a unknown state. The member must abandon \
                      all its partitions and rejoin.",

@@ -12,7 +12,7 @@ use ringlog_wire::records::group::GroupRecord;
 use super::resolving::{Current, Resolving};
 use super::step::Context;
 use super::target::Change;
-use super::{ConsumerGroup, Refusal, Resolved, records, regex};
+use super::{ConsumerGroup, GroupError, Resolved, records, regex};
 
 /// The minimum time between two resolutions of a group's regular expressions, in milliseconds.
 const REFRESH_MS_MIN: i64 = 10_000;
@@ -39,7 +39,7 @@ impl ConsumerGroup {
         at: &Context<'_>,
         change: Change<'_>,
         records: &mut Vec<GroupRecord>,
-    ) -> Result<RegexChange, Refusal> {
+    ) -> Result<RegexChange, GroupError> {
         let (old, new) = (change.before.regex(), change.after.regex());
         let mut result = RegexChange::default();
         let mut refresh = false;
@@ -162,7 +162,7 @@ impl ConsumerGroup {
     }
 }
 
-fn validate(pattern: &str) -> Result<(), Refusal> {
+fn validate(pattern: &str) -> Result<(), GroupError> {
     match regex::compile(pattern) {
         Ok(_) => Ok(()),
         Err(description) => {
@@ -171,7 +171,7 @@ fn validate(pattern: &str) -> Result<(), Refusal> {
             let message = format!(
                 "SubscribedTopicRegex `{shown}` is not a valid regular expression: {description}."
             );
-            Err(Refusal::new(ErrorCode::InvalidRegularExpression, message))
+            Err(GroupError::new(ErrorCode::InvalidRegularExpression, message))
         }
     }
 }

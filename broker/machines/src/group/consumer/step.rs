@@ -20,16 +20,16 @@ pub struct Context<'a> {
 
 /// Why a request is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct GroupError {
     /// The error code of the response.
     pub code: ErrorCode,
     /// The error message, for responses that can carry one.
     pub message: String,
 }
 
-impl Refusal {
-    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Refusal {
-        Refusal { code, message: message.into() }
+impl GroupError {
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> GroupError {
+        GroupError { code, message: message.into() }
     }
 }
 

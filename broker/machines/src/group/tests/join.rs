@@ -84,7 +84,7 @@ fn the_first_wait_ends_with_the_rebalance_timeout() {
 #[test]
 fn rule_68_who_may_not_join_is_told_why() {
     use ErrorCode::*;
-    type Change = fn(Asks) -> Asks;
+    type Change = fn(JoinBuilder) -> JoinBuilder;
     let table: &[(Change, ErrorCode)] = &[
         (|asks| asks.with(|r| r.group_id = String::new()), InvalidGroupId),
         (|asks| asks.with(|r| r.session_timeout_ms = 5_999), InvalidSessionTimeout),

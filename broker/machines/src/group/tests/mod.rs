@@ -221,7 +221,7 @@ impl Bench {
         self.take(out);
     }
 
-    pub fn join(&mut self, asks: Asks) -> Ticket {
+    pub fn join(&mut self, asks: JoinBuilder) -> Ticket {
         let to = self.ticket();
         let client = Client { id: "client".to_owned(), host: "/127.0.0.1".to_owned() };
         self.step(Event::Join { to, client, version: asks.version, request: asks.request });
@@ -236,7 +236,7 @@ impl Bench {
         }
     }
 
-    pub fn join_error(&mut self, asks: Asks) -> ErrorCode {
+    pub fn join_error(&mut self, asks: JoinBuilder) -> ErrorCode {
         let ticket = self.join(asks);
         self.joined(ticket).error_code
     }
@@ -363,13 +363,13 @@ impl Bench {
 }
 
 /// A JoinGroup in the making.
-pub(super) struct Asks {
+pub(super) struct JoinBuilder {
     pub version: i16,
     pub request: JoinGroupRequest,
 }
 
 /// A JoinGroup of group `g` of a consumer that can `range`, in the last version.
-pub(super) fn asks(member_id: &str) -> Asks {
+pub(super) fn asks(member_id: &str) -> JoinBuilder {
     let request = JoinGroupRequest {
         group_id: "g".to_owned(),
         session_timeout_ms: SESSION,
@@ -378,15 +378,15 @@ pub(super) fn asks(member_id: &str) -> Asks {
         protocol_type: "consumer".to_owned(),
         ..Default::default()
     };
-    Asks { version: 9, request }.protocols(&["range"])
+    JoinBuilder { version: 9, request }.protocols(&["range"])
 }
 
-impl Asks {
-    pub fn version(self, version: i16) -> Asks {
-        Asks { version, ..self }
+impl JoinBuilder {
+    pub fn version(self, version: i16) -> JoinBuilder {
+        JoinBuilder { version, ..self }
     }
 
-    pub fn protocols(mut self, names: &[&str]) -> Asks {
+    pub fn protocols(mut self, names: &[&str]) -> JoinBuilder {
         let protocol = |name: &&str| JoinGroupRequestProtocol {
             name: (*name).to_owned(),
             metadata: format!("\0\0\0\0\0\x01\0\x01a\0\0\0\0{name}").into_bytes(),
@@ -395,12 +395,12 @@ impl Asks {
         self
     }
 
-    pub fn instance(mut self, name: &str) -> Asks {
+    pub fn instance(mut self, name: &str) -> JoinBuilder {
         self.request.group_instance_id = Some(name.to_owned());
         self
     }
 
-    pub fn with(mut self, change: impl FnOnce(&mut JoinGroupRequest)) -> Asks {
+    pub fn with(mut self, change: impl FnOnce(&mut JoinGroupRequest)) -> JoinBuilder {
         change(&mut self.request);
         self
     }

@@ -55,7 +55,7 @@ impl Figures {
 }
 
 /// A request that was sent.
-pub(super) struct Asked {
+pub(super) struct SentRequest {
     pub(super) who: usize,
     pub(super) what: What,
     pub(super) stepped: bool,
@@ -76,7 +76,7 @@ pub(super) struct World {
     pub(super) requests: Vec<(Ticket, Event)>,
     pub(super) markers: Vec<Marker>,
     pub(super) results: Vec<Event>,
-    pub(super) asked: Vec<Asked>,
+    pub(super) asked: Vec<SentRequest>,
     pub(super) partitions: Vec<Partition>,
     pub(super) producers: Vec<Producer>,
     owner: BTreeMap<usize, usize>,
@@ -204,7 +204,7 @@ impl World {
             what => what,
         };
         let to = Ticket(self.asked.len() as u64);
-        let asked = Asked { who, what, stepped: false, answered: false, zombie: false };
+        let asked = SentRequest { who, what, stepped: false, answered: false, zombie: false };
         self.asked.push(asked);
         let producer = &mut self.producers[who];
         producer.waits_for = Some(to);

@@ -14,7 +14,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::Fetches;
 use super::enough::end_of;
-use crate::api::fetch::{FetchAsk, Fetched};
+use crate::api::fetch::{Fetched, PartitionFetch};
 use crate::node::context::Context;
 use crate::node::message::Completion;
 use crate::planted::Bug;
@@ -30,7 +30,7 @@ impl Fetches {
     pub fn add_aborted(
         &self,
         cx: &Context<'_>,
-        ask: &FetchAsk,
+        fetch: &PartitionFetch,
         place: Result<Place, ErrorCode>,
         isolation: Isolation,
         fetched: &mut Fetched,
@@ -39,9 +39,9 @@ impl Fetches {
             return None;
         }
         let upto = end_of(fetched).expect("records have an end");
-        let mut search = AbortedSearch::new(ask.offset, upto);
+        let mut search = AbortedSearch::new(fetch.offset, upto);
         let found = match place {
-            Ok(Place::Open(slot) | Place::Follower(slot)) => {
+            Ok(Place::Leader(slot) | Place::Follower(slot)) => {
                 self.find_aborted(cx, slot, &mut search)
             }
             _ => Err(ErrorCode::NotLeaderOrFollower),
@@ -49,7 +49,7 @@ impl Fetches {
         match found {
             Ok(Some(plan)) => return Some((search, plan)),
             Ok(None) => fetched.aborted = search.found(),
-            Err(code) => *fetched = Fetched::error(ask, code),
+            Err(code) => *fetched = Fetched::error(fetch, code),
         }
         None
     }
@@ -69,14 +69,14 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
-        let ((ask, place), isolation) = (pending.asks[at], pending.isolation);
+        let ((fetch, place), isolation) = (pending.fetches[at], pending.isolation);
         let mut fetched = pending.results[at].clone();
-        let next = self.add_aborted(cx, &ask, place, isolation, &mut fetched);
+        let next = self.add_aborted(cx, &fetch, place, isolation, &mut fetched);
         if let Some(pending) = self.pending.get_mut(request) {
             pending.results[at] = fetched;
         }
         match (next, place) {
-            (Some(next), Ok(Place::Open(slot) | Place::Follower(slot))) => {
+            (Some(next), Ok(Place::Leader(slot) | Place::Follower(slot))) => {
                 read_index(cx, (request, pass, at), slot, next);
             }
             _ => self.fetch_part_done(cx, request),
@@ -134,7 +134,7 @@ impl Fetches {
         match found {
             Ok(_) if Bug::IgnoreAbortedIndex.is_planted() => {}
             Ok(aborted) => pending.results[at].aborted = aborted,
-            Err(code) => pending.results[at] = Fetched::error(&pending.asks[at].0, code),
+            Err(code) => pending.results[at] = Fetched::error(&pending.fetches[at].0, code),
         }
         self.fetch_part_done(cx, request);
     }

@@ -4,7 +4,7 @@
 use ringlog_machines::partition::Isolation;
 use ringlog_wire::batch::OVERHEAD_BYTES;
 
-use crate::api::fetch::{FetchAsk, Fetched};
+use crate::api::fetch::{Fetched, PartitionFetch};
 
 /// | 0 base offset i64 | 8 length of what follows i32 | … | 23 last offset delta i32 | of a batch.
 const BASE_OFFSET_AT: usize = 0;
@@ -16,11 +16,15 @@ const _: () = assert!(LENGTH_AT + size_of::<i32>() == OVERHEAD_BYTES);
 /// The bytes of a partition that count towards `min_bytes`: those available, up to its limit. This
 /// can exceed `fetched`, which holds only whole batches, so a consumer never waits for bytes that
 /// would not fit.
-pub(super) fn bytes_available(ask: &FetchAsk, fetched: &Fetched, isolation: Isolation) -> usize {
+pub(super) fn bytes_available(
+    fetch: &PartitionFetch,
+    fetched: &Fetched,
+    isolation: Isolation,
+) -> usize {
     let bytes = fetched.bytes();
-    let upto = end_of(fetched).unwrap_or(ask.offset);
+    let upto = end_of(fetched).unwrap_or(fetch.offset);
     match fetched.error.is_none() && upto < fetched.readable(isolation) {
-        true => bytes.max(ask.bytes_max),
+        true => bytes.max(fetch.bytes_max),
         false => bytes,
     }
 }

@@ -7,7 +7,7 @@ use ringlog_machines::partition::{FetchPosition, FollowerFetch, Partition, Repli
 use ringlog_machines::slab::Key;
 use ringlog_wire::ErrorCode;
 
-use crate::api::fetch::{FetchAsk, Fetched, Requester};
+use crate::api::fetch::{Fetched, PartitionFetch, Requester};
 use crate::node::context::Context;
 use crate::node::memory::LogMemory;
 
@@ -15,7 +15,7 @@ use crate::node::memory::LogMemory;
 pub(super) fn admit(
     cx: &mut Context<'_>,
     slot: Key,
-    ask: &FetchAsk,
+    ask: &PartitionFetch,
     requester: Requester,
 ) -> Result<Fetched, ErrorCode> {
     let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
@@ -29,7 +29,8 @@ pub(super) fn admit(
         durable: partition.log.durable_offset(),
         ..Fetched::error(ask, ErrorCode::None)
     };
-    let &FetchAsk { leader_epoch, offset, last_fetched_epoch: last_epoch, log_start, .. } = ask;
+    let &PartitionFetch { leader_epoch, offset, last_fetched_epoch: last_epoch, log_start, .. } =
+        ask;
     let image = &cx.world.image;
     match (requester, partition.check_epoch(leader_epoch)) {
         (Requester::Follower(replica_id, broker_epoch), _) => {
@@ -69,10 +70,10 @@ fn is_in_sync(partition: &Partition<LogMemory>, id: i32) -> bool {
 }
 
 /// Whether this follower serves consumers: one that is not in sync would keep them waiting.
-fn is_readable(world: &crate::api::World, ask: &FetchAsk) -> bool {
-    let partition = world.image.partition(ask.from.topic, ask.from.index);
+fn is_readable(world: &crate::api::World, fetch: &PartitionFetch) -> bool {
+    let partition = world.image.partition(fetch.from.topic, fetch.from.index);
     world
-        .remote_leader(ask.from)
+        .remote_leader(fetch.from)
         .and(partition)
         .is_some_and(|it| it.isr.contains(&world.config.node_id))
 }

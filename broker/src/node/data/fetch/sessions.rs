@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ringlog_machines::fetch_session::{Asked, Named, Owner, Seen, Wanted};
+use ringlog_machines::fetch_session::{Named, Owner, RequestedPartition, Seen, Wanted};
 use ringlog_machines::partition::{Isolation, SessionWatcher, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
@@ -13,7 +13,7 @@ use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Fetches, PendingFetch, Reader, group};
-use crate::api::fetch::{FetchAsk, Fetched, Groups, Planned, topic_name};
+use crate::api::fetch::{Fetched, Groups, PartitionFetch, Planned, topic_name};
 use crate::node::context::Context;
 use crate::planted::Bug;
 
@@ -50,7 +50,7 @@ impl Fetches {
         if let Some(fetch) = waiting {
             self.hurry_fetch(cx, fetch);
         }
-        let mut asked: Vec<Asked> = Vec::new();
+        let mut asked: Vec<RequestedPartition> = Vec::new();
         for topic in view.topics() {
             let named = named(by_id, topic.name, topic.topic_id);
             let name = topic_name(cx.world, &topic, by_id);
@@ -76,10 +76,10 @@ impl Fetches {
 
     /// The session's active partitions, which the next pass reads. Returns `None` if the session is
     /// gone.
-    pub(super) fn session_asks(&self, cx: &Context<'_>, key: Key) -> Option<Planned> {
+    pub(super) fn session_fetches(&self, cx: &Context<'_>, key: Key) -> Option<Planned> {
         let session = self.sessions.get(key)?;
         let mut names = Vec::new();
-        let mut asks = Vec::new();
+        let mut fetches = Vec::new();
         for (place, entry) in session.active() {
             let topic = match session.is_by_id() {
                 true => cx.world.topics.with_id(entry.topic.id),
@@ -91,8 +91,8 @@ impl Fetches {
                 false => ErrorCode::UnknownTopicOrPartition,
             });
             let id = topic.map_or(entry.topic.id, |topic| topic.name.id);
-            let ask = FetchAsk {
-                entry: asks.len() as u32,
+            let fetch = PartitionFetch {
+                entry: fetches.len() as u32,
                 from: TopicPartition { topic: id, index: entry.index },
                 leader_epoch: entry.wanted.leader_epoch,
                 offset: entry.wanted.offset,
@@ -105,10 +105,10 @@ impl Fetches {
                 bytes_max: entry.wanted.bytes_max,
                 place,
             };
-            asks.push((ask, found));
+            fetches.push((fetch, found));
             names.push(Arc::clone(&entry.topic));
         }
-        Some((group(names.into_iter()), asks))
+        Some((group(names.into_iter()), fetches))
     }
 
     /// Whether the partition is unchanged since the pass read it. A partition on another shard
@@ -120,7 +120,7 @@ impl Fetches {
         fetched: &Fetched,
     ) -> bool {
         match place {
-            Ok(Place::Open(slot) | Place::Follower(slot)) => {
+            Ok(Place::Leader(slot) | Place::Follower(slot)) => {
                 self.marks(cx, slot) == Some(fetched.marks())
             }
             _ => true,
@@ -130,7 +130,7 @@ impl Fetches {
     /// Waits for more data: watches the partitions and marks the unchanged ones idle.
     pub(super) fn watch_session(&mut self, cx: &mut Context<'_>, fetch: Key, session: Key) {
         let Some(pending) = self.pending.get_mut(fetch) else { return };
-        let looked_at = std::mem::take(&mut pending.asks);
+        let looked_at = std::mem::take(&mut pending.fetches);
         let results = std::mem::take(&mut pending.results);
         for ((ask, place), fetched) in looked_at.iter().zip(&results) {
             self.watch_place(cx, session, ask, *place);
@@ -149,11 +149,11 @@ impl Fetches {
         &mut self,
         cx: &mut Context<'_>,
         session: Key,
-        ask: &FetchAsk,
+        fetch: &PartitionFetch,
         place: Result<Place, ErrorCode>,
     ) {
-        let watcher = SessionWatcher { shard: cx.world.shard, session, place: ask.place };
-        if let Ok(Place::Open(slot) | Place::Follower(slot)) = place
+        let watcher = SessionWatcher { shard: cx.world.shard, session, place: fetch.place };
+        if let Ok(Place::Leader(slot) | Place::Follower(slot)) = place
             && let Some(hosted) = cx.logs.get_mut(slot)
         {
             hosted.partition.watch_session(watcher);
@@ -181,7 +181,7 @@ impl Fetches {
     ) -> (Groups, Vec<Fetched>, i32) {
         let mut told = Vec::new();
         let mut names = Vec::new();
-        for ((ask, place), fetched) in pending.asks.iter().zip(results) {
+        for ((ask, place), fetched) in pending.fetches.iter().zip(results) {
             let is_as_seen = !pending.woken && self.is_as_seen(cx, *place, &fetched);
             let seen = seen(&fetched);
             let Some(session) = self.sessions.get_mut(key) else { continue };
@@ -218,17 +218,17 @@ impl Fetches {
     ) -> i32 {
         let names =
             pending.topics.iter().flat_map(|(name, count)| std::iter::repeat_n(name, *count));
-        let asked = names.zip(&pending.asks).map(|(name, (ask, _))| {
+        let asked = names.zip(&pending.fetches).map(|(name, (fetch, _))| {
             let wanted = Wanted {
-                leader_epoch: ask.leader_epoch,
-                offset: ask.offset,
-                last_fetched_epoch: ask.last_fetched_epoch,
-                log_start: ask.log_start,
-                bytes_max: ask.bytes_max,
+                leader_epoch: fetch.leader_epoch,
+                offset: fetch.offset,
+                last_fetched_epoch: fetch.last_fetched_epoch,
+                log_start: fetch.log_start,
+                bytes_max: fetch.bytes_max,
             };
-            (named(by_id, &name.name, name.id), Arc::clone(name), ask.from.index, wanted)
+            (named(by_id, &name.name, name.id), Arc::clone(name), fetch.from.index, wanted)
         });
-        let asked: Vec<Asked> = asked.collect();
+        let asked: Vec<RequestedPartition> = asked.collect();
         let places: Vec<_> =
             asked.iter().map(|(named, _, index, _)| (named.clone(), *index)).collect();
         let shards = (cx.world.shard, cx.shared.config.shards);

@@ -12,7 +12,7 @@ use ringlog_machines::partition::{Acks, Guard, TopicPartition, Waiter};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_machines::txn;
-use ringlog_machines::validate::Refusal;
+use ringlog_machines::validate::ProduceError;
 use ringlog_wire::batch::INFLATED_BYTES_MAX;
 use ringlog_wire::error::ErrorCode;
 
@@ -56,7 +56,7 @@ struct Owner {
 
 /// The error for a producer whose transaction was not verified. Clients from before KIP-890 know
 /// only a few codes. Among those, NOT_ENOUGH_REPLICAS makes them retry without refreshing metadata.
-fn refusal_of(code: ErrorCode, version: i16) -> Refusal {
+fn refusal_of(code: ErrorCode, version: i16) -> ProduceError {
     use ErrorCode::*;
     match code {
         NetworkException | CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator => {
@@ -84,7 +84,7 @@ impl Produces {
         &mut self,
         terms: &mut Terms,
         batch: Unverified,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ProduceError> {
         if self.verifying_bytes + batch.records.len() > VERIFYING_BYTES_MAX {
             let why = "Too much waits for transactions' coordinators.";
             return Err((ErrorCode::NotEnoughReplicas, why).into());
@@ -190,9 +190,9 @@ impl Produces {
         cx: &mut Context<'_>,
         batch: &Unverified,
         owner: Owner,
-        refusal: Refusal,
+        refusal: ProduceError,
     ) {
-        cx.topic_counts(Place::Open(batch.slot), batch.of.topic).refused();
+        cx.topic_counts(Place::Leader(batch.slot), batch.of.topic).refused();
         let Waiter { shard, entry, .. } = batch.waiter;
         let error = refusal.code;
         let is_here = shard == cx.world.shard;

@@ -62,7 +62,7 @@ impl Lifecycle {
             for (index, &place) in (0..).zip(&topic.places) {
                 let of = TopicPartition { topic: topic.name.id, index };
                 match place {
-                    Place::Open(slot) | Place::Follower(slot) if is_enabled => {
+                    Place::Leader(slot) | Place::Follower(slot) if is_enabled => {
                         let Some(hosted) = cx.logs.get_mut(slot) else { continue };
                         let hint = hosted.report_offsets().1.lower_to(i64::MAX);
                         self.drop_log(

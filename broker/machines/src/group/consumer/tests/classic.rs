@@ -13,7 +13,7 @@ use ringlog_wire::consumer_protocol::{
 };
 
 use super::*;
-use crate::group::consumer::{Downgrade, MigrationPolicy, Refusal};
+use crate::group::consumer::{Downgrade, GroupError, MigrationPolicy};
 
 pub(super) fn subscription(topics: &[&str], owned: &[(&str, &[i32])]) -> Vec<u8> {
     let topics = topics.iter().map(|topic| topic.to_string()).collect();
@@ -54,7 +54,7 @@ impl Fixture {
     fn classic(
         &mut self,
         request: &JoinGroupRequest,
-    ) -> Result<(JoinGroupResponse, Option<Downgrade>), Refusal> {
+    ) -> Result<(JoinGroupResponse, Option<Downgrade>), GroupError> {
         let mut refused = None;
         let answer = self.step(|group, at, ids| {
             group.classic_join(at, &client(), 9, request, ids).unwrap_or_else(|refusal| {

@@ -7,7 +7,7 @@ use ringlog_wire::records::group::ClassicProtocol;
 
 use super::classic::{named, subscription};
 use super::*;
-use crate::group::consumer::{ClassicMember, ClassicSnapshot, MigrationPolicy, Refusal};
+use crate::group::consumer::{ClassicMember, ClassicSnapshot, GroupError, MigrationPolicy};
 
 fn member(id: &str, partitions: &[i32]) -> ClassicMember {
     let assigned_partitions = named(&[("a", partitions)]);
@@ -41,7 +41,7 @@ fn classic_group(members: Vec<ClassicMember>) -> ClassicSnapshot {
 type Edit = (&'static str, fn(&mut Fixture, &mut ClassicSnapshot));
 
 impl Fixture {
-    fn upgrade(&mut self, classic: &ClassicSnapshot) -> Result<(), Refusal> {
+    fn upgrade(&mut self, classic: &ClassicSnapshot) -> Result<(), GroupError> {
         let at = Context { now_ms: self.now_ms, topics: &self.world, config: &self.config };
         let (group, records) = ConsumerGroup::from_classic(&at, classic)?;
         self.group = group;

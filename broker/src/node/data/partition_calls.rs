@@ -19,12 +19,12 @@ use ringlog_wire::error::ErrorCode;
 
 use crate::api::ReplyTo;
 use crate::api::outcome::{PartitionCall, Respond};
-use crate::api::partitions::{Answer, Answers, Question, Questions};
+use crate::api::partitions::{Answer, Answers, PartitionRequest, PartitionRequests};
 use crate::node::context::Context;
 use crate::node::coordinators::Coordinators;
 use crate::node::event::{Event, RemoteMarker};
 use crate::node::memory::PoolMemory;
-use crate::node::message::{AfterCheckpoint, Answered, Completion, Message, Query};
+use crate::node::message::{AfterCheckpoint, Answered, Completion, Message, RequestEntry};
 use crate::planted::Bug;
 
 /// The most producers that one shard lists in a response: about 10 MiB.
@@ -52,7 +52,7 @@ struct Pending {
 
 /// An entry of a DeleteRecords request that waits for the followers.
 struct Deletion {
-    query: Key,
+    call_key: Key,
     entry: u32,
     log_start: i64,
     deadline_ms: i64,
@@ -76,7 +76,7 @@ impl Deletion {
 
 /// The queries in progress on one shard.
 #[derive(Default)]
-pub struct Queries {
+pub struct PartitionCalls {
     pending: Slab<Pending>,
     /// The deletions that wait for followers, by the slot of their partition.
     deletions: BTreeMap<Key, Vec<Deletion>>,
@@ -84,7 +84,7 @@ pub struct Queries {
     marker_deadlines: BTreeMap<Key, i64>,
 }
 
-impl Queries {
+impl PartitionCalls {
     /// Starts a client's request.
     pub fn begin(
         &mut self,
@@ -93,10 +93,10 @@ impl Queries {
         to: ReplyTo,
         call: PartitionCall,
     ) {
-        let entry = call.questions.len() as u32;
-        let has_markers = call.questions.iter().any(is_marker);
+        let entry = call.subrequests.len() as u32;
+        let has_markers = call.subrequests.iter().any(is_marker);
         let origin = Origin::Client(to, call.respond);
-        let key = self.begin_asking(cx, coordinators, origin, call.questions);
+        let key = self.begin_call(cx, coordinators, origin, call.subrequests);
         if has_markers && cx.shared.cluster.is_some() {
             self.marker_deadlines.insert(key, cx.core.steady_ms() + MARKERS_WAIT_MS);
         }
@@ -137,8 +137,8 @@ impl Queries {
             };
             let answers = vec![Err(ErrorCode::UnknownServerError); markers.partitions.len()];
             let origin = Origin::Coordinator(coordinator, markers.clone());
-            let query = self.pending.insert(Pending { answers, outstanding: 1, origin });
-            cx.emit(Event::SendMarker(leader, RemoteMarker { query, markers }));
+            let call_key = self.pending.insert(Pending { answers, outstanding: 1, origin });
+            cx.emit(Event::SendMarker(leader, RemoteMarker { call_key, markers }));
         }
     }
 
@@ -152,13 +152,13 @@ impl Queries {
         let Markers { producer_id, producer_epoch, coordinator_epoch, committed, .. } = markers;
         let marker = Marker { producer_id, producer_epoch, coordinator_epoch, committed };
         let version = markers.transaction_version;
-        let question = |(topic, index): &(String, i32)| {
+        let subrequest = |(topic, index): &(String, i32)| {
             let (of, place) = cx.world.placed(topic, *index)?;
-            Ok((of, place, Question::WriteMarker { marker, version, is_own: true }))
+            Ok((of, place, PartitionRequest::WriteMarker { marker, version, is_own: true }))
         };
-        let questions = markers.partitions.iter().map(question).collect();
+        let subrequests = markers.partitions.iter().map(subrequest).collect();
         let origin = Origin::Coordinator(coordinator, markers);
-        let key = self.begin_asking(cx, coordinators, origin, questions);
+        let key = self.begin_call(cx, coordinators, origin, subrequests);
         self.answered(cx, coordinators, key, []);
     }
 
@@ -169,21 +169,21 @@ impl Queries {
         coordinators: &mut Coordinators,
         from: usize,
         request: Key,
-        asks: &[Query],
+        entries: &[RequestEntry],
     ) {
-        let question = |query: &Query| match cx.world.place(query.of) {
+        let subrequest = |item: &RequestEntry| match cx.world.place(item.of) {
             // This shard's metadata may lag, so only the coordinator's metadata decides that a
             // topic is gone.
-            None if matches!(query.question, Question::WriteMarker { .. }) => {
+            None if matches!(item.subrequest, PartitionRequest::WriteMarker { .. }) => {
                 Err(ErrorCode::NotLeaderOrFollower)
             }
             None => Err(ErrorCode::UnknownTopicOrPartition),
-            Some(Place::Remote(_)) => Err(ErrorCode::NotLeaderOrFollower),
-            Some(place) => Ok((query.of, place, query.question)),
+            Some(Place::OtherShard(_)) => Err(ErrorCode::NotLeaderOrFollower),
+            Some(place) => Ok((item.of, place, item.subrequest)),
         };
-        let questions = asks.iter().map(question).collect();
-        let origin = Origin::Shard(from, request, asks.iter().map(|ask| ask.entry).collect());
-        let key = self.begin_asking(cx, coordinators, origin, questions);
+        let subrequests = entries.iter().map(subrequest).collect();
+        let origin = Origin::Shard(from, request, entries.iter().map(|ask| ask.entry).collect());
+        let key = self.begin_call(cx, coordinators, origin, subrequests);
         self.answered(cx, coordinators, key, []);
     }
 
@@ -220,39 +220,39 @@ impl Queries {
 
     /// Answers local entries and sends the others to their shards. The count of outstanding parts
     /// starts at 1, so that the request cannot complete before the caller calls `answered`.
-    fn begin_asking(
+    fn begin_call(
         &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
         origin: Origin,
-        questions: Questions,
+        subrequests: PartitionRequests,
     ) -> Key {
-        let answers = questions.iter().map(|it| Err(if_unanswered(it))).collect();
+        let answers = subrequests.iter().map(|it| Err(if_unanswered(it))).collect();
         let key = self.pending.insert(Pending { answers, outstanding: 1, origin });
-        let mut remote: Vec<Vec<Query>> = vec![Vec::new(); cx.shared.config.shards];
+        let mut remote: Vec<Vec<RequestEntry>> = vec![Vec::new(); cx.shared.config.shards];
         let mut told = 0;
         let mut deletions = Vec::new();
-        for (entry, question) in (0..).zip(questions) {
-            let answer = match question {
+        for (entry, subrequest) in (0..).zip(subrequests) {
+            let answer = match subrequest {
                 Err(code) => Some(Err(code)),
-                Ok((of, Place::Remote(shard), question)) => {
-                    remote[shard].push(Query { entry, of, question });
+                Ok((of, Place::OtherShard(shard), subrequest)) => {
+                    remote[shard].push(RequestEntry { entry, of, subrequest });
                     None
                 }
-                Ok((_, place, question @ Question::WriteMarker { .. })) => self
-                    .write_marker(cx, coordinators, (key, entry), place, question)
+                Ok((_, place, subrequest @ PartitionRequest::WriteMarker { .. })) => self
+                    .write_marker(cx, coordinators, (key, entry), place, subrequest)
                     .err()
                     .map(Err),
-                Ok((_, place, question)) => {
-                    let answer = self.answer_here(cx, place, question, &mut told);
-                    if let (&Ok(Answer::LowWatermark(log_start)), Place::Open(slot)) =
+                Ok((_, place, subrequest)) => {
+                    let answer = self.answer_here(cx, place, subrequest, &mut told);
+                    if let (&Ok(Answer::LowWatermark(log_start)), Place::Leader(slot)) =
                         (&answer, place)
-                        && let Question::DeleteRecords { timeout_ms, .. } = question
+                        && let PartitionRequest::DeleteRecords { timeout_ms, .. } = subrequest
                     {
                         let deadline_ms = cx.core.steady_ms() + i64::from(timeout_ms);
                         self.await_followers(
                             slot,
-                            Deletion { query: key, entry, log_start, deadline_ms },
+                            Deletion { call_key: key, entry, log_start, deadline_ms },
                         );
                         deletions.push((entry, slot));
                     }
@@ -264,11 +264,11 @@ impl Queries {
             }
         }
         if let Some(pending) = self.pending.get_mut(key) {
-            pending.outstanding += remote.iter().filter(|asks| !asks.is_empty()).count();
+            pending.outstanding += remote.iter().filter(|entries| !entries.is_empty()).count();
         }
-        for (shard, asks) in remote.into_iter().enumerate() {
-            if !asks.is_empty() {
-                cx.post(shard, Message::Ask { request: key, asks });
+        for (shard, entries) in remote.into_iter().enumerate() {
+            if !entries.is_empty() {
+                cx.post(shard, Message::Subrequests { request: key, entries });
             }
         }
         if !deletions.is_empty() && !Bug::AnswerDeletionEarly.is_planted() {
@@ -278,7 +278,7 @@ impl Queries {
     }
 
     fn await_followers(&mut self, slot: Key, deletion: Deletion) {
-        let Some(pending) = self.pending.get_mut(deletion.query) else { return };
+        let Some(pending) = self.pending.get_mut(deletion.call_key) else { return };
         pending.outstanding += 1;
         self.deletions.entry(slot).or_default().push(deletion);
     }
@@ -294,7 +294,7 @@ impl Queries {
             cx.post(
                 cx.world.shard,
                 Message::Answers {
-                    request: deletion.query,
+                    request: deletion.call_key,
                     answers: failure.into_iter().collect(),
                 },
             );
@@ -338,15 +338,15 @@ impl Queries {
         coordinators: &mut Coordinators,
         (key, entry): (Key, u32),
         place: Place,
-        question: Question,
+        subrequest: PartitionRequest,
     ) -> Result<(), ErrorCode> {
-        let Question::WriteMarker { mut marker, version, is_own } = question else {
+        let PartitionRequest::WriteMarker { mut marker, version, is_own } = subrequest else {
             unreachable!("only this is answered later")
         };
         let slot = match place {
-            Place::Open(slot) => slot,
+            Place::Leader(slot) => slot,
             Place::Failed => return Err(ErrorCode::KafkaStorageError),
-            Place::Opening | Place::Remote(_) | Place::Follower(_) | Place::Elsewhere => {
+            Place::Opening | Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica => {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
         };
@@ -390,34 +390,36 @@ impl Queries {
         &mut self,
         cx: &mut Context<'_>,
         place: Place,
-        question: Question,
+        subrequest: PartitionRequest,
         told: &mut usize,
     ) -> Result<Answer, ErrorCode> {
         let slot = match place {
-            Place::Open(slot) => slot,
+            Place::Leader(slot) => slot,
             Place::Failed => return Err(ErrorCode::KafkaStorageError),
-            Place::Follower(slot) if matches!(question, Question::Size | Question::Producers) => {
+            Place::Follower(slot)
+                if matches!(subrequest, PartitionRequest::Size | PartitionRequest::Producers) =>
+            {
                 slot
             }
-            Place::Opening | Place::Remote(_) | Place::Follower(_) | Place::Elsewhere => {
+            Place::Opening | Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica => {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
         };
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
         let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
-        match question {
-            Question::EpochEnd { current_epoch, epoch } => {
+        match subrequest {
+            PartitionRequest::EpochEnd { current_epoch, epoch } => {
                 partition.check_epoch(current_epoch)?;
                 Ok(Answer::EpochEnd(partition.end_of_epoch(epoch)))
             }
-            Question::DeleteRecords { before, .. } => {
+            PartitionRequest::DeleteRecords { before, .. } => {
                 let mut advanced = Advanced::default();
                 let low = partition.delete_records(before, &mut advanced)?;
                 cx.emit(Event::Advanced(slot, advanced));
                 cx.logs.touch(slot);
                 Ok(Answer::LowWatermark(low))
             }
-            Question::Producers => {
+            PartitionRequest::Producers => {
                 let producers = partition.log.producers();
                 *told += producers.count();
                 if *told > PRODUCERS_LISTED_MAX {
@@ -428,19 +430,19 @@ impl Queries {
                 found.sort_unstable_by_key(|state| state.producer_id);
                 Ok(Answer::Producers(found))
             }
-            Question::Size => Ok(Answer::Size(partition.log.size_bytes())),
-            Question::WriteMarker { .. } => unreachable!("a marker is answered later"),
+            PartitionRequest::Size => Ok(Answer::Size(partition.log.size_bytes())),
+            PartitionRequest::WriteMarker { .. } => unreachable!("a marker is answered later"),
         }
     }
 }
 
-fn is_marker<P>(question: &Result<(P, Place, Question), ErrorCode>) -> bool {
-    matches!(question, Ok((_, _, Question::WriteMarker { .. })))
+fn is_marker<P>(subrequest: &Result<(P, Place, PartitionRequest), ErrorCode>) -> bool {
+    matches!(subrequest, Ok((_, _, PartitionRequest::WriteMarker { .. })))
 }
 
 /// The error that an entry has until its result arrives. Only a marker can end without a result.
-fn if_unanswered<P>(question: &Result<(P, Place, Question), ErrorCode>) -> ErrorCode {
-    if is_marker(question) { ErrorCode::RequestTimedOut } else { ErrorCode::UnknownServerError }
+fn if_unanswered<P>(subrequest: &Result<(P, Place, PartitionRequest), ErrorCode>) -> ErrorCode {
+    if is_marker(subrequest) { ErrorCode::RequestTimedOut } else { ErrorCode::UnknownServerError }
 }
 
 fn producer_state(producer_id: i64, entry: &ProducerEntry) -> ProducerState {
