@@ -10,7 +10,7 @@ mod common;
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use common::client::{Client, Topic, fetch_request, offsets_request, produce_request};
 use common::records::{self, batch};

@@ -15,6 +15,7 @@ const FIELDS_MAX: usize = 20;
 const LAYERS: &[(&str, &[&str])] = &[
     ("check", &["serve", "config", "clocks"]),
     ("serve", &["planted", "http", "node", "api", "connections", "config", "status", "clocks"]),
+    ("cli", &["tool", "config"]),
     ("tool", &[]),
     ("http", &["node", "metrics", "config", "offline", "status", "clocks"]),
     ("node", &["api", "connections", "metrics", "config", "offline", "status", "planted"]),

@@ -158,13 +158,18 @@ async fn make_apache(story: &Story, id: i32) {
 /// Asserts that a start fails with `words`, and changes neither the files nor the registration.
 async fn assert_refused(story: &Story, id: i32, words: &str) {
     let registration = || story.cluster.controller.borrow().brokers[&id].record.clone();
-    let before = (story.copy_files(id), registration());
+    let (files, registered) = (story.copy_files(id), registration());
     story.broker(id).exit_error.take();
     story.launch(id);
     story.wait_until("the start fails", || story.broker(id).exit_error.borrow().is_some()).await;
     let why = story.broker(id).exit_error.take().expect("it has failed");
     assert!(why.contains(words), "{why}");
-    assert!((story.copy_files(id), registration()) == before, "the start has changed something");
+    assert_eq!(registration(), registered);
+    let now = story.copy_files(id);
+    // The reserve has no content and is not flushed, so the power loss after an exit may shrink it.
+    let paths = files.keys().chain(now.keys()).filter(|path| *path != "ringlog.reserve");
+    let changed: Vec<_> = paths.filter(|path| files.get(*path) != now.get(*path)).collect();
+    assert!(changed.is_empty(), "the start has changed {changed:?}");
 }
 
 #[test]

@@ -126,7 +126,9 @@ fn fetch_of(replica_id: i32, position: FetchPosition) -> FollowerFetch<'static> 
 impl Bench {
     fn segment(&self) -> &[u8] {
         let file = self.disk.content("t-0/00000000000000000000.log".as_ref());
-        &file.unwrap_or_default()[..self.partition.log.size_bytes() as usize]
+        let file = file.unwrap_or_default();
+        // The file is shorter than the log while a batch is not written yet.
+        &file[..file.len().min(self.partition.log.size_bytes() as usize)]
     }
 
     fn one_batch(&self, from: i64, plan: ReadPlan<SliceOf<SimMemory>>) -> Vec<u8> {
