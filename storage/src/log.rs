@@ -142,6 +142,8 @@ struct Checkpoints {
     mid_snapshots: VecDeque<i64>,
     /// The leader epochs have changed since their file was last written.
     epochs_dirty: bool,
+    /// The file still lists epochs from before the first segment; see `Log::trim_epochs`.
+    epochs_trimmed: bool,
     /// Whether `leader-epoch-checkpoint` is being written.
     epochs_in_flight: bool,
 }

@@ -91,7 +91,10 @@ fn is_tiered(data: &DataDir, image: &Image, live: &datadir::LivePartition) -> Re
         return Ok(false);
     }
     let files = data.list(&live.dir).map_err(|error| format!("{}: {error}", live.dir))?;
-    let base_offsets = files.iter().filter_map(|it| it.name.strip_suffix(".log")?.parse().ok());
+    // After a crash, the leader epochs may still cover a segment that retention has just renamed.
+    let base_offsets = files
+        .iter()
+        .filter_map(|it| it.name.trim_end_matches(".deleted").strip_suffix(".log")?.parse().ok());
     let epochs = read(data, &format!("{}/leader-epoch-checkpoint", live.dir))?;
     let evidence = epochs.zip(base_offsets.min());
     Ok(evidence.is_some_and(|(epochs, first)| tiering::starts_remotely(&epochs, first)))

@@ -339,6 +339,7 @@ impl<M: Memory> Log<M> {
                 gaps: 0..0,
                 mid_snapshots: outcome.kept_snapshots,
                 epochs_dirty: false,
+                epochs_trimmed: false,
                 epochs_in_flight: false,
             },
             removals: Removals::default(),
@@ -350,16 +351,18 @@ impl<M: Memory> Log<M> {
         };
         log.as_closed &= !log.segments.is_empty();
         log.begin_active(disk, &outcome.snapshots)?;
-        let first = log.first_segment_offset();
-        log.checkpoints.epochs_dirty = log.epochs.truncate_from_start(first);
+        log.trim_epochs();
         log.as_closed &= !log.checkpoints.epochs_dirty;
         if (0..=log.end).contains(&hint.cleaner_offset) {
             log.cleaning.offset = hint.cleaner_offset;
         }
         log.load_tail(disk)?;
         let report = outcome.report;
-        // Recovery accepts a gap in the offsets only below a recovery point.
-        let is_checkpointed = occasion == Occasion::Recovery || outcome.compacted_at.is_some();
+        // Recovery accepts a gap in the offsets only below a recovery point. And a compacted log
+        // writes to its second segment only when it has a recovery point.
+        let is_checkpointed = occasion == Occasion::Recovery
+            || outcome.compacted_at.is_some()
+            || (report.snapshot.is_none() && log.segments.len() > 1);
         if outcome.dirty {
             log.write_aborted(disk, &outcome.aborted_changed)?;
             log.write_base_snapshots(disk, outcome.base_snapshots)?;

@@ -93,7 +93,7 @@ pub enum ReadError {
     },
     /// The bytes do not contain the requested batch. Read this range instead.
     NeedMore(DiskPlan),
-    /// Nothing at or after the offset in this segment (compaction): read again from this offset.
+    /// Compaction has removed the rest of this segment. Read again where the next one begins.
     Continue {
         /// Where the next segment begins.
         from: i64,

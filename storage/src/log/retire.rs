@@ -98,7 +98,14 @@ impl<M: Memory> Log<M> {
         let renamed = |suffix| deleted_name(&self.dir.join(file_name(gone.base_offset, suffix)));
         self.removals.delayed.extend(RENAMED.map(renamed));
         self.checkpoints.mid_snapshots.retain(|&offset| offset != gone.base_offset);
-        let first = self.segments.front().expect("the active segment stays").base_offset;
-        self.checkpoints.epochs_dirty |= self.epochs.truncate_from_start(first);
+        self.trim_epochs();
+    }
+
+    /// Forgets the leader epochs from before the first segment, and has their file written at once.
+    /// A file that begins before the first segment is the sign of a log with tiered storage.
+    pub(super) fn trim_epochs(&mut self) {
+        if self.epochs.truncate_from_start(self.first_segment_offset()) {
+            (self.checkpoints.epochs_dirty, self.checkpoints.epochs_trimmed) = (true, true);
+        }
     }
 }

@@ -66,19 +66,20 @@ impl<M: Memory> Log<M> {
         self.take_retirement(out);
     }
 
-    /// Writes `leader-epoch-checkpoint`, but only when the recovery point is about to move. Until
-    /// then, recovery finds the epochs in the batches, and a new log's first write need not compete
-    /// with this file for the disk.
+    /// Writes `leader-epoch-checkpoint`, when segments were deleted or the recovery point is about
+    /// to move. Until then, recovery finds the epochs in the batches, and a new log's first write
+    /// need not compete with this file for the disk.
     fn take_epochs(&mut self, first_open: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         let mut writers = self.segments.range(first_open..).filter_map(|it| it.writer.as_ref());
         let is_wanted = |writer: &Writer| writer.checkpoint.is_some() || writer.seal.is_some();
         if !self.checkpoints.epochs_dirty
             || self.checkpoints.epochs_in_flight
-            || !writers.any(is_wanted)
+            || !(self.checkpoints.epochs_trimmed || writers.any(is_wanted))
         {
             return;
         }
         (self.checkpoints.epochs_dirty, self.checkpoints.epochs_in_flight) = (false, true);
+        self.checkpoints.epochs_trimmed = false;
         let bytes = self.epochs.render().into_bytes();
         let kind = DiskKind::Replace { path: PathBuf::from(EPOCHS_NAME), bytes };
         self.hand_out(self.segments.len() - 1, Purpose::Epochs, kind, out);

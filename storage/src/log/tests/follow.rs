@@ -215,3 +215,19 @@ fn a_truncation_that_drops_no_batch_reports_damage_too() {
         bench.log.take().expect("open").truncate(&mut bench.disk, crate::Truncation::To(1));
     assert_eq!(truncated.err(), Some(OpenError::RecordsLost { end: 0, expected: 1 }));
 }
+
+#[test]
+fn a_compacted_log_that_is_cut_during_its_first_roll_goes_on_writing() {
+    let cleanup = crate::CleanupPolicy { delete: false, compact: true };
+    let mut bench = Bench::new(LogConfig { cleanup, ..config() });
+    replicate(&mut bench, 0, 1).expect("appended");
+    bench.log().roll_now();
+    for offset in [1, 2] {
+        replicate(&mut bench, offset, 1).expect("appended");
+    }
+    let log = bench.log.as_mut().expect("the log is open");
+    log.truncate_to(&mut bench.disk, 2).expect("truncated");
+    replicate(&mut bench, 2, 2).expect("appended");
+    bench.settle();
+    assert_eq!(bench.log().written_offset(), 3);
+}

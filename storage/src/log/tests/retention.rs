@@ -71,3 +71,14 @@ fn a_requested_flush_reopens_a_released_file() {
     bench.settle();
     assert_eq!(bench.log().flushed_offset(), 1);
 }
+
+#[test]
+fn the_leader_epochs_of_deleted_segments_leave_their_file_at_once() {
+    let mut bench = Bench::new(one_second());
+    bench.append(3, 10);
+    assert!(bench.log().apply_retention(i64::MAX, 3).is_some());
+    bench.settle();
+    let file = bench.file(Path::new("leader-epoch-checkpoint"));
+    let epochs = crate::epochs::EpochCache::parse(&file).expect("a valid file");
+    assert!(epochs.entries().iter().all(|epoch| epoch.start_offset == 3), "{epochs:?}");
+}
