@@ -12,6 +12,7 @@ use ringlog_wire::api::describe_configs::{
 
 use super::holds::{Finding, Guarded, Holds};
 use crate::metadata::image::RESOURCE_BROKER;
+use crate::metadata::topic_config::Source;
 use crate::metadata::{BrokerImage, Image};
 
 /// The file of [`Answers`] at the root of the data directory.
@@ -124,7 +125,8 @@ impl Survey {
             resource_name: broker.to_string(),
             configuration_keys: Some(names.collect()),
         };
-        DescribeConfigsRequest { resources: vec![resource], ..Default::default() }
+        let resources = vec![resource];
+        DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() }
     }
 
     /// Takes the response of `broker`, which has the broker epoch `epoch`. Returns whether the
@@ -141,7 +143,13 @@ impl Survey {
         };
         let value_of = |name: &'static str| {
             let config = result.configs.iter().find(|config| config.name == name)?;
-            Some((name, config.value.as_deref()?))
+            if config.config_source != Source::Cluster as i8 {
+                return Some((name, config.value.as_deref()?));
+            }
+            // This broker knows a cluster-wide value from the metadata, and also when it is
+            // removed. What counts here is the broker's own value behind it.
+            let mut own = config.synonyms.iter().filter(|it| it.source != Source::Cluster as i8);
+            Some((name, own.find(|it| it.name == name)?.value.as_deref()?))
         };
         for guarded in Guarded::ALL {
             if let Some((name, value)) = guarded.names().into_iter().find_map(value_of)

@@ -111,7 +111,10 @@ fn surveyed(settings: &[(&str, &str)]) -> Survey {
         value: Some(value.to_string()),
         ..Default::default()
     };
-    let configs = settings.iter().map(entry).collect();
+    answered_with(settings.iter().map(entry).collect())
+}
+
+fn answered_with(configs: Vec<DescribeConfigsResourceResult>) -> Survey {
     let result =
         DescribeConfigsResult { resource_name: PEER.to_string(), configs, ..Default::default() };
     let response = DescribeConfigsResponse { results: vec![result], ..Default::default() };
@@ -173,6 +176,24 @@ fn each_default_that_keeps_less_is_held_until_it_is_set() {
 fn the_first_synonym_with_a_value_counts() {
     let mut survey = surveyed(&[("log.retention.hours", "336"), ("log.retention.ms", "1000")]);
     assert_eq!(survey.holds(0, &image_of(&[])), Holds::default());
+}
+
+#[test]
+fn a_cluster_wide_value_is_not_remembered_but_a_static_one_behind_it_is() {
+    use ringlog_wire::api::describe_configs::DescribeConfigsSynonym;
+    let (name, forever) = (|| "log.retention.ms".to_string(), || Some("-1".to_string()));
+    let synonym = |source| DescribeConfigsSynonym { name: name(), value: forever(), source };
+    for (synonyms, is_held) in [(vec![synonym(3)], false), (vec![synonym(3), synonym(4)], true)] {
+        let mut survey = answered_with(vec![DescribeConfigsResourceResult {
+            name: name(),
+            value: forever(),
+            config_source: 3,
+            synonyms,
+            ..Default::default()
+        }]);
+        let findings = survey.holds(0, &image_of(&[])).findings;
+        assert_eq!(findings.contains_key(&Guarded::RetentionTime), is_held);
+    }
 }
 
 #[test]
