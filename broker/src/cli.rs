@@ -44,8 +44,8 @@ pub struct BrokerArgs {
 /// The commands of `ringlog`.
 #[derive(Subcommand)]
 pub enum Command {
-    /// Say what would keep the broker from starting, and whether the kernel, the resource limits
-    /// and the disk suit Ringlog. This command takes the same options as the broker
+    /// Check whether the broker can start, and whether the kernel, the resource limits and the
+    /// disk suit Ringlog. This command takes the same options as the broker
     Check(Box<BrokerArgs>),
     /// Create, list, describe, alter and delete topics on Ringlog or any other Kafka broker
     Topic(TopicArgs),

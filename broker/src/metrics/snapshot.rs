@@ -158,7 +158,7 @@ pub struct Snapshot {
     pub unavailable: Unavailable,
     /// Where the broker's configuration falls short of its cluster's. All shards say the same.
     pub configuration_problems: Vec<String>,
-    /// The same for all shards.
+    /// The disk space of the data directory. Every shard reports the same values.
     pub space: SpaceFigures,
     /// The controller's metrics. Only shard 0 of a single node has them.
     pub controller: Option<ControllerFigures>,

@@ -20,8 +20,8 @@ use ringlog_broker::serve::{self, Clocks, Server};
 
 pub use client::Client;
 
-/// How long a test waits for anything before it fails. This finds what hangs; it is far too long for
-/// a slow machine to reach it.
+/// How long a test waits for anything before it fails. This finds what hangs; a slow machine does
+/// not reach it.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// A fetch's `max_wait_ms` that is longer than [`TIMEOUT`]. If such a fetch is answered at all, the
 /// broker did not let it wait to its end.

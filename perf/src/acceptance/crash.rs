@@ -23,7 +23,7 @@ use crate::kafka::Kafka;
 use crate::load::{Loadgen, Report, Running};
 use crate::place::Place;
 use crate::process::{self, Server, TemporaryFolder};
-use crate::table::{Spread, Table, significant};
+use crate::table::{Spread, Table};
 
 const PRODUCERS: usize = 3;
 const TOPIC: &str = "crash";

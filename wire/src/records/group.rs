@@ -100,8 +100,8 @@ messages! {
         group: String => 0+;
     }
 
-    /// A classic group's generation. v1: rebalance timeout.  v2: timestamp.  v3: static members.
-    /// v4: flexible; Kafka 4.3 writes v3.
+    /// A classic group's generation. Version 1 adds the rebalance timeout, 2 the timestamp, and 3
+    /// static members. Version 4 uses the flexible encoding, but Kafka 4.3 still writes version 3.
     GroupMetadataValue, flexible 4 {
         /// The group's protocol type, such as "consumer", or empty if it has none.
         protocol_type: String => 0+;

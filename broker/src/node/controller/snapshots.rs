@@ -32,7 +32,8 @@ pub struct Snapshots {
 }
 
 impl Snapshots {
-    /// For the log in `slot`, to which the controller has just written its first records.
+    /// Creates the snapshot state for the log in `slot`. Call it after the controller's first
+    /// write.
     pub fn new(cx: &Context<'_>, slot: Key, schedule: SnapshotSchedule) -> Snapshots {
         Snapshots { schedule, slot, last_append_ms: cx.core.wall_ms(), retry_ms: 0 }
     }

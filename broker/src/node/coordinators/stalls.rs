@@ -9,7 +9,8 @@
 //! Invariant: a query about one group or transaction sees every change that a client was told of.
 //! A new leader cannot be sure of that until its high watermark has passed the records that it had
 //! at its election. Until then it only contributes to lists, which would otherwise hide the groups
-//! and transactions of all other partitions too.
+//! and transactions of all other partitions too. As in Kafka, a leader that has not learned of its
+//! successor still answers queries from its own committed state.
 
 use ringlog_machines::coordinator::{Answer, Event, Kind, QueryKind, Ticket};
 use ringlog_machines::group;

@@ -25,6 +25,13 @@ const TOPIC_SETTINGS: [(&str, &str); 4] = [
     ("min.cleanable.dirty.ratio", "0.01"),
 ];
 
+/// Creates the topic, and lets the brokers ask each other for their settings. A broker compacts
+/// nothing until all others have answered.
+async fn create_table(story: &Story) {
+    story.create_topic("table", 1, &[1, 2, 3], &TOPIC_SETTINGS);
+    sim::sleep(seconds(5)).await;
+}
+
 /// Writes another key for 20 s, so that segments roll and every replica runs many rounds.
 async fn let_the_cleaners_work(story: &Story) {
     for _ in 0..10 {
@@ -41,7 +48,7 @@ fn stored(story: &Story, id: i32) -> Vec<String> {
 #[test]
 fn a_deleted_record_does_not_come_back_with_a_replica_that_was_away() {
     tell(SETUP, async |story| {
-        story.create_topic("table", 1, &[1, 2, 3], &TOPIC_SETTINGS);
+        create_table(&story).await;
         story.produce_batch("table", &record(Some("key"), Some("old"))).await;
         story.stop(3).await;
         story.produce_batch("table", &record(Some("key"), None)).await;
@@ -94,7 +101,7 @@ fn an_aborted_record_does_not_come_back_with_a_replica_that_was_away() {
         assert!(response.markers[0].topics[0].partitions[0].error_code.is_none());
     };
     tell(SETUP, async move |story| {
-        story.create_topic("table", 1, &[1, 2, 3], &TOPIC_SETTINGS);
+        create_table(&story).await;
         story.produce_batch("table", &transactional(0, "aborted")).await;
         story.stop(3).await;
         end_transaction(&story, false).await;
@@ -102,6 +109,7 @@ fn an_aborted_record_does_not_come_back_with_a_replica_that_was_away() {
         story.produce_batch("table", &transactional(1, "committed")).await;
         end_transaction(&story, true).await;
         let_the_cleaners_work(&story).await;
+        assert_eq!(stored(&story, 1), ["committed=committed"], "the leader has compacted");
 
         story.start(3).await;
         story.wait_for_isr("table", &[1, 2, 3]).await;

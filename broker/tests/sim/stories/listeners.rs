@@ -31,6 +31,8 @@ fn addresses(endpoints: Vec<NodeEndpoint>) -> Vec<(i32, String, i32)> {
 async fn restart_with_listeners(story: &Story) {
     for id in 1..=3 {
         story.stop(id).await;
+    }
+    for id in 1..=3 {
         let (address, (_, host, port)) = (story.broker(id).address, outside(id));
         let inside = format!("INSIDE://{}:9200", address.ip());
         let mut settings = vec![

@@ -87,9 +87,9 @@ pub fn differences(place: &Place) -> Result<Vec<Difference>, Failure> {
     Ok(file.difference)
 }
 
-/// Complaints about one run of all clients: answers that differ from Kafka's and are not listed.
-/// Marks the listed differences that were seen. Failed checks are complained of elsewhere. When all
-/// checks were to be played, what Kafka answered must have been asked.
+/// Returns the answers of one run that differ from Kafka's, except the known differences. It marks
+/// the known differences that it has seen. After a run of all checks, it also reports each answer
+/// of Kafka's that the run never asked for. Failed checks are reported elsewhere.
 pub fn compare(
     kafka: &Answers,
     listed: &[Difference],

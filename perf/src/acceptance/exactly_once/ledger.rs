@@ -39,7 +39,7 @@ pub struct Verdict {
     pub by: BTreeMap<String, u64>,
 }
 
-/// Holds movements, `id account amount processor`, against the transfers.
+/// Checks that the movements match the transfers. A movement is `id account amount processor`.
 pub fn check(transfers: &str, movements: &[&str]) -> Verdict {
     let mut wanted = BTreeMap::<(&str, &str, i64), u64>::new();
     let mut balances = BTreeMap::<&str, i64>::new();
