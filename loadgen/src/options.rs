@@ -229,8 +229,8 @@ pub struct Producing {
     /// Each connection is a transactional producer that commits after this many requests
     #[arg(long, value_name = "REQUESTS")]
     pub transactional: Option<u64>,
-    /// Message keys: none, uniform:COUNT, or zipf:COUNT[,EXPONENT]. Without --fresh, keys are drawn
-    /// before the run for up to 1 MiB of messages, which are then sent repeatedly
+    /// Message keys: none, uniform:COUNT, or `zipf:COUNT[,EXPONENT]`. Without --fresh, keys are
+    /// drawn before the run for up to 1 MiB of messages, which are then sent repeatedly
     #[arg(long, default_value = "none")]
     pub keys: Keys,
     /// Compression of batches; with a codec, values are compressible text instead of random bytes

@@ -44,7 +44,7 @@ pub fn produce(topic: &str, partition: i32, records: usize, bytes: usize) -> Vec
     frame(&produce::API, PRODUCE_VERSION, 1, &request)
 }
 
-/// The first partition's error code in the response to [`produce`]. `content` is the frame without
+/// The first partition's error code in the response to `produce`. `content` is the frame without
 /// its size prefix. Returns `None` if the response cannot be parsed.
 pub fn produce_error(content: &[u8]) -> Option<i16> {
     let (_, body) = header::parse_response(&produce::API, PRODUCE_VERSION, content).ok()?;

@@ -5,11 +5,11 @@
 //!            end_offset                      written_offset       flushed_offset
 //! ```
 //!
-//! Each operation has its own file: [`append`](append), [`roll`](roll), [`write`](write) (group
-//! commit), [`settle`](settle) (completed disk operations), [`read`](read), [`time`](time),
-//! [`transactions`](transactions), [`open`](open) and [`scan`](scan) (recovery), [`close`](close),
-//! [`truncate`](truncate) (cutting the end), [`retire`](retire) (deleting from the start),
-//! [`follow`](follow), [`retention`](retention), [`compact`](compact), [`flush`](flush).
+//! Each operation has its own file: `append`, `roll`, `write` (group
+//! commit), `settle` (completed disk operations), `read`, `time`,
+//! `transactions`, `open` and `scan` (recovery), `close`,
+//! `truncate` (cutting the end), `retire` (deleting from the start),
+//! `follow`, `retention`, `compact`, `flush`.
 //!
 //! Invariants: there is always a last segment, the active one, and only it is appended to. Each
 //! segment ends where the next begins, although a compacted log may have gaps. The segments with a

@@ -9,8 +9,8 @@
 //!   depend on it. New batches are refused instead, so only another broker's log, or one marker,
 //!   can exceed the limit.
 //! - The table is a fold over the log: replaying the same batches gives the same table, whichever
-//!   [snapshot](snapshot) the replay starts from. A snapshot has only each producer's last batch,
-//!   and [`history`](history) has the others.
+//!   snapshot the replay starts from. A snapshot has only each producer's last batch,
+//!   and [`history`] has the others.
 
 pub mod history;
 mod snapshot;

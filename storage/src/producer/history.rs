@@ -1,5 +1,5 @@
 //! The producers' batches that a snapshot omits. Kafka's format stores only each producer's last
-//! batch, but a producer may have [`BATCHES_MAX`](super::BATCHES_MAX) in flight, and resends all of
+//! batch, but a producer may have [`BATCHES_MAX`] in flight, and resends all of
 //! them if it gets no replies. A clean stop writes the earlier batches of all logs into one file,
 //! which Kafka ignores. Without that file, they have to be read again from the logs.
 //!

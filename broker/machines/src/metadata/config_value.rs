@@ -1,7 +1,7 @@
 //! Config value types: validation, error messages and canonical form, all as in Kafka.
 //!
 //! The behaviour was observed by calling `ConfigDef` of Kafka 4.3.1. Invariant: a value that passed
-//! [`check_value`] has a [`normal`] form.
+//! [`check_value`] has a `normal` form.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
