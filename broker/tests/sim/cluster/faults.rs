@@ -74,10 +74,17 @@ const FAULTS: [(Fault, u64); 25] = [
     (Fault::UncleanElection, 10),
 ];
 
-/// The faults of [`BIT_ROT_PERCENT`] of the clusters.
-const FAULTS_WITH_BIT_ROT: [Fault; 5] =
-    [Fault::BitRot, Fault::Crash(Crash::Kill), Fault::Cut, Fault::Reset, Fault::MoveLeaders];
-const BIT_ROT_PERCENT: u64 = 8;
+/// The faults of [`BIT_ROT_PERCENT`] of the clusters. Bit rot is listed twice to draw it more
+/// often: it does harm only if a write fails on the damaged log while that log leads.
+const FAULTS_WITH_BIT_ROT: [Fault; 6] = [
+    Fault::BitRot,
+    Fault::BitRot,
+    Fault::Crash(Crash::Kill),
+    Fault::Cut,
+    Fault::Reset,
+    Fault::MoveLeaders,
+];
+const BIT_ROT_PERCENT: u64 = 15;
 
 /// Injects faults for [`FAULTY_SPAN`]. When this returns, all of them are over.
 pub async fn inject(cluster: &Rc<Cluster>) {
