@@ -258,3 +258,10 @@ fn a_start_and_a_check_report_all_problems_and_create_nothing() {
     }
     assert_eq!(fs::read_dir(place.dir.path()).unwrap().count(), 2, "only the file and the log");
 }
+
+#[test]
+fn a_lower_limit_above_its_upper_limit_is_refused() {
+    let log = Place::new().refusal("group.max.session.timeout.ms=10", "", &[]);
+    let problem = "group.min.session.timeout.ms must not exceed group.max.session.timeout.ms";
+    assert!(log.contains("server.properties:1") && log.contains(problem), "{log}");
+}

@@ -10,6 +10,14 @@ use super::sources::Sources;
 
 const UNKNOWN: &str = "Kafka 4.3 has no broker setting of this name";
 
+/// Pairs of settings of which the first must not exceed the second.
+const LOWER_AND_UPPER: [(&str, &str); 4] = [
+    ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms"),
+    ("group.min.session.timeout.ms", "group.max.session.timeout.ms"),
+    ("group.consumer.min.session.timeout.ms", "group.consumer.max.session.timeout.ms"),
+    ("group.consumer.min.heartbeat.interval.ms", "group.consumer.max.heartbeat.interval.ms"),
+];
+
 /// Returns the settings that take effect.
 pub(super) fn resolve(sources: &Sources, report: &mut Report) -> BrokerDefaults {
     let is_last = |(at, setting): &(usize, &Setting)| {
@@ -34,11 +42,12 @@ pub(super) fn resolve(sources: &Sources, report: &mut Report) -> BrokerDefaults 
         report.warn(places.join(", "), reason);
     }
     let defaults = BrokerDefaults::new(set);
-    let (min, max) = ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms");
-    if let Some(given) = sources.setting(min)
-        && defaults.number(min) > defaults.number(max)
-    {
-        report.problem(given.origin, format!("{min} must not exceed {max}"));
+    for (min, max) in LOWER_AND_UPPER {
+        if let Some(given) = sources.setting(min).or_else(|| sources.setting(max))
+            && defaults.number(min) > defaults.number(max)
+        {
+            report.problem(given.origin, format!("{min} must not exceed {max}"));
+        }
     }
     defaults
 }

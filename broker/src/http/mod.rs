@@ -73,7 +73,8 @@ pub fn start(
             tracing::warn!(
                 %address,
                 %error,
-                "no metrics: another program listens there; say --http-listen"
+                "this address is in use, so /metrics, /health and /ready are not served. Choose \
+                 another address with --http-listen"
             );
             Ok(None)
         }
