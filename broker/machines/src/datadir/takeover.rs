@@ -1,5 +1,5 @@
-//! The rules for a data directory on which an Apache broker has run, as far as they need no
-//! metadata. The others are in [`crate::cluster::admission`].
+//! Decides from its files whether Ringlog may take over an Apache broker's data directory. The
+//! checks that need the cluster's metadata are in [`crate::cluster::admission`].
 
 use std::collections::BTreeMap;
 
@@ -42,8 +42,8 @@ pub fn has_explicit_retention(statics: &BTreeMap<String, String>) -> bool {
     broker_config::synonyms_of("log.retention.ms").iter().any(|name| statics.contains_key(*name))
 }
 
-/// Whether an Apache broker has run on the directory and Ringlog never has. A directory that
-/// `kafka-storage format` has only just made has not been run on.
+/// Whether an Apache broker has used the directory and Ringlog never has. This is false for a
+/// directory that `kafka-storage format` has created and no broker has used yet.
 pub fn is_first_start(entries: &[Entry]) -> bool {
     let was_used = has(entries, RECOVERY_POINT) || has(entries, METADATA_DIR);
     was_used && !entries.iter().any(|entry| entry.name.starts_with(OWN_FILE_PREFIX))

@@ -1,4 +1,4 @@
-//! Recognises the partitions that Apache Kafka's tiered storage (KIP-405) has a part of.
+//! Recognises the partitions that have segments in Apache Kafka's tiered storage (KIP-405).
 //!
 //! Ringlog cannot read the remote store. If it opened such a replica, it would take the first local
 //! segment for the start of the log. Once it had led, the other replicas would adopt that start,
@@ -25,8 +25,8 @@ pub fn is_given_up(image: &Image, topic: &str) -> bool {
     !is_enabled(image, topic) && deletes.is_some_and(is_true)
 }
 
-/// Whether the topic may have remote segments from an earlier time. Kafka before 3.9 allowed to
-/// switch tiered storage off and keep them. [`starts_remotely`] decides for each replica.
+/// Whether the topic may have remote segments from an earlier time. Before Kafka 3.9, an operator
+/// could switch tiered storage off and keep them. [`starts_remotely`] decides for each replica.
 pub fn may_have_remains(image: &Image, topic: &str) -> bool {
     image.topic_named(REMOTE_LOG_METADATA).is_some() && !is_given_up(image, topic)
 }

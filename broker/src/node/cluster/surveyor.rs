@@ -16,7 +16,7 @@ use crate::node::cluster::handle::{Cluster, Control, ControlCore};
 use crate::node::context::TICK;
 use crate::node::peers::link::Link;
 
-/// How long one broker is tried before it is the next one's turn.
+/// How long the surveyor waits for one broker before it asks the next one.
 const TURN: Duration = Duration::from_secs(5);
 
 /// The broker that is being asked.
