@@ -10,6 +10,7 @@
 //! - [`validate`], [`rules`], [`defaults`]: what a batch must satisfy, and the settings behind it.
 //! - [`fetch_session`], [`topics`], [`datadir`]: fetch sessions, where partitions are, and the
 //!   steps that open and close a data directory.
+//! - [`gather`]: requests that wait for answers from several shards.
 //! - [`space`]: which writers may use the last free bytes of a volume.
 #![forbid(unsafe_code)]
 
@@ -18,6 +19,7 @@ pub mod coordinator;
 pub mod datadir;
 pub mod defaults;
 pub mod fetch_session;
+pub mod gather;
 pub mod group;
 pub mod metadata;
 pub mod partition;

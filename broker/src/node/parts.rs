@@ -486,7 +486,8 @@ impl Parts {
     /// Housekeeping, once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.produces.expire(cx);
-        self.partition_calls.tick(cx);
+        self.offsets.tick(cx);
+        self.partition_calls.tick(cx, &mut self.coordinators);
         replication::tick(cx);
         self.space.tick(cx);
         self.writer.tick(cx);

@@ -6,6 +6,8 @@
 //! fetch in progress at a time, and a fetch with many partitions pauses between passes. A fetch on
 //! behalf of another shard works the same way with a different [`Origin`]. An incremental fetch
 //! (KIP-227) reads only its session's active partitions ([`sessions`]).
+//!
+//! A fetch does not wait for a slow disk or shard beyond its deadline; see [`Fetches::cut_short`].
 
 mod aborted;
 mod enough;
@@ -17,20 +19,22 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_machines::fetch_session::{EPOCH_FIRST, EPOCH_LAST, Sessions};
+use ringlog_machines::gather::{ByShard, Gathers};
 use ringlog_machines::metadata::names::TOPIC_NAME_BYTES_MAX;
 use ringlog_machines::partition::{Advanced, Isolation, SessionWatcher, TopicName, Watcher};
-use ringlog_machines::slab::{Key, Slab};
+use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::ReadPlan;
 use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::api::fetch::{Fetched, Groups, PartitionFetch, Requester};
 use crate::api::{ReplyTo, fetch};
 use crate::node::context::Context;
+use crate::node::data::PARTS_WAIT_MAX;
 use crate::node::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::node::event::Event;
 use crate::node::message::{FetchPart, Message};
@@ -44,6 +48,10 @@ const PARTITIONS_AT_ONCE: usize = 1000;
 /// The pause per partition between two passes of a large fetch. It is several times what a pass
 /// takes per partition.
 const REST_PER_PARTITION: Duration = Duration::from_micros(1);
+
+/// The least time that a pass gets for its disk reads and other shards, even after the fetch's
+/// deadline. Without it, a fetch with `max_wait_ms` = 0 would never get records from the disk.
+const PASS_WAIT_MIN: Duration = Duration::from_millis(500);
 
 /// How long a fetch that found no memory for a disk read waits before it tries again.
 const MEMORY_BACKOFF: Duration = Duration::from_millis(20);
@@ -94,7 +102,7 @@ struct Pass {
     /// The pending disk reads, as (entry, byte limit, data to read).
     colds: Vec<(usize, usize, Cold)>,
     /// Entries that other shards own.
-    remote: Vec<(usize, Vec<PartitionFetch>)>,
+    remote: ByShard<PartitionFetch>,
 }
 
 /// A fetch in progress.
@@ -107,8 +115,8 @@ pub struct PendingFetch {
     topics: Groups,
     fetches: Vec<(PartitionFetch, Result<Place, ErrorCode>)>,
     results: Vec<Fetched>,
-    /// Reads and other shards that have not answered in this pass.
-    outstanding: usize,
+    /// The entries whose disk reads are still open in this pass.
+    reading: BTreeSet<usize>,
     pass: u32,
     bytes_min: usize,
     bytes_max: usize,
@@ -159,7 +167,7 @@ fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -
         topics: Vec::new(),
         fetches: Vec::new(),
         results: Vec::new(),
-        outstanding: 0,
+        reading: BTreeSet::new(),
         pass: 0,
         bytes_min: at_least_0(view.min_bytes()).min(bytes_max),
         bytes_max,
@@ -204,7 +212,10 @@ fn group(names: impl Iterator<Item = Arc<TopicName>>) -> Groups {
 /// The fetches in progress on one shard.
 #[derive(Default)]
 pub struct Fetches {
-    pending: Slab<PendingFetch>,
+    /// The parts of a fetch are the disk reads and other shards of its current pass.
+    pending: Gathers<PendingFetch>,
+    /// The connections whose last fetch was cut short.
+    slow: FxHashSet<ConnId>,
     /// The fetch of each connection that has one.
     by_connection: FxHashMap<ConnId, Key>,
     /// When fetches make their next pass at the latest.
@@ -261,7 +272,7 @@ impl Fetches {
 
     /// When [`Fetches::timer`] has something to do.
     pub fn deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(at, _)| *at)
+        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.pending.due_at()).min()
     }
 
     /// Runs the passes that are due.
@@ -272,11 +283,28 @@ impl Fetches {
             self.deadlines.pop_first();
             self.resume_fetch(cx, key);
         }
+        for key in self.pending.overdue(cx.core.now()) {
+            self.cut_short(cx, key);
+        }
+    }
+
+    /// Answers a fetch whose pass is still open at its deadline. A partition whose disk read is open
+    /// gets no records, and one whose shard has not answered gets REPLICA_NOT_AVAILABLE.
+    ///
+    /// The open reads are lost. So that a consumer still makes progress on a disk that is always
+    /// this slow, the next fetch of the connection waits for [`PARTS_WAIT_MAX`].
+    fn cut_short(&mut self, cx: &mut Context<'_>, key: Key) {
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        let Origin::Client(to) = pending.origin else { return };
+        // These entries may have records whose list of aborted transactions is still missing.
+        pending.reading.iter().for_each(|at| pending.results[*at].clear());
+        self.answer_fetch(cx, key);
+        self.slow.insert(to.conn);
     }
 
     /// At shutdown, answers every waiting fetch with the data that is available.
     pub fn stop(&mut self, cx: &mut Context<'_>) {
-        for key in self.pending.keys().collect::<Vec<_>>() {
+        for key in self.pending.keys_where(|_| true) {
             self.resume_fetch(cx, key);
         }
     }
@@ -285,10 +313,7 @@ impl Fetches {
     /// so that they can ask for the new partition; see [`NEW_LEADER_WAIT_MAX`].
     pub fn expect_new_partitions(&mut self, cx: &mut Context<'_>) {
         self.is_new_leader_until = Some(cx.core.now() + NEW_LEADER_PERIOD);
-        let is_followers = |key: &Key| {
-            self.pending.get(*key).is_some_and(|pending| pending.isolation == Isolation::Replica)
-        };
-        for key in self.pending.keys().filter(is_followers).collect::<Vec<_>>() {
+        for key in self.pending.keys_where(|pending| pending.isolation == Isolation::Replica) {
             self.hurry_fetch(cx, key);
         }
     }
@@ -337,15 +362,21 @@ impl Fetches {
         pending.rests_until = cx.core.now() + rest_after(fetches.len());
         pending.fetches = fetches;
         pending.results = results;
-        pending.outstanding = colds.len() + remote.len();
-        if pending.outstanding == 0 {
+        if colds.is_empty() && remote.shards() == 0 {
             return self.fetch_pass_done(cx, key);
         }
+        pending.reading.extend(colds.iter().map(|(at, ..)| *at));
+        if let Origin::Client(to) = pending.origin {
+            let wait = if self.slow.contains(&to.conn) { PARTS_WAIT_MAX } else { PASS_WAIT_MIN };
+            let deadline = pending.deadline.max(cx.core.now() + wait);
+            self.pending.set_deadline(key, deadline);
+        }
+        self.pending.add_parts(key, colds.len() + remote.shards());
         let session = match reader {
             Reader::Session(session) => Some(session),
             _ => None,
         };
-        for (shard, fetches) in remote {
+        for (shard, fetches) in remote.into_groups() {
             // Each owning shard gets the limit of the whole response. Any excess is dropped later.
             let part =
                 FetchPart { request: key, pass, bytes_max, requester, isolation, session, fetches };
@@ -366,18 +397,15 @@ impl Fetches {
     ) -> Pass {
         let mut left = bytes_max;
         let mut results = Vec::with_capacity(fetches.len());
-        let (mut colds, mut remote) = (Vec::new(), Vec::<(_, Vec<PartitionFetch>)>::new());
+        let (mut colds, mut remote) = (Vec::new(), ByShard::default());
         let mut found = false;
         for (at, (fetch, place)) in fetches.iter().enumerate() {
             let result = match *place {
                 Ok(Place::OtherShard(shard)) => {
                     let fetch = PartitionFetch { bytes_max: fetch.bytes_max.min(left), ..*fetch };
-                    let result = Fetched::error(&fetch, ErrorCode::None);
-                    match remote.iter_mut().find(|(other, _)| *other == shard) {
-                        Some((_, fetches)) => fetches.push(fetch),
-                        None => remote.push((shard, vec![fetch])),
-                    }
-                    result
+                    remote.push(shard, fetch);
+                    // This result stands only if the shard does not answer in time.
+                    Fetched::error(&fetch, ErrorCode::ReplicaNotAvailable)
                 }
                 place => {
                     let bytes_max = fetch.bytes_max.min(left);
@@ -487,13 +515,14 @@ impl Fetches {
             }
             Err(code) => pending.results[at] = Fetched::error(&pending.fetches[at].0, code),
         }
-        self.fetch_part_done(cx, request);
+        self.entry_read(cx, request, at);
     }
 
-    fn fetch_part_done(&mut self, cx: &mut Context<'_>, request: Key) {
+    /// All disk reads of entry `at` have ended.
+    fn entry_read(&mut self, cx: &mut Context<'_>, request: Key, at: usize) {
         let Some(pending) = self.pending.get_mut(request) else { return };
-        pending.outstanding -= 1;
-        if pending.outstanding == 0 {
+        pending.reading.remove(&at);
+        if self.pending.part_done(request) {
             self.fetch_pass_done(cx, request);
         }
     }
@@ -570,16 +599,14 @@ impl Fetches {
 
     /// A watched partition has more. The fetch reads it in [`Fetches::run_woken`].
     pub fn wake_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
+        let is_waiting = self.pending.is_complete(key);
         let Some(pending) = self.pending.get_mut(key) else { return };
         pending.woken = true;
-        match pending.outstanding {
-            // The fetch is pausing, so schedule its next pass. A leftover deadline entry is
-            // harmless.
-            0 if pending.rests_until > cx.core.now() => {
-                self.deadlines.insert((pending.rests_until, key));
-            }
-            0 => drop(self.woken.insert(key)),
-            _ => {}
+        if is_waiting && pending.rests_until > cx.core.now() {
+            // The fetch is pausing, so schedule its next pass. A leftover entry is harmless.
+            self.deadlines.insert((pending.rests_until, key));
+        } else if is_waiting {
+            self.woken.insert(key);
         }
     }
 
@@ -597,7 +624,7 @@ impl Fetches {
 
     /// Runs a pass of a waiting fetch. Does nothing if a pass is already in progress.
     fn resume_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
-        if self.pending.get(key).is_some_and(|pending| pending.outstanding == 0) {
+        if self.pending.is_complete(key) {
             self.fetch_pass(cx, key);
         }
     }
@@ -613,6 +640,7 @@ impl Fetches {
 
     /// A connection has ended: nobody waits for its fetch any more.
     pub fn disconnected(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+        self.slow.remove(&conn);
         let Some(key) = self.by_connection.remove(&conn) else { return };
         self.leave_session(key);
         self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, false);
@@ -629,6 +657,7 @@ impl Fetches {
         let results = std::mem::take(&mut pending.results);
         let mut results = within(results, &pending.fetches, pending.bytes_max);
         self.by_connection.remove(&to.conn);
+        self.slow.remove(&to.conn);
         // An empty response is legal, and keeps a client that does not read from pinning more
         // memory.
         if cx.core.queued_bytes(to.conn) >= OUTPUT_PER_CONNECTION_MAX {
@@ -676,7 +705,7 @@ impl Fetches {
             isolation,
             fetches: fetches.into_iter().zip(places).collect(),
             results: Vec::new(),
-            outstanding: 0,
+            reading: BTreeSet::new(),
             pass: 0,
             bytes_min: 0,
             deadline: cx.core.now() + MEMORY_BACKOFF,
@@ -747,7 +776,9 @@ impl Fetches {
             let entry = result.entry as usize;
             pending.results[entry] = result;
         }
-        self.fetch_part_done(cx, request);
+        if self.pending.part_done(request) {
+            self.fetch_pass_done(cx, request);
+        }
     }
 }
 

@@ -1,10 +1,11 @@
-//! Runs ListOffsets requests. Searches by time go to the disk reader, and end with their client's
-//! connection.
+//! Runs ListOffsets requests. Searches by time go to the disk reader. They end early if their
+//! client's connection closes or their request times out.
 
 use std::sync::{Arc, Weak};
 
+use ringlog_machines::gather::{ByShard, Gathers};
 use ringlog_machines::partition::Isolation;
-use ringlog_machines::slab::{Key, Slab};
+use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_storage::ReadPlan;
@@ -17,6 +18,7 @@ use crate::api::ReplyTo;
 use crate::api::outcome::Respond;
 use crate::api::partitions::{Found, OffsetFound, OffsetLookup};
 use crate::node::context::Context;
+use crate::node::data::PARTS_WAIT_MAX;
 use crate::node::disk::read::{ColdRead, ReadFor};
 use crate::node::event::Event;
 use crate::node::message::Message;
@@ -31,14 +33,16 @@ enum Origin {
 struct PendingOffsets {
     origin: Origin,
     lookups: Vec<OffsetLookup>,
+    /// Each lookup's result. It is REQUEST_TIMED_OUT until the real one arrives.
     results: Vec<OffsetFound>,
-    outstanding: usize,
+    /// For each lookup, the error that a search reports if it finds no record.
+    if_not_found: Vec<ErrorCode>,
 }
 
 /// The lookups in progress on one shard.
 #[derive(Default)]
 pub struct OffsetLookups {
-    pending: Slab<PendingOffsets>,
+    pending: Gathers<PendingOffsets>,
 }
 
 impl OffsetLookups {
@@ -61,13 +65,17 @@ impl OffsetLookups {
 
     /// A connection has ended: its lookups are dropped.
     pub fn disconnected(&mut self, conn: ConnId) {
-        let is_its = |key: &Key| {
-            let origin = self.pending.get(*key).map(|pending| &pending.origin);
-            matches!(origin, Some(Origin::Client(to, ..)) if to.conn == conn)
-        };
-        let keys = self.pending.keys().take(self.pending.len());
-        for key in keys.filter(is_its).collect::<Vec<_>>() {
+        let is_of_conn =
+            |it: &PendingOffsets| matches!(it.origin, Origin::Client(to, ..) if to.conn == conn);
+        for key in self.pending.keys_where(is_of_conn) {
             self.pending.remove(key);
+        }
+    }
+
+    /// Answers the requests that have waited for [`PARTS_WAIT_MAX`]. Call it once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        for key in self.pending.overdue(cx.core.now()) {
+            self.answer(cx, key);
         }
     }
 
@@ -78,9 +86,10 @@ impl OffsetLookups {
         lookups: Vec<OffsetLookup>,
         places: Vec<Result<Place, ErrorCode>>,
     ) {
-        let mut results: Vec<_> =
-            lookups.iter().map(|lookup| OffsetFound::error(lookup, ErrorCode::None)).collect();
-        let mut remote: Vec<(usize, Vec<OffsetLookup>)> = Vec::new();
+        let timed_out = |lookup| OffsetFound::error(lookup, ErrorCode::RequestTimedOut);
+        let mut results: Vec<_> = lookups.iter().map(timed_out).collect();
+        let mut if_not_found = vec![ErrorCode::None; lookups.len()];
+        let mut remote = ByShard::default();
         let mut searches = Vec::new();
         for (at, (lookup, place)) in lookups.iter().zip(&places).enumerate() {
             match *place {
@@ -89,18 +98,13 @@ impl OffsetLookups {
                     Ok(Ok(found)) => results[at] = OffsetFound::of(lookup, found),
                     Ok(Err(search)) => {
                         if hides_committed(cx, lookup, slot) {
-                            results[at].error = ErrorCode::OffsetNotAvailable;
+                            if_not_found[at] = ErrorCode::OffsetNotAvailable;
                         }
                         searches.push((at, slot, search));
                     }
                     Err(code) => results[at] = OffsetFound::error(lookup, code),
                 },
-                Ok(Place::OtherShard(shard)) => {
-                    match remote.iter_mut().find(|(other, _)| *other == shard) {
-                        Some((_, lookups)) => lookups.push(*lookup),
-                        None => remote.push((shard, vec![*lookup])),
-                    }
-                }
+                Ok(Place::OtherShard(shard)) => remote.push(shard, *lookup),
                 Ok(Place::Opening | Place::Follower(_) | Place::NoReplica) => {
                     results[at] = OffsetFound::error(lookup, ErrorCode::NotLeaderOrFollower);
                 }
@@ -109,16 +113,17 @@ impl OffsetLookups {
                 }
             }
         }
-        // Count one extra part, so that a part that completes at once cannot trigger the reply
-        // early.
-        let outstanding = remote.len() + searches.len() + 1;
         let wanted = match &origin {
             Origin::Client(.., wanted) => Arc::downgrade(wanted),
             Origin::Shard(.., wanted) => Weak::clone(wanted),
         };
-        let key = self.pending.insert(PendingOffsets { origin, lookups, results, outstanding });
-
-        for (shard, lookups) in remote {
+        let key = self.pending.insert(PendingOffsets { origin, lookups, results, if_not_found });
+        if remote.shards() == 0 && searches.is_empty() {
+            return self.answer(cx, key);
+        }
+        self.pending.add_parts(key, remote.shards() + searches.len());
+        self.pending.set_deadline(key, cx.core.now() + PARTS_WAIT_MAX);
+        for (shard, lookups) in remote.into_groups() {
             let wanted = Weak::clone(&wanted);
             cx.post(shard, Message::Offsets { request: key, lookups, wanted });
         }
@@ -126,7 +131,6 @@ impl OffsetLookups {
             let purpose = ReadFor::Offsets { request: key, at, target, from, upto };
             cx.emit(Event::Search(ColdRead { slot, purpose, plan: ReadPlan::Empty }));
         }
-        self.offset_part_done(cx, key);
     }
 
     /// Returns the offset if it is known without a search. Otherwise returns the search to run, as
@@ -188,8 +192,7 @@ impl OffsetLookups {
         let Some(pending) = self.pending.get_mut(request) else { return };
         let lookup = &pending.lookups[at];
         pending.results[at] = match found {
-            // The error code for an empty result was chosen when the search began.
-            Ok(None) => OffsetFound::error(lookup, pending.results[at].error),
+            Ok(None) => OffsetFound::error(lookup, pending.if_not_found[at]),
             Ok(found) => OffsetFound::of(lookup, found),
             Err(code) => OffsetFound::error(lookup, code),
         };
@@ -197,11 +200,12 @@ impl OffsetLookups {
     }
 
     fn offset_part_done(&mut self, cx: &mut Context<'_>, request: Key) {
-        let Some(pending) = self.pending.get_mut(request) else { return };
-        pending.outstanding -= 1;
-        if pending.outstanding > 0 {
-            return;
+        if self.pending.part_done(request) {
+            self.answer(cx, request);
         }
+    }
+
+    fn answer(&mut self, cx: &mut Context<'_>, request: Key) {
         let Some(PendingOffsets { origin, results, .. }) = self.pending.remove(request) else {
             return;
         };

@@ -9,8 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_machines::coordinator::Markers;
+use ringlog_machines::gather::{ByShard, Gathers};
 use ringlog_machines::partition::{Acks, Advanced, Waiter, WaitsFor};
-use ringlog_machines::slab::{Key, Slab};
+use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_storage::producer::ProducerEntry;
 use ringlog_storage::transaction::Marker;
@@ -22,6 +23,7 @@ use crate::api::outcome::{PartitionCall, Respond};
 use crate::api::partitions::{Answer, Answers, PartitionRequest, PartitionRequests};
 use crate::node::context::Context;
 use crate::node::coordinators::Coordinators;
+use crate::node::data::PARTS_WAIT_MAX;
 use crate::node::event::{Event, RemoteMarker};
 use crate::node::memory::PoolMemory;
 use crate::node::message::{AfterCheckpoint, Answered, Completion, Message, RequestEntry};
@@ -29,10 +31,6 @@ use crate::planted::Bug;
 
 /// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
-
-/// How long a WriteTxnMarkers request waits for the replicas, in milliseconds. Its senders wait for
-/// 30 s by default, and repeat a marker that has timed out.
-const MARKERS_WAIT_MS: i64 = 20_000;
 
 /// The recipient of the answers.
 enum Origin {
@@ -46,7 +44,6 @@ enum Origin {
 /// A request whose results are being gathered.
 struct Pending {
     answers: Answers,
-    outstanding: usize,
     origin: Origin,
 }
 
@@ -74,14 +71,12 @@ impl Deletion {
     }
 }
 
-/// The queries in progress on one shard.
+/// The requests in progress on one shard.
 #[derive(Default)]
 pub struct PartitionCalls {
-    pending: Slab<Pending>,
+    pending: Gathers<Pending>,
     /// The deletions that wait for followers, by the slot of their partition.
     deletions: BTreeMap<Key, Vec<Deletion>>,
-    /// The WriteTxnMarkers requests in `pending`, each with its deadline on the steady clock.
-    marker_deadlines: BTreeMap<Key, i64>,
 }
 
 impl PartitionCalls {
@@ -98,7 +93,8 @@ impl PartitionCalls {
         let origin = Origin::Client(to, call.respond);
         let key = self.begin_call(cx, coordinators, origin, call.subrequests);
         if has_markers && cx.shared.cluster.is_some() {
-            self.marker_deadlines.insert(key, cx.core.steady_ms() + MARKERS_WAIT_MS);
+            // The sender repeats a marker that has timed out.
+            self.pending.set_deadline(key, cx.core.now() + PARTS_WAIT_MAX);
         }
         let Some(pending) = self.pending.get_mut(key).filter(|_| call.with_volume) else {
             return self.answered(cx, coordinators, key, []);
@@ -108,7 +104,7 @@ impl PartitionCalls {
         cx.spawn(move || {
             let space = data.space().map(|space| Answer::Volume(space.total, space.usable));
             let result = space.map_err(|error| {
-                tracing::error!(%error, "the data directory's volume does not say its size");
+                tracing::error!(%error, "cannot read the size of the data directory's volume");
                 ErrorCode::KafkaStorageError
             });
             Completion::VolumeMeasured(key, Answered { entry, result })
@@ -137,7 +133,8 @@ impl PartitionCalls {
             };
             let answers = vec![Err(ErrorCode::UnknownServerError); markers.partitions.len()];
             let origin = Origin::Coordinator(coordinator, markers.clone());
-            let call_key = self.pending.insert(Pending { answers, outstanding: 1, origin });
+            let call_key = self.pending.insert(Pending { answers, origin });
+            self.pending.add_parts(call_key, 1);
             cx.emit(Event::SendMarker(leader, RemoteMarker { call_key, markers }));
         }
     }
@@ -187,7 +184,7 @@ impl PartitionCalls {
         self.answered(cx, coordinators, key, []);
     }
 
-    /// One outstanding part of a query has ended, with these answers.
+    /// One part of a request has ended, with these answers.
     pub fn answered(
         &mut self,
         cx: &mut Context<'_>,
@@ -199,12 +196,13 @@ impl PartitionCalls {
         for Answered { entry, result } in answers {
             pending.answers[entry as usize] = result;
         }
-        pending.outstanding -= 1;
-        if pending.outstanding > 0 {
-            return;
+        if self.pending.part_done(key) {
+            self.answer(cx, coordinators, key);
         }
-        self.marker_deadlines.remove(&key);
-        let Some(Pending { answers, origin, .. }) = self.pending.remove(key) else { return };
+    }
+
+    fn answer(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators, key: Key) {
+        let Some(Pending { answers, origin }) = self.pending.remove(key) else { return };
         match origin {
             Origin::Client(to, respond) => cx.respond((to, respond), answers),
             Origin::Shard(shard, request, entries) => {
@@ -218,8 +216,8 @@ impl PartitionCalls {
         }
     }
 
-    /// Answers local entries and sends the others to their shards. The count of outstanding parts
-    /// starts at 1, so that the request cannot complete before the caller calls `answered`.
+    /// Answers local entries and sends the others to their shards. The caller holds one open part,
+    /// so that the request cannot complete before the caller calls `answered`.
     fn begin_call(
         &mut self,
         cx: &mut Context<'_>,
@@ -228,15 +226,15 @@ impl PartitionCalls {
         subrequests: PartitionRequests,
     ) -> Key {
         let answers = subrequests.iter().map(|it| Err(if_unanswered(it))).collect();
-        let key = self.pending.insert(Pending { answers, outstanding: 1, origin });
-        let mut remote: Vec<Vec<RequestEntry>> = vec![Vec::new(); cx.shared.config.shards];
+        let key = self.pending.insert(Pending { answers, origin });
+        let mut remote = ByShard::default();
         let mut told = 0;
         let mut deletions = Vec::new();
         for (entry, subrequest) in (0..).zip(subrequests) {
             let answer = match subrequest {
                 Err(code) => Some(Err(code)),
                 Ok((of, Place::OtherShard(shard), subrequest)) => {
-                    remote[shard].push(RequestEntry { entry, of, subrequest });
+                    remote.push(shard, RequestEntry { entry, of, subrequest });
                     None
                 }
                 Ok((_, place, subrequest @ PartitionRequest::WriteMarker { .. })) => self
@@ -263,13 +261,9 @@ impl PartitionCalls {
                 pending.answers[entry as usize] = answer;
             }
         }
-        if let Some(pending) = self.pending.get_mut(key) {
-            pending.outstanding += remote.iter().filter(|entries| !entries.is_empty()).count();
-        }
-        for (shard, entries) in remote.into_iter().enumerate() {
-            if !entries.is_empty() {
-                cx.post(shard, Message::Subrequests { request: key, entries });
-            }
+        self.pending.add_parts(key, 1 + remote.shards());
+        for (shard, entries) in remote.into_groups() {
+            cx.post(shard, Message::Subrequests { request: key, entries });
         }
         if !deletions.is_empty() && !Bug::AnswerDeletionEarly.is_planted() {
             self.await_checkpoint(cx, key, deletions);
@@ -278,8 +272,7 @@ impl PartitionCalls {
     }
 
     fn await_followers(&mut self, slot: Key, deletion: Deletion) {
-        let Some(pending) = self.pending.get_mut(deletion.call_key) else { return };
-        pending.outstanding += 1;
+        self.pending.add_parts(deletion.call_key, 1);
         self.deletions.entry(slot).or_default().push(deletion);
     }
 
@@ -306,24 +299,18 @@ impl PartitionCalls {
     }
 
     /// Times deletions and markers out, once a second.
-    pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let now_ms = cx.core.steady_ms();
-        for (key, _) in self.marker_deadlines.extract_if(.., |_, at_ms| *at_ms <= now_ms) {
-            if let Some(Pending { answers, origin: Origin::Client(to, respond), .. }) =
-                self.pending.remove(key)
-            {
-                cx.respond((to, respond), answers);
-            }
+    pub fn tick(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
+        for key in self.pending.overdue(cx.core.now()) {
+            self.answer(cx, coordinators, key);
         }
         for slot in self.deletions.keys().copied().collect::<Vec<_>>() {
             self.check_deletions(cx, slot);
         }
     }
 
-    /// Holds a query back until the log start offsets of its (entry, slot) pairs are on disk.
+    /// Holds a request back until the log start offsets of its (entry, slot) pairs are on disk.
     fn await_checkpoint(&mut self, cx: &mut Context<'_>, request: Key, deletions: Vec<(u32, Key)>) {
-        let Some(pending) = self.pending.get_mut(request) else { return };
-        pending.outstanding += 1;
+        self.pending.add_parts(request, 1);
         let (entries, slots): (Vec<_>, BTreeSet<_>) = deletions.into_iter().unzip();
         let report = |slot| Some(cx.logs.get_mut(slot)?.report_offsets());
         let ends = slots.into_iter().filter_map(report).collect();
@@ -374,9 +361,7 @@ impl PartitionCalls {
             log_append_time: -1,
         };
         partition.wait(Acks::All, appended.last_offset + 1, waiter);
-        if let Some(pending) = self.pending.get_mut(key) {
-            pending.outstanding += 1;
-        }
+        self.pending.add_parts(key, 1);
         // A group coordinator learns of a marker in its log before it can append anything else.
         for (marker, _) in &advanced.ended {
             coordinators.marker_appended(cx, slot, marker);

@@ -13,8 +13,9 @@ mod verify;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use ringlog_machines::gather::{ByShard, Gathers};
 use ringlog_machines::metadata::names;
 use ringlog_machines::partition::early::{EarlyProducers, UnknownPartitions};
 use ringlog_machines::partition::{
@@ -46,8 +47,8 @@ use crate::node::message::{Forwarded, Message, OnBus, ProduceFor, ProducePart, P
 use crate::node::outbox::ToClient;
 use crate::planted::Bug;
 
-/// A produce request that waits for its partitions. Most requests have one partition and need no
-/// extra allocation.
+/// A produce request that waits for its partitions; each waiting entry is one part. Most requests
+/// have one partition and need no extra allocation.
 #[derive(Debug)]
 struct PendingProduce {
     to: ReplyTo,
@@ -55,10 +56,6 @@ struct PendingProduce {
     /// Each topic, with the number of entries that belong to it.
     topics: SmallVec<[(Arc<TopicName>, usize); 1]>,
     entries: SmallVec<[Entry; 1]>,
-    /// Entries that are neither acknowledged nor refused yet.
-    waiting: usize,
-    /// When the client gives up.
-    deadline: Instant,
 }
 
 /// The parameters and state shared by all appends of one request.
@@ -108,7 +105,7 @@ struct Plan {
     /// Kafka's own tools may write to the coordinators' topics (rule 24 of `wire/PROTOCOL.md`).
     is_admin: bool,
     /// Parts for other shards, by shard.
-    remote: Vec<(usize, Vec<ProducePart>)>,
+    remote: ByShard<ProducePart>,
 }
 
 /// Closes the connection after a produce with acks = 0 has failed. The client has no other way to
@@ -145,7 +142,8 @@ fn wait_for_acks(
     partition.wait(acks, end, Waiter { base_offset, log_append_time, ..waiter });
 }
 
-/// Whether a batch fills its landing as it came, and where its log would have it.
+/// Whether a batch was received into a separate chunk at exactly the position that its log needs,
+/// so that the log can adopt the chunk without a copy.
 fn lies_in_place(
     partition: &Partition<LogMemory>,
     now_ms: i64,
@@ -180,7 +178,7 @@ fn admit_in_order(
         return Err((ErrorCode::KafkaStorageError, "The broker's disk is nearly full.").into());
     }
     if overtakes {
-        let why = "One before it came when the log could not take it.";
+        let why = "An earlier batch of this producer was refused and must be sent again first.";
         return Err((ErrorCode::OutOfOrderSequenceNumber, why).into());
     }
     Ok(())
@@ -189,7 +187,7 @@ fn admit_in_order(
 /// The produce requests in flight on one shard.
 #[derive(Default)]
 pub struct Produces {
-    pending: Slab<PendingProduce>,
+    pending: Gathers<PendingProduce>,
     /// Verifications sent to transaction coordinators, with the records that wait for them.
     verifications: Slab<PendingVerification>,
     /// The bytes of all records in `verifications`.
@@ -216,14 +214,11 @@ impl Produces {
         view: &RequestView<'_>,
         landed: Option<Landing>,
     ) -> usize {
-        let timeout_ms = u64::try_from(view.timeout_ms()).unwrap_or(0);
         let pending = PendingProduce {
             to: request.reply_to(),
             acks: acks_of(view.acks()).unwrap_or(Acks::Leader),
             topics: SmallVec::with_capacity(view.topics().len()),
             entries: SmallVec::new(),
-            waiting: 0,
-            deadline: cx.core.now() + Duration::from_millis(timeout_ms),
         };
 
         let refused_first = refuse_transaction(view, landed.as_deref());
@@ -235,7 +230,7 @@ impl Produces {
             is_admin: request.client_id == Some("__admin_client"),
             refused_first: refused_first.is_some(),
             refusal: refused_first.or_else(|| refuse_all(view)),
-            remote: Vec::new(),
+            remote: ByShard::default(),
         };
         self.codecs.allow(INFLATED_BYTES_MAX);
         for topic in view.topics() {
@@ -247,8 +242,9 @@ impl Produces {
             Acks::None => ProduceFor::Nobody(request.conn),
             acks => ProduceFor::Request(key, acks),
         };
-        self.park(cx, pending, key);
-        for (shard, parts) in remote {
+        let timeout = Duration::from_millis(u64::try_from(view.timeout_ms()).unwrap_or(0));
+        self.park(cx, pending, key, timeout);
+        for (shard, parts) in remote.into_groups() {
             let transactional_id = terms.transactional_id.clone();
             let version = terms.version;
             let forwarded = Forwarded { on_behalf, version, transactional_id, parts };
@@ -259,18 +255,21 @@ impl Produces {
     }
 
     /// Lets the request wait, or answers it when nothing is left to wait for.
-    fn park(&mut self, cx: &mut Context<'_>, pending: PendingProduce, key: Key) {
+    fn park(&mut self, cx: &mut Context<'_>, pending: PendingProduce, key: Key, timeout: Duration) {
+        let waiting = pending.entries.iter().filter(|entry| !entry.done).count();
         let ReplyTo { conn, sequence, .. } = pending.to;
         if pending.acks == Acks::None {
             match pending.entries.iter().find(|entry| !entry.error.is_none()) {
                 Some(entry) => fail_unacked(cx, conn, entry.error),
                 None => cx.outbox.to_clients.push_back((conn, ToClient::Reply(sequence, None))),
             }
-        } else if pending.waiting == 0 {
+        } else if waiting == 0 {
             reply(cx, &pending);
         } else {
             let inserted = self.pending.insert(pending);
             assert!(inserted == key, "nothing was parked while the request was taken apart");
+            self.pending.add_parts(key, waiting);
+            self.pending.set_deadline(key, cx.core.now() + timeout);
         }
     }
 
@@ -328,7 +327,6 @@ impl Produces {
                     self.produce_partition(cx, plan, place, to(index), partition.records)
                 }
             };
-            plan.pending.waiting += usize::from(!entry.done);
             plan.pending.entries.push(entry);
         }
     }
@@ -368,10 +366,7 @@ impl Produces {
                 let records = OnBus::new(records, &self.bus_bytes);
                 let part =
                     ProducePart { entry, to, records, is_overtaking: plan.terms.is_overtaking };
-                match plan.remote.iter_mut().find(|(other, _)| *other == shard) {
-                    Some((_, parts)) => parts.push(part),
-                    None => plan.remote.push((shard, vec![part])),
-                }
+                plan.remote.push(shard, part);
                 match acks {
                     Acks::None => Entry::done(to.index),
                     _ => Entry::waiting(to.index),
@@ -592,8 +587,8 @@ impl Produces {
         request: Key,
         results: impl IntoIterator<Item = Produced>,
     ) {
-        let Some(pending) = self.pending.get_mut(request) else { return };
         for result in results {
+            let Some(pending) = self.pending.get_mut(request) else { return };
             let entry = &mut pending.entries[result.entry as usize];
             assert!(!entry.done, "a partition is acknowledged once");
             entry.done = true;
@@ -602,10 +597,9 @@ impl Produces {
             entry.base_offset = result.base_offset;
             entry.log_append_time = result.log_append_time;
             entry.log_start = result.log_start;
-            pending.waiting -= 1;
-        }
-        if pending.waiting == 0 {
-            self.answer_produce(cx, request);
+            if self.pending.part_done(request) {
+                self.answer_produce(cx, request);
+            }
         }
     }
 
@@ -627,13 +621,7 @@ impl Produces {
     pub fn expire(&mut self, cx: &mut Context<'_>) {
         self.early.expire(cx.core.steady_ms());
         self.unknown.expire(cx.core.steady_ms());
-        let now = cx.core.now();
-        let late: Vec<Key> = self
-            .pending
-            .keys()
-            .filter(|key| self.pending.get(*key).is_some_and(|p| p.deadline <= now))
-            .collect();
-        for key in late {
+        for key in self.pending.overdue(cx.core.now()) {
             let Some(pending) = self.pending.get_mut(key) else { continue };
             for entry in pending.entries.iter_mut().filter(|entry| !entry.done) {
                 entry.error = ErrorCode::RequestTimedOut;

@@ -12,6 +12,7 @@
 //! ```
 
 mod compaction;
+mod deadlines;
 mod files;
 mod health;
 mod listeners;

@@ -79,7 +79,7 @@ impl Fetches {
             (Some(next), Ok(Place::Leader(slot) | Place::Follower(slot))) => {
                 read_index(cx, (request, pass, at), slot, next);
             }
-            _ => self.fetch_part_done(cx, request),
+            _ => self.entry_read(cx, request, at),
         }
     }
 
@@ -136,7 +136,7 @@ impl Fetches {
             Ok(aborted) => pending.results[at].aborted = aborted,
             Err(code) => pending.results[at] = Fetched::error(&pending.fetches[at].0, code),
         }
-        self.fetch_part_done(cx, request);
+        self.entry_read(cx, request, at);
     }
 }
 
