@@ -19,14 +19,10 @@ pub enum Bug {
     IgnoreAbortedIndex,
     /// The controller publishes and answers when its records are written, not yet flushed.
     PublishEarly,
-    /// The metadata log is deleted up to a snapshot that was never flushed.
-    SkipSnapshotFlush,
     /// A deleted topic's name is used again while the checkpoint files still have its log start.
     KeepDeletedCheckpoints,
     /// DeleteRecords is answered before the log start offset is checkpointed.
     AnswerDeletionEarly,
-    /// A directory that a deleted topic left behind keeps its successor's log from opening.
-    KeepLeftoverDirectory,
     /// A log that has lost records which were read is opened again in the same leader epoch.
     ReopenInSameEpoch,
     /// A coordinator answers and sends markers before its decision is durable.
@@ -41,8 +37,6 @@ pub enum Bug {
     SkipNewMetadata,
     /// Break 3: a follower's fetch acknowledges records that it has not written yet.
     FetchAheadOfDisk,
-    /// Break 4: a broker claims its previous epoch although the machine was restarted.
-    ClaimAfterPowerLoss,
     /// Break 5: a follower keeps the first offset that has diverged.
     TruncateOneLate,
     /// Break 6: the heartbeats of a running broker lag behind the metadata.
@@ -63,7 +57,6 @@ impl Bug {
         Bug::SessionForgetsEpoch,
         Bug::SkipNewMetadata,
         Bug::FetchAheadOfDisk,
-        Bug::ClaimAfterPowerLoss,
         Bug::TruncateOneLate,
         Bug::ReportOldMetadata,
         Bug::LoseRemoteMarker,
@@ -79,10 +72,8 @@ impl Bug {
         Bug::DropRemoteWake,
         Bug::IgnoreAbortedIndex,
         Bug::PublishEarly,
-        Bug::SkipSnapshotFlush,
         Bug::KeepDeletedCheckpoints,
         Bug::AnswerDeletionEarly,
-        Bug::KeepLeftoverDirectory,
         Bug::ReopenInSameEpoch,
         Bug::DecideEarly,
         Bug::IgnoreMarkerError,
@@ -93,5 +84,11 @@ impl Bug {
     #[inline(always)]
     pub(crate) fn is_planted(self) -> bool {
         ringlog_shard::is_planted(self as u32)
+    }
+
+    /// Returns `right`, or `wrong` if this bug is planted.
+    #[inline(always)]
+    pub(crate) fn corrupt<T>(self, right: T, wrong: T) -> T {
+        if self.is_planted() { wrong } else { right }
     }
 }

@@ -82,7 +82,8 @@ pub struct Session<S> {
     pub stalled: Option<Stall>,
     /// No request is read any more; the connection closes when its replies are out.
     pub closing: bool,
-    /// A request that must be answered before the next is handled, because its reply may be large.
+    /// The sequence number of a pending request whose reply may be large. Later requests wait until
+    /// it is answered.
     alone: Option<u64>,
 
     /// Bytes of output that were held at the last tick, and for how many ticks that did not

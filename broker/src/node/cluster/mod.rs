@@ -231,11 +231,7 @@ impl ControlThread {
         let (link, timeout) = (&mut self.heartbeats, HEARTBEAT_TIMEOUT);
         if link.poll(core, &self.start.cluster.resolver, wait_ms == 0 && is_informed) {
             match self.membership.request(now_ms, &self.image, applied) {
-                Request::Register(mut it) => {
-                    if Bug::ClaimAfterPowerLoss.is_planted() {
-                        let last = self.image.brokers.get(&it.broker_id);
-                        it.previous_broker_epoch = last.map_or(-1, |last| last.epoch);
-                    }
+                Request::Register(it) => {
                     link.send(core, &broker_registration::API, timeout, |_| it)
                 }
                 Request::Heartbeat(it) => link.send(core, &broker_heartbeat::API, timeout, |_| it),

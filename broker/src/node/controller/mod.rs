@@ -188,8 +188,8 @@ impl LocalController {
             let why = failure.to_string();
             return self.fail(cx, &why);
         }
-        let (log, is_early) = (&hosted.partition.log, Bug::PublishEarly.is_planted());
-        let durable = if is_early { log.written_offset() } else { log.durable_offset() };
+        let log = &hosted.partition.log;
+        let durable = Bug::PublishEarly.corrupt(log.durable_offset(), log.written_offset());
         let commands = self.machine.committed(durable);
         self.run_commands(cx, commands);
         self.run_queued(cx);

@@ -15,7 +15,6 @@ use ringlog_machines::slab::Key;
 
 use crate::node::context::Context;
 use crate::node::message::Completion;
-use crate::planted::Bug;
 
 /// The delay in milliseconds before a failed snapshot is tried again.
 const RETRY_MS: i64 = 10_000;
@@ -65,10 +64,7 @@ impl Snapshots {
         cx.run_background(self.newest_bytes(), move || {
             let bytes = snapshot::encode(&image, last_append_ms);
             let file = SnapshotFile { id, bytes: bytes.len() as u64, written_ms };
-            let written = match Bug::SkipSnapshotFlush.is_planted() {
-                true => data.write_at(path_of(id), 0, &bytes),
-                false => data.replace(path_of(id), &bytes),
-            };
+            let written = data.replace(path_of(id), &bytes);
             Completion::SnapshotWritten(written.map(|()| file))
         });
     }

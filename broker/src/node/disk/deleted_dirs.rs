@@ -18,7 +18,6 @@ use ringlog_wire::Uuid;
 
 use crate::node::disk::blocking::carry_out;
 use crate::node::disk::space::DiskSpace;
-use crate::planted::Bug;
 
 /// The deleted directories of all shards.
 pub struct DeletedDirs {
@@ -57,9 +56,6 @@ impl DeletedDirs {
         self.lock().insert(dir.to_owned(), marked);
         if let Err(error) = self.free_name(dir) {
             tracing::warn!(dir, %error, "a deleted partition cannot be renamed: retrying");
-            if Bug::KeepLeftoverDirectory.is_planted() {
-                self.lock().remove(dir);
-            }
         }
     }
 

@@ -620,7 +620,7 @@ fn open_or_replace(
     freed
         .map_err(|error| OpenError::Disk { path: dir.clone().into(), error: disk_error(&error) })?;
     match Log::open(&mut disk, &dir, config.clone(), hint, topic.id) {
-        Err(OpenError::TopicId { found, .. }) if !Bug::KeepLeftoverDirectory.is_planted() => {
+        Err(OpenError::TopicId { found, .. }) => {
             let stray = datadir::stray_dir(&topic.name, index, random_uuid());
             tracing::warn!(dir, found, stray, "a directory of another topic is set aside");
             let renamed = disk.rename(dir.as_ref(), stray.as_ref());

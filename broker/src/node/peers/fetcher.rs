@@ -328,12 +328,11 @@ impl Fetcher {
         let Some((slot, position)) = self.awaiting(cx, of) else { return };
         match (data.error_code, diverging.zip(cx.logs.get(slot))) {
             (ErrorCode::None, Some(((epoch, end_offset), hosted))) => {
-                match hosted.partition.log.truncation_for(EpochEnd { epoch, end_offset }) {
-                    Truncation::To(offset) if Bug::TruncateOneLate.is_planted() => {
-                        truncate(cx, slot, Truncation::To(offset + 1))
-                    }
-                    truncation => truncate(cx, slot, truncation),
-                }
+                let end_offset =
+                    Bug::TruncateOneLate.corrupt(end_offset, end_offset.saturating_add(1));
+                let truncation =
+                    hosted.partition.log.truncation_for(EpochEnd { epoch, end_offset });
+                truncate(cx, slot, truncation);
             }
             (ErrorCode::None, _) if data.records.is_empty() => drop(self.failures.remove(&of)),
             (ErrorCode::None, _) => {

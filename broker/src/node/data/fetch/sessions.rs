@@ -96,11 +96,8 @@ impl Fetches {
                 from: TopicPartition { topic: id, index: entry.index },
                 leader_epoch: entry.wanted.leader_epoch,
                 offset: entry.wanted.offset,
-                last_fetched_epoch: if Bug::SessionForgetsEpoch.is_planted() {
-                    -1
-                } else {
-                    entry.wanted.last_fetched_epoch
-                },
+                last_fetched_epoch: Bug::SessionForgetsEpoch
+                    .corrupt(entry.wanted.last_fetched_epoch, -1),
                 log_start: entry.wanted.log_start,
                 bytes_max: entry.wanted.bytes_max,
                 place,
