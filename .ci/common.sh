@@ -53,6 +53,7 @@ install_compiler() {
 # What the suites with real processes need, apart from the Go and JavaScript clients.
 install_suite_tools() {
     install_compiler
+    need curl curl --version
     need kcat kcat -V
     need default-jdk-headless javac -version
     need maven mvn --version

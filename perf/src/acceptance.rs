@@ -7,6 +7,7 @@ pub mod clients;
 pub mod cluster;
 pub mod compaction;
 pub mod crash;
+pub mod documents;
 pub mod equality;
 pub mod exactly_once;
 pub mod hostile;

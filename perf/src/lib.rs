@@ -9,6 +9,7 @@
 //! | `exactly-once` | transactions, Kafka Streams and Kafka Connect on a broker that is killed |
 //! | `equality` | compaction and retention leave what Apache Kafka's leave |
 //! | `compaction` | ten million updates are compacted, and a producer's latency is measured |
+//! | `documents` | the commands of the README and of the getting-started page work |
 //! | `soak` | an hour at half load: memory, descriptors and latency must not drift |
 //! | `record` | a proxy that keeps clients' frames as seeds for the fuzz targets |
 //! | `clients` | foreign clients and Kafka's own file checker against each way of running Ringlog |
@@ -38,7 +39,9 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-use acceptance::{clients, cluster, compaction, crash, equality, exactly_once, hostile, soak};
+use acceptance::{
+    clients, cluster, compaction, crash, documents, equality, exactly_once, hostile, soak,
+};
 pub use failure::Failure;
 
 /// Experiments with Ringlog and its peers.
@@ -82,6 +85,8 @@ enum Experiment {
     ExactlyOnce(exactly_once::Arguments),
     /// The same histories, compacted and expired by Ringlog and by Apache Kafka, must be equal
     Equality(equality::Arguments),
+    /// Run the commands of the README and of the getting-started page, and check their output
+    Documents,
     /// Compact ten million updates, and measure a producer's latency meanwhile
     Compaction(compaction::Arguments),
     /// Half load with retention and compaction: memory, descriptors and latency must not drift
@@ -109,6 +114,7 @@ pub fn main() -> ExitCode {
         Experiment::ExactlyOnce(arguments) => exactly_once::run(&place, &arguments),
         Experiment::Equality(arguments) => equality::run(&place, &arguments),
         Experiment::Compaction(arguments) => compaction::run(&place, &arguments),
+        Experiment::Documents => documents::run(&place),
         Experiment::Soak(arguments) => soak::run(&place, &arguments),
         Experiment::Record(arguments) => record::run(&arguments),
     });
