@@ -30,7 +30,8 @@ use tracing_subscriber::{EnvFilter, reload};
 /// death.
 const SIGXFSZ: i32 = 25;
 
-/// The exit code of a process that left something undone because it was told to.
+/// The exit code when a signal ends the broker without a clean shutdown: during the start, or on a
+/// second signal.
 const ENDED_BY_SIGNAL: i32 = 130;
 
 /// The clocks of the process.
