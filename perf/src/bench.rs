@@ -1,13 +1,14 @@
-//! Experiments from files: brokers, workloads, alternating runs, results, reports.
+//! The benchmarks. An experiment file defines brokers and workloads. This module runs them in
+//! alternating order, saves the results and writes the reports.
 //!
 //! | command | what it does |
 //! |--|--|
-//! | `run NAME…` | the experiments of those files, as one |
-//! | `first` | `run first`: one table against Apache Kafka and the ceiling |
-//! | `matrix` | every option of the broker, in slices |
-//! | `quick` | the shortest answer to "how fast is it here?" |
-//! | `report FOLDER` | the reports once more, from the rows |
-//! | `compare A B` | what changed between two results |
+//! | `run NAME…` | runs the named files as one experiment |
+//! | `first` | `run first`: compares Ringlog with Apache Kafka and the bare server (`ceiling`) |
+//! | `matrix` | measures every broker option, with one file (slice) per group of options |
+//! | `quick` | gives a rough result for this machine in about 3 minutes |
+//! | `report FOLDER` | regenerates the reports from saved results |
+//! | `compare A B` | shows what changed between two results |
 
 pub mod beside;
 pub mod charts;
@@ -40,7 +41,7 @@ use results::{Head, Results};
 use runner::{RunPolicy, Runner};
 use spec::{Experiment, Kind};
 
-/// What every experiment needs: topics are made and deleted with our own tool, whatever the broker.
+/// The programs that every experiment needs. `ringlog` creates and deletes topics on any broker.
 const PROGRAMS: [&str; 2] = ["ringlog-loadgen", "ringlog"];
 
 const QUICK: &str = "quick";
@@ -51,29 +52,29 @@ const QUICK_WINDOW: Pace = Pace { warmup: 1.0, seconds: 2.0 };
 const QUICK_ROUNDS: u32 = 2;
 const QUICK_WARMUP: f64 = 1.0;
 const QUICK_SECONDS: f64 = 1.5;
-/// After so long, its build included, `cargo perf quick` begins nothing that it need not, so that
-/// it ends within three minutes.
+/// After this time, which includes the build, `cargo perf quick` starts no optional runs. This
+/// makes it finish within 3 minutes.
 const QUICK_TIME_MAX: Duration = Duration::from_secs(155);
-/// How long `cargo perf quick` warms Apache Kafka up, in one go: a JVM needs it.
+/// The length of Apache Kafka's single warm-up run in `cargo perf quick`, for its JIT compiler.
 const KAFKA_WARM: Duration = Duration::from_secs(60);
-/// How long at least, however little the build has left. What Kafka then does is its first round.
+/// The shortest warm-up, if the build left little time. A shortened one is Kafka's first round.
 const KAFKA_WARM_MIN: Duration = Duration::from_secs(6);
-/// What the rounds of the first workload take.
+/// The time reserved for the rounds of the first workload.
 const QUICK_ROUNDS_TIME: Duration = Duration::from_secs(32);
 
-/// What every command that measures takes.
+/// The options that all benchmark commands share.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct Options {
-    /// Two short rounds: to see that everything runs, not to quote
+    /// Run two short rounds as a smoke test; the numbers are too imprecise to quote
     #[arg(long)]
     pub quick: bool,
-    /// How many rounds, instead of the files' own
+    /// Number of rounds [default: from the experiment file]
     #[arg(long, visible_alias = "runs")]
     pub rounds: Option<u32>,
-    /// Seconds measured in each run, instead of the files' own
+    /// Seconds measured in each run [default: from the experiment file]
     #[arg(long)]
     pub seconds: Option<f64>,
-    /// Seconds before that, instead of the files' own
+    /// Seconds of warm-up in each run [default: from the experiment file]
     #[arg(long)]
     pub warmup: Option<f64>,
     /// Only these workloads
@@ -85,20 +86,20 @@ pub struct Options {
     /// Leave Apache Kafka out
     #[arg(long)]
     pub without_kafka: bool,
-    /// Count no system calls
+    /// Do not count system calls
     #[arg(long)]
     pub without_syscalls: bool,
-    /// The brokers on the load's core and the load on theirs: for a machine whose disk interrupts
-    /// the load's core, which then pays for what the brokers write (see /proc/interrupts)
+    /// Swap the cores of the brokers and the load. Use this if disk interrupts go to the load's
+    /// core, where the brokers' writes would slow the load down (see /proc/interrupts)
     #[arg(long)]
     pub swap_cores: bool,
-    /// Another build of a broker, as ringlog=/tmp/other/ringlog; may be repeated
+    /// Use another build of a broker, such as ringlog=/tmp/other/ringlog; may be repeated
     #[arg(long, value_name = "BROKER=PROGRAM")]
     pub program: Vec<String>,
     /// Where the results go [default: perf/results/DATE-NAME]
     #[arg(long, value_name = "FOLDER")]
     pub into: Option<PathBuf>,
-    /// Say what would be run, and run nothing
+    /// Print the experiment without running it
     #[arg(long)]
     pub list: bool,
 }
@@ -159,7 +160,7 @@ pub fn run_matrix(place: &Place, arguments: &MatrixArguments) -> Result<(), Fail
     carry_out(place, experiment, &arguments.options)
 }
 
-/// The shortest answer to "how fast is it here?".
+/// Runs `cargo perf quick`: a rough measurement that takes about 3 minutes.
 pub fn run_quick(place: &Place, options: &Options) -> Result<(), Failure> {
     let mut options = Options { quick: true, without_syscalls: true, ..options.clone() };
     if !options.without_kafka {
@@ -167,22 +168,22 @@ pub fn run_quick(place: &Place, options: &Options) -> Result<(), Failure> {
             let java = process::run("java", ["-version"]);
             java.and_then(|_| Kafka::fetch(place)).map(drop).map_err(|failure| failure.to_string())
         };
-        // One waits for the network, the other for the processors.
+        // Download Kafka during the build: the download needs the network, the build the CPU.
         let (fetched, built) = std::thread::scope(|scope| {
             let fetching = scope.spawn(fetch);
             let built = place.build(&PROGRAMS).map(drop);
-            (fetching.join().expect("it does not panic"), built)
+            (fetching.join().expect("the download does not panic"), built)
         });
         built?;
         if let Err(failure) = fetched {
-            eprintln!("without Apache Kafka, which needs Java and Maven here: {failure}");
+            eprintln!("skipping Apache Kafka, which needs Java and Maven: {failure}");
             options.without_kafka = true;
         }
     }
     run_named(place, QUICK, &options)
 }
 
-/// Makes a folder's reports once more.
+/// Regenerates the reports of a results folder.
 pub fn run_report(arguments: &ReportArguments) -> Result<(), Failure> {
     let results = Results::read(&arguments.folder)?;
     report::write(&arguments.folder, &results)?;
@@ -195,7 +196,7 @@ fn all_of(place: &Place, name: &str, about: &str, names: &[String]) -> Result<Ex
     Experiment::merged(name, about, parts.collect::<Result<_, _>>()?)
 }
 
-/// Narrows an experiment to what was asked for.
+/// Applies the command line options to an experiment: filters, overrides and `--quick`.
 fn narrowed(mut experiment: Experiment, options: &Options) -> Result<Experiment, Failure> {
     for name in &options.brokers {
         experiment.broker(name)?;
@@ -242,7 +243,7 @@ fn narrowed(mut experiment: Experiment, options: &Options) -> Result<Experiment,
     Ok(experiment)
 }
 
-/// Runs an experiment, keeps its rows, writes and prints its reports.
+/// Runs an experiment, saves its rows, and writes and prints its reports.
 fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result<(), Failure> {
     let experiment = narrowed(experiment, options)?;
     if options.list {

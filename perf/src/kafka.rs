@@ -1,10 +1,10 @@
-//! Apache Kafka from Maven Central: the peer of every comparison and the oracle of the client
-//! matrix.
+//! Downloads Apache Kafka from Maven Central and runs it. It is the baseline of the benchmarks and
+//! the reference for the client checks.
 //!
-//! It runs as one combined KRaft node on its defaults, with the JVM flags of `kafka-run-class.sh`
-//! and those that its operations guide recommends for brokers: G1 with large regions, and a heap of
-//! 6 GB as far as the machine goes. The only settings beyond are what a single node needs:
-//! addresses, a data directory, replication factors of one.
+//! Kafka runs as one combined KRaft node. It gets the JVM flags of `kafka-run-class.sh` and those
+//! that its operations guide recommends: G1 with large regions, and a heap of up to 6 GB. Its
+//! settings are the defaults, except for what a single node needs: addresses, a data directory and
+//! replication factors of 1.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::Failure;
 use crate::place::Place;
 use crate::process::{self, Plan, Server, TemporaryFolder};
 
-/// The newest version of which every part is in Maven Central.
+/// The newest version for which all needed artifacts are in Maven Central.
 pub const VERSION: &str = "4.3.1";
 const SCALA_VERSION: &str = "2.13";
 const SLF4J_VERSION: &str = "1.7.36";
@@ -38,7 +38,7 @@ const BROKER_FLAGS: [&str; 4] = [
 ];
 /// JVM flags for programs that end before the optimising compiler would pay off.
 const SHORT_RUN_FLAGS: [&str; 3] = ["-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
-/// Kafka's guide gives the broker 6 GB; most of a small machine stays for the page cache.
+/// The 6 GB heap from Kafka's guide. Small machines use 1/4 of their memory, to leave page cache.
 const HEAP_MIB_MAX: u64 = 6144;
 
 /// Where Kafka's jars are.
@@ -49,17 +49,17 @@ pub struct Kafka {
 }
 
 impl Kafka {
-    /// For experiments that run none of it.
+    /// A placeholder for experiments that do not run Kafka.
     pub fn absent() -> Self {
         Self { libraries: PathBuf::new(), is_measured: true }
     }
 
-    /// Whether it can be run.
+    /// Whether Kafka's jars are available.
     pub fn is_there(&self) -> bool {
         !self.libraries.as_os_str().is_empty()
     }
 
-    /// Finds the jars in `perf/cache`, or has Maven bring them there.
+    /// Finds the jars in `perf/cache`, and downloads them with Maven if they are missing.
     pub fn fetch(place: &Place) -> Result<Self, Failure> {
         let libraries = place.cache().join(format!("kafka-{VERSION}"));
         // Another run may be fetching them.
@@ -91,7 +91,7 @@ impl Kafka {
         Self { is_measured: false, ..self }
     }
 
-    /// Formats an empty data directory and starts a broker on `address` = 127.0.0.1:port; its
+    /// Starts a broker on 127.0.0.1:`port`, after formatting its data directory if that is new. Its
     /// controller listens on the next port. `extra` holds further `key=value` settings.
     pub fn start(
         &self,
@@ -123,7 +123,7 @@ impl Kafka {
         })
     }
 
-    /// A prepared command for one of Kafka's classes; arguments are the caller's to add.
+    /// A command that runs one of Kafka's classes. The caller adds the arguments.
     pub fn tool(&self, class: &str) -> Command {
         let mut command = Command::new("java");
         command.args(SHORT_RUN_FLAGS);
@@ -132,7 +132,7 @@ impl Kafka {
         command
     }
 
-    /// How a broker is started, without what differs from one folder to another.
+    /// The broker's command line for reports, without paths that differ between runs.
     pub fn command_text(&self) -> Result<String, Failure> {
         Ok(format!("{} kafka.Kafka server.properties", broker_words(1)?.join(" ")))
     }
@@ -179,8 +179,8 @@ fn settings_text(data: &Path, port: u16, extra: &[&str]) -> String {
     text
 }
 
-/// What the user gives Maven's JVM, and the lighter compiler alone: it runs for seconds, beside a
-/// build that wants the processors, and so takes half as much of them.
+/// The JVM options for Maven: the user's `MAVEN_OPTS`, and only the C1 compiler. That halves
+/// Maven's CPU use, which matters because it runs in parallel with the Rust build.
 fn maven_options() -> String {
     let own = std::env::var("MAVEN_OPTS").unwrap_or_default();
     format!("-XX:TieredStopAtLevel=1 -XX:+UseSerialGC {own}")

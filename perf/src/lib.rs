@@ -1,25 +1,25 @@
-//! `cargo perf`: experiments that run brokers as processes and look at them from outside.
+//! `cargo perf`: experiments that run brokers as processes and observe them from outside.
 //!
 //! | command | what it does |
 //! |--|--|
-//! | `run`, `first`, `matrix`, `quick` | experiments from files, with Apache Kafka |
-//! | `report`, `compare` | their results once more, and what changed between two |
-//! | `crash` | `kill -9` at random moments under producers; nothing acknowledged may miss |
-//! | `hostile` | clients that mean harm, or too much, with well-behaved ones beside them |
-//! | `exactly-once` | transactions, Kafka Streams and Kafka Connect on a broker that is killed |
-//! | `equality` | compaction and retention leave what Apache Kafka's leave |
-//! | `compaction` | ten million updates are compacted, and a producer's latency is measured |
-//! | `documents` | the commands of the README and of the getting-started page work |
-//! | `soak` | an hour at half load: memory, descriptors and latency must not drift |
-//! | `record` | a proxy that keeps clients' frames as seeds for the fuzz targets |
-//! | `clients` | foreign clients and Kafka's own file checker against each way of running Ringlog |
-//! | `cluster` | Ringlog and Apache brokers in one KRaft cluster: clients, migration, faults |
+//! | `run`, `first`, `matrix`, `quick` | run benchmarks from files, compared with Apache Kafka |
+//! | `report`, `compare` | regenerate reports, and show what changed between two results |
+//! | `crash` | kills the broker at random moments; no acknowledged record may be lost |
+//! | `hostile` | runs malicious and overloading clients alongside well-behaved ones |
+//! | `exactly-once` | runs transactions, Kafka Streams and Kafka Connect while killing the broker |
+//! | `equality` | checks that compaction and retention give the same logs as in Apache Kafka |
+//! | `compaction` | compacts 10 million updates and measures a producer's latency |
+//! | `documents` | runs the commands of the README and of the getting-started page |
+//! | `soak` | runs for an hour at half load; memory, descriptors and latency must not drift |
+//! | `record` | runs a proxy that saves clients' frames as seeds for the fuzz targets |
+//! | `clients` | runs third-party clients and `kafka-dump-log` against each Ringlog configuration |
+//! | `cluster` | runs Ringlog and Apache brokers in one KRaft cluster: clients, migration, faults |
 //!
-//! Everything here is a client: no Ringlog code is linked in but the load generator and `wire`.
+//! This crate is only a client. The only Ringlog code that it links is `loadgen` and `wire`.
 
 #![forbid(unsafe_code)]
-// An experiment lives in real time, on real files and sockets: it is the world that the product's
-// state machines take as arguments.
+// This lint keeps clocks and I/O out of the broker's state machines. Experiments need real time,
+// files and sockets.
 #![allow(clippy::disallowed_methods)]
 
 mod acceptance;
@@ -44,14 +44,14 @@ use acceptance::{
 };
 pub use failure::Failure;
 
-/// Experiments with Ringlog and its peers.
+/// Benchmarks and acceptance tests for Ringlog.
 #[derive(Parser)]
 #[command(name = "perf", version)]
 struct Arguments {
     /// Folder for data directories [default: target/perf]
     #[arg(long, global = true)]
     work: Option<PathBuf>,
-    /// Folder with `ringlog` and its companions, to be used as they are [default: build them]
+    /// Folder with prebuilt `ringlog` and helper programs [default: build them]
     #[arg(long, global = true)]
     binaries: Option<PathBuf>,
     #[command(subcommand)]
@@ -60,30 +60,30 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Experiment {
-    /// Experiments from files in perf/experiments
+    /// Run experiments from files in perf/experiments
     Run(bench::RunArguments),
-    /// Ringlog, Apache Kafka and the ceiling of this machine in one table
+    /// Compare Ringlog, Apache Kafka and a bare server that shows this machine's limit
     First(bench::Options),
-    /// Every option of the broker, in slices
+    /// Measure the effect of every broker option
     Matrix(bench::MatrixArguments),
-    /// Within three minutes: how many messages a second, at which p99.9, against Apache Kafka
+    /// Compare throughput and p99.9 latency with Apache Kafka, in about three minutes
     Quick(bench::Options),
-    /// Make the reports of a folder of results once more
+    /// Regenerate the reports of a folder of results
     Report(bench::ReportArguments),
     /// What changed between two folders of results, and whether it is more than noise
     Compare(bench::compare::Arguments),
-    /// Kill the broker at random moments under producers; nothing acknowledged may miss
+    /// Kill the broker at random moments under load; no acknowledged record may be lost
     Crash(crash::Arguments),
-    /// Foreign clients and Kafka's file checker against each way of running Ringlog
+    /// Run third-party clients and kafka-dump-log against each Ringlog configuration
     Clients(clients::Arguments),
     /// Ringlog and Apache brokers in one cluster, under Apache Kafka's controllers
     #[command(subcommand)]
     Cluster(cluster::Experiment),
-    /// Clients that mean harm, or simply too much, with well-behaved ones beside them
+    /// Run malicious and overloading clients alongside well-behaved ones
     Hostile(hostile::Arguments),
-    /// Transactions, Kafka Streams and Kafka Connect on a broker that is killed; rebalance times
+    /// Kill the broker under transactions, Kafka Streams and Kafka Connect; measure rebalances
     ExactlyOnce(exactly_once::Arguments),
-    /// The same histories, compacted and expired by Ringlog and by Apache Kafka, must be equal
+    /// Check that compaction and retention give the same logs in Ringlog and Apache Kafka
     Equality(equality::Arguments),
     /// Run the commands of the README and of the getting-started page, and check their output
     Documents,
@@ -91,11 +91,11 @@ enum Experiment {
     Compaction(compaction::Arguments),
     /// Half load with retention and compaction: memory, descriptors and latency must not drift
     Soak(soak::Arguments),
-    /// Keep what clients and a broker say to each other, as seeds for the fuzz targets
+    /// Record the frames between clients and a broker, as seeds for the fuzz targets
     Record(record::Arguments),
 }
 
-/// `cargo perf` itself, from its arguments to its exit status.
+/// The entry point of `cargo perf`: parses the arguments and runs the experiment.
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let is_quick = matches!(arguments.experiment, Experiment::Quick(_));

@@ -1,4 +1,4 @@
-//! Runs of `ringlog-loadgen`, each a process of its own on its own core.
+//! Runs `ringlog-loadgen` as a child process, optionally pinned to a core.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,22 +13,22 @@ use crate::process;
 /// Percentiles in microseconds.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 pub struct Latency {
-    /// Half were at most this.
+    /// The median.
     pub p50_us: f64,
-    /// 99 % were at most this.
+    /// The 99th percentile.
     pub p99_us: f64,
-    /// 99.9 % were at most this.
+    /// The 99.9th percentile.
     pub p999_us: f64,
 }
 
-/// What experiments read of the load generator's JSON.
+/// The fields of the load generator's JSON report that the experiments use.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Report {
     /// Messages acknowledged or read while measuring.
     pub messages: u64,
     /// Messages, the warm-up included.
     pub messages_total: u64,
-    /// While measuring.
+    /// The message rate during the measurement.
     pub messages_per_second: f64,
     /// Millions of bytes of record batches a second.
     pub megabytes_per_second: f64,
@@ -38,13 +38,13 @@ pub struct Report {
     pub reconnections: u64,
     /// Requests sent again.
     pub retries: u64,
-    /// Requests of the connection that was served least; of producers only.
+    /// The request count of the least served connection. Only producers report it.
     pub served_least: Option<u64>,
-    /// Requests of the connection that was served most.
+    /// The request count of the most served connection.
     pub served_most: Option<u64>,
     /// What `--verify` found.
     pub verification: Option<Value>,
-    /// Everything, as it was printed.
+    /// The complete JSON report.
     #[serde(skip)]
     pub raw: Value,
 }
@@ -59,7 +59,7 @@ impl Report {
     }
 }
 
-/// The load generator, built.
+/// Runs the load generator, which must already be built.
 #[derive(Clone, Debug)]
 pub struct Loadgen {
     program: PathBuf,
@@ -67,12 +67,12 @@ pub struct Loadgen {
 }
 
 impl Loadgen {
-    /// `binaries` holds the program; `cpu` is where it runs.
+    /// `binaries` is the folder that holds the program, and `cpu` is the core to pin it to.
     pub fn new(binaries: &Path, cpu: Option<usize>) -> Self {
         Self { program: binaries.join("ringlog-loadgen"), cpu }
     }
 
-    /// `workload` and the arguments of all workloads, then those of this one.
+    /// The command that runs the subcommand `workload` with the common options and `arguments`.
     pub fn command(&self, workload: &str, bootstrap: impl ToString, arguments: &[&str]) -> Command {
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL"]).arg(&self.program).arg(workload);
@@ -94,7 +94,7 @@ impl Loadgen {
         Report::parse(&process::output_of(&mut self.command(workload, bootstrap, arguments))?)
     }
 
-    /// Runs a workload and returns its report even when a check of it failed.
+    /// Runs a workload. Returns whether it succeeded, and its report even if a check failed.
     pub fn run_checked(
         &self,
         workload: &str,
@@ -110,19 +110,19 @@ impl Loadgen {
     }
 }
 
-/// A workload that runs beside the experiment.
+/// A load generator process that runs in the background.
 pub struct Running {
     child: Child,
 }
 
 impl Running {
-    /// Starts it. To be called from the main thread only, see [`process`].
+    /// Starts the process. Call this from the main thread only; see [`process`].
     pub fn start(command: &mut Command) -> Result<Self, Failure> {
         let command = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         Ok(Self { child: command.spawn()? })
     }
 
-    /// Whether it has ended.
+    /// Whether the process has exited.
     pub fn is_over(&mut self) -> Result<bool, Failure> {
         Ok(self.child.try_wait()?.is_some())
     }
@@ -132,14 +132,14 @@ impl Running {
         process::run("kill", ["-INT", &self.child.id().to_string()]).map(drop)
     }
 
-    /// Interrupts it, and reads the report as [`Running::finish`] does.
+    /// Interrupts the workload, and reads the report as [`Running::finish`] does.
     pub fn stop(self) -> Result<Option<Report>, Failure> {
         self.interrupt()?;
         self.finish()
     }
 
-    /// Waits for the end and reads the report. `None`: it failed before it began, as when the
-    /// broker is gone while it asks for its topic.
+    /// Waits for the process to exit and reads its report. Returns `None` if it failed without a
+    /// report, for example because the broker was down when it requested the topic's metadata.
     pub fn finish(mut self) -> Result<Option<Report>, Failure> {
         use std::io::Read as _;
         let mut text = String::new();

@@ -12,10 +12,10 @@ use crate::process;
 const SECONDS_PER_DAY: u64 = 86_400;
 const AUTOGROUPS: &str = "/proc/sys/kernel/sched_autogroup_enabled";
 
-/// Where and on what an experiment ran.
+/// The machine on which an experiment ran, with the commit and the date.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Machine {
-    /// As the kernel names it.
+    /// The CPU model from `/proc/cpuinfo`.
     pub cpu: String,
     /// How many cores this process may use.
     pub cores: usize,
@@ -23,15 +23,15 @@ pub struct Machine {
     pub kernel: String,
     /// Main memory.
     pub memory_gib: u64,
-    /// Abbreviated, with `+` when the work tree differs from it. Programs that were built before
-    /// know theirs.
+    /// The abbreviated commit id, with `+` if the work tree has changes. For prebuilt programs, it
+    /// comes from their `--version`.
     pub commit: String,
     /// YYYY-MM-DD, UTC.
     pub date: String,
 }
 
 impl Machine {
-    /// Reads it all.
+    /// Collects the information about this machine.
     pub fn read(place: &Place) -> Result<Self, Failure> {
         let cpu_text = fs::read_to_string("/proc/cpuinfo")?;
         let cpu_line = cpu_text.lines().find(|line| line.starts_with("model name"));
@@ -55,24 +55,24 @@ impl Machine {
     }
 }
 
-/// All processes have equal shares of the cores while this lives.
+/// Disables Linux's autogroup scheduling until this guard is dropped.
 ///
-/// Linux groups them by session, and its autogroup scheduling (6.18) was seen to keep a kernel
-/// thread, which ends direct writes, off a busy core for six seconds.
+/// Autogroups divide CPU time by session instead of by process. On Linux 6.18, they were seen to
+/// keep the kernel thread that completes direct writes off a busy core for 6 seconds.
 #[derive(Debug)]
 pub struct WithoutAutogroups {
     was_on: bool,
 }
 
 impl WithoutAutogroups {
-    /// Switches them off, if they are on and the rights allow it.
+    /// Disables autogroups if they are enabled and this process has the permission.
     pub fn begin() -> Self {
         let is_on = fs::read_to_string(AUTOGROUPS).is_ok_and(|text| text.trim() == "1");
         let was_on = is_on && fs::write(AUTOGROUPS, "0").is_ok();
         if was_on {
-            eprintln!("{AUTOGROUPS} is 0 until this ends");
+            eprintln!("setting {AUTOGROUPS} to 0 for this run");
         } else if is_on {
-            eprintln!("{AUTOGROUPS} is 1: writes may wait for seconds beside busy clients");
+            eprintln!("cannot set {AUTOGROUPS} to 0: busy clients may delay writes for seconds");
         }
         Self { was_on }
     }
@@ -83,7 +83,7 @@ impl Drop for WithoutAutogroups {
         if self.was_on
             && let Err(error) = fs::write(AUTOGROUPS, "1")
         {
-            eprintln!("{AUTOGROUPS} stays 0: {error}");
+            eprintln!("cannot restore {AUTOGROUPS} to 1: {error}");
         }
     }
 }

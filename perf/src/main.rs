@@ -1,5 +1,5 @@
-//! `cargo perf`. All of it is in the library, which compiles while what it needs is still being
-//! optimised.
+//! `cargo perf`. The code is in the library, because Cargo can compile a library while its
+//! dependencies are still being optimised.
 
 #![forbid(unsafe_code)]
 

@@ -6,8 +6,8 @@ use std::process::Command;
 use crate::Failure;
 use crate::process;
 
-/// The profile in which `cargo perf` builds itself, and that of what it measures: cargo names their
-/// folders so.
+/// Cargo profiles, which are also folder names in `target`. `cargo perf` itself is built with
+/// `quick`, and the programs that it measures normally with `release`.
 const QUICK: &str = "quick";
 const RELEASE: &str = "release";
 
@@ -20,19 +20,18 @@ pub struct Place {
 }
 
 impl Place {
-    /// `work` is where data directories go: `target/perf` unless said, on the disk of the
-    /// repository.
-    /// `built` holds programs to be taken as they are; without it they are built from the sources:
-    /// as a release, unless the answer has to come soon (`is_quick`).
+    /// Finds the folders. `work` holds the data directories and defaults to `target/perf`. `built`
+    /// is a folder of prebuilt programs. Without it, the programs are built from source, with the
+    /// release profile unless `is_quick` is set.
     pub fn find(
         work: Option<PathBuf>,
         built: Option<PathBuf>,
         is_quick: bool,
     ) -> Result<Self, Failure> {
         let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let root = manifest.parent().ok_or("perf lies in no repository")?.to_path_buf();
+        let root = manifest.parent().ok_or("the perf crate has no parent folder")?.to_path_buf();
         let executable = std::env::current_exe()?;
-        let mut beside = executable.parent().ok_or("perf lies in no folder")?.to_path_buf();
+        let mut beside = executable.parent().ok_or("perf's path has no parent")?.to_path_buf();
         if beside.ends_with(QUICK) && !is_quick {
             beside.set_file_name(RELEASE);
             std::fs::create_dir_all(&beside)?;
@@ -50,7 +49,7 @@ impl Place {
         &self.root
     }
 
-    /// What was downloaded and is not in the repository.
+    /// The folder for downloads, which are not checked in.
     pub fn cache(&self) -> PathBuf {
         self.root.join("perf/cache")
     }
@@ -60,7 +59,7 @@ impl Place {
         &self.binaries
     }
 
-    /// Whether these were built before, from whatever sources.
+    /// Whether the programs are prebuilt (`--binaries`), possibly from other sources.
     pub fn is_built(&self) -> bool {
         self.is_built
     }
@@ -70,9 +69,9 @@ impl Place {
         &self.work
     }
 
-    /// Brings programs of this workspace up to date, and returns the folder that holds them. They
-    /// are asked of the workspace: for one package alone cargo would choose other features of what
-    /// they have in common, and build most of it once more.
+    /// Builds programs of this workspace, and returns the folder that holds them. The build uses
+    /// `--workspace`: for a single package, Cargo would select other features of the shared
+    /// dependencies and rebuild most of them.
     pub fn build(&self, programs: &[&str]) -> Result<&Path, Failure> {
         if self.is_built {
             return Ok(&self.binaries);
@@ -81,13 +80,13 @@ impl Place {
             Some("debug") | None => "dev",
             Some(name) => name,
         };
-        let target = self.binaries.parent().ok_or("perf lies in no target folder")?;
+        let target = self.binaries.parent().ok_or("cannot find Cargo's target folder")?;
         let mut command = cargo();
         command.current_dir(&self.root).args(["build", "--quiet", "--profile", profile]);
         command.arg("--target-dir").arg(target);
         command.arg("--workspace");
         if profile == QUICK {
-            // As the alias `cargo perf` does: else half of it would be built once more.
+            // Use the same features as the alias `cargo perf`, to avoid rebuilding dependencies.
             command.arg("--no-default-features");
         }
         for program in programs {

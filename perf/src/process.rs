@@ -1,8 +1,8 @@
-//! Servers as child processes: started pinned, awaited, measured and always ended.
+//! Starts, measures and stops servers as child processes.
 //!
-//! Invariant: no server outlives the experiment. `Drop` kills it, and `setpriv --pdeathsig KILL`
-//! covers our own sudden death. That signal fires when the *thread* that spawned the child ends, so
-//! servers are started from the main thread only. `taskset` and `setpriv` replace themselves by the
+//! Invariant: no server outlives the experiment. `Drop` kills the server, and if this program
+//! crashes, `setpriv --pdeathsig KILL` does. That signal fires when the *thread* that spawned the
+//! child ends, so servers are started from the main thread only. `taskset` and `setpriv` exec the
 //! server, so the child's process id is the server's.
 
 use std::ffi::OsStr;
@@ -21,12 +21,12 @@ pub const SERVER_CPU: &str = "0";
 /// The core of the load and of the experiment itself.
 pub const LOAD_CPU: usize = 1;
 
-/// How long a server may take until it listens. A JVM on a busy core needs seconds, and Kafka,
-/// after a kill, waits for its own former session to end.
+/// How long a server may take to start listening. A JVM on a busy core needs seconds, and after a
+/// kill, Kafka waits for its previous session to expire.
 const START_WAIT_MAX: Duration = Duration::from_secs(120);
 /// How long a clean stop may take.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
-/// How often a starting server is asked; also the resolution of start-up times.
+/// How often a starting server is polled. This is also the resolution of start-up times.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const CONNECT_WAIT_MAX: Duration = Duration::from_millis(200);
 /// Linux reports process times to user space in hundredths of a second on every architecture.
@@ -36,7 +36,7 @@ const PORTS_LAST: u16 = 31_000;
 
 /// What to run and where.
 pub struct Plan<'a> {
-    /// What messages call it.
+    /// The server's name in error messages.
     pub name: &'a str,
     /// The program and its arguments.
     pub command: Vec<String>,
@@ -56,7 +56,7 @@ pub struct Server {
     pub address: SocketAddr,
     /// From the spawn to the first accepted connection.
     pub start_time: Duration,
-    /// Its output.
+    /// The file that receives the server's output.
     pub log: PathBuf,
 }
 
@@ -117,7 +117,7 @@ impl Server {
         }
     }
 
-    /// How it ended; `None` while it runs.
+    /// The server's exit status, or `None` while it is running.
     pub fn exit_status(&mut self) -> Result<Option<ExitStatus>, Failure> {
         Ok(self.child.try_wait()?)
     }
@@ -161,14 +161,14 @@ impl Server {
         bytes.ok_or_else(|| self.failure("/proc/PID/io has no rchar"))
     }
 
-    /// `kill -9`, at once.
+    /// Kills the server with `kill -9`.
     pub fn kill(mut self) -> Result<(), Failure> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// SIGTERM, then waits for the clean end.
+    /// Sends SIGTERM and waits for the server to exit.
     pub fn stop(mut self) -> Result<ExitStatus, Failure> {
         run("kill", ["-TERM", &self.id().to_string()])?;
         let started = Instant::now();
@@ -199,7 +199,7 @@ impl Drop for Server {
     }
 }
 
-/// utime and stime: fields 14 and 15, counted behind the command name, which may hold anything.
+/// The sum of utime and stime, fields 14 and 15. Skips the command name, which may contain spaces.
 fn ticks_of(stat: &str) -> Option<u64> {
     let (_, rest) = stat.rsplit_once(") ")?;
     let mut fields = rest.split(' ').skip(11);
@@ -208,8 +208,8 @@ fn ticks_of(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// How long this process has been running. `cargo run` becomes the program that it has built, so a
-/// build counts.
+/// How long this process has been running. This includes the build, because `cargo run` execs the
+/// program that it has built.
 pub fn age() -> Result<Duration, Failure> {
     let stat = fs::read_to_string("/proc/self/stat")?;
     let uptime = fs::read_to_string("/proc/uptime")?;
@@ -220,14 +220,14 @@ pub fn age() -> Result<Duration, Failure> {
     ))
 }
 
-/// Ticks from the system's start to the process's: field 22.
+/// The process's start time in ticks since boot: field 22 of `/proc/PID/stat`.
 fn start_of(stat: &str) -> Option<u64> {
     let (_, rest) = stat.rsplit_once(") ")?;
     rest.split(' ').nth(19)?.parse().ok()
 }
 
-/// Runs a command to its end and returns its standard output; anything but success is an error that
-/// shows what it said.
+/// Runs a command and returns its standard output. If the command fails, the error contains the end
+/// of its output.
 pub fn run<S: AsRef<OsStr>>(
     program: &str,
     arguments: impl IntoIterator<Item = S>,
@@ -235,7 +235,7 @@ pub fn run<S: AsRef<OsStr>>(
     output_of(Command::new(program).args(arguments))
 }
 
-/// This thread, and those that it starts, run on one core.
+/// Pins the main thread to one core. Threads and processes that it starts later inherit this.
 pub fn pin_to(cpu: usize) -> Result<(), Failure> {
     let arguments = ["-pc".to_string(), cpu.to_string(), std::process::id().to_string()];
     run("taskset", arguments).map(|_| ())
@@ -260,7 +260,7 @@ pub fn output_of(command: &mut Command) -> Result<String, Failure> {
         .into())
 }
 
-/// Both output streams in one text, as a person would see them, and whether it succeeded.
+/// Runs a command. Returns whether it succeeded, and its stdout followed by its stderr.
 pub fn everything_of(command: &mut Command) -> Result<(bool, String), Failure> {
     let output = command.stdin(Stdio::null()).output().map_err(|error| named(command, error))?;
     let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -305,7 +305,7 @@ pub fn tail(text: &str) -> String {
 pub fn free_ports(count: u16) -> Result<u16, Failure> {
     let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
     let step = count.max(10);
-    // Another start for each process, so that two experiments side by side rarely meet.
+    // Start at a port that depends on the process id, so that parallel experiments rarely collide.
     let offset = (std::process::id() % 1000) as u16 * 10;
     let mut base = PORTS_FIRST + offset % (PORTS_LAST - PORTS_FIRST);
     while base + count < PORTS_LAST {
@@ -331,7 +331,7 @@ impl TemporaryFolder {
         Ok(Self(path))
     }
 
-    /// Where it is.
+    /// The folder's path.
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -345,7 +345,7 @@ impl Drop for TemporaryFolder {
     }
 }
 
-/// Writes a file whole.
+/// Creates or replaces a file with these bytes.
 pub fn write_file(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     use io::Write;
     let mut file = File::create(path).map_err(|error| format!("{}: {error}", path.display()))?;

@@ -1,16 +1,16 @@
-//! `cargo perf record`: a proxy between clients and a broker that keeps what they say, frame by
-//! frame, as seeds for the fuzz targets (`wire/fuzz/corpus`).
+//! `cargo perf record`: a proxy between clients and a broker that saves their frames as seeds for
+//! the fuzz targets (`wire/fuzz/corpus`).
 //!
-//! Start the broker on another loopback address than it advertises, so that clients come here:
+//! Make the broker listen on one loopback address and advertise the proxy's address:
 //!
 //! ```text
 //! ringlog --listen 127.0.0.2:9092 --advertised-host 127.0.0.1 --shards 1
 //! cargo perf record --listen 127.0.0.1:9092 --broker 127.0.0.2:9092 --into wire/fuzz/corpus
 //! ```
 //!
-//! A request is kept as its frame's content; a response as the key and the version that it answers
-//! (two bytes each), then its frame's content. The same content is kept once, whatever its
-//! correlation id was.
+//! A request is saved as its frame's content. A response is saved as the API key and version of its
+//! request (2 bytes each), followed by its frame's content. Correlation ids are set to 0, so that
+//! equal frames are saved only once.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -22,14 +22,14 @@ use std::thread;
 
 use crate::Failure;
 
-/// Frames above this are passed on and not kept.
+/// Larger frames are forwarded but not saved.
 const KEPT_BYTES_MAX: usize = 2048;
-/// What anybody may send.
+/// The largest frame that the proxy accepts.
 const FRAME_BYTES_MAX: usize = 100 << 20;
-/// Key, version, correlation id.
+/// The length of a request's API key, version and correlation id.
 const PREFIX_BYTES: usize = 8;
 
-/// Between whom.
+/// The options of `cargo perf record`.
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Where clients connect
@@ -43,7 +43,7 @@ pub struct Arguments {
     into: PathBuf,
 }
 
-/// What one connection's requests were, until they are answered: correlation id to key and version.
+/// A connection's unanswered requests: a map from correlation id to API key and version.
 type InFlight = Arc<Mutex<HashMap<[u8; 4], [u8; 4]>>>;
 
 struct Recorder {
@@ -68,7 +68,7 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         for (is_answer, (from, to)) in pairs.into_iter().enumerate() {
             let (recorder, asked) = (recorder.clone(), asked.clone());
             thread::spawn(move || {
-                // Either side may end the connection whenever it likes.
+                // An error is normal here: either side may close the connection at any time.
                 let _ = recorder.pass_on(from, &to, &asked, is_answer == 1);
                 let _ = to.shutdown(std::net::Shutdown::Both);
             });

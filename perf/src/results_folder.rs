@@ -7,7 +7,7 @@ use crate::Failure;
 use crate::machine::Machine;
 use crate::place::Place;
 
-/// `perf/results/DATE-NAME`, or the next free one; a quick run leaves nothing in the repository.
+/// Returns `perf/results/DATE-NAME`, numbered if it exists. Quick runs go to the work folder.
 pub fn results_folder(
     place: &Place,
     machine: &Machine,

@@ -1,4 +1,4 @@
-//! Markdown tables, and the few statistics that stand in them.
+//! Markdown tables, and the simple statistics that they show.
 
 /// Rows of text under a heading, printed with aligned columns.
 pub struct Table {
@@ -43,7 +43,7 @@ impl Table {
 /// Median and range of repeated measurements.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
-    /// The middle one; of an even number, the mean of the two in the middle.
+    /// The median. For an even number of values, it is the mean of the two middle ones.
     pub median: f64,
     /// The smallest.
     pub low: f64,
@@ -52,7 +52,7 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// `None` without a measurement.
+    /// Computes the median and range. Returns `None` if there are no values.
     pub fn of(values: impl IntoIterator<Item = f64>) -> Option<Self> {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
@@ -65,13 +65,13 @@ impl Spread {
         Some(Self { median, low, high })
     }
 
-    /// In another unit.
+    /// Multiplies all three values by `scale`, to convert them to another unit.
     pub fn scaled(&self, scale: f64) -> Self {
         let Self { median, low, high } = *self;
         Self { median: median * scale, low: low * scale, high: high * scale }
     }
 
-    /// `median (low–high)`, each with this many significant digits.
+    /// Formats as `median (low–high)`, with 3 significant digits each.
     pub fn text(&self) -> String {
         if self.low == self.high {
             return significant(self.median);

@@ -1,7 +1,5 @@
-//! Every rule of the protocol that brokers usually get wrong, and that this release can meet, has a
-//! test that names it: `fn rule_NN…`, anywhere in the workspace.
-//!
-//! The numbers are those of `wire/PROTOCOL.md`.
+//! Checks that each protocol rule in `wire/PROTOCOL.md` has a test, unless this release cannot meet
+//! the rule. A test refers to a rule by its name, `fn rule_NN…`, in any crate except `perf`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -30,7 +28,7 @@ fn rust_files(folder: &Path, out: &mut Vec<PathBuf>) {
     }
 }
 
-/// The rules that the names of functions name: `rule_9_…`, `rule_49b_…`, `rules_25_and_27_…`,
+/// The rule numbers in the function names in `text`: `rule_9_…`, `rule_49b_…`, `rules_25_and_27_…`,
 /// `rules_25_to_27_…`.
 fn named(text: &str) -> BTreeSet<u32> {
     let mut found = BTreeSet::new();

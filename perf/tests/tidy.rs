@@ -1,6 +1,6 @@
-//! The repository checks itself: the conventions that no compiler enforces.
+//! Checks the repository's conventions that the compiler does not enforce.
 //!
-//! Each check lists all its offenders; the limits stand here.
+//! Each check lists all its violations. The size limits are defined in this file.
 
 #[path = "tidy/citations.rs"]
 mod citations;
@@ -25,7 +25,7 @@ const LINE_CHARACTERS_MAX: usize = 100;
 const FUNCTION_LINES_MAX: usize = 70;
 const FILE_LINES_MAX: usize = 900;
 const CRATES: [&str; 6] = ["wire", "storage", "shard", "broker", "loadgen", "perf"];
-/// The only edges between our crates (ARCHITECTURE.md).
+/// The allowed dependencies between our crates (ARCHITECTURE.md).
 const EDGES: [(&str, &[&str]); 7] = [
     ("wire", &[]),
     ("storage", &["wire"]),
@@ -35,9 +35,9 @@ const EDGES: [(&str, &[&str]); 7] = [
     ("loadgen", &["wire", "shard"]),
     ("perf", &["loadgen", "wire"]),
 ];
-/// Where `unsafe` may stand: these modules and what lies under them.
+/// The modules that may contain `unsafe`, including their submodules.
 const UNSAFE_DRAWER: [&str; 3] = ["shard/src/uring", "shard/src/lane", "shard/src/buf"];
-/// Spelled so that this file does not contain them.
+/// Markers of unfinished work. They are split up so that this file passes its own check.
 const UNFINISHED: [&str; 3] = [concat!("FIX", "ME"), concat!("TO", "DO"), concat!("XX", "X")];
 const UNFINISHED_MACROS: [&str; 3] = ["todo!", "dbg!", "unimplemented!"];
 
@@ -109,7 +109,7 @@ fn unsafe_has_one_drawer() {
             offenders.extend(lines.map(|line| format!("{}:{line}: unsafe", source.path)));
         }
         let parts: Vec<&str> = source.path.split('/').collect();
-        // shard's programs are crates of their own, without the drawer.
+        // The library `shard` may use `unsafe`. Its programs are separate crates and may not.
         let is_crate_root = match parts[..] {
             [name, "src", "lib.rs" | "main.rs"] | [_, name @ "machines", "src", "lib.rs"] => {
                 name != "shard"
@@ -166,7 +166,7 @@ fn nothing_is_left_unfinished() {
     assert_none("unfinished", &offenders);
 }
 
-/// A file that no `mod` names is compiled by nobody.
+/// A file that no `mod` declaration names is never compiled.
 #[test]
 fn no_file_is_dead() {
     let sources = sources();
@@ -179,7 +179,7 @@ fn no_file_is_dead() {
     for source in &sources {
         let parts: Vec<&str> = source.path.split('/').collect();
         let (Some(crate_name), Some(file)) = (parts.first(), parts.last()) else { continue };
-        // Cargo finds these by itself; nested projects have their own.
+        // Crate roots need no `mod` declaration, including those of nested projects.
         let is_root = matches!(*file, "lib.rs" | "main.rs" | "build.rs")
             || matches!(parts[..], [_, "tests" | "benches" | "examples", _] | [_, "src", "bin", _])
             || matches!(parts[..], [_, "fuzz", "fuzz_targets", _]);
@@ -208,7 +208,7 @@ fn functions(source: &Source) -> Vec<(String, usize, usize)> {
             .chars()
             .take_while(|c| c.is_alphanumeric() || *c == '_')
             .collect();
-        // A pointer type has no name, a declaration ends before a body begins.
+        // Skip function pointer types, which have no name, and declarations without a body.
         let mut brackets = 0;
         let body = code[at..].iter().position(|byte| {
             match byte {

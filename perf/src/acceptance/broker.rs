@@ -1,4 +1,4 @@
-//! The brokers an experiment may run, behind one way to start and stop them.
+//! Starts and stops Ringlog or Apache Kafka through one interface.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -9,14 +9,14 @@ use crate::kafka::Kafka;
 use crate::place::Place;
 use crate::process::{self, Plan, Server};
 
-/// A way of running a broker.
+/// Which broker to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Apache Kafka on its defaults.
     Kafka,
     /// Ringlog with this many shards.
     Ringlog {
-        /// One pinned thread each.
+        /// Each shard is one pinned thread.
         shards: u16,
     },
 }
@@ -33,7 +33,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// How a broker is to be started; starting twice with one plan is a restart on the same data.
+/// How to start a broker. Starting twice with the same setup restarts it on the same data.
 pub struct Setup<'a> {
     /// Which broker.
     pub kind: Kind,
@@ -41,9 +41,9 @@ pub struct Setup<'a> {
     pub folder: &'a Path,
     /// Its first port.
     pub port: u16,
-    /// Cores to pin to, as `taskset` takes them; empty: no pinning.
+    /// The cores to pin the broker to, in `taskset` syntax. Empty means no pinning.
     pub cpus: &'a str,
-    /// Broker defaults by Kafka's names, as `key=value`.
+    /// Broker settings with Kafka's names, as `key=value`.
     pub settings: &'a [&'a str],
     /// Further arguments of `ringlog`.
     pub arguments: &'a [&'a str],
@@ -58,7 +58,7 @@ pub struct Brokers<'a> {
 }
 
 impl<'a> Brokers<'a> {
-    /// Builds `ringlog`.
+    /// Builds `ringlog` if `kinds` includes it.
     pub fn build(place: &'a Place, kafka: &'a Kafka, kinds: &[Kind]) -> Result<Self, Failure> {
         let is_ours = |kind: &Kind| matches!(kind, Kind::Ringlog { .. });
         let binaries =
@@ -86,7 +86,7 @@ impl Setup<'_> {
         ([127, 0, 0, 1], self.port).into()
     }
 
-    /// Stops the broker cleanly; Ringlog must then report success (a JVM reports the signal).
+    /// Stops the broker cleanly. Ringlog must exit with status 0; a JVM's status is not checked.
     pub fn stop(&self, server: Server) -> Result<(), Failure> {
         let log = server.log.clone();
         let status = server.stop()?;

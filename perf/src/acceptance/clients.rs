@@ -1,11 +1,12 @@
-//! `cargo perf clients`: every Kafka client against each way of running Ringlog.
+//! `cargo perf clients`: runs every Kafka client against each configuration of Ringlog.
 //!
-//! For each combination a fresh broker is started, all of them side by side, for clients wait more
-//! than they work; the client programs play one scenario against it, two at a time (but those that
-//! change the broker's own settings), each under topics of its own; then it is stopped cleanly, and
-//! Kafka's file checker reads what they left. The scenario is trusted because Apache Kafka passes
-//! it (`--server kafka`), and what Kafka answered is what Ringlog must answer, but for the
-//! differences that are listed with their reasons.
+//! Each configuration gets a fresh broker. The brokers run in parallel, because the clients mostly
+//! wait. The client programs run the same scenario, two at a time, each on its own topics. Programs
+//! that change broker settings run alone. Then the broker is stopped cleanly, and `kafka-dump-log`
+//! checks its files.
+//!
+//! Apache Kafka passes the scenario (`--server kafka`), which validates it. Ringlog must give the
+//! same answers as Kafka, except for the differences that are listed with their reasons.
 
 mod answers;
 pub mod install;
@@ -43,20 +44,20 @@ const PACE: [&str; 4] = [
     "group.consumer.heartbeat.interval.ms=300",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms=500",
 ];
-/// How many client programs talk to a broker at a time.
+/// How many client programs run against one broker at the same time.
 const PROGRAMS_AT_ONCE: usize = 2;
-/// How many ports a broker may take.
+/// The number of ports reserved for each broker.
 const PORTS: u16 = 8;
-/// Topics of which it is known how many records must lie in their files.
+/// Prefixes of the partition directories for which the expected number of records is known.
 const COUNTED: [&str; 2] = ["kcat-codec-", "perf-"];
 
-/// What to run against.
+/// The options of `cargo perf clients`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Numbers of shards
+    /// Shard counts to test, with one broker for each
     #[arg(long, value_delimiter = ',', default_value = "1,2")]
     shards: Vec<u16>,
-    /// The broker to test; with `kafka` its answers are kept as what is right
+    /// The broker to test; with `kafka`, its answers are saved as the expected ones
     #[arg(long, default_value = "ringlog")]
     server: ServerName,
     /// Only these clients
@@ -65,7 +66,7 @@ pub struct Arguments {
     /// Only these checks, or families of checks
     #[arg(long, value_delimiter = ',')]
     check: Vec<String>,
-    /// Keep the results, and make the table in perf/clients/README.md from them
+    /// Save the results, and regenerate the table in perf/clients/README.md from them
     #[arg(long, conflicts_with_all = ["client", "check"])]
     write_readme: bool,
 }
@@ -77,13 +78,13 @@ enum ServerName {
 }
 
 impl Arguments {
-    /// Whether every client plays every check, so that what is missing is missing.
+    /// Whether all clients run all checks, with no filter.
     fn is_whole(&self) -> bool {
         self.client.is_empty() && self.check.is_empty()
     }
 }
 
-/// What one combination showed.
+/// The results for one broker configuration.
 struct Shown {
     reported: BTreeMap<String, CheckResults>,
     /// What went wrong with the broker itself or its files.
@@ -98,15 +99,15 @@ struct Clients<'a> {
     only: Vec<String>,
 }
 
-/// All clients against one way of running the broker.
+/// A run of all clients against one broker configuration.
 struct Combination<'a> {
     clients: &'a Clients<'a>,
     kind: &'a Kind,
-    /// The first of [`PORTS`].
+    /// The first of the broker's [`PORTS`] ports.
     port: u16,
 }
 
-/// Runs the matrix; an error when anything failed.
+/// Runs all clients against all configurations. Returns an error if anything failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let only = program::named(&arguments.check)?;
     let kinds = kinds_of(arguments);
@@ -139,7 +140,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     if problems.is_empty() {
         return Ok(());
     }
-    Err(format!("{} complaints:\n  {}", problems.len(), problems.join("\n  ")).into())
+    Err(format!("{} problems:\n  {}", problems.len(), problems.join("\n  ")).into())
 }
 
 fn kinds_of(arguments: &Arguments) -> Vec<Kind> {
@@ -156,7 +157,7 @@ pub fn settings() -> Vec<&'static str> {
     settings
 }
 
-/// Complaints about answers that are not Kafka's.
+/// Returns a message for each unexpected difference between Ringlog's answers and Kafka's.
 fn compared(
     place: &Place,
     arguments: &Arguments,
@@ -197,8 +198,8 @@ impl Combination<'_> {
         println!("{}: {text}", self.kind);
     }
 
-    /// Everything against one broker. Only a broker that does not start, or does not live to the
-    /// end, is an error of its own.
+    /// Runs all checks against one broker. Returns an error only if the broker fails to start or
+    /// dies. Failed checks are part of the result.
     fn run(&self) -> Result<Shown, Failure> {
         let name = format!("clients-{}", self.port);
         let folder = TemporaryFolder::new(self.clients.place.work(), &name)?;
@@ -247,7 +248,7 @@ impl Combination<'_> {
         Ok(Shown { reported, problems })
     }
 
-    /// Where to tell of Kafka's tools that are called from here; `None` when nobody asked.
+    /// The results to which the tool checks in this file are added. `None` if they are not wanted.
     fn tools_of<'b>(
         &self,
         reported: &'b mut BTreeMap<String, CheckResults>,
@@ -255,7 +256,7 @@ impl Combination<'_> {
         reported.get_mut(install::KAFKA_CLI).filter(|_| self.clients.only.is_empty())
     }
 
-    /// Tells of a command line class; what two right brokers share is only that it went well.
+    /// Records the result of a Kafka tool. Its output varies, so only success is compared.
     fn tell(&self, reported: &mut CheckResults, name: &str, result: Result<String, Failure>) {
         let check = format!("{}{name}", program::TOOLS);
         let line = match result {
@@ -272,7 +273,7 @@ impl Combination<'_> {
         reported.insert(check, line);
     }
 
-    /// All client programs: some at a time, then those that need the broker for themselves.
+    /// Runs all client programs: first in parallel, then those that need exclusive use, one by one.
     fn run_programs(&self, visit: &Visit<'_>) -> BTreeMap<String, CheckResults> {
         let all = Mutex::new(BTreeMap::new());
         for (is_alone, at_once) in [(false, PROGRAMS_AT_ONCE), (true, 1)] {
@@ -361,7 +362,7 @@ fn is_failed(line: &Line) -> bool {
     line.result == Outcome::Fail
 }
 
-/// How many records kcat's codec checks have left, as far as they passed.
+/// The number of records that kcat wrote in the codec checks that passed.
 fn sent_by_kcat(reported: &CheckResults) -> u64 {
     let is_sent = |codec: &&&str| {
         reported.get(&format!("codec/{codec}")).is_some_and(|line| line.result == Outcome::Pass)
@@ -378,8 +379,8 @@ fn brokers_shown(setup: &Setup<'_>) -> Result<String, Failure> {
     }
 }
 
-/// Kafka's tools print what went wrong in a callback and end well all the same. That a topic is
-/// made at its first use is no trouble: they warn of it and ask again.
+/// Whether a Kafka tool printed an error, which it can do and still exit with status 0. The warning
+/// about a topic that is being auto-created is ignored, because the tool retries.
 fn has_errors(text: &str) -> bool {
     let is_error = |line: &str| ["Exception", "ERROR", "WARN"].iter().any(|w| line.contains(w));
     text.lines().any(|line| is_error(line) && !line.contains("reported a recoverable issue"))

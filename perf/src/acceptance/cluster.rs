@@ -1,8 +1,8 @@
-//! `cargo perf cluster`: Ringlog and Apache brokers as processes of one KRaft cluster, whose
-//! controllers are Apache Kafka's.
+//! `cargo perf cluster`: runs Ringlog and Apache brokers as processes in one KRaft cluster, with
+//! Apache Kafka's controllers.
 //!
 //! Every experiment ends by waiting for full ISRs and comparing the `.log` bytes of all replicas.
-//! With `--brokers kafka,kafka,kafka`, Apache Kafka is the oracle of the experiment itself.
+//! Use `--brokers kafka,kafka,kafka` to validate an experiment itself against Apache Kafka.
 
 mod admin;
 mod bad_input;
@@ -44,7 +44,7 @@ pub enum Experiment {
     Chaos(chaos::Arguments),
     /// Messages a second and CPU per GB of three Ringlogs and three Apache brokers
     Bench(bench::Arguments),
-    /// How long writes stand still with thousands of partitions, and beside a failed disk
+    /// How long writes stall with thousands of partitions, and when a follower's disk fails
     Stalls(stalls::Arguments),
     /// Raise metadata.version and transaction.version under load
     Versions,
@@ -52,7 +52,7 @@ pub enum Experiment {
     BadInput,
 }
 
-/// Runs an experiment; an error when a promise was broken.
+/// Runs an experiment. Returns an error if a check failed.
 pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
     let mut promises = Promises::default();
     let (name, outcome) = match experiment {

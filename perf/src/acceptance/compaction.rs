@@ -1,8 +1,9 @@
-//! `cargo perf compaction`: what compacting many updates leaves, and what it costs a producer.
+//! `cargo perf compaction`: checks the result of compacting many updates, and measures the effect
+//! on a producer's latency.
 //!
-//! Each pair starts a new broker and writes the updates with compaction off. A producer then runs
-//! twice at a fixed rate, on another topic of the same shard: once alone, and once from the
-//! cleaner's first reads until it has replaced the last segment. The order alternates.
+//! Each pair of measurements starts a new broker and writes the updates with compaction off. A
+//! producer then runs twice at a fixed rate, on another topic of the same shard: once alone, and
+//! once while the cleaner runs. The order of the two runs alternates.
 
 use std::os::unix::fs::MetadataExt;
 use std::thread::sleep;
@@ -23,9 +24,9 @@ use crate::table::Spread;
 
 /// The limit of the producer's p99 during compaction, as a multiple of its p99 alone.
 const P99_RATIO_MAX: f64 = 1.2;
-/// No pair begins that would probably end later than this.
+/// The time limit of the experiment. A pair is skipped if it would probably exceed the limit.
 const TIME_MAX: Duration = Duration::from_secs(600);
-/// The longest that the producer is measured alone.
+/// The maximum duration of the producer's run without compaction.
 const ALONE_MAX: Duration = Duration::from_secs(10);
 /// Updates in a batch: 50 KB.
 const BATCH_UPDATES: u64 = 1000;
@@ -34,7 +35,7 @@ const SEGMENT_MS: i64 = 1_800_000;
 /// Once an otherwise idle broker has read this many bytes, its cleaner is running.
 const STARTED_BYTES: u64 = 256 << 10;
 
-/// The size of the experiment.
+/// The options of `cargo perf compaction`.
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Updates in each pair
@@ -43,7 +44,7 @@ pub struct Arguments {
     /// Distinct keys
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// Pairs of measurements, as far as they fit into ten minutes
+    /// Pairs of measurements; fewer are run if they would take more than ten minutes
     #[arg(long, default_value_t = 10)]
     pairs: u32,
     /// The producer's messages a second, in requests of 100 × 100 bytes
@@ -65,7 +66,7 @@ struct Pair {
     checked: Checked,
 }
 
-/// Runs the experiment; an error when a promise was broken.
+/// Runs the experiment. Returns an error if a check failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let machine = Machine::read(place)?;
     place.build(&["ringlog-loadgen", "ringlog"])?;

@@ -1,7 +1,7 @@
-//! A blocking client for experiments that decide every byte of a log.
+//! A blocking Kafka client for experiments that must control every byte of a log.
 //!
-//! It talks to one broker, about partition 0 of each topic, in versions that still name topics.
-//! Every error code in a response is an error.
+//! It talks to one broker and uses partition 0 of each topic. It uses API versions that identify
+//! topics by name. Any error code in a response is returned as an error.
 
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
@@ -215,7 +215,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Has the broker create `__consumer_offsets`, and waits until the group's coordinator serves.
+    /// Makes the broker create `__consumer_offsets`, and waits until the group's coordinator is up.
     pub fn await_coordinator(&mut self, group: &str, topic: &str) -> Result<(), Failure> {
         let request =
             find_coordinator::FindCoordinatorRequest { key: group.into(), ..Default::default() };

@@ -1,10 +1,10 @@
-//! `cargo perf crash`: `kill -9` of the broker at random moments under three idempotent producers.
+//! `cargo perf crash`: kills the broker with `kill -9` at random moments while three idempotent
+//! producers write to it.
 //!
 //! Each producer is a process that stamps its messages and logs every acknowledgement. After each
-//! kill the broker is started again on the same data and must answer for every partition. At the
-//! end one reader goes through all of it: what was acknowledged must lie at its offset, and nothing
-//! may be lost, repeated, reordered or damaged. One seed decides the moments; the rest is real
-//! time.
+//! kill, the broker restarts on the same data and must serve every partition. At the end, a
+//! consumer reads everything. Every acknowledged record must be at its offset, and no record may be
+//! lost, duplicated, reordered or corrupt. The seed determines only the times of the kills.
 
 use std::fs;
 use std::path::PathBuf;
@@ -27,9 +27,9 @@ use crate::table::{Spread, Table};
 
 const PRODUCERS: usize = 3;
 const TOPIC: &str = "crash";
-/// A producer's life; the next one takes over with a new id, so that ids are handed out under fire.
+/// How long a producer runs. Its successor needs a new id, so id allocation is tested under kills.
 const PRODUCER_SECONDS: u64 = 10;
-/// From serving again to the next kill.
+/// The range of the time between the broker serving again and the next kill.
 const UPTIME_MS_MIN: u64 = 50;
 const UPTIME_MS_MAX: u64 = 900;
 const SERVE_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -37,19 +37,19 @@ const ASK_INTERVAL: Duration = Duration::from_millis(2);
 /// `ListOffsets` understands this as the end of the log.
 const LATEST: i64 = -1;
 
-/// How hard to try.
+/// The options of `cargo perf crash`.
 #[derive(clap::Args)]
 pub struct Arguments {
     /// How many times the broker is killed
     #[arg(long, default_value_t = 50)]
     kills: u32,
-    /// Decides the moments of the kills
+    /// Seed for the times of the kills
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Shards of the broker
     #[arg(long, default_value_t = 2)]
     shards: u16,
-    /// Partitions that are written to, a third of them by each request
+    /// Partitions to write to; each request covers a third of them
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(3..))]
     partitions: u32,
     /// How the broker writes: auto, direct or buffered
@@ -60,7 +60,7 @@ pub struct Arguments {
     kafka: bool,
 }
 
-/// One producer place: the process that fills it now, and the log its processes share.
+/// A sequence of producer processes: the current process, and the acknowledgement log they share.
 struct Producer {
     running: Option<Running>,
     log: PathBuf,
@@ -76,7 +76,7 @@ struct Crash<'a> {
     serving: Vec<Duration>,
 }
 
-/// Runs the experiment; an error when a promise was broken.
+/// Runs the experiment. Returns an error if a check failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let kind = match arguments.kafka {
         true => Kind::Kafka,
@@ -137,7 +137,7 @@ impl Crash<'_> {
         self.report(is_clean, &read, &log)
     }
 
-    /// Lets time pass while every place is filled with a live producer.
+    /// Waits for `time`, and meanwhile replaces every producer process that has exited.
     fn keep_producing(&mut self, time: Duration) -> Result<(), Failure> {
         let until = Instant::now() + time;
         loop {
@@ -193,7 +193,7 @@ impl Crash<'_> {
         }
     }
 
-    /// Serving means: each partition's leader tells where its log ends.
+    /// Waits until the leader of every partition answers a ListOffsets request.
     fn await_serving(&self, server: &mut Server) -> Result<(), Failure> {
         let common = common_options(&self.setup.address().to_string(), self.partitions)?;
         let started = Instant::now();
@@ -208,7 +208,7 @@ impl Crash<'_> {
         }
     }
 
-    /// Reads everything and holds it against the three logs of acknowledgements.
+    /// Reads all records and checks them against the three acknowledgement logs.
     fn check(&self) -> Result<(bool, Report), Failure> {
         let mut lines = String::new();
         for producer in &self.producers {
@@ -257,7 +257,7 @@ impl Crash<'_> {
             fs::copy(log, &kept)?;
             let offenders = serde_json::to_string_pretty(&verdict["offenders"])?;
             let kept = kept.display();
-            return Err(format!("a promise was broken (broker's log: {kept}):\n{offenders}").into());
+            return Err(format!("verification failed (broker's log: {kept}):\n{offenders}").into());
         }
         Ok(())
     }
@@ -281,7 +281,7 @@ fn ask_all(common: &Common) -> Result<(), Failure> {
     for (leader, partitions) in cluster.by_leader() {
         let ends = cluster.connect(leader)?.list_offsets(TOPIC, &partitions, LATEST)?;
         if ends.len() != partitions.len() {
-            return Err(format!("broker {leader} told {} ends", ends.len()).into());
+            return Err(format!("broker {leader} returned only {} end offsets", ends.len()).into());
         }
     }
     Ok(())

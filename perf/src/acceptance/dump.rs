@@ -1,7 +1,7 @@
-//! `kafka-dump-log` over every file of a stopped broker: does Kafka read what lies there?
+//! Runs `kafka-dump-log` on every file of a stopped broker, to check that Kafka can read them.
 //!
-//! What the tool may say is listed here, line by line. Everything else is a complaint, so that a
-//! warning which a later version words differently is not taken for success.
+//! The expected output lines are listed here, and any other line is a failure. This way, a warning
+//! that a later Kafka version rewords is not mistaken for success.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -13,9 +13,9 @@ use crate::process;
 
 const TOOL: &str = "org.apache.kafka.tools.DumpLogSegments";
 const METADATA_TOPIC: &str = "__cluster_metadata-0";
-/// The prefixes of all lines that the tool prints for a valid file. It takes -1 for the offset
-/// before every segment, and so reports a gap (the line after `Non-consecutive`) in each that does
-/// not begin at 0.
+/// The prefixes of all lines that the tool prints for a valid file. The tool assumes that offset -1
+/// precedes every segment. It therefore reports a gap (the last two prefixes) for each segment that
+/// does not begin at offset 0.
 const EXPECTED_STARTS: [&str; 10] = [
     "Dumping ",
     "Log starting offset: ",
@@ -28,13 +28,13 @@ const EXPECTED_STARTS: [&str; 10] = [
     "Non-consecutive offsets in ",
     "  -1 is followed by ",
 ];
-/// The active segment's index may be empty; it is sane then.
+/// The suffixes of the lines about a valid index. The active segment's index may be empty.
 const EXPECTED_ENDS: [&str; 2] = [" passed sanity check.", " is empty."];
-/// Linux takes arguments of 128 KiB; a path here has some 120 bytes.
+/// Files per call of the tool. Linux limits an argument to 128 KiB, and a path has about 120 bytes.
 const FILES_AT_ONCE: usize = 800;
 const PROBLEMS_SHOWN_MAX: usize = 5;
 
-/// What was found.
+/// The counts from a successful check.
 #[derive(Debug, Default)]
 pub struct Dumped {
     /// How many files were read.
@@ -107,7 +107,7 @@ pub fn check(kafka: &Kafka, data: &Path, name: &str, counted: &[&str]) -> Result
     }
     let count = problems.len();
     problems.truncate(PROBLEMS_SHOWN_MAX);
-    Err(format!("{count} complaints:\n  {}", problems.join("\n  ")).into())
+    Err(format!("{count} problems:\n  {}", problems.join("\n  ")).into())
 }
 
 /// Runs the tool over all files, as many at a time as a command line holds.
@@ -124,7 +124,7 @@ fn dumped(kafka: &Kafka, check: &Check, files: &[PathBuf]) -> Result<(bool, Stri
     Ok((is_success, text))
 }
 
-/// How many records the tool has shown in folders whose names begin with one of `counted`.
+/// The number of records that the tool printed for folders whose names begin with one of `counted`.
 fn records_of(text: &str, data: &Path, counted: &[&str]) -> u64 {
     let start = format!("Dumping {}/", data.display());
     let (mut records, mut is_counted) = (0, false);
@@ -137,7 +137,7 @@ fn records_of(text: &str, data: &Path, counted: &[&str]) -> u64 {
     records
 }
 
-/// A line of the tool that is not part of a sound file's description, cut to a readable length.
+/// Returns the line, truncated, if the tool would not print it for a valid file.
 fn problem(line: &str) -> Option<String> {
     const LINE_CHARACTERS_MAX: usize = 300;
     let is_expected = line.is_empty()

@@ -1,8 +1,9 @@
-//! `cargo perf equality`: compaction and retention leave what Apache Kafka's leave.
+//! `cargo perf equality`: checks that compaction and retention give the same logs as in Kafka.
 //!
-//! Each seed is a topic on both brokers. In a round both get the same batches while cleaning is
-//! off, then each cleans exactly once, and their logs are compared. After some rounds the brokers
-//! exchange their directories, with the last compaction half finished, and do one more round.
+//! Each seed is a topic on both brokers. In a round, both get the same batches while cleaning is
+//! off. Then each cleans exactly once, and their logs are compared. After some rounds comes the
+//! hand-over: the brokers swap data directories, with the last compaction half finished, and run
+//! one more round.
 
 mod history;
 mod swap;
@@ -31,7 +32,7 @@ const SETTINGS: [&str; 6] = [
     "log.cleaner.dedupe.buffer.size=2097152",
     "log.initial.task.delay.ms=0",
     "log.retention.check.interval.ms=200",
-    // The hand-over needs the replaced segments.
+    // Keep the replaced segments, which the hand-over needs to rewind a compaction.
     "log.segment.delete.delay.ms=3600000",
     // The histories' transactions have no coordinator.
     "transaction.partition.verification.enable=false",
@@ -39,30 +40,30 @@ const SETTINGS: [&str; 6] = [
 
 /// Counts something in a batch.
 type Count = fn(&ReadBatch) -> usize;
-/// What cleaning must have removed somewhere, or the comparison shows nothing.
+/// Each of these must be removed at least once in a run, or the comparison proves nothing.
 const REMOVED: [(&str, Count); 4] = [
     ("records removed", |batch| batch.records.len()),
     ("tombstones removed", |batch| batch.records.iter().filter(|it| !it.has_value).count()),
     ("keyless records removed", |batch| batch.records.iter().filter(|it| !it.has_key).count()),
     ("markers removed", |batch| usize::from(batch.header.is_control()) * batch.records.len()),
 ];
-/// What cleaning must have left somewhere.
+/// Each of these must be present after cleaning at least once in a run.
 const LEFT: [(&str, Count); 3] = [
     ("batches compared", |_| 1),
     ("batches that are empty", |batch| batch.records.is_empty().into()),
     ("batches with a delete horizon", |batch| batch.header.has_delete_horizon().into()),
 ];
 
-/// Which histories.
+/// The options of `cargo perf equality`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// How many histories are compacted; half as many more expire
+    /// Number of histories to compact; half as many additional ones test retention
     #[arg(long, default_value_t = 24)]
     seeds: u64,
     /// The first seed
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Rounds of writing and cleaning before the hand-over; a marker's removal takes up to three
+    /// Rounds of writing and cleaning before the brokers swap data; removing a marker takes up to 3
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Keep the results in perf/results
@@ -86,7 +87,7 @@ impl Side {
         Ok(Self { server, connection, data: DataDir(setup.data()) })
     }
 
-    /// Waits until the segments that lie wholly below the log start offset are gone.
+    /// Waits until all segments that are entirely below the log start offset are deleted.
     fn await_deletion(&mut self, topic: &str) -> Result<(), Failure> {
         wait_until(&format!("{topic} has lost its first records in {:?}", self.data.0), || {
             let start = self.connection.start_offset(topic)?;
@@ -99,11 +100,11 @@ impl Side {
 struct Topic {
     name: String,
     history: History,
-    /// `cleanup.policy` while it is cleaned.
+    /// The topic's `cleanup.policy` while cleaning is on.
     policy: &'static str,
-    /// The setting that keeps the cleaner away while it is written.
+    /// The setting that turns cleaning off while the topic is written.
     pause: &'static str,
-    /// Where the hand-over interrupts its compaction.
+    /// The stage at which the hand-over interrupts the topic's compaction.
     stage: Stage,
     /// What the next broker must serve after that interruption.
     recovered: Option<View>,
@@ -112,14 +113,14 @@ struct Topic {
 struct Equality {
     /// Apache Kafka, then Ringlog.
     sides: Vec<Side>,
-    /// Those that have been equal so far.
+    /// The topics that have been equal on both brokers so far.
     topics: Vec<Topic>,
     counts: BTreeMap<String, usize>,
     differences: u64,
     barriers: u32,
 }
 
-/// Runs the experiment; an error when the brokers differ.
+/// Runs the experiment. Returns an error if the brokers differ.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let (machine, kafka) = (Machine::read(place)?, Kafka::fetch(place)?.unmeasured());
     let ringlog = Kind::Ringlog { shards: 2 };
@@ -139,7 +140,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let setups = [setup(0, Kind::Kafka), setup(1, tested)];
     let mut sides = Vec::new();
     for setup in &setups {
-        // Ringlog refuses a directory that Kafka has formatted, so it formats both.
+        // Ringlog formats both directories, because it refuses one that Kafka has formatted.
         fs::create_dir(setup.folder)?;
         let format = Setup { kind: ringlog.clone(), settings: &[], ..*setup };
         format.stop(Side::of(brokers.start(&format)?, &format)?.server)?;
@@ -221,9 +222,9 @@ impl Equality {
         })
     }
 
-    /// Changes settings and waits until the logs have them. Kafka responds earlier than that, but
-    /// applies metadata in order: the first new topic may arrive together with the settings, the
-    /// second only after them.
+    /// Changes topic settings and waits until they take effect. Kafka responds before that, but it
+    /// applies metadata in order, so two new topics serve as a barrier. The first may arrive
+    /// together with the settings, but the second arrives only after them.
     fn alter(&mut self, changes: &[(&str, String)]) -> Result<(), Failure> {
         self.on_both(|side| side.connection.alter(changes))?;
         for _ in 0..2 {
@@ -312,7 +313,7 @@ impl Equality {
         Ok(())
     }
 
-    /// Writes topics with old timestamps, and sets limits that cost each at least one segment.
+    /// Writes topics with old timestamps, and sets retention limits that delete at least 1 segment.
     fn start_retention(&mut self, seeds: std::ops::Range<u64>) -> Result<Vec<String>, Failure> {
         let mut names = Vec::new();
         for seed in seeds {
@@ -321,13 +322,13 @@ impl Equality {
             self.create(&name, &format!("cleanup.policy={policy} min.cleanable.dirty.ratio=1"))?;
             let start_ms = now_ms() - (ROLLS as i64 + 1) * JUMP_MS;
             self.write(&name, &History::new(seed, Contents::default(), start_ms).round()?)?;
-            // How many segments stay. With none, the active segment has to roll.
+            // The number of segments to keep. If it is 0, the active segment has to roll.
             let kept = seed / 2 % (ROLLS + 1);
             let limit = if seed.is_multiple_of(2) {
                 format!("retention.ms={}", kept as i64 * JUMP_MS + JUMP_MS / 2)
             } else {
                 let data = &self.sides[0].data;
-                // Exactly their size, or one byte more, which keeps another segment.
+                // Use the exact size of the kept segments, or 1 byte more to keep another segment.
                 let mut bytes = u64::from(seed % 4 == 3 && kept < ROLLS);
                 for base_offset in data.segments(&name)?.into_iter().rev().take(kept as usize) {
                     bytes += data.file(&name, base_offset, "log").metadata()?.len();
@@ -348,7 +349,7 @@ impl Equality {
         Ok(())
     }
 
-    /// Restarts each broker on the other's directory, made to look as after a crash in mid-swap.
+    /// Restarts each broker on the other's directory, rewound to a crash during a segment swap.
     fn hand_over(&mut self, brokers: &Brokers<'_>, setups: &[Setup<'_>; 2]) -> Result<(), Failure> {
         let topics = std::mem::take(&mut self.topics);
         for (side, setup) in std::mem::take(&mut self.sides).into_iter().zip(setups) {

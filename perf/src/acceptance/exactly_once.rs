@@ -1,17 +1,16 @@
-//! `cargo perf exactly-once`: applications that rely on transactions and groups, unmodified, while
-//! they and the broker are killed.
+//! `cargo perf exactly-once`: runs unmodified applications that rely on transactions and consumer
+//! groups, and kills both them and the broker.
 //!
 //! | part | what it does |
 //! |--|--|
 //! | `streams` | Kafka Streams counts words under `exactly_once_v2` |
 //! | `connect` | Kafka Connect copies a file through a topic into a file |
 //! | `transfer` | processors of two client libraries move money between accounts |
-//! | `rebalance` | how long a large group takes to settle; nobody is killed |
+//! | `rebalance` | measures how long a large group takes to stabilize; nothing is killed |
 //!
-//! Input is known beforehand, made from one seed; output is read by consumers that see what is
-//! committed, of other client libraries than wrote it, during the kills and afterwards. Apache
-//! Kafka, under the same kills, is the oracle of the experiment itself. One broken promise fails
-//! the run.
+//! The input is generated from a seed. `read_committed` consumers read the output during the kills
+//! and again afterwards, also with a different client library than the one that wrote it. Running
+//! Apache Kafka under the same kills validates the experiment. Any failed check fails the run.
 
 mod broker;
 pub mod client;
@@ -41,25 +40,25 @@ use crate::place::Place;
 use harness::{Harness, Pace};
 use programs::Programs;
 
-/// Which parts, on what, and how hard.
+/// The options of `cargo perf exactly-once`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// A few minutes in all, for every change; the numbers are not to be quoted
+    /// Run a short version that takes a few minutes; its numbers are too imprecise to quote
     #[arg(long)]
     quick: bool,
     /// Parts to run
     #[arg(long, value_delimiter = ',', default_value = "streams,connect,transfer,rebalance")]
     parts: Vec<String>,
-    /// Which broker; rebalance times are taken of Apache Kafka as well
+    /// The broker to test; rebalance times are always measured for Apache Kafka as well
     #[arg(long, value_enum, default_value_t = ServerName::Ringlog)]
     server: ServerName,
     /// Shards of the broker
     #[arg(long, default_value_t = 2)]
     shards: u16,
-    /// How often the broker is killed under transfers [default: 100; quick: 10; Apache Kafka: 3]
+    /// Broker kills in the part `transfer` [default: 100; quick: 10; Apache Kafka: 3]
     #[arg(long)]
     kills: Option<u32>,
-    /// Decides the input and the moments of the kills
+    /// Seed for the input and the times of the kills
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
@@ -80,7 +79,7 @@ const PARTS: [(&str, Part); 4] = [
     ("rebalance", rebalance::run),
 ];
 
-/// Runs the parts; an error when a promise was broken.
+/// Runs the parts. Returns an error if a check failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let kind = match arguments.server {
         ServerName::Kafka => Kind::Kafka,
@@ -113,7 +112,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
 }
 
 fn pace(arguments: &Arguments) -> Pace {
-    // A JVM broker takes seconds to come back, and it is here to prove the experiment.
+    // Apache Kafka gets fewer kills: it restarts slowly, and only validates the experiment.
     let is_short = arguments.quick || arguments.server == ServerName::Kafka;
     let transfer_kills = match (arguments.server, arguments.quick) {
         (ServerName::Kafka, _) => 3,

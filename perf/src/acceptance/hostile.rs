@@ -1,10 +1,10 @@
 //! `cargo perf hostile`: malicious and overloading clients, alongside well-behaved ones.
 //!
-//! The broker has core 0 and all load core 1; attackers run at idle priority, so that what a good
-//! client sees is the broker's doing and not the attackers' CPU use. Each part starts a broker of
-//! its own, prints its rows, and says of each whether the promise was kept; one broken promise
-//! fails the run. Where a good client's latency is compared, its records are acknowledged from
-//! memory: the stalls of a shared disk would hide the effect.
+//! The broker runs on core 0 and all load on core 1. Attackers run at idle priority, so that their
+//! CPU use does not affect the latency of a well-behaved client. Each part starts its own broker
+//! and prints the result of each check. Any failed check fails the run. Where a well-behaved
+//! client's latency is compared, its records are acknowledged from memory, because the stalls of a
+//! shared disk would hide the effect.
 
 mod fairness;
 mod harness;
@@ -26,10 +26,10 @@ use crate::place::Place;
 use crate::process::{self, LOAD_CPU};
 use harness::{Harness, Pace};
 
-/// Which parts, and how long.
+/// The options of `cargo perf hostile`.
 #[derive(clap::Args)]
 pub struct Arguments {
-    /// Take about a minute in all, and judge no latency or throughput
+    /// Run for about a minute in total, and do not enforce latency or throughput limits
     #[arg(long)]
     quick: bool,
     /// Parts to run
@@ -38,7 +38,7 @@ pub struct Arguments {
     /// Malformed frames for each API [default: 1,000,000; quick: 3,000]
     #[arg(long)]
     frames: Option<u64>,
-    /// Decides what is malformed
+    /// Seed for the malformed frames
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }
@@ -53,7 +53,7 @@ const PARTS: [(&str, Part); 5] = [
     ("slow", slow::run),
 ];
 
-/// Runs the parts; an error when a promise was broken.
+/// Runs the parts. Returns an error if a check failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let pace = pace(arguments);
     let machine = Machine::read(place)?;

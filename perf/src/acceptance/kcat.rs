@@ -1,4 +1,4 @@
-//! kcat, the command line client that users try first.
+//! Helpers that run kcat, the command line Kafka client.
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
@@ -54,7 +54,7 @@ pub fn round_trip(
 fn compare(sent: &str, read: &str) -> Result<(), Failure> {
     let sent: Vec<&str> = sent.lines().collect();
     let mut is_seen = vec![false; sent.len()];
-    // The next offset and the last index of each partition.
+    // For each partition: the next expected offset and the index of the last message read.
     let mut partitions = std::collections::BTreeMap::<&str, (u64, Option<usize>)>::new();
     for line in read.lines() {
         let unreadable = || format!("kcat read an unexpected line: {line}");

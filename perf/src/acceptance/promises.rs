@@ -17,18 +17,19 @@ struct Row {
     part: &'static str,
     what: String,
     found: String,
-    /// What it may be at most or at least; empty: it is only told.
+    /// The limit, as text. Empty if the value is only reported.
     promise: String,
     is_kept: bool,
 }
 
-/// The lines of a result so far; each is printed as soon as it is known.
+/// The rows of an experiment's result. A promise is a limit that a measured value must meet. Each
+/// row is printed as soon as it is added.
 #[derive(Debug, Default)]
 pub struct Promises {
     /// The part of the experiment that rows belong to from now on.
     pub part: &'static str,
-    /// Whether this run is a test and no benchmark. A test reports the figures that depend on the
-    /// machine's speed without judging them; see [`Promises::of_speed`].
+    /// Whether this run is a test rather than a benchmark. A test reports the figures that depend
+    /// on the machine's speed, but does not enforce their limits; see [`Promises::of_speed`].
     pub ignores_speed: bool,
     rows: Vec<Row>,
     /// True during [`Promises::of_speed`] in a test.
@@ -36,7 +37,7 @@ pub struct Promises {
 }
 
 impl Promises {
-    /// A line whose promise was judged by the caller.
+    /// Adds a row for which the caller has already decided whether the limit was met.
     pub fn row(&mut self, what: &str, found: String, promise: String, is_kept: bool) {
         let (promise, is_kept) =
             if self.drops_limits { (String::new(), true) } else { (promise, is_kept) };
@@ -52,7 +53,7 @@ impl Promises {
         self.drops_limits = false;
     }
 
-    /// Something that is only told.
+    /// Adds a value that is only reported and has no limit.
     pub fn note(&mut self, what: &str, found: String) {
         self.row(what, found, String::new(), true);
     }
@@ -69,15 +70,15 @@ impl Promises {
         self.row(what, found, format!("≥ {} {unit}", significant(limit)), value >= limit);
     }
 
-    /// A count that must be this one.
+    /// Adds a count that must equal `wanted`.
     pub fn exactly(&mut self, what: &str, found: u64, wanted: u64) {
         self.row(what, found.to_string(), format!("= {wanted}"), found == wanted);
     }
 
-    /// Prints the table and keeps it in a results folder.
+    /// Prints the table and saves it in a results folder.
     ///
     /// # Errors
-    /// When a promise was broken, after the results are kept.
+    /// Fails if a limit was not met. The results are saved first.
     pub fn report(
         self,
         place: &Place,
@@ -114,7 +115,7 @@ impl Promises {
         println!("rows: {}", folder.display());
         match self.rows.iter().filter(|row| !row.is_kept).count() {
             0 => Ok(()),
-            broken => Err(format!("{broken} promises were broken").into()),
+            broken => Err(format!("{broken} checks failed").into()),
         }
     }
 }

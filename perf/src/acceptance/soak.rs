@@ -1,10 +1,10 @@
-//! `cargo perf soak`: a long run at half load, with retention and compaction at work.
+//! `cargo perf soak`: a long run at half load, with retention and compaction active.
 //!
-//! The load is idempotent producers and a consumer that checks every message, from a new process in
-//! each interval. One lasting connection updates a compacted topic and commits offsets; both are
-//! read back after each interval and after a final restart. Drift is the difference between the
-//! medians of the first and the last third of the intervals after the warm-up. A failed interval
-//! fails the experiment but does not end it.
+//! In each interval, a new process runs idempotent producers and a consumer that checks every
+//! message. One long-lived connection updates a compacted topic and commits offsets. Both are read
+//! back after each interval and after a final restart. Drift is the difference between the medians
+//! of the first and the last third of the intervals after the warm-up. A failed interval fails the
+//! experiment, but the run continues.
 
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
@@ -41,28 +41,28 @@ const CALIBRATION_SECONDS: u64 = 10;
 /// The pause between batches of updates, each of which is followed by a commit.
 const UPDATE_PAUSE: Duration = Duration::from_millis(50);
 const BATCH_UPDATES: u64 = 500;
-/// Metadata of a commit, bytes: fills a segment of `__consumer_offsets` in a quarter of a minute.
+/// Metadata bytes per commit. This fills a segment of `__consumer_offsets` in about 15 s.
 const COMMIT_BYTES: usize = 4000;
 /// Growth of resident memory that still counts as flat, MiB: the allocator's own fluctuation.
 const MEMORY_GROWTH_MIB_MAX: f64 = 16.0;
-/// Each partition may have one more file open, around a roll.
+/// The allowed growth in open files. Each partition may have one more open during a segment roll.
 const DESCRIPTOR_GROWTH_MAX: f64 = PARTITIONS as f64;
 const P999_RATIO_MAX: f64 = 1.1;
-/// One more segment in each partition, of four that are retained.
+/// The allowed growth in disk use: one more segment per partition, on top of the 4 retained.
 const DISK_RATIO_MAX: f64 = 1.25;
 /// Disk use at which retention has evidently fallen behind and the run ends, MiB.
 const DISK_MIB_MAX: f64 = 20_480.0;
 
-/// How long and how hard.
+/// The options of `cargo perf soak`.
 #[derive(clap::Args)]
 pub struct Arguments {
     /// How long the load runs; the first sixth is the warm-up
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(2..))]
     minutes: u64,
-    /// Forty seconds with small segments; latency, rate and disk use are printed but not judged
+    /// Run for 40 s with small segments; latency, rate and disk use are printed but not checked
     #[arg(long, conflicts_with = "minutes")]
     quick: bool,
-    /// Messages of 1000 bytes a second [default: half of the maximum, measured at the start]
+    /// Messages per second, of 1000 bytes each [default: half of the maximum measured at the start]
     #[arg(long)]
     rate: Option<f64>,
     /// Further arguments of `ringlog`
@@ -74,9 +74,9 @@ pub struct Arguments {
 struct Scale {
     seconds: u64,
     interval_seconds: u64,
-    /// Small enough for the cache to fill during the warm-up.
+    /// The value of `--memory`. It is small enough for the cache to fill during the warm-up.
     memory: &'static str,
-    /// A partition retains four segments. Those of the compacted topic are a sixteenth as large.
+    /// The segment size. A partition retains 4 segments. The compacted topic uses 1/16 of the size.
     segment_bytes: u64,
     keys: u64,
 }
@@ -96,8 +96,8 @@ const FULL: Scale = Scale {
     keys: 100_000,
 };
 
-/// One interval. Of its samples, memory is the median and disk use the maximum. Descriptors are the
-/// minimum, which a leak raises and files that are open for a moment do not.
+/// The measurements of one interval. Memory is the median of its samples, and disk use the maximum.
+/// Descriptors are the minimum, which shows a leak but ignores briefly opened files.
 struct Interval {
     rate: f64,
     resident_mib: f64,
@@ -117,7 +117,7 @@ struct Soak {
     verified: u64,
 }
 
-/// Runs the experiment; an error when a promise was broken.
+/// Runs the experiment. Returns an error if a check failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let scale =
         if arguments.quick { QUICK } else { Scale { seconds: arguments.minutes * 60, ..FULL } };

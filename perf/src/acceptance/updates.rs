@@ -20,7 +20,7 @@ struct Latest {
 /// The only writer of [`TOPIC`].
 pub struct Updates {
     random: Rng,
-    /// By key.
+    /// The latest record of each key, indexed by key.
     latest: Vec<Option<Latest>>,
 }
 
@@ -28,7 +28,7 @@ pub struct Updates {
 pub struct Checked {
     /// Keys whose last record is missing, or is not the one that was last acknowledged.
     pub wrong_keys: u64,
-    /// Records that are followed by another one of their key.
+    /// Records that compaction should have removed, because a later record has the same key.
     pub superseded: u64,
 }
 
@@ -61,7 +61,7 @@ impl Updates {
         Ok(base_offset)
     }
 
-    /// Reads the whole topic. Records at or above `cleaned_offset` supersede nothing.
+    /// Reads and checks the whole topic. Only records below `cleaned_offset` count as superseding.
     pub fn check(
         &self,
         connection: &mut Connection,

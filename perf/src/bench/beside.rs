@@ -12,21 +12,21 @@ use super::spec::{DiskWork, Workload};
 use crate::Failure;
 use crate::load::Running;
 
-/// The disk is kept busy for so much longer than a workload should take: its client has to start.
+/// How much longer than the workload the disk load runs, to cover the client's start-up time.
 const LONGER: Duration = Duration::from_millis(500);
 
-/// Both kinds, each if the workload has it.
+/// The running background loads. A workload may have either kind, both or none.
 pub struct Beside {
     load: Option<Running>,
     disk: Option<JoinHandle<io::Result<f64>>>,
 }
 
 impl Beside {
-    /// Starts them, for a little longer than the workload takes. To be called from the main thread
-    /// only, see [`crate::process`].
+    /// Starts the workload's background loads, which run about as long as the workload. Call this
+    /// from the main thread only; see [`crate::process`].
     ///
     /// # Errors
-    /// When the load generator does not start, or the disk's work makes no sense.
+    /// Fails if the load generator does not start, or if the disk load cannot be set up.
     pub fn start(
         workload: &Workload,
         clients: &Clients<'_>,
@@ -42,14 +42,14 @@ impl Beside {
         Ok(Self { load, disk })
     }
 
-    /// Waits for their ends and says how many megabytes a second they moved, if any.
+    /// Waits for the background loads to end. Returns their total MB/s, or `None` without any.
     ///
     /// # Errors
-    /// When one of them failed.
+    /// Fails if a background load failed.
     pub fn finish(self) -> Result<Option<f64>, Failure> {
         let mut rate = None;
         if let Some(load) = self.load {
-            let report = load.finish()?.ok_or("the load beside the workload did not begin")?;
+            let report = load.finish()?.ok_or("the background load failed to start")?;
             rate = Some(report.megabytes_per_second);
         }
         if let Some(disk) = self.disk {

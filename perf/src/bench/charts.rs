@@ -8,13 +8,13 @@ use super::results::{Results, Row};
 use super::spec::{Kind, Workload};
 use crate::table::{Spread, significant};
 
-/// Percentiles of a report without a curve.
+/// The percentiles to plot if a report has no full percentile curve.
 const FEW: [(f64, &str); 5] =
     [(50.0, "p50_us"), (90.0, "p90_us"), (99.0, "p99_us"), (99.9, "p999_us"), (99.99, "p9999_us")];
-/// Percentiles are the same when they are this close.
+/// The tolerance for comparing two percentiles for equality.
 const SAME: f64 = 1e-9;
 
-/// A picture and the end of its file's name.
+/// A chart, and the suffix of its file name.
 pub struct Chart {
     /// For example `latency` or `throughput`.
     pub kind: String,
@@ -22,7 +22,7 @@ pub struct Chart {
     pub svg: String,
 }
 
-/// All pictures of a workload.
+/// All charts of a workload.
 pub fn charts(results: &Results, workload: &Workload) -> Vec<Chart> {
     let mut charts = Vec::new();
     for (part, name) in
@@ -35,7 +35,7 @@ pub fn charts(results: &Results, workload: &Workload) -> Vec<Chart> {
     charts
 }
 
-/// What a closed loop is about.
+/// The name of the figure that is the main result of a closed-loop workload.
 pub fn main_figure(results: &Results, workload: &Workload) -> &'static str {
     let has = |figure: &&&str| {
         workload.brokers.iter().any(|b| results.spread(&workload.name, b, figure).is_some())
@@ -49,8 +49,8 @@ pub fn main_figure(results: &Results, workload: &Workload) -> &'static str {
     found.unwrap_or("messages_per_second")
 }
 
-/// One broker keeps its colour all through: Kafka the second, the ceiling the third, and
-/// the others those that are left, in the order of the experiment.
+/// A broker's colour index, which is the same in all charts. Kafka has 1 and the ceiling 2. The
+/// other brokers get the remaining indexes in the order of the experiment.
 fn colour_of(results: &Results, broker: &str) -> usize {
     let kind_of = |name: &str| results.head.experiment.broker(name).ok().map(|b| b.kind);
     let is_ringlog = |kind: Kind| matches!(kind, Kind::Ringlog | Kind::Address);
@@ -80,7 +80,7 @@ fn measured<'a>(
     results.rows_of(&workload.name, broker).filter(|row| row.round > 0)
 }
 
-/// The latency at each percentile, medians of the rounds in a band of their range.
+/// Plots latency by percentile. A line shows the median of the rounds, and a band their range.
 fn percentiles(results: &Results, workload: &Workload, part: &str, name: &str) -> Plot {
     let at = format!("{part}/latency");
     curves(results, workload, name, &|row| curve(row.report.pointer(&at)))
@@ -92,7 +92,7 @@ fn end_to_end(results: &Results, workload: &Workload) -> Plot {
     curves(results, workload, "end-to-end latency", &|row| curve(row.report.pointer(at)))
 }
 
-/// A line for each broker from a curve of each of its rounds.
+/// Plots one line per broker. `of` extracts the curve from the row of one round.
 fn curves(
     results: &Results,
     workload: &Workload,
@@ -134,7 +134,7 @@ fn curve(latency: Option<&Value>) -> Vec<(f64, f64)> {
     points
 }
 
-/// Rounds with the same places become one line; a place that a round lacks is left out.
+/// Merges the rounds' curves into one line. A percentile that any round lacks is left out.
 fn merged(rounds: &[Vec<(f64, f64)>], name: String, colour: usize) -> Option<Series> {
     let mut points = Vec::new();
     let mut range = Vec::new();
@@ -153,7 +153,7 @@ fn merged(rounds: &[Vec<(f64, f64)>], name: String, colour: usize) -> Option<Ser
     (points.len() > 1).then_some(Series { name, colour, dash, points, range, has_dots })
 }
 
-/// Throughput against latency: the p99 at each step of a sweep, of the round with the median knee.
+/// Plots latency against throughput for the steps of a sweep, from the round with the median knee.
 fn sweep(results: &Results, workload: &Workload) -> Plot {
     let mut all = Vec::new();
     for broker in &workload.brokers {
@@ -202,7 +202,7 @@ fn middle<'a>(rows: impl Iterator<Item = &'a Row>, figure: &str) -> Option<&'a R
     rows.get(rows.len().saturating_sub(1) / 2).copied()
 }
 
-/// Each workload's main figure, Ringlog's against Kafka's: one picture for all.
+/// One chart that compares the main figure of every workload between two brokers.
 pub fn overview(results: &Results, ours: &str, theirs: &str) -> Option<String> {
     let rows = results.workloads().filter_map(|workload| compared(results, workload, ours, theirs));
     let rows: Vec<Ratio> = rows.collect();
@@ -237,7 +237,7 @@ fn compared(results: &Results, workload: &Workload, ours: &str, theirs: &str) ->
     Some(Ratio { name: workload.title.clone(), detail, spread, verdict: verdict(median) })
 }
 
-/// A ratio in words, with a factor above 1. Against zero there is no factor.
+/// Describes a ratio in words, such as "2.00 × worse". The factor is omitted if it is infinite.
 fn verdict(times_better: f64) -> String {
     let (factor, word) =
         if times_better < 1.0 { (1.0 / times_better, "worse") } else { (times_better, "better") };

@@ -18,7 +18,7 @@ fn curves_are_medians_of_the_rounds() {
             [0.0, scale], [90.0, 2.0 * scale], [99.0, 3.0 * scale], [100.0, 9.0 * scale],
         ]}});
     }
-    // The last round lacks a place: the line does, too.
+    // The last round lacks a percentile, so the merged line omits that percentile.
     made.rows[2].report["latency"]["percentiles"].as_array_mut().unwrap().remove(1);
     let workload = &made.head.experiment.workloads[0];
     let plot = percentiles(&made, workload, "", "latency");

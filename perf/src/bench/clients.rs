@@ -12,39 +12,39 @@ use crate::load::Running;
 use crate::place::Place;
 use crate::process;
 
-/// What a client found.
+/// The result of one run of the load generator.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// Its figures.
+    /// The figures extracted from the report.
     pub figures: Figures,
-    /// What it moved, where it says so.
+    /// The amount of data transferred, if the report gives it.
     pub moved: Option<Moved>,
-    /// Its own report.
+    /// The load generator's JSON report.
     pub report: Value,
-    /// How it was started.
+    /// The command line.
     pub command: String,
 }
 
 /// How long a run is.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Pace {
-    /// Seconds before it is measured.
+    /// Seconds of warm-up before the measurement.
     pub warmup: f64,
     /// Seconds measured.
     pub seconds: f64,
 }
 
-/// Where a client is to go.
+/// The broker and topic that a client uses, and the cores that it runs on.
 pub struct Target<'a> {
     /// The broker.
     pub address: SocketAddr,
     /// The topic.
     pub topic: &'a str,
-    /// Cores of the client, as `taskset -c` takes them; empty: any.
+    /// The client's cores, in `taskset -c` syntax. Empty means no pinning.
     pub cpus: &'a str,
 }
 
-/// The clients, built.
+/// Runs the load generator, which must already be built.
 pub struct Clients<'a> {
     /// Where programs are.
     pub place: &'a Place,
@@ -59,9 +59,9 @@ impl Clients<'_> {
         target: &Target<'_>,
         pace: Pace,
     ) -> Result<Outcome, Failure> {
-        let name = workload.command.loadgen().ok_or("this workload has no load")?;
+        let name = workload.command.loadgen().ok_or("this workload runs no load generator")?;
         let mut words = words_of(&workload.options);
-        // A sweep has its own times for each step; a count of messages is an end as well.
+        // Add no duration to a sweep, which times its own steps, or to a run with `--messages`.
         let is_counted = words.iter().any(|word| word == "--messages");
         if workload.command != Command::Sweep && !is_counted {
             words.extend(timed(pace));
@@ -69,7 +69,7 @@ impl Clients<'_> {
         self.loadgen(name, &for_kind(words, broker), target)
     }
 
-    /// Writes what a run begins with: `line` are options of `produce`.
+    /// Fills the topic before a run. `line` holds the options for `ringlog-loadgen produce`.
     pub fn prepare(&self, broker: &Broker, line: &str, target: &Target<'_>) -> Result<(), Failure> {
         self.loadgen("produce", &for_kind(words_of(line), broker), target).map(drop)
     }
@@ -87,14 +87,14 @@ impl Clients<'_> {
         let report: Value = serde_json::from_str(text.trim()).map_err(unreadable)?;
         let moved = Moved::of_loadgen(&report);
         if moved.is_none() && report.get("steps").is_none() {
-            return Err(format!("{} moved nothing:\n{text}", shown(&command)).into());
+            return Err(format!("{} transferred no messages:\n{text}", shown(&command)).into());
         }
         let figures = figures::of_loadgen(&report);
         Ok(Outcome { figures, moved, report, command: shown(&command) })
     }
 
-    /// Starts what runs beside a workload, for a little longer than that takes. To be called from
-    /// the main thread only, see [`process`].
+    /// Starts a background load that lasts for the workload's warm-up and measurement. Call this
+    /// from the main thread only; see [`process`].
     pub fn start_beside(
         &self,
         line: &str,
@@ -128,7 +128,7 @@ impl Clients<'_> {
     }
 }
 
-/// The load generator's words for such a broker.
+/// Adds the load generator arguments that this kind of broker needs.
 fn for_kind(mut words: Vec<String>, broker: &Broker) -> Vec<String> {
     if broker.kind == Kind::Ceiling {
         words.push("--bare".into());
@@ -136,7 +136,7 @@ fn for_kind(mut words: Vec<String>, broker: &Broker) -> Vec<String> {
     words
 }
 
-/// A client's command that dies with us, on those cores, perhaps only when nobody else wants them.
+/// A command prefix that applies `cpus` and idle priority, and kills the client when `perf` exits.
 fn pinned(cpus: &str, is_idle: bool) -> Process {
     let mut words = vec!["--pdeathsig", "KILL"];
     if !cpus.is_empty() {
@@ -150,7 +150,7 @@ fn pinned(cpus: &str, is_idle: bool) -> Process {
     command
 }
 
-/// The words of a command line without quotes.
+/// Splits a command line at whitespace. Quotes are not supported.
 pub fn words_of(text: &str) -> Vec<String> {
     text.split_whitespace().map(String::from).collect()
 }
@@ -159,7 +159,7 @@ fn timed(pace: Pace) -> Vec<String> {
     words_of(&format!("--warmup {} --duration {}", pace.warmup, pace.seconds))
 }
 
-/// A command as a person would type it, without what only serves the experiment.
+/// Formats a command as a person would type it, without the `setpriv` wrapper.
 fn shown(command: &Process) -> String {
     let words = command.get_args().map(|word| word.to_string_lossy());
     let words: Vec<_> = words.skip_while(|word| word == "--pdeathsig" || word == "KILL").collect();

@@ -1,8 +1,8 @@
 //! `cargo perf compare A B`: what changed between two results, and whether it is more than noise.
 //!
-//! Two results are of two hours, often of two machines, and the rounds of one know nothing of
-//! that. So a figure is held against its control: the same figure, in the same round, of Apache
-//! Kafka or of the bare server, which are the same programs in both.
+//! Two results come from different times and often from different machines. The spread within one
+//! result does not show that variation. So each figure is divided by a control: the same figure in
+//! the same round for Apache Kafka or the bare server, if that program is the same in both results.
 
 use std::path::PathBuf;
 
@@ -13,14 +13,14 @@ use super::stats::{self, Verdict};
 use crate::Failure;
 use crate::table::{Spread, Table, significant};
 
-/// Which folders.
+/// The options of `cargo perf compare`.
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Folder of results, or its name in perf/results
     before: PathBuf,
-    /// The one to compare to it
+    /// Folder of results to compare with the first
     after: PathBuf,
-    /// Also what did not change
+    /// Also show the figures that did not change
     #[arg(long)]
     all: bool,
 }
@@ -32,7 +32,7 @@ struct Line {
     figure: &'static figures::Figure,
     before: Spread,
     after: Spread,
-    /// What it became of its part of the control's, where there is one.
+    /// The ratio of after to before, with both divided by the control. `None` without a control.
     beside_control: Option<f64>,
     is_control: bool,
     verdict: Verdict,
@@ -99,8 +99,8 @@ fn is_redefined(old: &Workload, new: &Workload) -> bool {
     old.name == new.name && !old.has_same_load(new)
 }
 
-/// The broker of a workload that is the same program in both results: the same Apache Kafka,
-/// started in the same way, or else the bare server of the same commit, which is made of our parts.
+/// Chooses a workload's control, a broker that is the same program in both results. It is Apache
+/// Kafka if version and command line match, or else the bare server if the commit matches.
 fn control<'a>(before: &Results, after: &Results, workload: &'a Workload) -> Option<&'a str> {
     let is_there = |broker: &str| {
         [before, after].iter().all(|results| results.rows_of(&workload.name, broker).count() > 0)
@@ -148,7 +148,7 @@ fn line(
     if figure.is_of_faults() && was.high == 0.0 && is.high == 0.0 {
         return None;
     }
-    // Faults are told as they are: the control may have none to divide by.
+    // Fault counts are not divided by the control's, which may be 0.
     let parts = control.filter(|control| *control != broker && !figure.is_of_faults());
     let parts = parts.and_then(|control| {
         let part = |ours: &[f64], results| {
@@ -176,7 +176,7 @@ fn line(
     })
 }
 
-/// What a person wants to know of a line.
+/// The verdict on a line, in words.
 fn says(line: &Line) -> &'static str {
     match (line.verdict, line.figure.better) {
         (Verdict::Same, _) => "the same",

@@ -1,4 +1,4 @@
-//! What the kernel counts for a server: time, switches, memory, bytes to the disk, system calls.
+//! Kernel counters of a server: CPU time, context switches, memory, disk bytes and system calls.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use crate::Failure;
 use crate::process::{self, Server};
 
 const MIB: f64 = 1024.0 * 1024.0;
-/// The kernel offers its tracepoints here once somebody has mounted them.
+/// This tracepoint's path exists if tracefs is mounted.
 const TRACEPOINTS: &str = "/sys/kernel/tracing/events/raw_syscalls/sys_enter";
 
 /// The counts of a process so far.
@@ -25,7 +25,7 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Reads them.
+    /// Reads a server's current counters.
     pub fn read(server: &Server) -> Result<Self, Failure> {
         let io = fs::read_to_string(format!("/proc/{}/io", server.id()));
         Ok(Self {
@@ -38,8 +38,8 @@ impl Counters {
         })
     }
 
-    /// What was counted since `before`, for what was moved meanwhile. `produces`: records were
-    /// written, so that bytes on the disk mean something.
+    /// Computes the figures for the time since `before`, in which `moved` was transferred.
+    /// `produces` selects whether disk writes or disk reads are reported.
     pub fn since(&self, before: &Self, moved: Option<Moved>, produces: bool) -> Figures {
         let cpu = self.cpu.saturating_sub(before.cpu).as_secs_f64();
         let elapsed = self.at.duration_since(before.at).as_secs_f64();
@@ -74,7 +74,7 @@ pub fn resident_mib(server: &Server) -> Result<f64, Failure> {
     Ok(server.resident_bytes()? as f64 / MIB)
 }
 
-/// Voluntary and other switches of all threads alive.
+/// The voluntary and involuntary context switches of all live threads.
 fn switches(process: u32) -> Result<u64, Failure> {
     let mut sum = 0;
     for thread in fs::read_dir(format!("/proc/{process}/task"))? {
@@ -96,24 +96,24 @@ fn number_behind(text: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(name)).and_then(|rest| rest.trim().parse().ok())
 }
 
-/// What the host of a virtual machine has kept from all of its cores since it started, from
-/// `/proc/stat`; `None` where no host ever did.
+/// The steal time of all cores since boot, from `/proc/stat`. It is the CPU time that the
+/// hypervisor withheld from this virtual machine. `None` if it is 0.
 fn stolen_of(stat: &str) -> Option<Duration> {
     let ticks: u64 = stat.lines().next()?.split_whitespace().nth(8)?.parse().ok()?;
     let a_second = rustix::param::clock_ticks_per_second();
     (ticks > 0).then(|| Duration::from_secs_f64(ticks as f64 / a_second as f64))
 }
 
-/// Counts a server's system calls with `perf stat`. It slows every call, so a run under it is not
-/// measured otherwise.
+/// Counts a server's system calls with `perf stat`. Counting slows every call, so no other figure
+/// is taken from such a run.
 pub struct SyscallCount {
     child: Child,
     output: PathBuf,
 }
 
 impl SyscallCount {
-    /// Begins to count; `None` where the kernel or the rights do not allow it. To be called from
-    /// the main thread only, see [`process`].
+    /// Starts counting. Returns `None` if the kernel or missing permissions prevent it. Call this
+    /// from the main thread only; see [`process`].
     pub fn start(server: &Server, folder: &std::path::Path) -> Option<Self> {
         let output = folder.join("syscalls.csv");
         let _ = fs::remove_file(&output);
@@ -127,7 +127,7 @@ impl SyscallCount {
         if fs::exists(TRACEPOINTS).unwrap_or(false) {
             command.args(["sh", "-c", &perf]);
         } else {
-            // Mounted for this child alone: the machine stays as it is.
+            // Mount tracefs in a private namespace, so that the machine's mounts do not change.
             let mounted = format!("mount -t tracefs none /sys/kernel/tracing && {perf}");
             command.args(["unshare", "--mount", "sh", "-c", &mounted]);
         }
@@ -140,7 +140,7 @@ impl SyscallCount {
         }
     }
 
-    /// Ends it and reads the count; `None` when there is none.
+    /// Stops counting and returns the count, if there is one.
     pub fn finish(mut self) -> Option<f64> {
         process::run("kill", ["-INT", &self.child.id().to_string()]).ok()?;
         self.child.wait().ok()?;

@@ -1,30 +1,30 @@
-//! The figures that a run may yield: their names in rows, and how people read them.
+//! The figures (metrics) that a run can produce, with their names in result rows and in tables.
 
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// Which way a figure is better.
+/// Whether higher or lower values of a figure are better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Better {
-    /// More of it.
+    /// Higher values are better.
     Higher,
-    /// Less of it.
+    /// Lower values are better.
     Lower,
-    /// It explains, and is no merit.
+    /// The figure only gives context.
     Neither,
 }
 
 /// A figure.
 #[derive(Clone, Copy, Debug)]
 pub struct Figure {
-    /// In `rows.jsonl`.
+    /// The key in `rows.jsonl`.
     pub name: &'static str,
-    /// In tables, with its unit.
+    /// The title in tables, including the unit.
     pub title: &'static str,
-    /// From the unit of rows to that of tables.
+    /// The factor that converts from the unit in rows to the unit in tables.
     pub scale: f64,
-    /// Which way it is better.
+    /// Whether higher or lower values are better.
     pub better: Better,
 }
 
@@ -34,7 +34,7 @@ const fn figure(name: &'static str, title: &'static str, scale: f64, better: Bet
 
 use Better::{Higher, Lower, Neither};
 
-/// All of them, in the order of tables.
+/// All figures, in the order in which tables show them.
 pub const FIGURES: [Figure; 39] = [
     figure("messages_per_second", "messages/s", 1.0, Higher),
     figure("requests_per_second", "requests/s", 1.0, Higher),
@@ -78,7 +78,7 @@ pub const FIGURES: [Figure; 39] = [
 ];
 
 impl Figure {
-    /// Whether it counts what went wrong: rows in which nothing did leave it out.
+    /// Whether the figure counts faults. Rows omit such a figure when it is 0.
     pub fn is_of_faults(&self) -> bool {
         matches!(self.name, "unsent_percent" | "errors")
     }
@@ -92,7 +92,7 @@ pub fn find(name: &str) -> Option<&'static Figure> {
     FIGURES.iter().find(|figure| figure.name == name)
 }
 
-/// What a report of the load generator yields. Fields that are absent yield nothing.
+/// Extracts the figures from a load generator report. Absent fields are skipped.
 pub fn of_loadgen(report: &Value) -> Figures {
     let number = |path: &str| report.pointer(path).and_then(Value::as_f64);
     let mut found = Figures::new();
@@ -103,7 +103,7 @@ pub fn of_loadgen(report: &Value) -> Figures {
     };
     keep("messages_per_second", number("/messages_per_second"));
     keep("megabytes_per_second", number("/megabytes_per_second"));
-    // A sweep that held no rate has its knee at nothing: left out, it would improve the median.
+    // A sweep that sustained no rate has a knee of 0. Omitting it would improve the median.
     let nothing = || report.get("steps").map(|_| 0.0);
     keep("knee_messages_per_second", number("/knee").or_else(nothing));
     let seconds = number("/seconds").filter(|seconds| *seconds > 0.0);
@@ -135,21 +135,21 @@ pub fn of_loadgen(report: &Value) -> Figures {
     found
 }
 
-/// Everything that was moved, the warm-up included: what the broker worked for.
+/// All data transferred in a run, including the warm-up. The broker's costs are divided by it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Moved {
     /// Messages.
     pub messages: f64,
-    /// Bytes of their record batches, each time that they were moved.
+    /// Bytes of record batches. A batch that is produced and then fetched counts twice.
     pub bytes: f64,
     /// The part of those bytes that was produced; zero for a client that only consumes.
     pub written: f64,
-    /// Requests; 0: not known.
+    /// The number of requests, or 0 if unknown.
     pub requests: f64,
 }
 
 impl Moved {
-    /// `None`: the report does not say, or nothing was moved.
+    /// Reads the totals from a report. `None` if they are absent or nothing was transferred.
     pub fn of_loadgen(report: &Value) -> Option<Self> {
         let number = |path: &str| report.pointer(path).and_then(Value::as_f64);
         let measured = number("/messages").filter(|messages| *messages > 0.0)?;

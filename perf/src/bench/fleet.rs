@@ -1,9 +1,10 @@
-//! The brokers of an experiment: started for a run and gone after it, or, for Apache Kafka, kept.
+//! Starts and stops the brokers of an experiment.
 //!
-//! A JVM is slow until it has compiled what it runs, so that Kafka lives from run to run and its
-//! topics are deleted; at most those that the current workload names are alive. Between its runs it
-//! is stopped (SIGSTOP): an idle controller flushes its log twice a second, and a flush may hold up
-//! what others write to the disk. Ringlog and the ceiling start afresh, in an empty folder.
+//! Ringlog and the ceiling (the bare server) start in an empty folder for each run. Apache Kafka is
+//! kept between runs, because a JVM is slow until its JIT compiler has warmed up; only its topics
+//! are deleted. Kafka brokers that the current workload does not use are shut down. Between its
+//! runs, Kafka is paused with SIGSTOP: an idle controller flushes its log twice a second, which
+//! could delay the other brokers' disk writes.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,31 +20,31 @@ use crate::kafka::Kafka;
 use crate::place::Place;
 use crate::process::{self, Plan, Server, TemporaryFolder};
 
-/// Deleted logs leave the disk before the next run (60 s by default); produce does not touch it.
+/// Removes deleted logs before the next run (default: after 60 s). It does not affect producing.
 const KAFKA_DELETE_SOON: &str = "log.segment.delete.delay.ms=1000";
-/// Its own controller does not miss it while it is stopped.
+/// A long session timeout, so that Kafka's controller does not fence the broker after a pause.
 const KAFKA_SESSION: &str = "broker.session.timeout.ms=86400000";
-/// Until its threads have noticed that time has passed.
+/// The wait after SIGCONT, in which Kafka's threads handle their expired timers.
 const KAFKA_WAKES: Duration = Duration::from_millis(500);
-/// The files go a second after the topic.
+/// The wait for Kafka to remove a deleted topic's files, which it does after 1 s.
 const KAFKA_DELETE_WAIT: Duration = Duration::from_millis(1500);
-/// Between runs: the disk's own queue empties, a JVM's collectors settle.
+/// The pause between runs, in which the disk's queue drains and a JVM finishes garbage collection.
 const PEACE: Duration = Duration::from_millis(500);
 /// The ports that are kept free for one broker and for a Kafka controller beside it.
 const PORTS: u16 = 10;
 
-/// A broker that serves.
+/// A running broker.
 pub struct Served {
-    /// Its process; `None`: somebody else's.
+    /// The broker's process, or `None` for an external broker.
     pub server: Option<Server>,
-    /// Where clients go.
+    /// The address that clients connect to.
     pub address: SocketAddr,
-    /// How it was started.
+    /// The command line.
     pub command: String,
     folder: PathBuf,
 }
 
-/// All that is needed to start brokers, and those that are kept.
+/// Starts brokers, and holds those that are kept between runs.
 pub struct Fleet<'a> {
     place: &'a Place,
     kafka: &'a Kafka,
@@ -52,23 +53,23 @@ pub struct Fleet<'a> {
 }
 
 impl<'a> Fleet<'a> {
-    /// The programs are built already.
+    /// Creates a fleet without brokers. The programs must already be built.
     pub fn new(place: &'a Place, kafka: &'a Kafka) -> Result<Self, Failure> {
         let folder = TemporaryFolder::new(place.work(), "bench")?;
         Ok(Self { place, kafka, folder, kept: BTreeMap::new() })
     }
 
-    /// Where its data lies.
+    /// The folder that holds the brokers' data.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Whether it lives already.
+    /// Whether this broker was kept from an earlier run.
     pub fn is_kept(&self, broker: &Broker) -> bool {
         self.kept.contains_key(&broker.name)
     }
 
-    /// A broker to run against: the kept one, or a new one.
+    /// Resumes the broker if it was kept, and otherwise starts a new one.
     pub fn obtain(&mut self, broker: &Broker) -> Result<Served, Failure> {
         if let Some(mut served) = self.kept.remove(&broker.name) {
             if let Some(server) = &mut served.server {
@@ -88,14 +89,14 @@ impl<'a> Fleet<'a> {
         self.start(broker, folder, address)
     }
 
-    /// Starts it on its own data.
+    /// Stops a broker cleanly and restarts it on the same data.
     pub fn restart(&mut self, broker: &Broker, served: Served) -> Result<Served, Failure> {
         let Some(server) = served.server else {
-            return Err(format!("{}: not ours to start again", broker.name).into());
+            return Err(format!("{}: an external broker cannot be restarted", broker.name).into());
         };
         let log = server.log.clone();
         let status = server.stop()?;
-        // A JVM reports the signal.
+        // Only Ringlog's exit status is checked. A JVM's status reports the SIGTERM.
         if broker.kind == Kind::Ringlog && !status.success() {
             let text = fs::read_to_string(&log).unwrap_or_default();
             let end = process::tail(&text);
@@ -129,7 +130,7 @@ impl<'a> Fleet<'a> {
                 Ok(served(Some(Server::start(plan)?), command))
             }
             Kind::Address => {
-                let address = broker.address.ok_or("a broker of kind address has none")?;
+                let address = broker.address.ok_or("a broker of kind address needs `address`")?;
                 let command = format!("(whatever listens at {address})");
                 Ok(Served { server: None, address, command, folder })
             }
@@ -162,7 +163,7 @@ impl<'a> Fleet<'a> {
         words
     }
 
-    /// Ends a run: a broker that is kept loses the topic, another one its life and its data.
+    /// Ends a run. Kafka and external brokers have the topic deleted; others are killed and wiped.
     pub fn give_back(
         &mut self,
         broker: &Broker,
@@ -186,7 +187,7 @@ impl<'a> Fleet<'a> {
         settle()
     }
 
-    /// Kills it and removes what it wrote.
+    /// Kills a broker and removes its data.
     pub fn end(&mut self, served: Served) -> Result<(), Failure> {
         let folder = served.folder.clone();
         drop(served);
@@ -194,7 +195,7 @@ impl<'a> Fleet<'a> {
         settle()
     }
 
-    /// Ends the kept ones that are not among these.
+    /// Shuts down the kept brokers that are not in `names`.
     pub fn keep_only(&mut self, names: &[String]) -> Result<(), Failure> {
         let is_idle = |name: &&String| !names.contains(name);
         let idle: Vec<String> = self.kept.keys().filter(is_idle).cloned().collect();
@@ -206,7 +207,7 @@ impl<'a> Fleet<'a> {
         Ok(())
     }
 
-    /// Makes a topic on any broker, with our own tool.
+    /// Creates a topic on any kind of broker with `ringlog topic`.
     pub fn create_topic(
         &self,
         address: SocketAddr,
@@ -218,7 +219,7 @@ impl<'a> Fleet<'a> {
         Ok(())
     }
 
-    /// A run may have ended before it made its topic, so that failing is no failure.
+    /// Deletes a topic. A failure is only printed, since the run may not have created the topic.
     fn delete_topic(&self, address: SocketAddr, topic: &str) {
         let outcome = process::output_of(&mut self.topic_tool("delete", address, topic));
         if let Err(failure) = outcome {
@@ -238,16 +239,16 @@ fn signal(server: &Server, name: &str) -> Result<(), Failure> {
     process::run("kill", [name, &server.id().to_string()]).map(|_| ())
 }
 
-/// Writes out what is dirty, so that one run's writes do not slow the next.
+/// Flushes all dirty pages, so that one run's writes do not slow down the next run.
 pub fn settle() -> Result<(), Failure> {
     process::run::<&str>("sync", [])?;
     sleep(PEACE);
     Ok(())
 }
 
-/// Empties the page cache, where the rights allow it.
+/// Drops the page cache. This needs root.
 pub fn drop_page_cache() -> Result<(), Failure> {
     settle()?;
-    let refused = |error| format!("cold reads need the right to empty the page cache: {error}");
+    let refused = |error| format!("cold reads need permission to drop the page cache: {error}");
     Ok(fs::write("/proc/sys/vm/drop_caches", "1").map_err(refused)?)
 }

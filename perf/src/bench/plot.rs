@@ -1,7 +1,7 @@
-//! Pictures: a plot with two axes, made into SVG by hand. No script, no font, nothing from outside.
+//! Draws charts as self-contained SVG, without scripts, embedded fonts or external resources.
 //!
-//! Colours are classes (`c0` …), defined once by [`STYLE`] for light and for dark; lines differ by
-//! their dashes as well, for those who see no colours.
+//! Colours are CSS variables (`--c0` …), which [`STYLE`] defines for light and dark mode. Lines
+//! also differ in their dash patterns, for colour-blind readers.
 
 use std::fmt::Write;
 
@@ -17,7 +17,7 @@ svg .grid{stroke:var(--line);stroke-width:1;fill:none}svg .ground{fill:var(--gro
 svg .band{stroke:none;opacity:.16}svg .curve{fill:none;stroke-width:2}\
 svg .whisker{stroke-width:1.5}";
 
-/// As many as there are colours; further ones begin again.
+/// The number of colours in the style sheet. Higher colour indexes wrap around.
 const COLOURS: usize = 8;
 const DASHES: [&str; 4] = ["", "7 4", "2 3", "9 3 2 3"];
 const WIDTH: f64 = 640.0;
@@ -26,34 +26,34 @@ const LEFT: f64 = 62.0;
 const RIGHT: f64 = 28.0;
 const TOP: f64 = 44.0;
 const BOTTOM: f64 = 44.0;
-/// From one line of the legend to the next.
+/// The line height of the legend, in pixels.
 const LEGEND_STEP: f64 = 16.0;
-/// What a logarithmic axis shows of nothing at all.
+/// Smaller values, including 0, are clamped to this on a logarithmic axis.
 const LEAST: f64 = 1e-9;
-/// A plot has no use for more percentiles than this: 99.999 %.
+/// The smallest tail fraction on a percentile axis, which therefore ends at 99.999 %.
 const TAIL_MIN: f64 = 1e-5;
 
-/// How an axis is divided.
+/// The scale of an axis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scale {
-    /// By decades.
+    /// Logarithmic.
     Log,
-    /// Percentiles, by the decades of what lies above them: 0, 90, 99, 99.9 …
+    /// Percentiles, logarithmic in the tail: 0, 90, 99 and 99.9 are evenly spaced.
     Percentile,
 }
 
 /// A line in a plot.
 #[derive(Clone, Debug)]
 pub struct Series {
-    /// In the legend.
+    /// The name in the legend.
     pub name: String,
-    /// Which colour; alike in all plots of a report.
+    /// The colour index. A broker has the same one in all plots of a report.
     pub colour: usize,
-    /// Which dashes.
+    /// The index of the dash pattern.
     pub dash: usize,
-    /// From left to right.
+    /// The points, in order of x.
     pub points: Vec<(f64, f64)>,
-    /// Lowest and highest at each point, as wide as `points` or empty.
+    /// The lowest and highest y at each point. It has the same length as `points`, or is empty.
     pub range: Vec<(f64, f64)>,
     /// Whether the points themselves are drawn.
     pub has_dots: bool,
@@ -62,21 +62,21 @@ pub struct Series {
 /// A plot.
 #[derive(Clone, Debug)]
 pub struct Plot {
-    /// Above it.
+    /// The title above the plot.
     pub title: String,
-    /// Below it.
+    /// The label below the x axis.
     pub x_label: String,
-    /// Beside the title.
+    /// The label of the y axis, shown next to the title.
     pub y_label: String,
-    /// From left to right.
+    /// The scale of the x axis.
     pub x: Scale,
-    /// From below.
+    /// The scale of the y axis.
     pub y: Scale,
     /// The lines.
     pub series: Vec<Series>,
 }
 
-/// Where a value stands on an axis, before it is stretched to the picture.
+/// A value's position on an axis, before scaling to pixels.
 fn place(scale: Scale, value: f64) -> f64 {
     match scale {
         Scale::Log => value.max(LEAST).log10(),
@@ -84,7 +84,7 @@ fn place(scale: Scale, value: f64) -> f64 {
     }
 }
 
-/// The ends of an axis, in the same measure.
+/// The lowest and highest position of an axis, in the unit of `place`.
 fn ends(scale: Scale, values: impl Iterator<Item = f64>) -> Option<(f64, f64)> {
     let values = values.filter(|value| value.is_finite() && (scale != Scale::Log || *value > 0.0));
     let places: Vec<f64> = values.map(|value| place(scale, value)).collect();
@@ -97,7 +97,7 @@ fn ends(scale: Scale, values: impl Iterator<Item = f64>) -> Option<(f64, f64)> {
     })
 }
 
-/// Values that are marked on an axis, and what they are called.
+/// The tick values of an axis, with their labels.
 fn ticks(scale: Scale, low: f64, high: f64) -> Vec<(f64, String)> {
     match scale {
         Scale::Percentile => [0.0, 50.0, 90.0, 99.0, 99.9, 99.99, 99.999]
@@ -120,7 +120,7 @@ fn ticks(scale: Scale, low: f64, high: f64) -> Vec<(f64, String)> {
     }
 }
 
-/// A number in few letters: 1.5 k, 20 M.
+/// Formats a number with an SI prefix: 1.5 k, 20 M.
 pub fn short(value: f64) -> String {
     let (scaled, unit) = match value.abs() {
         a if a >= 1e9 => (value / 1e9, " G"),
@@ -142,7 +142,7 @@ fn escaped(text: &str) -> String {
 struct Frame {
     x: (Scale, f64, f64),
     y: (Scale, f64, f64),
-    /// Where the plot begins, below title and legend.
+    /// The y coordinate of the top of the plot area, below the title and the legend.
     head: f64,
 }
 
@@ -217,12 +217,12 @@ impl Plot {
         );
     }
 
-    /// Where each series stands in the legend: from the left, and in which line.
+    /// The position of each series in the legend: its x coordinate and its line number.
     fn legend(&self) -> Vec<(f64, usize)> {
         let (mut x, mut line) = (LEFT, 0);
         let mut places = Vec::new();
         for series in &self.series {
-            // About as wide as the letters are.
+            // Estimate the text width from the number of characters.
             let width = 42.0 + series.name.chars().count() as f64 * 6.6;
             if x > LEFT && x + width > WIDTH {
                 (x, line) = (LEFT, line + 1);
@@ -290,7 +290,7 @@ fn draw_series(svg: &mut String, frame: &Frame, series: &Series) {
     }
 }
 
-/// The beginning of a picture.
+/// The opening of an SVG document, with its style sheet and background.
 fn opened(width: f64, height: f64, title: &str) -> String {
     let title = escaped(title);
     format!(
@@ -307,14 +307,14 @@ pub struct Ratio {
     pub name: String,
     /// The two figures that are compared.
     pub detail: String,
-    /// Times better, from zero to infinity: below 1 is worse.
+    /// How many times better the first figure is, from 0 to infinity. Below 1 means worse.
     pub spread: crate::table::Spread,
     /// The ratio in words.
     pub verdict: String,
 }
 
-/// Bars on a logarithmic scale from a line that means "the same": green to the right for better,
-/// red to the left for worse. A ratio of zero or infinity reaches the edge. `None` without rows.
+/// Draws ratios as bars on a logarithmic scale around 1: green to the right for better, red to the
+/// left for worse. A ratio of 0 or infinity reaches the edge. Returns `None` if there are no rows.
 pub fn ratios(title: &str, rows: &[Ratio]) -> Option<String> {
     const FULL_WIDTH: f64 = 820.0;
     const AXIS: f64 = 570.0;

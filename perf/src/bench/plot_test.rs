@@ -39,7 +39,7 @@ fn percentiles_stand_by_what_lies_above_them() {
     let at = |value| place(Scale::Percentile, value);
     assert_eq!(at(0.0), 0.0);
     assert!((at(99.0) - 2.0).abs() < 1e-9 && (at(99.9) - 3.0).abs() < 1e-9);
-    // The very end is not infinitely far away.
+    // The 100th percentile is clamped to a finite position.
     assert!((at(100.0) - 5.0).abs() < 1e-9);
 }
 
@@ -49,8 +49,8 @@ fn a_picture_holds_its_lines_and_its_words() {
     let svg = plot(Scale::Percentile, Scale::Log, &points).svg().unwrap();
     assert!(svg.contains("A &amp; B") && svg.contains("&lt;one&gt;") && !svg.contains("<one>"));
     assert!(svg.starts_with("<svg ") && svg.ends_with("</svg>\n"));
-    assert!(svg.contains("prefers-color-scheme:dark"), "it stands alone");
-    assert!(!svg.contains("<script") && !svg.contains("href"), "and needs nothing");
+    assert!(svg.contains("prefers-color-scheme:dark"), "the SVG has its own dark style");
+    assert!(!svg.contains("<script") && !svg.contains("href"), "no external resources");
     assert_eq!(svg.matches("<circle").count(), 3);
     assert_eq!(svg.matches("class=\"band\"").count(), 1);
     assert!(svg.contains("var(--c1)"), "colours begin again");
@@ -67,7 +67,7 @@ fn a_long_legend_takes_several_lines() {
     long.series = vec![long.series[0].clone(); 3];
     let lines: Vec<usize> = long.legend().iter().map(|place| place.1).collect();
     assert_eq!(lines, [0, 1, 2]);
-    // The plot makes room for them.
+    // The plot area moves down to make room for the legend.
     let svg = long.svg().unwrap();
     assert!(svg.contains(&format!(" {}V", TOP + 2.0 * LEGEND_STEP)), "{svg}");
 }

@@ -13,7 +13,7 @@ use crate::Failure;
 use crate::process;
 use crate::table::{Spread, Table, significant};
 
-/// To whom the overview compares ours.
+/// The broker that the overview compares Ringlog with.
 const THEIRS: &str = "kafka";
 
 /// Writes `README.md` and its charts into `folder`.
@@ -44,13 +44,13 @@ pub fn write(folder: &Path, results: &Results) -> Result<(), Failure> {
     process::write_file(&folder.join("README.md"), text.as_bytes())
 }
 
-/// A name without what file systems and addresses dislike.
+/// Replaces the characters that are unsafe in file names and URLs.
 fn file_name(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
     name.chars().map(|c| if is_plain(c) { c } else { '-' }).collect()
 }
 
-/// One line: how many messages a second, at which p99.9, against Apache Kafka.
+/// The report's headline: Ringlog's messages per second and p99.9, compared with Apache Kafka's.
 pub fn headline(results: &Results) -> Option<String> {
     let at_work = |workload: &&Workload| {
         !workload.is_open_loop() && results.spread(&workload.name, OURS, "p999_us").is_some()
@@ -78,14 +78,14 @@ pub fn headline(results: &Results) -> Option<String> {
     Some(format!("Ringlog: {our_text}{end} ({}).", workload.title))
 }
 
-/// To three digits.
+/// Rounds to 3 significant digits.
 fn round(value: f64) -> f64 {
     let unit = 10f64.powf((value.max(1.0).log10()).floor() - 2.0);
     (value / unit).round() * unit
 }
 
-/// The table of a workload: figures down, brokers across, then what the first one makes of the
-/// others.
+/// The table of a workload, with a row per figure and a column per broker. Further columns give the
+/// ratio of the first broker to each of the others.
 fn table(results: &Results, workload: &Workload) -> Table {
     let brokers: Vec<&String> = workload.brokers.iter().collect();
     let mut names = vec![String::new()];

@@ -1,5 +1,5 @@
-//! What an experiment leaves: a folder with `experiment.json`, one line for each run in
-//! `rows.jsonl`, and the reports made from them.
+//! Reads and writes a results folder. It holds `experiment.json`, one line per run in `rows.jsonl`,
+//! and the reports generated from these two files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -22,23 +22,23 @@ const ROWS_FILE: &str = "rows.jsonl";
 /// One run of one workload on one broker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Row {
-    /// Its name.
+    /// The workload's name.
     pub workload: String,
-    /// Its name.
+    /// The broker's name.
     pub broker: String,
-    /// From 1. Round 0 counts system calls, which slows it: only those counts are taken from it.
+    /// Measured rounds start at 1. Round 0 only counts system calls, because counting slows it.
     pub round: u32,
-    /// What was found.
+    /// The measured figures.
     pub figures: Figures,
     /// The client's own report; null where it has none.
     #[serde(default)]
     pub report: Value,
 }
 
-/// What the rows are rows of.
+/// The description of an experiment's run, stored in `experiment.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Head {
-    /// Where and on what.
+    /// The machine, commit and date.
     pub machine: Machine,
     /// The command line of `perf`.
     pub command: String,
@@ -49,24 +49,24 @@ pub struct Head {
     /// Workloads that ended before their last round, each with the reason.
     #[serde(default)]
     pub failures: Vec<String>,
-    /// What was asked.
+    /// The experiment's definition.
     pub experiment: Experiment,
 }
 
 /// An experiment and its rows.
 #[derive(Clone, Debug)]
 pub struct Results {
-    /// What the rows are rows of.
+    /// The description of the run.
     pub head: Head,
     /// In the order in which they were measured.
     pub rows: Vec<Row>,
 }
 
 impl Results {
-    /// Reads a folder.
+    /// Reads a results folder.
     ///
     /// # Errors
-    /// When it is none of ours, or its lines are not what we write.
+    /// Fails if a file is missing or cannot be parsed.
     pub fn read(folder: &Path) -> Result<Self, Failure> {
         let read = |name: &str| {
             let path = folder.join(name);
@@ -81,14 +81,14 @@ impl Results {
         Ok(Self { head, rows: rows.map_err(in_folder)? })
     }
 
-    /// Writes what the rows are rows of.
+    /// Writes `experiment.json`.
     pub fn write_head(&self, folder: &Path) -> Result<(), Failure> {
         fs::create_dir_all(folder)?;
         let text = serde_json::to_string_pretty(&self.head)?;
         process::write_file(&folder.join(HEAD_FILE), text.as_bytes())
     }
 
-    /// Adds a row, on disk as well: what was measured stays, however the experiment ends.
+    /// Adds a row and appends it to `rows.jsonl` at once, so that it survives a later failure.
     pub fn push(&mut self, folder: &Path, row: Row) -> Result<(), Failure> {
         let path = folder.join(ROWS_FILE);
         let mut file = OpenOptions::new().create(true).append(true).open(path)?;
@@ -102,7 +102,7 @@ impl Results {
         self.rows.iter().filter(move |row| row.workload == workload && row.broker == broker)
     }
 
-    /// A figure's values, one for each round that has it. What counts faults, every round has.
+    /// A figure's values, one per round that has the figure. A missing fault count is taken as 0.
     pub fn values(&self, workload: &str, broker: &str, figure: &str) -> Vec<f64> {
         let is_of_faults = figures::find(figure).is_some_and(Figure::is_of_faults);
         let value = |row: &Row| match row.figures.get(figure) {
@@ -112,7 +112,7 @@ impl Results {
         self.rows_of(workload, broker).filter_map(value).collect()
     }
 
-    /// Its median and range.
+    /// A figure's median and range over the rounds.
     pub fn spread(&self, workload: &str, broker: &str, figure: &str) -> Option<Spread> {
         Spread::of(self.values(workload, broker, figure))
     }
@@ -135,13 +135,13 @@ impl Results {
         rows.map(|row| row.round).max().unwrap_or(0)
     }
 
-    /// The workloads of which there is something to tell.
+    /// The workloads that have at least one row.
     pub fn workloads(&self) -> impl Iterator<Item = &Workload> {
         let is_measured = |w: &&Workload| self.rows.iter().any(|row| row.workload == w.name);
         self.head.experiment.workloads.iter().filter(is_measured)
     }
 
-    /// What reports call a broker.
+    /// A broker's title in reports.
     pub fn title_of(&self, broker: &str) -> String {
         let found = self.head.experiment.broker(broker).ok();
         let title = found.map_or(broker, |broker| broker.title.as_str());
@@ -164,7 +164,7 @@ fn remove_retired_keys(head: &mut Value) {
     }
 }
 
-/// Checks that a folder has no rows yet: those of two experiments would become one.
+/// Fails if a folder already has rows, so that the rows of two experiments are never mixed.
 pub fn check_unused(folder: &Path) -> Result<(), Failure> {
     match folder.join(ROWS_FILE).exists() {
         true => Err(format!("{} has results already", folder.display()).into()),
@@ -177,7 +177,7 @@ pub mod tests {
     use super::*;
     use crate::process::TemporaryFolder;
 
-    /// Two brokers, one workload, the values of each broker's rounds.
+    /// Builds results for the first workload in `text`, from each broker's values of one figure.
     pub fn results(text: &str, figure: &str, values: &[(&str, &[f64])]) -> Results {
         let mut results = nothing_of(text);
         let workload = results.head.experiment.workloads[0].name.clone();
@@ -205,7 +205,7 @@ pub mod tests {
         Results { head, rows: Vec::new() }
     }
 
-    /// The rounds of a workload on a broker.
+    /// Adds one row per value, for the workload and broker in `at`.
     pub fn push(results: &mut Results, at: (&str, &str), figure: &str, values: &[f64]) {
         results.rows.extend((1..).zip(values).map(|(round, value)| Row {
             workload: at.0.to_string(),

@@ -1,9 +1,9 @@
 //! Runs the rounds of an experiment. Each round runs a workload on every broker; the order
 //! alternates between rounds so that drift affects all brokers equally.
 //!
-//! All rounds of one workload follow each other: a pair is minutes apart at most. Before them,
-//! Apache Kafka is run until it is no longer getting faster, and one short run of each broker is
-//! spent on counting its system calls.
+//! All rounds of a workload run consecutively, so the compared runs are at most minutes apart.
+//! Before the rounds, Apache Kafka is warmed up until it stops getting faster, and one short run on
+//! each broker counts its system calls.
 
 use std::path::Path;
 use std::thread;
@@ -18,39 +18,39 @@ use super::results::{Results, Row};
 use super::spec::{Broker, Command, Kind, Workload};
 use crate::Failure;
 
-/// A score that is at most this much above the best so far is no rise.
+/// A warm-up score counts as an improvement only if it exceeds the best so far by this factor.
 const RISE_MAX: f64 = 1.03;
 /// A broker counts as warm after this many windows without improvement; a single one could be
 /// noise.
 const WINDOWS_WITHOUT_RISE: u32 = 3;
-/// As many does a new JVM get in any case: in a bad minute its rate stands still long before it is
-/// warm (1.4 M messages a second after 8 of them, 2.3 M after 16).
+/// The minimum number of warm-up windows for a new JVM. Its rate can plateau long before it is warm
+/// (measured: 1.4 M messages per second after 8 windows, 2.3 M after 16).
 const FRESH_WINDOWS_MIN: u32 = 14;
 /// The longest run of a warm-up of fixed length, seconds. The topic is deleted after each run, so
 /// this bounds the disk space that it takes.
 const FIXED_WINDOW_SECONDS_MAX: u32 = 20;
 const COUNTING: Pace = Pace { warmup: 0.2, seconds: 1.5 };
-/// A freshly started broker that rests may still be tidying up.
+/// The wait before an idle broker is measured, so that its start-up work has finished.
 const REST_WAIT: Duration = Duration::from_secs(5);
 
 /// How an experiment is to be run.
 #[derive(Clone, Copy, Debug)]
 pub struct RunPolicy {
-    /// The first warm-up window for Kafka, which then is its workload's only one.
+    /// If set, Kafka's warm-up for the first workload is this single window.
     pub first_window: Option<Pace>,
-    /// What that gives is Kafka's first round: there is no time for both.
+    /// Whether that window also counts as Kafka's first round, because there is no time for both.
     pub first_window_counts: bool,
-    /// At most so many warm-up windows of each workload for Kafka.
+    /// The maximum number of Kafka's warm-up windows per workload.
     pub windows_max: u32,
-    /// One of them.
+    /// The length of a warm-up window.
     pub window: Pace,
     /// Whether system calls are counted.
     pub counts_syscalls: bool,
-    /// No round and no workload but the first begins after this.
+    /// The time limit. After it, no round or workload starts, except the first one.
     pub time_max: Option<Duration>,
 }
 
-/// The state of an experiment that runs.
+/// The state of a running experiment.
 pub struct Runner<'a> {
     fleet: Fleet<'a>,
     clients: Clients<'a>,
@@ -63,7 +63,7 @@ pub struct Runner<'a> {
 }
 
 impl<'a> Runner<'a> {
-    /// The programs are built already; rows go to `folder`.
+    /// Creates a runner that writes its rows to `folder`. The programs must already be built.
     pub fn new(
         fleet: Fleet<'a>,
         clients: Clients<'a>,
@@ -74,10 +74,10 @@ impl<'a> Runner<'a> {
         Self { fleet, clients, run_policy, folder, topics: 0, begun: Instant::now(), results }
     }
 
-    /// Runs it all. A workload that fails is left at that, and the next one begins.
+    /// Runs all workloads. If a workload fails, the runner continues with the next one.
     ///
     /// # Errors
-    /// When a broker or a client failed; what was measured is in the folder.
+    /// Fails if a broker or a client failed. The rows measured so far are still in the folder.
     pub fn run(&mut self) -> Result<(), Failure> {
         self.results.write_head(self.folder)?;
         let workloads = self.results.head.experiment.workloads.clone();
@@ -88,14 +88,14 @@ impl<'a> Runner<'a> {
             }
             eprintln!("{} of {}: {}", index + 1, workloads.len(), workload.title);
             if let Err(failure) = self.run_workload(workload) {
-                eprintln!("  it failed: {failure}");
+                eprintln!("  the workload failed: {failure}");
                 self.results.head.failures.push(format!("{}: {failure}", workload.name));
             }
             self.results.write_head(self.folder)?;
         }
         match &self.results.head.failures[..] {
             [] => Ok(()),
-            failures => Err(format!("some failed:\n{}", failures.join("\n")).into()),
+            failures => Err(format!("some workloads failed:\n{}", failures.join("\n")).into()),
         }
     }
 
@@ -108,7 +108,7 @@ impl<'a> Runner<'a> {
         self.prepare_rounds(workload, &brokers)?;
         for round in 1..=workload.rounds {
             if round > 1 && self.is_out_of_time() {
-                eprintln!("  the time is over after {} rounds", round - 1);
+                eprintln!("  time limit reached after {} rounds", round - 1);
                 break;
             }
             for broker in in_turn(&brokers, round) {
@@ -122,7 +122,7 @@ impl<'a> Runner<'a> {
         self.run_policy.time_max.is_some_and(|time_max| self.begun.elapsed() > time_max)
     }
 
-    /// What comes before the first round: warmth and counts.
+    /// Warms up Apache Kafka and counts each broker's system calls, before the first round.
     fn prepare_rounds(&mut self, workload: &Workload, brokers: &[Broker]) -> Result<(), Failure> {
         for broker in brokers {
             match broker.kind {
@@ -181,7 +181,7 @@ impl<'a> Runner<'a> {
         let (mut figures, _) = self.sample(&plain, broker, COUNTING, true)?;
         figures.retain(|name, _| name.starts_with("syscalls_"));
         if figures.is_empty() {
-            eprintln!("  system calls cannot be counted here; their columns stay out");
+            eprintln!("  cannot count system calls on this machine; omitting those figures");
             self.run_policy.counts_syscalls = false;
             return Ok(());
         }
@@ -190,7 +190,7 @@ impl<'a> Runner<'a> {
 
     fn measure(&mut self, workload: &Workload, broker: &Broker, round: u32) -> Result<(), Failure> {
         if self.results.rows_of(&workload.name, &broker.name).any(|row| row.round == round) {
-            return Ok(()); // while it warmed up
+            return Ok(()); // The warm-up already counted as this round.
         }
         let pace = Pace { warmup: workload.warmup, seconds: workload.seconds };
         let (figures, outcome) = match workload.command {
@@ -225,7 +225,7 @@ impl<'a> Runner<'a> {
         Ok(served)
     }
 
-    /// One run on one broker, from its start (or from its being kept) to its end.
+    /// Performs one run: starts or resumes the broker, runs the workload, and releases the broker.
     fn sample(
         &mut self,
         workload: &Workload,
@@ -250,7 +250,7 @@ impl<'a> Runner<'a> {
             self.clients.run(broker, workload, &target, pace)?;
         }
         if workload.cold {
-            // Ringlog's own memory is a cache, too; Kafka has none.
+            // Restart Ringlog to empty its own cache. Kafka uses only the page cache.
             if broker.kind == Kind::Ringlog {
                 served = self.fleet.restart(broker, served)?;
             }
@@ -271,7 +271,7 @@ impl<'a> Runner<'a> {
         if let (Some(server), Some(before)) = (&served.server, before) {
             let produces = workload.command != Command::Consume;
             let after = Counters::read(server)?;
-            // What another load moved is not in this one's report: nothing is divided by it.
+            // Skip the per-message figures if a background load ran: the report lacks its traffic.
             let moved = outcome.moved.filter(|_| workload.beside.is_empty());
             figures.extend(after.since(&before, moved, produces));
             figures.insert("resident_mib".into(), counters::resident_mib(server)?);
@@ -287,7 +287,7 @@ impl<'a> Runner<'a> {
         Ok((figures, outcome))
     }
 
-    /// A clean stop of a filled broker, a start, and rest.
+    /// Fills a broker, restarts it cleanly, and measures its start time and idle resource use.
     fn rest(
         &mut self,
         workload: &Workload,
@@ -302,7 +302,7 @@ impl<'a> Runner<'a> {
             settle()?;
         }
         served = self.fleet.restart(broker, served)?;
-        let Some(server) = &served.server else { return Err("nobody rests".into()) };
+        let Some(server) = &served.server else { return Err("the broker is external".into()) };
         thread::sleep(REST_WAIT);
         let before = server.running_time()?;
         thread::sleep(Duration::from_secs_f64(pace.seconds));
@@ -335,7 +335,7 @@ fn is_countable(workload: &Workload, broker: &Broker) -> bool {
     is_ours && is_timed && !workload.cold
 }
 
-/// How a broker's score has risen.
+/// Tracks whether a broker's score still improves during its warm-up.
 #[derive(Default)]
 struct WarmUp {
     best: f64,
@@ -343,7 +343,7 @@ struct WarmUp {
 }
 
 impl WarmUp {
-    /// Whether it no longer rises, now that another window gave this.
+    /// Records the score of another window. Returns whether the score has stopped improving.
     fn is_there(&mut self, score: f64) -> bool {
         let rose = score > self.best * RISE_MAX;
         self.windows_without_rise = if rose { 0 } else { self.windows_without_rise + 1 };
@@ -352,7 +352,7 @@ impl WarmUp {
     }
 }
 
-/// What rises while a broker warms up: its rate, or, where that is given, its speed of answering.
+/// A value that rises while a broker warms up: its throughput, or 1 / p99 at a fixed rate.
 fn score(workload: &Workload, figures: &Figures) -> f64 {
     let figure = |name: &str| figures.get(name).copied();
     let rate = figure("messages_per_second").or(figure("knee_messages_per_second"));
@@ -362,7 +362,7 @@ fn score(workload: &Workload, figures: &Figures) -> f64 {
     }
 }
 
-/// The figures a person waits for.
+/// Formats the main figures of a run as a progress line.
 fn line(figures: &Figures) -> String {
     let mut words = Vec::new();
     for name in

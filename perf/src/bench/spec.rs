@@ -2,12 +2,12 @@
 //!
 //! ```toml
 //! about = "One line for the report."
-//! rounds = 5                      # each round runs every broker, in an order that turns around
-//! warmup = 3.0                    # seconds of each run before it is measured
+//! rounds = 5                      # each round runs every broker, in alternating order
+//! warmup = 3.0                    # seconds of warm-up in each run
 //! seconds = 5.0                   # seconds measured
-//! server-cpus = "0"               # as taskset takes them; "": anywhere
+//! server-cpus = "0"               # in taskset syntax; "" means no pinning
 //! load-cpus = "1"
-//! brokers = ["ringlog", "kafka"]  # of brokers.toml, or of a [[broker]] below
+//! brokers = ["ringlog", "kafka"]  # from brokers.toml, or from a [[broker]] below
 //!
 //! [[broker]]
 //! name = "ringlog-synced"
@@ -16,7 +16,7 @@
 //!
 //! [[workload]]
 //! name = "produce-{bytes}"
-//! command = "produce"             # of ringlog-loadgen, or one of `Command`
+//! command = "produce"             # see `Command`
 //! options = "--message-bytes {bytes}"
 //! each = [{ bytes = 10 }, { bytes = 100 }]
 //! ```
@@ -39,7 +39,7 @@ const ROUNDS: u32 = 5;
 const WARMUP_SECONDS: f64 = 3.0;
 const SECONDS: f64 = 5.0;
 
-/// What a broker is, and so how it is started.
+/// The kind of a broker, which determines how it is started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -47,9 +47,9 @@ pub enum Kind {
     Ringlog,
     /// Apache Kafka: one process, warmed up, kept from run to run.
     Kafka,
-    /// The bare server; it takes `produce` only.
+    /// The bare server `ceiling`, which shows the machine's limit. It supports only `produce`.
     Ceiling,
-    /// Whatever listens at an address.
+    /// An external broker that is already listening at an address.
     Address,
 }
 
@@ -57,12 +57,12 @@ pub enum Kind {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Broker {
-    /// What workloads call it.
+    /// The name by which workloads refer to the broker.
     pub name: String,
-    /// What reports call it; empty: its name.
+    /// The title in reports. Defaults to the name.
     #[serde(default)]
     pub title: String,
-    /// What it is.
+    /// The kind of broker.
     pub kind: Kind,
     /// Further arguments of the program.
     #[serde(default)]
@@ -70,16 +70,16 @@ pub struct Broker {
     /// Broker settings by Kafka's names, as `key=value`.
     #[serde(default)]
     pub settings: Vec<String>,
-    /// Cores to pin it to; absent: the experiment's.
+    /// The cores to pin the broker to. Defaults to the experiment's `server-cpus`.
     #[serde(default)]
     pub cpus: Option<String>,
-    /// Cores for the load against it; absent: the experiment's.
+    /// The cores to pin this broker's load to. Defaults to the experiment's `load-cpus`.
     #[serde(default)]
     pub load_cpus: Option<String>,
-    /// Another build of the program than the one beside `perf`.
+    /// The path of the program, if it is not the one built together with `perf`.
     #[serde(default)]
     pub program: Option<PathBuf>,
-    /// Where it listens; of kind `address` only.
+    /// The broker's address. Only for the kind `address`.
     #[serde(default)]
     pub address: Option<SocketAddr>,
 }
@@ -96,14 +96,14 @@ pub enum Command {
     EndToEnd,
     /// `ringlog-loadgen mix`: producers and consumers in one run.
     Mix,
-    /// `ringlog-loadgen sweep`: rising rates until the knee.
+    /// `ringlog-loadgen sweep`: raises the rate up to the knee, the highest rate that is sustained.
     Sweep,
-    /// A clean stop, a start and rest: no load.
+    /// No load: restarts the broker cleanly and measures it while idle.
     Rest,
 }
 
 impl Command {
-    /// The subcommand of `ringlog-loadgen`, for those that are one.
+    /// The subcommand of `ringlog-loadgen`, or `None` if this command runs no load.
     pub fn loadgen(self) -> Option<&'static str> {
         match self {
             Command::Produce => Some("produce"),
@@ -126,24 +126,24 @@ pub struct DiskWork {
     pub depth: usize,
 }
 
-/// Something that is done to each of its brokers, again in each round.
+/// A load that runs against each of the listed brokers in every round.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Workload {
-    /// What rows call it.
+    /// The workload's name in result rows.
     pub name: String,
-    /// What reports call it; empty: its name.
+    /// The title in reports. Defaults to the name.
     #[serde(default)]
     pub title: String,
-    /// The heading it stands under; filled in from the file.
+    /// The workload's section heading in the report. It is filled in from the file's `about`.
     #[serde(default)]
     pub section: String,
     /// The load client and its mode.
     pub command: Command,
-    /// Arguments for it.
+    /// Arguments for the load client.
     #[serde(default)]
     pub options: String,
-    /// Arguments of a `ringlog-loadgen produce` that fills the topic before.
+    /// Arguments of a `ringlog-loadgen produce` that fills the topic before each run.
     #[serde(default)]
     pub prepare: String,
     /// Seconds that the broker is left idle before anything is sent to it.
@@ -155,33 +155,33 @@ pub struct Workload {
     /// Partitions of the topic; 0: the load generator makes its topic itself.
     #[serde(default)]
     pub partitions: u32,
-    /// A line of `ringlog-loadgen` that runs beside it at idle priority, on the same topic unless
-    /// it names one.
+    /// The subcommand and arguments of a background `ringlog-loadgen` that runs at idle priority.
+    /// It uses the workload's topic unless it names another.
     #[serde(default)]
     pub beside: String,
-    /// What the disk is asked to do beside it, by no broker: what that alone does to the rest.
+    /// Background disk I/O from outside the broker, to measure its effect on the workload.
     #[serde(default)]
     pub beside_disk: Option<DiskWork>,
-    /// After `prepare`: the broker is started again and the page cache dropped.
+    /// Whether to restart Ringlog and drop the page cache after `prepare`, so that reads are cold.
     #[serde(default)]
     pub cold: bool,
-    /// Names; empty: the experiment's.
+    /// The names of the brokers to run against. Empty means the experiment's brokers.
     #[serde(default)]
     pub brokers: Vec<String>,
-    /// 0: the experiment's.
+    /// The number of rounds. 0 means the experiment's value.
     #[serde(default)]
     pub rounds: u32,
-    /// Seconds; 0: the experiment's.
+    /// Seconds of warm-up in each run. 0 means the experiment's value.
     #[serde(default)]
     pub warmup: f64,
-    /// Seconds; 0: the experiment's.
+    /// Seconds measured in each run. 0 means the experiment's value.
     #[serde(default)]
     pub seconds: f64,
-    /// Seconds of this load that warm Apache Kafka up before the first round, for an experiment
-    /// that must end in a known time; 0: until its rate stops rising.
+    /// Seconds of warm-up for Apache Kafka before the first round, for an experiment that must take
+    /// a predictable time. 0 means until Kafka's rate stops rising.
     #[serde(default)]
     pub kafka_warmup: u32,
-    /// Words to put in for `{name}`, one workload for each entry; empty: this one alone.
+    /// Values for `{name}` placeholders. If not empty, each entry generates one workload.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub each: Vec<BTreeMap<String, toml::Value>>,
 }
@@ -192,7 +192,7 @@ impl Workload {
         self.options.split_whitespace().any(|word| word == "--rate")
     }
 
-    /// Whether what it does to a broker is the same, however often and for how long.
+    /// Whether both workloads apply the same load, ignoring titles, brokers, rounds and durations.
     pub fn has_same_load(&self, other: &Self) -> bool {
         let load_only = |workload: &Self| Self {
             title: String::new(),
@@ -222,7 +222,7 @@ fn words(text: &str) -> String {
 /// The broker that the headline and the overview compare with Apache Kafka.
 pub const OURS: &str = "ringlog";
 
-/// A file as it is written.
+/// An experiment file as parsed, before defaults are applied.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct File {
@@ -254,10 +254,10 @@ fn second_core() -> String {
     "1".to_string()
 }
 
-/// An experiment, complete.
+/// A validated experiment with all defaults filled in.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Experiment {
-    /// Its file's name; results lie in `DATE-NAME`.
+    /// The file's name without its extension. Results go to the folder `DATE-NAME`.
     pub name: String,
     /// One line for the report.
     pub about: String,
@@ -324,7 +324,7 @@ impl Experiment {
         Ok(experiment)
     }
 
-    /// Several experiments as one: a broker that stays warm stays so for all of them.
+    /// Merges several experiments into one, so that Kafka stays warm across all of them.
     pub fn merged(name: &str, about: &str, parts: Vec<Self>) -> Result<Self, Failure> {
         let (name, about) = (name.to_string(), about.to_string());
         let (brokers, workloads) = (Vec::new(), Vec::new());
@@ -336,7 +336,7 @@ impl Experiment {
                     Some(known) if *known == broker => {}
                     Some(_) => {
                         let (name, part) = (&broker.name, &part.name);
-                        return Err(format!("{part}: another broker is called {name}").into());
+                        return Err(format!("{part}: conflicting definitions of {name}").into());
                     }
                 }
             }
@@ -346,8 +346,8 @@ impl Experiment {
         Ok(all)
     }
 
-    /// Leaves out workloads and brokers that were not asked for (`None`: keep all), and what then
-    /// has nothing to run on.
+    /// Keeps only the workloads and brokers that the predicates accept. Then drops workloads
+    /// without a broker and brokers without a workload.
     pub fn keep(
         &mut self,
         keeps_workload: impl Fn(&str) -> bool,
@@ -393,7 +393,7 @@ impl Experiment {
     fn check_fit(&self, workload: &Workload, broker: &Broker) -> Result<(), Failure> {
         let name = &workload.name;
         let misfit = match broker.kind {
-            Kind::Ceiling if workload.command != Command::Produce => "is no `produce`",
+            Kind::Ceiling if workload.command != Command::Produce => "must use `produce`",
             Kind::Address if broker.address.is_none() => "needs the broker's `address`",
             Kind::Address if workload.command == Command::Rest => "cannot stop that broker",
             Kind::Address if workload.cold => "cannot stop that broker",
@@ -415,7 +415,7 @@ pub fn names(folder: &Path) -> Vec<String> {
     names
 }
 
-/// `value`, unless it is nothing.
+/// Returns `value`, or `other` if `value` is the type's default (0).
 fn or<T: Default + PartialEq>(value: T, other: T) -> T {
     if value == T::default() { other } else { value }
 }
@@ -439,7 +439,7 @@ fn expanded(workload: &Workload) -> Result<Vec<Workload>, Failure> {
                 *text = text.replace(&format!("{{{word}}}"), &value);
             }
             if text.contains('{') {
-                return Err(format!("workload {}: nothing fills {text:?}", workload.name).into());
+                return Err(format!("workload {}: no value for {text:?}", workload.name).into());
             }
         }
         all.push(one);

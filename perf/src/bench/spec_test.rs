@@ -39,7 +39,7 @@ fn a_file_is_completed() {
     assert_eq!((first.rounds, first.warmup, first.seconds), (3, WARMUP_SECONDS, 1.5));
     assert_eq!((reads.rounds, reads.seconds), (3, SECONDS));
     assert!(reads.is_open_loop() && !first.is_open_loop());
-    // Only those that some workload names, with the experiment's cores unless they say otherwise.
+    // Only brokers that a workload uses remain. Their cores default to the experiment's.
     let brokers: Vec<_> =
         experiment.brokers.iter().map(|b| (b.name.as_str(), b.cpus.as_deref())).collect();
     assert_eq!(brokers, [("mine", Some("0,1")), ("ringlog", Some("0")), ("kafka", Some("0"))]);
@@ -96,8 +96,8 @@ fn every_file_in_the_repository_is_right() {
     let names = names(&root.join("perf/experiments"));
     for name in &names {
         let experiment = Experiment::read(root, name).unwrap_or_else(|error| panic!("{error}"));
-        assert!(!experiment.about.is_empty(), "{name} says nothing of itself");
-        // It is kept in a folder of results, and read from there.
+        assert!(!experiment.about.is_empty(), "{name} has no `about`");
+        // An experiment must survive a JSON round trip, because results folders store it.
         let text = serde_json::to_string(&experiment).unwrap();
         assert_eq!(serde_json::from_str::<Experiment>(&text).unwrap(), experiment);
         assert!(toml::to_string(&experiment).is_ok(), "{name}");

@@ -1,26 +1,26 @@
-//! Whether two sets of measurements differ by more than noise.
+//! Tests whether two sets of measurements differ by more than noise.
 //!
-//! The Mann–Whitney test asks only for the order of the values, so that one stalled run, which
-//! would spoil a mean and its deviation, counts as one value and no more. It is exact here: all
-//! ways of dealing the values out to the two sides are counted.
+//! The Mann–Whitney test uses only the ranks of the values, so one stalled run cannot distort it as
+//! it would a mean and a standard deviation. This is the exact test: it counts all ways of dividing
+//! the values between the two sets.
 
 use crate::table::median;
 
-/// Below this two-sided probability, chance is no explanation.
+/// The significance level: a difference is significant if its two-sided p-value is below this.
 pub const CHANCE_MAX: f64 = 0.05;
-/// Medians closer than this are alike, however surely they differ.
+/// Medians that differ by at most this fraction count as equal, even if that is significant.
 pub const CHANGE_MIN: f64 = 0.02;
-/// Values beyond this on one side are not looked at: the count grows with the cube.
+/// Only this many values per set are used, because the cost of the exact test grows steeply.
 const VALUES_MAX: usize = 40;
 
-/// What can be said of a difference.
+/// The result of comparing two sets of measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is larger than noise, and this way.
+    /// Higher by more than noise.
     Higher,
     /// Lower by more than noise.
     Lower,
-    /// It may be noise, or is too small to matter.
+    /// The difference may be noise, or is too small to matter.
     Same,
     /// There are too few runs for any difference to be significant.
     TooFew,
@@ -39,14 +39,14 @@ pub fn verdict(before: &[f64], after: &[f64]) -> Verdict {
     if new > old { Verdict::Higher } else { Verdict::Lower }
 }
 
-/// The least probability that so many values can give: all of one side above the other.
+/// The smallest possible p-value for these set sizes, reached when the sets do not overlap.
 fn least_chance(left: usize, right: usize) -> f64 {
     let (left, right) = (left.min(VALUES_MAX), right.min(VALUES_MAX));
     let ways: f64 = (1..=left).map(|i| (right + i) as f64 / i as f64).product();
     2.0 / ways
 }
 
-/// The two-sided probability that chance alone puts the two sides this far apart.
+/// The two-sided p-value of the exact Mann–Whitney test.
 pub fn chance(left: &[f64], right: &[f64]) -> f64 {
     let (left, right) = (head(left), head(right));
     if left.is_empty() || right.is_empty() {
@@ -67,7 +67,7 @@ fn head(values: &[f64]) -> &[f64] {
     &values[..values.len().min(VALUES_MAX)]
 }
 
-/// Twice the rank of each value; equal values share the middle of their places, hence twice.
+/// Twice the rank of each value. Ties get their average rank, which doubling keeps an integer.
 fn doubled_ranks(values: &[f64]) -> Vec<usize> {
     let rank = |value: &f64| {
         let below = values.iter().filter(|other| *other < value).count();
@@ -77,7 +77,7 @@ fn doubled_ranks(values: &[f64]) -> Vec<usize> {
     values.iter().map(rank).collect()
 }
 
-/// In how many ways `count` of the ranks add up to each sum.
+/// For each sum, the number of ways to choose `count` ranks that add up to it.
 fn ways_by_sum(ranks: &[usize], count: usize) -> Vec<f64> {
     let sum_max: usize = ranks.iter().sum();
     let mut ways = vec![vec![0.0; sum_max + 1]; count + 1];
@@ -100,7 +100,7 @@ mod tests {
     fn chances_are_those_of_the_tables() {
         let low = [1.0, 2.0, 3.0, 4.0, 5.0];
         let high = [6.0, 7.0, 8.0, 9.0, 10.0];
-        // 2 of the 252 ways to deal ten values out.
+        // 2 of the 252 ways to divide 10 values into two sets of 5.
         assert!((chance(&low, &high) - 2.0 / 252.0).abs() < 1e-12);
         assert!((chance(&high, &low) - 2.0 / 252.0).abs() < 1e-12);
         // U = 2 of 25: 0.0317 in the tables.
@@ -124,7 +124,7 @@ mod tests {
         ] {
             assert_eq!(verdict(&base, &after), expected, "{after:?}");
         }
-        // Surely more, and too little to matter.
+        // A significant increase that is too small to matter.
         let calm = [100.0, 100.1, 100.2, 99.9, 99.8];
         let above = calm.map(|value| value * 1.015);
         assert!(chance(&calm, &above) < CHANCE_MAX);

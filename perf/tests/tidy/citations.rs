@@ -1,4 +1,4 @@
-//! Whatever the sources cite, a reader of the repository can open.
+//! Checks that every document, rule and section that the sources cite exists in the repository.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use crate::{assert_none, root};
 
 const PROTOCOL: &str = "wire/PROTOCOL.md";
 const KRAFT: &str = "broker/KRAFT.md";
-/// Ways of citing papers that are not in the repository.
+/// Phrases that cite documents outside the repository.
 const OUTSIDE: [&str; 5] = ["style §", "architecture §", "first architecture", "shared/", " K: "];
 
 /// The words of a text, without comment marks and punctuation. Paths stay whole.
@@ -24,7 +24,7 @@ fn labels<'a>(words: &[&'a str], is_label: fn(&[u8]) -> bool) -> Vec<&'a str> {
     parts.take_while(|word| is_label(word.as_bytes())).collect()
 }
 
-/// The citations in `text`, the content of the file at `path`, that lead nowhere.
+/// The citations in `text` that do not resolve. `path` is the file that `text` comes from.
 fn unresolved(path: &Path, text: &str) -> Vec<String> {
     let has =
         |sheet, label: String| fs::read_to_string(root().join(sheet)).unwrap().contains(&label);

@@ -1,4 +1,4 @@
-//! Relative links in Markdown lead to a file that exists, and to a heading that it has.
+//! Checks that relative links in Markdown files point to existing files and headings.
 
 use std::fs;
 use std::path::Path;

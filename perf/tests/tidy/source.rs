@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 /// One file of the repository.
 pub struct Source {
-    /// From the repository's root, with `/`.
+    /// The path relative to the repository's root, with `/` as the separator.
     pub path: String,
-    /// As it is.
+    /// The unmodified content.
     pub text: String,
-    /// The same with spaces where comments, strings and characters were.
+    /// The content with comments, strings and character literals replaced by spaces.
     pub code: String,
 }
 
@@ -39,7 +39,7 @@ impl Source {
         self.code.as_bytes()[..at].iter().filter(|byte| **byte == b'\n').count() + 1
     }
 
-    /// Where a word stands in the code, as a whole word.
+    /// The byte positions at which `word` occurs in the code as a whole word.
     pub fn words<'a>(&'a self, word: &'a str) -> impl Iterator<Item = usize> + 'a {
         let is_word =
             |byte: Option<&u8>| byte.is_some_and(|b| b.is_ascii_alphanumeric() || *b == b'_');
@@ -66,7 +66,7 @@ pub fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// Spaces for every byte of comments and literals; newlines stay.
+/// Replaces every byte of comments and literals with a space, but keeps newlines.
 pub fn blanked(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut code = Vec::with_capacity(bytes.len());
@@ -134,7 +134,7 @@ fn block_comment_bytes(rest: &[u8]) -> usize {
     rest.len()
 }
 
-/// Bytes up to and with the closing quote.
+/// The number of bytes up to and including the closing quote.
 fn until_quote(body: &[u8], quote: u8) -> usize {
     let mut at = 0;
     while at < body.len() {
@@ -147,7 +147,7 @@ fn until_quote(body: &[u8], quote: u8) -> usize {
     body.len()
 }
 
-/// A character literal has its quote after one character; anything else is a lifetime (0 bytes).
+/// The length of the character literal that `rest` begins with, or 0 if it is a lifetime.
 fn character_bytes(rest: &[u8]) -> usize {
     if rest.get(1) == Some(&b'\\') {
         return 1 + until_quote(&rest[1..], b'\'');

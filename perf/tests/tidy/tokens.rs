@@ -69,7 +69,7 @@ fn split(code: &str) -> Vec<&str> {
     tokens
 }
 
-/// What follows the item, statement or field that `tokens` begin with.
+/// The tokens after the first item, statement or field in `tokens`.
 fn after_item<'t, 'a>(mut tokens: &'t [&'a str]) -> &'t [&'a str] {
     let mut angles = 0;
     loop {

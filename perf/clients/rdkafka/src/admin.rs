@@ -1,4 +1,4 @@
-//! Checks of librdkafka's admin calls, as far as the crate has them.
+//! Checks of those librdkafka admin calls that the `rdkafka` crate exposes.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub const CHECKS: &[Check] = &[
     Check { name: "admin/cluster", run: cluster },
 ];
 
-/// How many partitions the broker shows of a topic.
+/// The number of partitions of a topic in the broker's metadata.
 fn partitions_shown(broker: &Broker, topic: &str) -> Answer {
     let metadata = broker.reader.fetch_metadata(Some(topic), WAIT_MAX)?;
     let count = metadata.topics().first().map_or(0, |topic| topic.partitions().len());
@@ -78,7 +78,7 @@ fn source(source: &ConfigSource) -> &'static str {
     }
 }
 
-/// Each setting of a topic with its value and source; without those that only Ringlog has.
+/// Each setting of a topic with its value and source. Ringlog's own settings are left out.
 fn described(broker: &Broker, topic: &str) -> Result<BTreeMap<String, String>, Failure> {
     let asked = ResourceSpecifier::Topic(topic);
     let answers = wait(broker.admin.describe_configs([&asked], &options()))?;
@@ -102,7 +102,7 @@ fn joined(all: &BTreeMap<String, String>) -> String {
     lines.join("; ")
 }
 
-/// The crate has AlterConfigs, which states all settings of a topic.
+/// Uses AlterConfigs, which replaces all settings of a topic. The crate has no incremental form.
 fn configs(broker: &Broker) -> Answer {
     let topic = broker.topic("configs", 1, &[("retention.ms", "7200000")])?;
     let before = described(broker, &topic)?;
@@ -177,7 +177,7 @@ fn delete(broker: &Broker) -> Answer {
     }
     let gone = eventually("0", || partitions_shown(broker, &topic))?;
     broker.create(&NewTopic::new(&topic, 1, TopicReplication::Fixed(1)))?;
-    // One that does not remember the topic as gone.
+    // Use a new consumer, because the shared one has cached that the topic was deleted.
     let reader = Broker::reader(&broker.bootstrap)?;
     let mut ends = (-1, -1);
     eventually("true", || {

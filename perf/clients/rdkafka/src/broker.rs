@@ -1,4 +1,4 @@
-//! Where the broker is, an admin client to it, and what most checks do with it.
+//! The clients that connect to the broker under test, and helpers that most checks use.
 
 use std::future::Future;
 use std::pin::pin;
@@ -18,9 +18,9 @@ use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
 
 use crate::Failure;
 
-/// How long anything may take.
+/// The timeout of every operation.
 pub const WAIT_MAX: Duration = Duration::from_secs(10);
-/// How long a broker may take to show what its controller has done.
+/// How long a change by the controller may take to appear in a broker's metadata.
 const SHOWN_MAX: Duration = Duration::from_secs(3);
 const SHOWN_INTERVAL: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -29,8 +29,8 @@ pub struct Broker {
     pub bootstrap: String,
     pub prefix: String,
     pub admin: AdminClient<DefaultClientContext>,
-    /// For questions about metadata and offsets, and for reading: to close a consumer takes
-    /// librdkafka most of a second, so that all checks use this one.
+    /// The consumer for reading records and for querying metadata and offsets. All checks share it,
+    /// because librdkafka takes almost a second to close a consumer.
     pub reader: BaseConsumer,
 }
 
@@ -44,7 +44,7 @@ pub struct Record {
     pub headers: Option<OwnedHeaders>,
 }
 
-/// Where a record went, or why it went nowhere.
+/// The partition and offset of a delivered record, or the delivery error.
 pub type Delivery = Result<(i32, i64), KafkaError>;
 
 /// Collects the delivery reports.
@@ -52,9 +52,9 @@ pub type Delivery = Result<(i32, i64), KafkaError>;
 pub struct Reports(Arc<Mutex<Vec<Delivery>>>);
 
 impl Reports {
-    /// What was reported since the last time.
+    /// Removes and returns the reports that have arrived since the previous call.
     pub fn taken(&self) -> Vec<Delivery> {
-        std::mem::take(&mut self.0.lock().expect("no panic holds it"))
+        std::mem::take(&mut self.0.lock().expect("no thread panicked"))
     }
 }
 
@@ -68,7 +68,7 @@ impl ProducerContext for Reports {
             Ok(message) => Ok((message.partition(), message.offset())),
             Err((error, _)) => Err(error.clone()),
         };
-        self.0.lock().expect("no panic holds it").push(delivery);
+        self.0.lock().expect("no thread panicked").push(delivery);
     }
 }
 
@@ -80,7 +80,7 @@ impl Wake for Unpark {
     }
 }
 
-/// Waits for an answer of the admin client, which has a thread of its own.
+/// Blocks on a future of the admin client, which runs in its own thread.
 pub fn wait<T>(future: impl Future<Output = T>) -> T {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);
@@ -97,7 +97,7 @@ pub fn options() -> AdminOptions {
     AdminOptions::new().request_timeout(Some(WAIT_MAX)).operation_timeout(Some(WAIT_MAX))
 }
 
-/// Asks until the answer is the wanted one; what was said last is returned.
+/// Calls `ask` until it returns `wanted` or time runs out. Returns the last answer.
 pub fn eventually(
     wanted: &str,
     mut ask: impl FnMut() -> Result<String, Failure>,
@@ -131,7 +131,7 @@ impl Broker {
         Ok(Self { bootstrap, prefix, admin, reader })
     }
 
-    /// What every client here starts from.
+    /// The base configuration of every client in this program.
     pub fn config(bootstrap: &str) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", bootstrap);
@@ -140,7 +140,7 @@ impl Broker {
         config
     }
 
-    /// Another consumer, which knows nothing yet.
+    /// Creates a consumer that has no cached metadata yet.
     pub fn reader(bootstrap: &str) -> Result<BaseConsumer, KafkaError> {
         Self::config(bootstrap)
             .set("group.id", "unused: partitions are assigned")
@@ -149,13 +149,13 @@ impl Broker {
             .set("auto.offset.reset", "error")
             .set("enable.partition.eof", "true")
             .set("check.crcs", "true")
-            // Questions wait on the broker's connection while a fetch waits for more.
+            // Keep fetches short: other requests on the connection queue behind a fetch.
             .set("fetch.wait.max.ms", "50")
             .create()
     }
 
-    /// Makes a topic of this check, and waits until every partition's leader answers: a batch may
-    /// otherwise be taken where the one before it was refused.
+    /// Creates a topic for a check, and waits until every partition's leader responds. Without the
+    /// wait, the broker could reject one batch and accept the next.
     pub fn topic(
         &self,
         name: &str,
@@ -172,8 +172,8 @@ impl Broker {
         Ok(name)
     }
 
-    /// Whether every partition's leader answers. The metadata is asked for at each try: otherwise
-    /// librdkafka waits for the leader that it has been told of.
+    /// Whether every partition's leader responds. Each attempt refreshes the metadata, because
+    /// librdkafka would otherwise keep waiting for the leader that it has cached.
     fn is_ready(&self, topic: &str, partitions: i32) -> bool {
         let answers = |partition| {
             let ends = self.reader.fetch_watermarks(topic, partition, SHOWN_MAX / 4);
@@ -203,7 +203,7 @@ impl Broker {
         Ok((config.create_with_context(reports.clone())?, reports))
     }
 
-    /// Sends the records with a producer of its own; what became of each, in no order.
+    /// Sends the records with a new producer. Returns their delivery reports, in any order.
     pub fn produce(
         &self,
         topic: &str,
@@ -235,7 +235,7 @@ impl Broker {
         Ok(())
     }
 
-    /// Reads `count` messages of one topic, from these places of its partitions on.
+    /// Reads `count` messages of a topic. `places` gives each partition's starting offset.
     pub fn consume(
         &self,
         topic: &str,
@@ -256,7 +256,7 @@ impl Broker {
         self.reader.assign(&assignment)
     }
 
-    /// All partitions from their beginning.
+    /// Reads `count` messages from all partitions, starting at the beginning.
     pub fn consume_all(
         &self,
         topic: &str,
@@ -268,7 +268,7 @@ impl Broker {
     }
 }
 
-/// Hands a record over, once there is room.
+/// Enqueues a record in the producer, and waits first if the producer's queue is full.
 pub fn send(
     producer: &ThreadedProducer<Reports>,
     topic: &str,
@@ -299,7 +299,7 @@ pub fn send(
     }
 }
 
-/// The next `count` messages; the ends of partitions are no matter.
+/// Returns the next `count` messages. End-of-partition events are ignored.
 pub fn poll(consumer: &BaseConsumer, count: usize) -> Result<Vec<OwnedMessage>, Failure> {
     let deadline = Instant::now() + WAIT_MAX;
     let mut messages = Vec::new();
@@ -316,7 +316,7 @@ pub fn poll(consumer: &BaseConsumer, count: usize) -> Result<Vec<OwnedMessage>, 
     Ok(messages)
 }
 
-/// Waits until the consumer stands at the end of a partition, and has met nothing on the way.
+/// Waits until the consumer reaches the end of a partition. Fails if a message arrives first.
 pub fn poll_end(consumer: &BaseConsumer) -> Result<(), Failure> {
     let deadline = Instant::now() + WAIT_MAX;
     while Instant::now() < deadline {
@@ -327,5 +327,5 @@ pub fn poll_end(consumer: &BaseConsumer) -> Result<(), Failure> {
             None => {}
         }
     }
-    Err("no end of the partition".into())
+    Err("timed out before the end of the partition".into())
 }

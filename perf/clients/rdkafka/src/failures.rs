@@ -1,4 +1,4 @@
-//! Checks of what the client says when the broker refuses.
+//! Checks of the errors that the client reports when the broker rejects a request.
 
 use rdkafka::admin::{NewPartitions, NewTopic, TopicReplication, TopicResult};
 use rdkafka::consumer::Consumer;
@@ -19,7 +19,7 @@ pub const CHECKS: &[Check] = &[
     Check { name: "errors/bad-partitions", run: bad_partitions },
 ];
 
-/// What was tried and the name of the error that came.
+/// The attempted operations, each with the name of the error that it returned.
 #[derive(Default)]
 struct Answers(Vec<String>);
 
@@ -29,7 +29,7 @@ impl Answers {
         self.0.push(format!("{what}: {answer}"));
     }
 
-    /// For what answers a list of one.
+    /// Like `add`, for an admin call that returns a list with a single result.
     fn add_first(&mut self, what: &str, results: Result<Vec<TopicResult>, KafkaError>) {
         let first = results.and_then(|all| match all.into_iter().next() {
             Some(Err((_, code))) => Err(KafkaError::AdminOp(code)),
@@ -48,7 +48,7 @@ impl Answers {
     }
 }
 
-/// A producer of librdkafka lets the broker make topics, so this one only asks and changes.
+/// Does not produce, because a librdkafka producer lets the broker auto-create the topic.
 fn unknown_topic(broker: &Broker) -> Answer {
     let topic = format!("{}-never-made", broker.prefix);
     let mut answers = Answers::default();
@@ -80,7 +80,7 @@ fn create(broker: &Broker, name: &str, partitions: i32, replicas: i32) -> Result
     broker.create(&NewTopic::new(name, partitions, TopicReplication::Fixed(replicas)))
 }
 
-/// The empty name is left out: librdkafka refuses it itself.
+/// The empty name is not tested, because librdkafka rejects it without asking the broker.
 fn invalid_name(broker: &Broker) -> Answer {
     let mut answers = Answers::default();
     let prefix = &broker.prefix;
@@ -107,7 +107,7 @@ fn exists(broker: &Broker) -> Answer {
     answers.all()
 }
 
-/// With auto.offset.reset=error the consumer tells of it.
+/// With `auto.offset.reset=error`, the consumer reports an offset that is out of range.
 fn out_of_range(broker: &Broker) -> Answer {
     let topic = broker.topic("out-of-range", 1, &[])?;
     broker.produce_all(&topic, &numbered(1, 10), &[])?;
@@ -125,8 +125,8 @@ fn out_of_range(broker: &Broker) -> Answer {
     answers.all()
 }
 
-/// The crate drops the errors of single resources, so only creation is tried; the same is why
-/// `unknown_topic` describes no configurations.
+/// Only topic creation is tested, because the crate discards the errors of individual config
+/// resources. For the same reason, `unknown_topic` does not call DescribeConfigs.
 fn bad_config(broker: &Broker) -> Answer {
     let name = format!("{}-bad-config-new", broker.prefix);
     let mut answers = Answers::default();
@@ -146,7 +146,7 @@ fn bad_config(broker: &Broker) -> Answer {
     answers.all()
 }
 
-/// librdkafka refuses a number of replicas out of -1 to its own maximum itself.
+/// librdkafka itself rejects a replication factor below -1 or above its own maximum.
 fn bad_partitions(broker: &Broker) -> Answer {
     let topic = broker.topic("bad-partitions", 3, &[])?;
     let name = format!("{}-bad-partitions-new", broker.prefix);

@@ -1,7 +1,8 @@
-//! A group of members in threads of their own, and records that flow while something is awaited.
+//! A consumer group for checks. Each member runs in its own thread, and records are produced while
+//! the check waits for a condition.
 //!
-//! Invariants, kept by [`Ledger`]: a partition has one owner at a time, and a record is taken by
-//! the owner of its partition; all else is a complaint.
+//! [`Ledger`] checks two invariants and records every violation: a partition has one owner at a
+//! time, and only the owner of a partition consumes its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,13 +24,13 @@ pub const PARTITIONS: i32 = 6;
 const DEADLINE: Duration = Duration::from_secs(25);
 const INTERVAL: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How many messages a member takes before it commits; it does, too, when there are none.
+/// A member commits after this many messages, and also whenever a poll returns nothing.
 const COMMIT_EVERY: usize = 20;
 
 /// A topic and a partition.
 pub type Place = (String, i32);
 
-/// Who owns which partition, and what was taken from it.
+/// Tracks which member owns each partition, and which offsets have been consumed.
 #[derive(Default)]
 pub struct Ledger {
     owners: BTreeMap<Place, String>,
@@ -50,7 +51,7 @@ impl Ledger {
             self.served.remove(&place);
             let owner = self.owners.entry(place.clone()).or_insert_with(|| member.into());
             if owner != member {
-                self.complaints.push(format!("{member} is given {place:?} of {owner}"));
+                self.complaints.push(format!("{member} got {place:?}, owned by {owner}"));
             }
         }
     }
@@ -72,19 +73,19 @@ impl Ledger {
             return;
         }
         if self.owners.get(&place).is_none_or(|owner| owner != member) {
-            self.complaints.push(format!("{member} took of {place:?}, which is not its own"));
+            self.complaints.push(format!("{member} consumed from {place:?} without owning it"));
         }
         self.served.insert(place);
     }
 
-    /// What a member owns, and how often that changed.
+    /// The partitions that a member owns, and how many times its assignment has changed.
     pub fn of(&self, member: &str) -> (Vec<Place>, usize) {
         let held = self.owners.iter().filter(|(_, owner)| *owner == member);
         let changes = self.changes.get(member).copied().unwrap_or_default();
         (held.map(|(place, _)| place.clone()).collect(), changes)
     }
 
-    /// How many partitions each owner has; those that it took nothing from yet not counted.
+    /// The number of partitions per owner. A partition counts once its owner has consumed from it.
     fn shares(&self) -> Vec<usize> {
         let mut counts = BTreeMap::<&String, usize>::new();
         for owner in self.served.iter().filter_map(|place| self.owners.get(place)) {
@@ -96,7 +97,7 @@ impl Ledger {
     }
 }
 
-/// Tells the ledger of what a member is given and what it loses.
+/// A rebalance listener that records a member's assignments and revocations in the ledger.
 struct Watcher {
     name: String,
     ledger: Arc<Mutex<Ledger>>,
@@ -104,7 +105,7 @@ struct Watcher {
 
 impl Watcher {
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().expect("no panic holds it")
+        self.ledger.lock().expect("no thread panicked")
     }
 }
 
@@ -128,7 +129,7 @@ impl ConsumerContext for Watcher {
     }
 }
 
-/// A member of a group: takes records, and commits what it took, until it has to leave.
+/// A group member, which consumes records and commits their offsets until it is told to leave.
 pub struct Member {
     pub name: String,
     is_leaving: Arc<AtomicBool>,
@@ -148,18 +149,18 @@ impl Member {
         let (ledger, label) = (Arc::clone(ledger), name.to_string());
         let thread = thread::spawn(move || {
             let result = take(watcher, &config, &topics, &leaving);
-            ledger.lock().expect("no panic holds it").left(&label);
+            ledger.lock().expect("no thread panicked").left(&label);
             result
         });
         Self { name: name.to_string(), is_leaving, thread: Some(thread) }
     }
 
-    /// Whether it ended of itself.
+    /// Whether the member's thread has exited without being told to.
     pub fn is_over(&self) -> bool {
         self.thread.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// Makes it leave, if it is not gone, and tells why it went.
+    /// Tells the member to leave and waits for it. Returns the error that ended it, if any.
     pub fn leave(mut self) -> Result<(), KafkaError> {
         self.is_leaving.store(true, Ordering::Relaxed);
         match self.thread.take() {
@@ -169,7 +170,7 @@ impl Member {
     }
 }
 
-/// A member that nobody waits for leaves all the same.
+/// A member that is dropped without a call to `leave` also leaves the group.
 impl Drop for Member {
     fn drop(&mut self) {
         self.is_leaving.store(true, Ordering::Relaxed);
@@ -192,8 +193,8 @@ fn take(
             Some(message) => {
                 let message = message?;
                 let place = (message.topic().to_string(), message.partition());
-                ledger.lock().expect("no panic holds it").took(&name, place, message.offset());
-                // One that was lost meanwhile is taken again by its next owner.
+                ledger.lock().expect("no thread panicked").took(&name, place, message.offset());
+                // This fails if the partition was revoked. Its next owner rereads the record.
                 let _ = consumer.store_offset_from_message(&message);
                 taken += 1;
                 false
@@ -204,11 +205,11 @@ fn take(
         }
     }
     commit(&consumer)?;
-    ledger.lock().expect("no panic holds it").left(&name);
+    ledger.lock().expect("no thread panicked").left(&name);
     Ok(())
 }
 
-/// Commits what was taken, or nothing while the group changes.
+/// Commits the stored offsets. Errors that a rebalance causes are ignored.
 fn commit(consumer: &BaseConsumer<Watcher>) -> Result<(), KafkaError> {
     use RDKafkaErrorCode::{
         AssignmentLost, IllegalGeneration, NoOffset, RebalanceInProgress, StaleMemberEpoch,
@@ -223,7 +224,7 @@ fn commit(consumer: &BaseConsumer<Watcher>) -> Result<(), KafkaError> {
     }
 }
 
-/// A group over some topics, to which records go all the time while something is awaited.
+/// A consumer group and its topics. Records can be produced while a check waits for a condition.
 pub struct Flow<'a> {
     broker: &'a Broker,
     pub group: String,
@@ -248,8 +249,8 @@ impl<'a> Flow<'a> {
         let mut config = Broker::config(&self.broker.bootstrap);
         config.set("group.id", &self.group).set("auto.offset.reset", "earliest");
         config.set("enable.auto.commit", "false").set("fetch.wait.max.ms", "50");
-        // A consumer that is dropped polls until it is closed and throws away what comes: by
-        // itself librdkafka would count that as taken, and commit it.
+        // A dropped consumer polls until it is closed and discards the records. With automatic
+        // offset storing, librdkafka would commit those records as consumed.
         config.set("enable.auto.offset.store", "false");
         for (key, value) in settings {
             config.set(*key, *value);
@@ -261,7 +262,7 @@ impl<'a> Flow<'a> {
         self.join_as(name, settings, &self.topics.clone());
     }
 
-    /// With `^` at its beginning a topic is a regular expression.
+    /// Adds a member that subscribes to `topics`. A name starting with `^` is a regular expression.
     pub fn join_as(&mut self, name: &str, settings: &[(&str, &str)], topics: &[String]) {
         let member = Member::start(name, &self.ledger, self.config(settings), topics);
         self.members.push(member);
@@ -276,7 +277,7 @@ impl<'a> Flow<'a> {
         Ok(self.members.remove(at.ok_or("no such member")?))
     }
 
-    /// It will be fenced, and until it knows of that, it owns nothing, whatever it says.
+    /// Removes a member that is about to be fenced. The ledger ignores its assignments from now on.
     pub fn forsake(&mut self, name: &str) -> Result<Member, Failure> {
         let member = self.remove(name)?;
         let mut ledger = self.lock();
@@ -287,10 +288,10 @@ impl<'a> Flow<'a> {
     }
 
     pub fn lock(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().expect("no panic holds it")
+        self.ledger.lock().expect("no thread panicked")
     }
 
-    /// A record to each partition.
+    /// Produces one record to each partition.
     pub fn send(&mut self) -> Result<(), Failure> {
         for topic in &self.topics {
             for partition in 0..PARTITIONS {
@@ -357,7 +358,7 @@ impl<'a> Flow<'a> {
         })
     }
 
-    /// All is taken, all leave, and what is committed is what was taken.
+    /// Waits until all records are consumed, stops all members, and checks the committed offsets.
     pub fn finish(&mut self) -> Result<(), Failure> {
         self.until_taken()?;
         for member in std::mem::take(&mut self.members) {
@@ -384,7 +385,7 @@ impl<'a> Flow<'a> {
         Ok(found.elements().iter().map(|one| offset_of(one.offset())).collect())
     }
 
-    /// A new member of the group reads what is new, and nothing old.
+    /// Checks that a new member of the group reads only new records.
     pub fn fresh(&mut self, settings: &[(&str, &str)]) -> Result<(), Failure> {
         self.ledger = Arc::default();
         self.join("fresh", settings);

@@ -1,4 +1,4 @@
-//! Checks of consumer groups, classic and of the new protocol.
+//! Checks of consumer groups, with the classic protocol and the consumer protocol (KIP-848).
 
 use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
@@ -51,7 +51,7 @@ fn named(instance: &'static str) -> Vec<(&'static str, &'static str)> {
     [EAGER, &[("group.instance.id", instance)]].concat()
 }
 
-/// One of two static members restarts; then the other's name is taken by a third.
+/// One of two static members restarts. Then a third member takes the other's instance id.
 fn fixed(broker: &Broker) -> Answer {
     let mut flow = Flow::new(broker, "groups-static", 1)?;
     flow.join("one", &named("instance-1"));
@@ -69,7 +69,7 @@ fn fixed(broker: &Broker) -> Answer {
     flow.until("end of the older", true, |_| fenced.is_over())?;
     flow.until_shared(&[3, 3])?;
     flow.finish()?;
-    let error = fenced.leave().err().ok_or("the older of one name is not fenced")?;
+    let error = fenced.leave().err().ok_or("the old static member was not fenced")?;
     Ok(format!("restarted: the same partitions, fenced: {}", name(&error)))
 }
 
@@ -83,10 +83,10 @@ fn pattern(broker: &Broker) -> Answer {
     Ok("6 6".into())
 }
 
-/// What the broker tells of a group, by the older calls that librdkafka has for it.
+/// Describes a group with librdkafka's legacy group listing API.
 fn described(broker: &Broker, group: &str) -> Answer {
     let list = broker.reader.fetch_group_list(Some(group), WAIT_MAX)?;
-    let found = list.groups().first().ok_or("no answer of the group")?;
+    let found = list.groups().first().ok_or("the response lists no group")?;
     let (kind, protocol) = (found.protocol_type(), found.protocol());
     Ok(format!("{} {kind:?} {protocol:?} {}", found.state(), found.members().len()))
 }

@@ -5,14 +5,14 @@
 //! start: client-rdkafka --bootstrap HOST:PORT --prefix PREFIX [--only CHECK,CHECK]
 //! ```
 //!
-//! Every line of output is one check: `{"check","result","detail","answer"}`. The answer has
-//! nothing in it that differs from one broker or run to another, so that two brokers can be
-//! compared by it. All topics are made here, through librdkafka's admin client, and their names
-//! begin with the prefix. The exit status is 0 whenever the program came to its end. What the crate
-//! gives no way to ask (maximum of timestamps, incremental changes of configurations) is left out.
+//! The program prints one line per check: `{"check","result","detail","answer"}`. The answer
+//! contains nothing specific to a broker or a run, so the answers of two brokers can be compared.
+//! The program creates all its topics with librdkafka's admin client, and their names begin with
+//! the prefix. The exit status is 0 even if checks fail. Features that the `rdkafka` crate does not
+//! expose are not tested (the offset of the largest timestamp, IncrementalAlterConfigs).
 
 #![forbid(unsafe_code)]
-// A program that runs in real time, unlike the state machines this lint is for.
+// This lint is meant for the broker's state machines. This program runs in real time.
 #![allow(clippy::disallowed_methods)]
 
 mod admin;
@@ -30,17 +30,16 @@ use broker::Broker;
 
 type Failure = Box<dyn std::error::Error>;
 
-/// What a check found: its answer, or what went wrong.
+/// The result of a check: the broker's answer, or an error.
 type Answer = Result<String, Failure>;
 
-/// A check and its name.
 #[derive(Clone, Copy)]
 struct Check {
     name: &'static str,
     run: fn(&Broker) -> Answer,
 }
 
-/// An answer that has to be this one.
+/// Returns `answer` if it equals `wanted`, and an error otherwise.
 fn expect(answer: String, wanted: &str) -> Answer {
     if answer == wanted {
         Ok(answer)

@@ -1,4 +1,4 @@
-//! Checks of what is sent and read.
+//! Checks of producing and consuming records.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub const CHECKS: &[Check] = &[
     Check { name: "seek/ends", run: seek_ends },
 ];
 
-/// The first of the timestamps that checks give; a topic with such keeps its records for ever.
+/// The first explicit record timestamp, in ms. It is old, so such topics need unlimited retention.
 pub const TIME_FIRST: i64 = 1_700_000_000_000;
 const TIMED_RECORDS: usize = 100;
 const TIMED_BATCH: usize = 10;
@@ -45,8 +45,8 @@ pub fn numbered(partitions: i32, count: usize) -> Vec<Record> {
     (0..count).map(record).collect()
 }
 
-/// Sends `count` records, record i to partition i % partitions, and compares all of them with what
-/// it reads: contents and offsets.
+/// Produces `count` records, record i to partition i % partitions. Then reads them back and checks
+/// their contents and offsets.
 fn round_trip(
     broker: &Broker,
     name: &str,
@@ -170,7 +170,7 @@ fn sizes(broker: &Broker) -> Answer {
     let mut shown = Vec::new();
     for message in broker.consume_all(&topic, 1, records.len())? {
         if message.payload() != records[shown.len()].value.as_deref() {
-            return Err(format!("record {} came back otherwise", shown.len()).into());
+            return Err(format!("record {} differs from the one sent", shown.len()).into());
         }
         shown.push(message.payload().map_or(0, <[u8]>::len).to_string());
     }
@@ -194,7 +194,7 @@ pub fn timed(broker: &Broker, name: &str) -> Result<String, Failure> {
     Ok(topic)
 }
 
-/// The offset of a message that says itself which it is.
+/// Returns a message's offset, after checking that its key names the same offset.
 fn offset_of(message: &OwnedMessage) -> Result<i64, Failure> {
     let key = format!("key {}", message.offset());
     if message.key() == Some(key.as_bytes()) {
@@ -217,7 +217,7 @@ fn seek_offset(broker: &Broker) -> Answer {
     expect(shown.join(" "), "0 99 0 1 9 55 10")
 }
 
-/// The offset of the first message at or after a time, as the broker says it.
+/// Asks the broker for the offset of the first message at or after `time`.
 pub fn offset_at(broker: &Broker, topic: &str, time: i64) -> Result<Offset, Failure> {
     let mut asked = TopicPartitionList::new();
     asked.add_partition_offset(topic, 0, Offset::Offset(time))?;
@@ -239,8 +239,8 @@ fn seek_timestamp(broker: &Broker) -> Answer {
     expect(format!("{}, later: {later:?}", shown.join(" ")), "0 0 1 1 10 42 43 99, later: End")
 }
 
-/// Starts at the beginning, a little before the end, and at the end, where only what is sent later
-/// comes.
+/// Reads from the beginning, from 3 records before the end, and from the end. A consumer that
+/// starts at the end must receive only records that are produced later.
 fn seek_ends(broker: &Broker) -> Answer {
     let topic = timed(broker, "seek-ends")?;
     let mut shown = Vec::new();

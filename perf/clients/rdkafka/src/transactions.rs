@@ -1,4 +1,4 @@
-//! Checks of transactions. kcat tells of everything to the end that it is shown.
+//! Checks of transactions. kcat serves as an independent reader of the results.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -27,10 +27,10 @@ const COMMITTED: &str = "read_committed";
 const UNCOMMITTED: &str = "read_uncommitted";
 const DEADLINE: Duration = Duration::from_secs(15);
 const INTERVAL: Duration = Duration::from_millis(20);
-/// How many messages one transaction takes at most.
+/// The maximum number of messages in one transaction.
 const BATCH: usize = 7;
 
-/// A producer of transactions.
+/// A transactional producer.
 struct Transactional {
     producer: ThreadedProducer<Reports>,
     reports: Reports,
@@ -55,7 +55,7 @@ impl Transactional {
         self.reports.taken().into_iter().try_for_each(|delivery| delivery.map(drop))
     }
 
-    /// A whole transaction.
+    /// Writes `values` in one transaction and commits it.
     fn committed(&self, topic: &str, values: &[&str]) -> Result<(), KafkaError> {
         self.begun(topic, values)?;
         self.producer.commit_transaction(WAIT_MAX)
@@ -67,7 +67,7 @@ impl Transactional {
     }
 }
 
-/// What kcat reads of a topic to the end that it is shown, in a form of its language.
+/// Reads a topic to its end with kcat. `form` is a kcat format string (`-f`).
 fn kcat(broker: &Broker, topic: &str, isolation: &str, form: &str) -> Answer {
     let mut command = Command::new("kcat");
     command.args(["-C", "-b", &broker.bootstrap, "-t", topic, "-o", "beginning", "-e", "-q"]);
@@ -79,12 +79,12 @@ fn kcat(broker: &Broker, topic: &str, isolation: &str, form: &str) -> Answer {
     Ok(String::from_utf8(output.stdout)?.trim_end().to_string())
 }
 
-/// A coordinator may answer before all partitions have its decision.
+/// Waits until kcat reads `wanted`. A coordinator may respond before it has written all markers.
 fn until_shown(broker: &Broker, topic: &str, wanted: &str) -> Answer {
     expect(eventually(wanted, || kcat(broker, topic, COMMITTED, "%o:%s "))?, wanted)
 }
 
-/// The client reads the same as kcat.
+/// Reads a topic with this client, and checks that kcat reads the same records.
 fn shown(broker: &Broker, topic: &str, isolation: &str) -> Answer {
     let wanted = kcat(broker, topic, isolation, "%o:%s ")?;
     let mut config = Broker::config(&broker.bootstrap);
@@ -126,7 +126,7 @@ fn abort(broker: &Broker) -> Answer {
     Ok(format!("{} of {}", both[0], both[1]))
 }
 
-/// Consume, transform, produce: every third transaction is aborted and done anew.
+/// Consume, transform, produce. Every third transaction is aborted and retried.
 fn offsets(broker: &Broker) -> Answer {
     let output = broker.topic("transactions-offsets-output", 1, &[])?;
     let mut flow = Flow::new(broker, "transactions-offsets", 1)?;
@@ -191,7 +191,7 @@ fn transform(broker: &Broker, flow: &Flow<'_>, output: &str, count: usize) -> Re
     Ok(())
 }
 
-/// The name of the error with which this must fail.
+/// Returns the name of the error in `result`. Fails if the operation succeeded.
 fn refused(result: Result<(), KafkaError>) -> Answer {
     match result {
         Err(KafkaError::Transaction(error)) => Ok(format!("{:?}", error.code())),
@@ -217,11 +217,11 @@ fn timeout(broker: &Broker) -> Answer {
     let settings = [("transaction.timeout.ms", "1000"), ("delivery.timeout.ms", "1000")];
     let late = Transactional::new(broker, "transactions-timeout", &settings)?;
     late.begun(&topic, &["a"])?;
-    // The marker of its end stands behind, once the broker has aborted it.
+    // When the broker aborts the transaction, its abort marker moves the end offset to 2.
     let deadline = Instant::now() + DEADLINE;
     while broker.reader.fetch_watermarks(&topic, 0, WAIT_MAX)?.1 < 2 {
         if Instant::now() > deadline {
-            return Err("the broker does not abort it".into());
+            return Err("the broker did not abort the expired transaction".into());
         }
         thread::sleep(INTERVAL);
     }

@@ -1,8 +1,8 @@
-//! What Apache Kafka answers to the same clients, and how Ringlog may differ from it.
+//! Compares the answers that clients get from Ringlog with those from Apache Kafka.
 //!
-//! `perf/clients/answers-kafka.json` is written by `cargo perf clients --server kafka`; each
-//! difference that is meant stands in `perf/clients/differences.toml` with its reason. A difference
-//! that stands there and is not seen is as wrong as one that is seen and does not stand there.
+//! `cargo perf clients --server kafka` writes `perf/clients/answers-kafka.json`. Intended
+//! differences are listed with their reasons in `perf/clients/differences.toml`. An unlisted
+//! difference fails the run, and so does a listed difference that no longer occurs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,7 +18,7 @@ use crate::process;
 /// How a check ended, and the broker's answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
-    /// How it ended.
+    /// The outcome of the check.
     pub result: Outcome,
     /// The broker's answer.
     pub answer: String,
@@ -27,7 +27,7 @@ pub struct Answer {
 /// The answers by client and check.
 pub type Answers = BTreeMap<String, BTreeMap<String, Answer>>;
 
-/// A difference that is meant.
+/// An intended difference between Ringlog and Kafka.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Difference {
@@ -49,7 +49,7 @@ fn answers_path(place: &Place) -> PathBuf {
     place.root().join("perf/clients/answers-kafka.json")
 }
 
-/// What Kafka answered when it was last asked.
+/// Loads Kafka's saved answers.
 pub fn of_kafka(place: &Place) -> Result<Answers, Failure> {
     let path = answers_path(place);
     if !path.exists() {
@@ -58,8 +58,8 @@ pub fn of_kafka(place: &Place) -> Result<Answers, Failure> {
     Ok(serde_json::from_str(&fs::read_to_string(path)?)?)
 }
 
-/// Keeps what Kafka answered now; what was not asked stays as it was, but for checks that clients
-/// which play all of theirs no longer have.
+/// Saves Kafka's answers from this run, and keeps the saved answers to checks that did not run.
+/// With `is_whole`, a client's saved answers are replaced, which drops its obsolete checks.
 pub fn keep(
     place: &Place,
     reported: &BTreeMap<String, CheckResults>,
@@ -80,7 +80,7 @@ pub fn keep(
     process::write_file(&answers_path(place), text.as_bytes())
 }
 
-/// The differences that are meant.
+/// Loads the intended differences.
 pub fn differences(place: &Place) -> Result<Vec<Difference>, Failure> {
     let path = place.root().join("perf/clients/differences.toml");
     let file: DifferenceFile = toml::from_str(&fs::read_to_string(path)?)?;
@@ -131,13 +131,13 @@ pub fn compare(
     problems
 }
 
-/// Complaints about listed differences that a whole run did not show, or that give no reason.
+/// Returns a message for each listed difference that a full run did not see or that has no reason.
 pub fn stale(listed: &[Difference], is_seen: &[bool]) -> Vec<String> {
     let mut problems = Vec::new();
     for (difference, is_seen) in listed.iter().zip(is_seen) {
         let place = format!("differences.toml: {} {}", difference.client, difference.check);
         if !is_seen {
-            problems.push(format!("{place}: no longer so"));
+            problems.push(format!("{place}: this difference no longer occurs"));
         }
         if difference.why.trim().is_empty() {
             problems.push(format!("{place}: no reason given"));

@@ -1,7 +1,7 @@
-//! What the client programs need: registries' packages in pinned versions, and builds.
+//! Installs the client programs' dependencies in pinned versions, and builds the programs.
 //!
-//! All of it lies in `perf/cache/clients`, in folders whose names carry a hash of what they were
-//! made from; a folder without the file `complete` is made anew.
+//! Everything is cached in `perf/cache/clients`. Each folder's name contains a hash of its input
+//! files. A folder without the file `complete` is rebuilt.
 
 use std::collections::hash_map::DefaultHasher;
 use std::fs;
@@ -16,8 +16,8 @@ use crate::kafka::Kafka;
 use crate::place::Place;
 use crate::process;
 
-/// Brings everything up to date, all at once since much of it waits for a registry, and returns the
-/// programs in the order of reports.
+/// Installs the wanted clients and returns their programs in report order. The installations run in
+/// parallel, because they mostly wait for package registries.
 pub fn programs(place: &Place, kafka: &Kafka, wanted: &[String]) -> Result<Vec<Program>, Failure> {
     if let Some(name) = wanted.iter().find(|name| !MAKERS.iter().any(|(known, _)| known == name)) {
         return Err(format!("no such client: {name}").into());
@@ -41,7 +41,7 @@ pub fn programs(place: &Place, kafka: &Kafka, wanted: &[String]) -> Result<Vec<P
     Ok(made.into_iter().collect::<Result<_, _>>()?)
 }
 
-/// What the experiment `exactly-once` runs.
+/// The programs that the experiment `exactly-once` runs.
 pub struct ExactlyOnce {
     /// The class path of its Java programs, of Kafka Streams and of Kafka Connect.
     pub class_path: String,
@@ -69,10 +69,10 @@ pub fn exactly_once(place: &Place, python: Python) -> Result<ExactlyOnce, Failur
     Ok(ExactlyOnce { class_path, python })
 }
 
-/// The version of a client library, and the command that starts its program.
+/// A client library's version, and the command that starts its program.
 type Made = Result<(String, Vec<String>), Failure>;
 
-/// How a client's program comes about.
+/// A function that installs or builds a client's program.
 type Make = fn(&Installer<'_>) -> Made;
 
 /// The clients in the order of reports.
@@ -92,7 +92,7 @@ const MAKERS: [(&str, Make); 10] = [
 /// Kafka's own command line classes.
 pub const KAFKA_CLI: &str = "kafka-cli";
 
-/// They change settings of the whole broker, for a moment.
+/// These clients briefly change broker-wide settings, so each must run alone.
 const ALONE: [&str; 3] = ["franz-go", "java", KAFKA_CLI];
 
 struct Installer<'a> {
@@ -107,7 +107,7 @@ impl<'a> Installer<'a> {
         Self { place, kafka, sources: place.root().join("perf/clients") }
     }
 
-    /// A folder made from these files by `make`, or found as it was made before.
+    /// Returns the cache folder for these input files, and calls `make` to fill it if necessary.
     fn made_from(
         &self,
         name: &str,
@@ -158,7 +158,7 @@ impl<'a> Installer<'a> {
         Ok((version, vec![python, "-B".into(), sources.join(script).display().to_string()]))
     }
 
-    /// The librdkafka client is no member of the workspace; Cargo knows what is up to date.
+    /// The librdkafka client is built outside the workspace. Cargo does its own caching.
     fn rdkafka(&self) -> Made {
         let program = self.place.build_rdkafka_client()?.display().to_string();
         let lock = self.sources.join("rdkafka/Cargo.lock");
@@ -166,7 +166,7 @@ impl<'a> Installer<'a> {
         Ok((version, vec![program]))
     }
 
-    /// The Go clients are packages of one module, with another package that both use.
+    /// Builds a Go client. The Go clients are in one module and share the package `scenario`.
     fn go(&self, name: &str, module: &str) -> Made {
         let sources = self.sources.join("go");
         let mut files = vec![sources.join("go.mod"), sources.join("go.sum")];
@@ -195,7 +195,7 @@ impl<'a> Installer<'a> {
             npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"]);
             process::output_of(npm.current_dir(folder)).map(drop)
         })?;
-        // Node looks for packages beside a program, so the program moves there.
+        // Node looks for packages next to a program, so copy the program to the packages.
         for name in ["main.js", "groups.js"] {
             fs::copy(sources.join(name), folder.join(name))?;
         }
@@ -219,8 +219,7 @@ impl Installer<'_> {
         Ok((version, command))
     }
 
-    /// Compiles the Java programs of a folder of `perf/clients`; Maven brings what they need.
-    /// Returns the class path.
+    /// Compiles the Java programs in a folder of `perf/clients` with Maven. Returns the class path.
     fn compiled(&self, name: &str) -> Result<String, Failure> {
         let sources = self.sources.join(name);
         let mut files = files_in(&sources.join("src/main/java/ringlog"))?;
@@ -237,7 +236,7 @@ impl Installer<'_> {
         Ok(format!("{0}/classes:{0}/libraries/*", folder.display()))
     }
 
-    /// Kafka's own command line classes, from the jars of the peer itself.
+    /// Kafka's command line tools, from the same jars as the Apache broker.
     fn kafka_cli(&self) -> Made {
         let sources = files_in(&self.sources.join("kafka-cli"))?;
         let libraries = self.kafka.class_path();

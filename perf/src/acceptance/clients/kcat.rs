@@ -1,8 +1,8 @@
 //! Runs the client checks with kcat: one command line per check, and its expected output.
 //!
-//! It makes no topics, so they are made at first use, with the broker's number of partitions; those
-//! that must differ are made by Kafka's tool before. What a shell user cannot ask of kcat is
-//! absent.
+//! kcat cannot create topics, so they are auto-created with the broker's default partition count.
+//! Topics with other settings are created with `kafka-topics`. A check that kcat cannot perform is
+//! reported as absent.
 
 use std::fmt::Write as _;
 use std::process::Command;
@@ -18,18 +18,18 @@ use crate::acceptance::kcat;
 use crate::kafka::Kafka;
 use crate::process;
 
-/// What topics begin with.
+/// The prefix of all topic names.
 pub const PREFIX: &str = "kcat";
 const MESSAGES: usize = 100;
 const MIB: usize = 1024 * 1024;
 const SIZE_MAX: usize = 4 * MIB;
-/// Longer than a broker's clock takes to show another time.
+/// Long enough that records before and after the pause get different timestamps.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// How often a topic that was made is looked for.
+/// How many times to poll the metadata for a new topic.
 const SHOWN_TRIES_MAX: usize = 100;
 
-/// What a check found: the broker's answer, or what kcat cannot do.
+/// The result of a check: the broker's answer, or the reason why kcat cannot perform it.
 enum Found {
     Answer(String),
     Absent(&'static str),
@@ -40,7 +40,7 @@ struct Kcat<'a> {
     kafka: &'a Kafka,
 }
 
-/// Plays all wanted checks.
+/// Runs all selected checks.
 pub fn run(kafka: &Kafka, visit: &Visit<'_>) -> CheckResults {
     let kcat = Kcat { visit, kafka };
     let line_of = |check: &str| {
@@ -92,14 +92,14 @@ impl Kcat<'_> {
         let mut command = Command::new("kcat");
         command.args([mode, "-b", &self.visit.address.to_string(), "-t", topic]).args(arguments);
         if mode == "-C" {
-            // It knows at once what is there and what is not.
+            // Let kcat notice the end of a partition or a missing topic without delay.
             command.args(["-X", "fetch.wait.max.ms=50"]);
             command.args(["-X", "topic.metadata.propagation.max.ms=0"]);
         }
         command
     }
 
-    /// Sends a file, one message a line (with `-l`) or whole; `arguments` end with its name.
+    /// Writes `text` to a file and produces it: one message per line with `-l`, else one message.
     fn produce(&self, topic: &str, arguments: &[&str], text: &[u8]) -> Result<(), Failure> {
         let file = self.visit.folder.join(format!("{topic}.txt"));
         process::write_file(&file, text)?;
@@ -136,11 +136,11 @@ impl Kcat<'_> {
     }
 
     fn lines_back(&self, topic: &str, setting: &str) -> Result<String, Failure> {
-        // With acks=0 nobody would tell of a topic that is not served yet.
+        // The first record uses acks=all: acks=0 would hide that the topic is not ready yet.
         self.send_lines(topic, 0..1, "acks=all")?;
         self.send_lines(topic, 1..MESSAGES, setting)?;
         let count = MESSAGES.to_string();
-        // Without an acknowledgement the end may not be there yet.
+        // With acks=0, the last records may not have been appended yet.
         sleep(PAUSE);
         let read = self
             .consume(topic, &["-p", "0", "-o", "beginning", "-c", &count, "-f", "%o %k:%s\\n"])?;
@@ -187,7 +187,7 @@ impl Kcat<'_> {
     fn partitions(&self, topic: &str, count: usize) -> Result<String, Failure> {
         self.made(topic, count, "retention.ms=-1")?;
         let lines: String = (0..count * 20).map(|index| format!("{index}\n")).collect();
-        // The last one is told by its number, and the partitioner deals the others.
+        // Send one record explicitly to the last partition. The partitioner spreads the rest.
         self.produce(topic, &["-p", &(count - 1).to_string(), "-l"], b"by number\n")?;
         let each = ["-X", "sticky.partitioning.linger.ms=0", "-X", "linger.ms=0", "-l"];
         self.produce(topic, &each, lines.as_bytes())?;
@@ -235,7 +235,7 @@ impl Kcat<'_> {
 
     fn group(&self, topic: &str) -> Result<String, Failure> {
         self.made(topic, kcat_group::PARTITIONS, "retention.ms=-1")?;
-        // A member that cannot see the topic yet would not look again for minutes.
+        // Wait for the topic: a member that misses it refreshes its metadata only minutes later.
         let seen = || self.shown(topic).ok()?["topics"][0]["partitions"].as_array().map(Vec::len);
         for _ in 0..SHOWN_TRIES_MAX {
             if seen() == Some(kcat_group::PARTITIONS) {

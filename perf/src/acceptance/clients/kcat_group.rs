@@ -1,8 +1,8 @@
-//! kcat as members of a group: two, then three, then two, while records flow.
+//! A consumer group of kcat processes that grows and shrinks while records are produced.
 //!
-//! kcat prints its assignments, but nothing that would order what several of them print. So it is
-//! seen that the members' assignments share the partitions out whenever the group is at rest, that
-//! all records are read, and that a fresh member reads only what is new.
+//! kcat prints its assignments, but the output of several processes cannot be ordered in time. So
+//! the check verifies only that each partition has one owner whenever the group is stable, that all
+//! records are read, and that a fresh member reads only new records.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -27,7 +27,7 @@ const SETTINGS: [&str; 5] = [
     "fetch.wait.max.ms=50",
 ];
 
-/// A topic that has been made, and how many records have gone to each of its partitions.
+/// An existing topic, and the number of records produced to each of its partitions.
 pub struct Flow<'a> {
     address: &'a str,
     topic: &'a str,
@@ -35,7 +35,7 @@ pub struct Flow<'a> {
     sent: usize,
 }
 
-/// A partition and an offset.
+/// The consumed records, as pairs of partition and offset.
 type Taken = BTreeSet<(usize, usize)>;
 
 struct Member {
@@ -44,7 +44,7 @@ struct Member {
     told: PathBuf,
 }
 
-/// Ends also what a failed check has left running.
+/// Kills the process, so that a failed check leaves nothing running.
 impl Drop for Member {
     fn drop(&mut self) {
         let _ = self.child.kill();
@@ -53,7 +53,7 @@ impl Drop for Member {
 }
 
 impl Member {
-    /// The partitions that it was given last.
+    /// The partitions in the member's latest assignment.
     fn assigned(&self) -> Result<Vec<usize>, Failure> {
         let told = fs::read_to_string(&self.told)?;
         let rebalance = told.lines().rfind(|line| line.contains(" rebalanced "));
@@ -73,7 +73,7 @@ impl Member {
         Ok(text.lines().filter_map(pair).collect())
     }
 
-    /// Makes it commit and leave, and waits for that.
+    /// Makes the member commit and leave, waits for its exit, and returns the records it read.
     fn leave(mut self) -> Result<Taken, Failure> {
         process::run("kill", ["-TERM", &self.child.id().to_string()])?;
         self.child.wait()?;
@@ -82,12 +82,12 @@ impl Member {
 }
 
 impl<'a> Flow<'a> {
-    /// What the members print goes to the folder.
+    /// The members' output files are written to `folder`.
     pub fn new(address: &'a str, topic: &'a str, folder: &'a Path) -> Self {
         Self { address, topic, folder, sent: 0 }
     }
 
-    /// Plays it all and returns the answer.
+    /// Runs the whole check and returns its answer.
     pub fn play(mut self) -> Result<String, Failure> {
         let mut members = vec![self.member("one")?, self.member("two")?];
         self.until_shared(&members, &[3, 3])?;
@@ -108,11 +108,11 @@ impl<'a> Flow<'a> {
         Ok("3 3, 2 2 2, 3 3: all taken; a fresh one: the new only".into())
     }
 
-    /// Waits for the members to have printed all that was sent and not printed before.
+    /// Waits until the members have printed every produced record that is not in `before`.
     ///
-    /// One may be stopped only then, with the group at rest. kcat commits a record that it holds as
-    /// the signal comes, but does not print it; and librdkafka 2.0 leaves before it commits when it
-    /// is closed as a rebalance begins.
+    /// A member may be stopped only after this wait, while the group is stable. kcat commits a
+    /// record that it holds when the signal arrives, but does not print it. Also, librdkafka 2.0
+    /// leaves without committing if it is closed at the start of a rebalance.
     fn until_taken(&self, members: &[Member], before: &Taken) -> Result<(), Failure> {
         let all = everything(0..self.sent);
         until("end of what was sent", || {
@@ -124,7 +124,7 @@ impl<'a> Flow<'a> {
         })
     }
 
-    /// A record to each partition, by a producer for each: kcat reads all of its input first.
+    /// Produces one record per partition. Each needs a new kcat, which reads all its input first.
     fn send(&mut self) -> Result<(), Failure> {
         let mut producers = Vec::new();
         for partition in 0..PARTITIONS {
@@ -154,7 +154,7 @@ impl<'a> Flow<'a> {
         Ok(Member { child: command.spawn()?, printed, told })
     }
 
-    /// Sends until each member has so many partitions, and no partition two of them.
+    /// Produces until the members own `shares` partitions each, and no partition has two owners.
     fn until_shared(&mut self, members: &[Member], shares: &[usize]) -> Result<(), Failure> {
         until(&format!("shares {shares:?}"), || {
             self.send()?;
@@ -167,7 +167,7 @@ impl<'a> Flow<'a> {
     }
 }
 
-/// kcat, which does not outlive the harness.
+/// A kcat command whose process is killed when the harness exits.
 fn kcat(address: &str) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "kcat", "-b", address]);

@@ -1,12 +1,12 @@
 //! Runs client programs with a time limit and parses their results.
 //!
-//! The contract: `PROGRAM --bootstrap HOST:PORT --prefix PREFIX` plays the checks of [`CHECKS`] and
-//! prints a JSON object for each, one a line (see [`Line`]); its topics begin with the prefix; it
-//! ends with success when it came to its end, whatever the broker answered. A check that it does
-//! not speak of has failed. Beyond those it may play checks of [`MORE`], as far as its interface
-//! goes; Kafka's command line classes have checks of their own, `cli/TOOL/CASE`, instead.
-//! The programs that `perf cluster` runs take their topics' replication factor from the variable
-//! `REPLICATION_FACTOR` (default: 1).
+//! `PROGRAM --bootstrap HOST:PORT --prefix PREFIX` must run the checks in [`CHECKS`] and print one
+//! JSON [`Line`] for each. Its topic names must begin with the prefix. It must exit with status 0
+//! even if checks fail. A check that the program does not report counts as failed.
+//!
+//! A program may also run those checks in [`MORE`] that its library supports. Kafka's command line
+//! tools have their own checks instead, named `cli/TOOL/CASE`. The programs that `perf cluster`
+//! runs read their topics' replication factor from the variable `REPLICATION_FACTOR` (default: 1).
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -22,11 +22,11 @@ use serde::{Deserialize, Serialize};
 use crate::Failure;
 use crate::process;
 
-/// A program that is not done by then is stuck.
+/// A program that runs longer than this is considered stuck and is killed.
 const TIME_MAX: Duration = Duration::from_secs(240);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Every check, in the order of reports; what stands before the slash is its family.
+/// The mandatory checks, in report order. The part of a name before the slash is its family.
 pub const CHECKS: [&str; 33] = [
     "codec/none",
     "codec/gzip",
@@ -63,7 +63,7 @@ pub const CHECKS: [&str; 33] = [
     "groups/eager",
 ];
 
-/// What only some clients have an interface for, in the order of reports.
+/// The optional checks, which only some clients have an API for, in report order.
 pub const MORE: [&str; 26] = [
     "admin/describe-many",
     "admin/configs-whole",
@@ -93,18 +93,18 @@ pub const MORE: [&str; 26] = [
     "transactions/admin",
 ];
 
-/// What the names of the command line classes' checks begin with.
+/// The name prefix of the checks of Kafka's command line tools.
 pub const TOOLS: &str = "cli/";
 
-/// What is said of a program that did all that is asked for, and did not end well.
+/// The name of the failed check that is added when a program passes its checks but then fails.
 const END: &str = "end";
 
-/// Whether a check may have this name.
+/// Whether this is a valid name of a check.
 pub fn is_known(check: &str) -> bool {
     CHECKS.contains(&check) || MORE.contains(&check) || check.starts_with(TOOLS)
 }
 
-/// The checks that are asked for by their own names or by those of whole families.
+/// Expands a list of check names and family names into check names.
 pub fn named(asked: &[String]) -> Result<Vec<String>, Failure> {
     let mut names = Vec::new();
     for name in asked {
@@ -129,56 +129,56 @@ pub fn family_of(check: &str) -> &str {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
-    /// All went as it must.
+    /// The check passed.
     Pass,
     /// The client has no such feature.
     Absent,
-    /// Anything else.
+    /// The check failed.
     Fail,
 }
 
-/// What a client says of one check.
+/// A client's report on one check.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Line {
-    /// Which check.
+    /// The name of the check.
     pub check: String,
-    /// How it ended.
+    /// The outcome of the check.
     pub result: Outcome,
-    /// For a person: what is absent, or what went wrong.
+    /// A description for people of the missing feature or the failure.
     pub detail: String,
-    /// What the broker answered, in words that two right brokers share.
+    /// The broker's answer, in a form that is identical for any two correct brokers.
     pub answer: String,
 }
 
-/// What one client says of each check, by its name.
+/// One client's reports, by the name of the check.
 pub type CheckResults = BTreeMap<String, Line>;
 
-/// A client as it is started.
+/// A client program and how to start it.
 pub struct Program {
-    /// What reports call it.
+    /// The client's name in reports.
     pub name: &'static str,
     /// The client library's version.
     pub version: String,
-    /// The program and its first arguments; empty: kcat, which the harness itself drives.
+    /// The program and its first arguments. Empty for kcat, which the harness drives itself.
     pub command: Vec<String>,
-    /// Whether it plays [`CHECKS`]; the command line classes do not.
+    /// Whether the program runs [`CHECKS`]. Kafka's command line tools do not.
     pub has_scenario: bool,
-    /// Whether it changes settings of the whole broker, and so must have it for itself.
+    /// Whether the program changes broker-wide settings, and so must run alone.
     pub is_alone: bool,
 }
 
-/// The broker to talk to, and where to leave files.
+/// The parameters of a client run: the broker, a scratch folder and the selected checks.
 pub struct Visit<'a> {
     /// The broker's first address.
     pub address: SocketAddr,
     /// A folder for files.
     pub folder: &'a Path,
-    /// Only these checks; empty: all.
+    /// The checks to run. Empty means all.
     pub only: &'a [String],
 }
 
 impl Visit<'_> {
-    /// Whether a check is to be played.
+    /// Whether a check is selected.
     pub fn wants(&self, check: &str) -> bool {
         self.only.is_empty() || self.only.iter().any(|name| name == check)
     }
@@ -198,7 +198,7 @@ pub fn run(program: &Program, visit: &Visit<'_>) -> CheckResults {
     reported
 }
 
-/// A failure as a line.
+/// Creates the report of a failed check.
 pub fn failed(check: &str, detail: &str) -> Line {
     let (check, detail) = (check.to_string(), detail.to_string());
     Line { check, result: Outcome::Fail, detail, answer: String::new() }
@@ -232,7 +232,7 @@ fn play(program: &Program, visit: &Visit<'_>, reported: &mut CheckResults) -> Re
     }
 }
 
-/// `None` when the time was over and the program, with whatever it started, was killed.
+/// Runs a command and waits for it. On timeout, kills its process group and returns `None`.
 fn await_end(
     command: &mut Command,
     output: &Path,

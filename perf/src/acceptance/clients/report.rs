@@ -1,7 +1,7 @@
-//! Which client passed what: `perf/clients/results.json`, and the table of [`README`] made from it.
+//! Which client passed which checks: `perf/clients/results.json`, and the table in [`README`].
 //!
-//! Both are written by `cargo perf clients --write-readme` from a whole run. Every other run is
-//! held to them: what stands there as passed must pass.
+//! `cargo perf clients --write-readme` writes both from a full run. Every other run is compared
+//! with these results: a check that is recorded as passed must pass again.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,15 +15,15 @@ use crate::place::Place;
 use crate::process;
 use crate::table::Table;
 
-/// Where the table stands.
+/// The file that contains the table.
 const README: &str = "perf/clients/README.md";
 const BEGIN: &str = "<!-- clients:begin -->\n";
 const END: &str = "<!-- clients:end -->";
 
-/// What a whole run found.
+/// The results of a full run.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Results {
-    /// The ways of running Ringlog that were tried; a result is the worst among them.
+    /// The Ringlog configurations that were tested. Each check's result is the worst among them.
     combinations: Vec<String>,
     clients: Vec<ClientResults>,
 }
@@ -38,13 +38,13 @@ struct ClientResults {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct CheckResult {
     result: Outcome,
-    /// What is absent.
+    /// The feature that the client lacks, if the result is `Absent`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     detail: String,
 }
 
 impl Results {
-    /// The worst that each client said of each check.
+    /// Combines the runs, keeping the worst result for each client and check.
     pub fn of(
         programs: &[Program],
         combinations: Vec<String>,
@@ -70,7 +70,7 @@ impl Results {
         Self { combinations, clients }
     }
 
-    /// The results that are checked in; nothing before the first.
+    /// Loads the results that are checked in. They are empty if the file does not exist yet.
     pub fn listed(place: &Place) -> Result<Self, Failure> {
         let path = path_of(place);
         if !path.exists() {
@@ -79,7 +79,7 @@ impl Results {
         Ok(serde_json::from_str(&fs::read_to_string(path)?)?)
     }
 
-    /// What passed by the list, or is not listed, and did not pass now.
+    /// Returns a message for each check that is worse than in `listed`, or is new and has failed.
     pub fn regressions(&self, listed: &Self) -> Vec<String> {
         let mut problems = Vec::new();
         for client in &self.clients {
@@ -109,7 +109,7 @@ impl Results {
         process::write_file(&path, with_table(&readme, &self.markdown())?.as_bytes())
     }
 
-    /// The table by families of checks, and under it what is absent or fails.
+    /// A table with a column per family of checks, followed by a list of absent and failed checks.
     pub fn markdown(&self) -> String {
         let mut families: Vec<&str> = Vec::new();
         for check in CHECKS.iter().chain(&MORE) {
@@ -150,7 +150,7 @@ impl ClientResults {
         self.counted(|check| family_of(check) == family)
     }
 
-    /// How many of these checks passed, and of how many.
+    /// Formats the selected checks as `passed/run`.
     fn counted(&self, is_meant: impl Fn(&str) -> bool) -> String {
         let meant = self.checks.iter().filter(|(check, _)| is_meant(check));
         let results: Vec<Outcome> = meant.map(|(_, one)| one.result).collect();
@@ -162,7 +162,7 @@ impl ClientResults {
         }
     }
 
-    /// How each command line class fared.
+    /// The `passed/run` counts of each command line tool.
     fn tools(&self) -> Vec<String> {
         let mut tools: Vec<&str> = self.checks.keys().filter_map(|check| tool_of(check)).collect();
         tools.dedup();
@@ -171,7 +171,7 @@ impl ClientResults {
         tools.into_iter().map(told).collect()
     }
 
-    /// What is absent, by its reason, and what fails.
+    /// The absent checks, grouped by reason, and the failed checks.
     fn remarks(&self) -> Vec<(String, Vec<&str>)> {
         let mut remarks = Vec::<(String, Vec<&str>)>::new();
         let order = |check: &str| CHECKS.iter().chain(&MORE).position(|one| *one == check);
@@ -192,7 +192,7 @@ impl ClientResults {
     }
 }
 
-/// The command line class that a check is of.
+/// The command line tool that a check belongs to.
 fn tool_of(check: &str) -> Option<&str> {
     check.strip_prefix(TOOLS)?.split('/').next()
 }

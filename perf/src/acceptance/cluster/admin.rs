@@ -1,5 +1,5 @@
-//! What Kafka's tools do to replicated topics, checked by its effects. Each topic has a partition
-//! led by each of the three brokers, so that every broker plays every role.
+//! Runs Kafka's admin tools on replicated topics and checks their effects. In each topic, each of
+//! the three brokers leads one partition, so that every broker is tested in every role.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,7 +13,7 @@ use crate::Failure;
 use crate::acceptance::promises::Promises;
 use crate::process;
 
-/// Bytes a second.
+/// The replication throttle, in bytes per second.
 const THROTTLE: u64 = 1_000_000;
 const RECORD_BYTES: u64 = 1000;
 const BATCH_RECORDS: u64 = 50;
@@ -60,7 +60,7 @@ fn consume(cluster: &Cluster<'_>, arguments: &str) -> Result<Vec<Value>, Failure
     Ok(text.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
 }
 
-/// Each broker sends one partition to the next broker.
+/// Replicates each broker's partition to the next broker under a throttle, and checks the rate.
 fn throttled_reassignment(
     cluster: &mut Cluster<'_>,
     promises: &mut Promises,
@@ -187,7 +187,8 @@ fn quorum_and_features(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Re
     Ok(())
 }
 
-/// Once the active controller has a snapshot, it sends every observer with an empty log there.
+/// Restarts a broker with an empty disk. Once the active controller has a snapshot, an observer
+/// with an empty metadata log must fetch that snapshot.
 fn join_by_snapshot(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
     cluster.wait_until("the controller has a snapshot", |cluster| {
         let mut files =
@@ -198,8 +199,8 @@ fn join_by_snapshot(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Resul
     })?;
     let kind = cluster.kind(1);
     cluster.stop_broker(1)?;
-    // This clears eligible leaders, and so changes the partition epochs with which the ISRs grow
-    // again.
+    // This clears the eligible leader replicas, which bumps the partition epochs that the leaders
+    // need to expand the ISRs again.
     cluster.tool(tools::CONFIGS, "--alter --topic throttled --add-config min.insync.replicas=1")?;
     fs::remove_dir_all(cluster.data(1))?;
     let time = cluster.start_broker(1, kind)?;

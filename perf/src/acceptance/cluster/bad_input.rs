@@ -1,5 +1,5 @@
-//! An operator's mistakes, against a real controller: each must give a precise message and leave
-//! the cluster and its records as they were.
+//! Tests operator mistakes against a real controller. Each must give a precise message and leave
+//! the cluster and its records unchanged.
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -18,14 +18,14 @@ use crate::place::Place;
 use crate::process;
 
 const OTHER_CLUSTER_ID: &str = "b3RoZXItY2x1c3Rlci0wMQ";
-/// The id, address and directory of the broker that is started wrongly.
+/// The node id of the misconfigured broker. It also determines its address and directory.
 const NEWCOMER: u8 = 9;
 const RECORDS: u64 = 19_200;
 
-/// Enough for a failed log to be reopened, and for its followers to hear of its new end.
+/// Long enough for a failed log to be reopened, and for its followers to learn its new end offset.
 const REOPENED_WITHIN: Duration = Duration::from_secs(6);
 
-/// A start that must fail.
+/// A misconfiguration with which a broker must refuse to start.
 #[derive(Default)]
 struct Mistake {
     name: &'static str,
@@ -157,14 +157,14 @@ fn damaged_leader(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<
     Ok(())
 }
 
-/// A broker that cannot apply a deletion has to leave, or it would serve old metadata for ever.
+/// A broker that cannot apply a topic deletion must exit, or it would serve stale metadata forever.
 fn unwritable_directory(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
     cluster.create_topic("doomed", "--replica-assignment 1:2:3")?;
     let mut server = cluster.spawn(NEWCOMER, cluster.ringlog_command(NEWCOMER))?;
     cluster
         .wait_until("the broker joins", |it| require(it.is_ready(NEWCOMER), "/ready says no"))?;
     let data = cluster.data(NEWCOMER);
-    // A file that would not change is not written.
+    // Remove the checkpoint to force a write: the broker does not rewrite an unchanged file.
     fs::remove_file(data.join("recovery-point-offset-checkpoint"))?;
     let chattr = |flag: &str| process::run("chattr", [flag.as_ref(), data.as_os_str()]);
     chattr("+i")?;
@@ -180,7 +180,7 @@ fn unwritable_directory(cluster: &mut Cluster<'_>, promises: &mut Promises) -> R
 
 fn restarts(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
     let time = cluster.stop_broker(1)? + cluster.start_broker(1, Kind::Ringlog)?;
-    // The controller admits no successor until the last session has expired.
+    // The controller rejects a broker's new registration until its previous session has expired.
     promises.note("stop and start", format!("{time:.1?}"));
     cluster.elect_preferred()?;
     cluster.kill_broker(2)?;

@@ -1,7 +1,8 @@
-//! Three Ringlogs against three Apache brokers: three replicas, acks=all, 640 × 100 B a request.
+//! Compares three Ringlog brokers with three Apache brokers. Topics have three replicas, and each
+//! request carries 640 messages of 100 bytes with acks=all.
 //!
-//! All six are brokers of one cluster, and the runs alternate between a new topic on the first
-//! three and one on the others. Brokers and load generator share the machine's cores and disk.
+//! All six brokers are in one cluster. The runs alternate between a new topic on the Ringlogs and
+//! one on the Apache brokers. Brokers and load generator share the machine's cores and disk.
 
 use std::fs;
 use std::time::Duration;
@@ -18,9 +19,10 @@ use crate::table::Spread;
 const RINGLOG_IDS: [u8; 3] = [1, 2, 3];
 const APACHE_IDS: [u8; 3] = [4, 5, 6];
 const SETTINGS: [&str; 2] = ["log.segment.delete.delay.ms=500", "log.initial.task.delay.ms=500"];
-/// The kernel sizes the socket buffers: Kafka's defaults hold about one request. The idle metadata
-/// log is not written, since four Apache nodes would flush the shared disk twice a second.
-/// Only they get larger fetches: Ringlog receives those of the default size without a copy.
+/// Settings of the Apache nodes. The kernel sizes the socket buffers, because Kafka's defaults hold
+/// only about one request. Idle metadata writes are off, or four Apache nodes would flush the
+/// shared disk twice a second. Fetches are larger here only: Ringlog keeps the default fetch size,
+/// which it can receive without a copy.
 const APACHE_SETTINGS: [&str; 5] = [
     "replica.fetch.max.bytes=4194304",
     "metadata.max.idle.interval.ms=0",
@@ -29,10 +31,10 @@ const APACHE_SETTINGS: [&str; 5] = [
     "replica.socket.receive.buffer.bytes=-1",
 ];
 
-/// The length of a warm-up run of the Apache brokers; it bounds the disk space that they take.
+/// The length of a warm-up run on the Apache brokers. It limits the disk space that a run uses.
 const WARMUP_SECONDS: u32 = 20;
 
-/// How long, and how hard.
+/// The options of `cargo perf cluster bench`.
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Pairs of measured runs
@@ -41,20 +43,20 @@ pub struct Arguments {
     /// Seconds of each run
     #[arg(long, default_value_t = 4)]
     seconds: u32,
-    /// Unmeasured runs of 20 s on the Apache brokers, whose compilers get little CPU under load
+    /// Warm-up runs of 20 s on the Apache brokers, whose JIT compilers get little CPU under load
     #[arg(long, default_value_t = 10)]
     warmups: u32,
     /// Partitions of the topic
     #[arg(long, default_value_t = 6)]
     partitions: usize,
-    /// Connections; Apache Kafka works on one request of each at a time
+    /// Producer connections; Apache Kafka handles one request per connection at a time
     #[arg(long, default_value_t = 24)]
     connections: u32,
 }
 
 struct Run {
     messages_per_second: f64,
-    /// Of the three brokers together, for each GB that the producer sent.
+    /// The CPU time of the three brokers together, per GB that the producer sent.
     cpu_seconds_per_gb: f64,
 }
 
@@ -102,7 +104,7 @@ fn measure(cluster: &mut Cluster<'_>, ids: [u8; 3], arguments: &Arguments) -> Re
     let replicas = |index: usize| [0, 1, 2].map(|it| ids[(index + it) % 3].to_string()).join(":");
     let assignment = comma_separated((0..arguments.partitions).map(replicas));
     cluster.create_topic("bench", &format!("--replica-assignment {assignment}"))?;
-    // A follower that asked before its leader knew the topic backs off for a second.
+    // A follower that fetches before its leader knows the topic backs off for 1 s. Wait that out.
     std::thread::sleep(Duration::from_millis(1500));
     let load = format!(
         "--topic bench --acks all --message-bytes 100 --batch-messages 640 --inflight 5 \
@@ -122,7 +124,7 @@ fn measure(cluster: &mut Cluster<'_>, ids: [u8; 3], arguments: &Arguments) -> Re
     Ok(Run { messages_per_second, cpu_seconds_per_gb })
 }
 
-/// Returns when the files are gone, so that the next run has the disk to itself.
+/// Deletes the topic and waits until its files are gone, so that the next run has an idle disk.
 fn delete_topic(cluster: &mut Cluster<'_>, ids: [u8; 3]) -> Result<(), Failure> {
     cluster.tool(tools::TOPICS, "--delete --topic bench")?;
     for id in ids {

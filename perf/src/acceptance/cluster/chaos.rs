@@ -21,26 +21,26 @@ use crate::kafka::Kafka;
 use crate::place::Place;
 use crate::table::Spread;
 
-/// Failure detection is faster than by default, so that a fault of ten seconds outlasts it.
+/// Faster failure detection than the default, so that a fault of 10 s is detected.
 const SETTINGS: [&str; 2] = ["broker.heartbeat.interval.ms=1000", "replica.lag.time.max.ms=5000"];
 const SESSION_TIMEOUT: &str = "broker.session.timeout.ms=6000";
 const FAULT_MS_MIN: u64 = 8000;
 const FAULT_MS_MAX: u64 = 12_000;
-/// A slow disk accepts writes only for a moment after each stall of this length.
+/// The slow-disk fault repeatedly blocks writes for this long, with short gaps in between.
 const DISK_STALL: Duration = Duration::from_millis(1500);
-/// Stalls that differ by less count as equal: the producer's request timeout, after which it
-/// looks for another leader.
+/// Stalls that differ by less than this count as equal. It is the producer's request timeout, after
+/// which the producer looks for another leader.
 const RESOLUTION_SECONDS: f64 = 2.0;
 
-/// How long, and on what.
+/// The options of `cargo perf cluster chaos`.
 #[derive(clap::Args)]
 pub struct Arguments {
     #[command(flatten)]
     topology: Topology,
-    /// New faults begin for this long
+    /// Keep injecting new faults for this many minutes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=600))]
     minutes: u64,
-    /// Decides the order of the faults, their victims and their lengths
+    /// Seed for the order of the faults, the brokers that they hit, and their durations
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Only these faults
@@ -53,9 +53,9 @@ pub struct Arguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 enum Fault {
-    /// kill -9, and a start after the broker's session has expired
+    /// kill -9, and a restart after the broker's session has expired
     Kill,
-    /// kill -9, and a start at once
+    /// kill -9, and an immediate restart
     KillAndRestart,
     /// SIGSTOP
     Pause,
@@ -115,7 +115,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     Ok(())
 }
 
-/// Endless rounds, each with every fault once.
+/// Returns an endless sequence of rounds. Each round has every selected fault once.
 fn schedule(arguments: &Arguments) -> impl Iterator<Item = Step> {
     let mut random = Rng::with_seed(arguments.seed);
     let mut round = Vec::new();
@@ -173,7 +173,7 @@ fn play(
     Ok(stalls)
 }
 
-/// Returns when the fault is over.
+/// Injects a fault and returns when it is over.
 fn inject(cluster: &mut Cluster<'_>, step: &Step) -> Result<(), Failure> {
     let Step { fault, victim, duration } = *step;
     let [from, to] = ["saddr", "daddr"].map(|field| format!("ip {field} {}", host(victim)));

@@ -23,7 +23,7 @@ const SELECTOR: &str =
     "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
 const LINES_PER_SECOND: u64 = 5;
 
-/// What to run, and on what.
+/// The options of `cargo perf cluster clients`.
 #[derive(clap::Args)]
 pub struct Arguments {
     #[command(flatten)]
@@ -56,7 +56,7 @@ enum Part {
 /// Runs the experiment.
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "start";
-    require(arguments.topology.brokers.len() == 3, "--brokers: name three")?;
+    require(arguments.topology.brokers.len() == 3, "--brokers: expected three brokers")?;
     let settings = [crate::acceptance::clients::settings(), vec![SELECTOR]].concat();
     let options = Options { settings, ..Options::default() };
     let mut cluster = Cluster::start(place, &arguments.topology, options)?;
@@ -85,7 +85,7 @@ fn matrix(
     }
     let only = &program::named(&arguments.check)?;
     let visit = &Visit { address: cluster.any_address(), folder: cluster.folder(), only };
-    // Those that change the brokers' settings run one after the other, beside the rest.
+    // Programs that change broker settings run one at a time, in parallel with the other programs.
     let (serial, rest): (Vec<_>, Vec<_>) = programs.iter().partition(|it| it.is_alone);
     let play = |programs: Vec<&Program>| -> Vec<_> {
         programs.iter().map(|it| (it.name, program::run(it, visit))).collect()
@@ -105,7 +105,7 @@ fn matrix(
     Ok(())
 }
 
-/// Every broker in turn becomes the leader of each partition, and so each coordinator.
+/// Rotates the leadership of all partitions through all brokers, which also moves the coordinators.
 fn coordinators(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "coordinators";
     let programs = Programs::install(cluster.place, Python::CURRENT)?;

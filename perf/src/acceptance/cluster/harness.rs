@@ -1,7 +1,7 @@
 //! Starts, stops and queries the processes of a cluster.
 //!
 //! Node N listens on address N of the run's own /24 network, so that runs can go in parallel.
-//! Brokers have ids from 1 and controllers from 101. With `PERF_KEEP=1` their files stay.
+//! Broker ids start at 1 and controller ids at 101. Set `PERF_KEEP=1` to keep the nodes' files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,7 +28,7 @@ const HTTP_PORT: u16 = 9644;
 /// How long any awaited condition may take, on a machine that is busy with other runs.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Kafka's default retention. Ringlog takes over an Apache broker's directory only if it is stated.
+/// Kafka's default retention. Ringlog needs it set explicitly to take over an Apache directory.
 pub const RETENTION: &str = "log.retention.hours=168";
 /// Settings of all nodes.
 const SETTINGS: [&str; 5] = [
@@ -48,7 +48,7 @@ const APACHE_SETTINGS: [&str; 6] = [
     "controller.quorum.fetch.timeout.ms=6000",
     "initial.broker.registration.timeout.ms=120000",
 ];
-/// A JVM that takes little CPU to start and little memory.
+/// JVM options for a quick start and a small memory footprint.
 const SMALL_JVM: &str = "java -Xms128m -Xmx512m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
     -XX:-UsePerfData -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote";
 const JVM_LOGGING: [&str; 3] =
@@ -86,7 +86,7 @@ pub struct Options {
     pub settings: Vec<&'static str>,
     /// Further settings of Apache nodes.
     pub apache_settings: Vec<&'static str>,
-    /// The release to format the cluster for, as `3.3-IV3`; `None`: the newest.
+    /// The release to format the cluster for, such as `3.3-IV3`. `None` means the newest.
     pub release: Option<&'static str>,
     /// Each Apache broker has a second log directory beside its data directory.
     pub has_two_log_dirs: bool,
@@ -115,7 +115,7 @@ pub struct Cluster<'a> {
     folder: TemporaryFolder,
     controller_ids: Vec<u8>,
     options: Options,
-    /// Counts the calls of tools, which take the brokers in turn to bootstrap from.
+    /// The number of tool calls so far, used to pick the bootstrap broker round-robin.
     tool_calls: usize,
     pub place: &'a Place,
     pub kafka: Kafka,
@@ -165,7 +165,7 @@ impl<'a> Cluster<'a> {
         Ok(cluster)
     }
 
-    /// Starts a broker on whatever its directory holds; returns how long it took until it served.
+    /// Starts a broker on its existing directory. Returns the time until it serves clients.
     pub fn start_broker(&mut self, id: u8, kind: Kind) -> Result<Duration, Failure> {
         self.spawn_broker(id, kind)?;
         self.await_serving(id)
@@ -182,14 +182,14 @@ impl<'a> Cluster<'a> {
         Ok(())
     }
 
-    /// Starts a process with the log file of node `id`. The caller looks after it.
+    /// Starts a process with the log file of node `id`. The caller must stop the process.
     pub fn spawn(&self, id: u8, command: Vec<String>) -> Result<Server, Failure> {
         let log = self.folder().join(format!("node-{id}.log"));
         let name = &format!("node {id}");
         Server::spawn(Plan { name, command, cpus: "", address: self.address(id), log })
     }
 
-    /// The command of a Ringlog broker. Those with an even id have two shards.
+    /// The command line of a Ringlog broker. Even ids get two shards, except in benchmarks.
     pub fn ringlog_command(&self, id: u8) -> Vec<String> {
         let address = self.address(id);
         let (shards, memory) =
@@ -266,7 +266,7 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// A controlled shutdown, which Ringlog must end with success; returns how long it took.
+    /// Shuts a broker down cleanly and returns how long that took. Ringlog must exit with status 0.
     pub fn stop_broker(&mut self, id: u8) -> Result<Duration, Failure> {
         self.check_alive()?;
         let (kind, server) = self.brokers.remove(&id).expect("the broker runs");
@@ -279,13 +279,13 @@ impl<'a> Cluster<'a> {
         Ok(began.elapsed())
     }
 
-    /// `kill -9`.
+    /// Kills a broker with `kill -9`.
     pub fn kill_broker(&mut self, id: u8) -> Result<(), Failure> {
         self.check_alive()?;
         self.brokers.remove(&id).expect("the broker runs").1.kill()
     }
 
-    /// Fails when a node has ended by itself.
+    /// Fails if a node has exited unexpectedly.
     pub fn check_alive(&mut self) -> Result<(), Failure> {
         let brokers = self.brokers.values_mut().map(|(_, server)| server);
         brokers.chain(&mut self.controllers).try_for_each(Server::check_alive)
@@ -312,7 +312,7 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// Where things are.
+/// Addresses, paths and processes of the nodes.
 impl Cluster<'_> {
     /// The ids of the running brokers.
     pub fn ids(&self) -> Vec<u8> {
@@ -332,7 +332,7 @@ impl Cluster<'_> {
         }
     }
 
-    /// Sends a signal, as `-STOP`, to a node.
+    /// Sends a signal, such as `-STOP`, to a node.
     pub fn signal(&self, id: u8, signal: &str) -> Result<(), Failure> {
         process::run("kill", [signal, &self.server(id).id().to_string()]).map(drop)
     }
@@ -487,8 +487,8 @@ impl Cluster<'_> {
         self.tool(tools::REASSIGN, &format!("--reassignment-json-file plan.json {action}"))
     }
 
-    /// Reassigns the partitions whose replicas `change` changes, waits for the end, and elects the
-    /// preferred leaders.
+    /// Applies `change` to every partition and reassigns those whose replicas have changed. Then
+    /// waits for the reassignment to finish and elects the preferred leaders.
     pub fn reassign(&mut self, change: impl Fn(&mut Partition)) -> Result<(), Failure> {
         let mut targets = self.await_full_isrs()?;
         targets.retain_mut(|it| {
@@ -545,7 +545,7 @@ impl Partition {
     }
 }
 
-/// An error with this text unless the condition holds.
+/// Returns the error `otherwise` if the condition is false.
 pub fn require(condition: bool, otherwise: impl Into<Failure>) -> Result<(), Failure> {
     if condition { Ok(()) } else { Err(otherwise.into()) }
 }
@@ -555,7 +555,7 @@ pub fn comma_separated(items: impl Iterator<Item = impl ToString>) -> String {
     items.map(|it| it.to_string()).collect::<Vec<_>>().join(",")
 }
 
-/// The arguments in a text that separates them by spaces.
+/// Splits a text into arguments at spaces.
 pub fn words(text: &str) -> Vec<&str> {
     text.split(' ').collect()
 }

@@ -1,8 +1,8 @@
-//! What the clients of `Sequences.java` saw, and what is wrong with it.
+//! Parses the events that the clients in `Sequences.java` print, and finds violations in them.
 //!
 //! One idempotent producer writes 0, 1, 2, ... to each partition of a new topic, so every record's
-//! value must equal its offset. A record that is lost, duplicated or reordered breaks that, and so
-//! do two values at one offset.
+//! value must equal its offset. A lost, duplicated or reordered record violates this, and so do two
+//! different values at one offset.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -27,16 +27,16 @@ pub struct History {
 /// What one consumer group did.
 #[derive(Default)]
 pub struct Group {
-    /// Partitions and offsets.
+    /// The records read, as pairs of partition and offset.
     pub read: BTreeSet<(u32, u64)>,
-    /// Records read again, as after a rebalance.
+    /// The number of records read more than once, for example after a rebalance.
     pub repeated: u64,
     /// Successful offset commits.
     pub commits: u64,
 }
 
 impl History {
-    /// Takes one line of the program's output.
+    /// Parses and records one line of the program's output.
     pub fn push(&mut self, line: &str) -> Result<(), Failure> {
         match line.split('\t').collect::<Vec<_>>()[..] {
             [event @ ("ack" | "read"), time_or_group, partition, offset, value] => {
@@ -60,7 +60,7 @@ impl History {
         Ok(())
     }
 
-    /// The longest time between two acknowledgements of one partition that overlaps `window`.
+    /// The longest gap that overlaps `window` between two acknowledgements of one partition.
     pub fn longest_stall_ms(&self, window: Range<u64>) -> u64 {
         let pairs = self.acks.values().flat_map(|times| times.windows(2));
         let inside = pairs.filter(|pair| pair[1] > window.start && pair[0] < window.end);

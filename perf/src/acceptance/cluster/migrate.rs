@@ -25,7 +25,7 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
             cluster.reassign(|it| {
                 it.replicas.iter_mut().filter(|id| **id == old).for_each(|id| *id = new)
             })?;
-            // A broker that leads nothing is fenced at once, so the clients move first.
+            // A broker that leads nothing is fenced at once on shutdown, so let clients move first.
             workload.await_progress(&mut cluster)?;
             let stop = cluster.stop_broker(old)?;
             workload.await_progress(&mut cluster)?;
@@ -40,7 +40,7 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     for kind in [Kind::Ringlog, Kind::Kafka] {
         cluster.stop_broker(SWAPPED_ID)?;
         let start = cluster.start_broker(SWAPPED_ID, kind)?;
-        // It leads every partition once, with the producers and groups of its predecessor's files.
+        // Let the new broker lead every partition, using the producer and group state it inherited.
         for _ in APACHE_IDS {
             cluster.reassign(|it| it.replicas.rotate_left(1))?;
             workload.await_progress(&mut cluster)?;

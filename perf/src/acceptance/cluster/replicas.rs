@@ -1,8 +1,8 @@
 //! Compares the `.log` bytes of all replicas of every partition.
 //!
-//! Each replica rolls and deletes segments by itself, so the files are read as one sequence of
-//! batches, from the batch that holds the log start offset. Replicas also compact by themselves:
-//! no experiment here rolls a segment of a compacted topic.
+//! Each replica rolls and deletes segments independently, so its files are read as one sequence of
+//! batches, starting at the batch that holds the log start offset. Replicas also compact
+//! independently, so no experiment here rolls a segment of a compacted topic.
 
 use std::fs::{self, File};
 use std::io::{BufReader, Read};
@@ -20,7 +20,7 @@ const LAST_OFFSET_DELTA: Range<usize> = 23..27;
 /// How far logs are compared.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Until {
-    /// For a cluster under load.
+    /// Up to the high watermark. Use this while the cluster is under load.
     HighWatermark,
     /// To the last byte.
     LogEnd,
@@ -37,7 +37,7 @@ pub fn finish(mut cluster: Cluster<'_>, promises: &mut Promises) -> Result<(), F
     Ok(())
 }
 
-/// Waits for full ISRs and compares; a difference is an error.
+/// Waits for full ISRs and compares the replicas. Any difference is an error.
 pub fn compare(
     cluster: &mut Cluster<'_>,
     until: Until,
@@ -53,7 +53,7 @@ pub fn compare(
             starts.get(&key).zip(ends.get(&key)).ok_or(format!("{name} has no offsets"))?;
         let folders: Vec<_> =
             partition.replicas.iter().map(|id| cluster.data(*id).join(&name)).collect();
-        // Without any client, a coordinator still writes when a session or transaction expires.
+        // Retry: even without clients, a coordinator writes when a session or transaction expires.
         cluster.wait_until(&format!("the replicas of {name} are equal"), |_| {
             bytes += compare_folders(&folders, *start..*end, until)?;
             Ok(())
@@ -65,7 +65,7 @@ pub fn compare(
     Ok(())
 }
 
-/// Returns the bytes compared in each folder. All must hold the `committed` offsets.
+/// Compares replicas, which must all hold the `committed` offsets. Returns the bytes per replica.
 fn compare_folders(
     folders: &[PathBuf],
     committed: Range<i64>,
@@ -114,7 +114,7 @@ impl Batches {
         ))
     }
 
-    /// The next batch that reaches `start`. An open segment may end in zeros.
+    /// The next batch whose last offset is at least `start`. An open segment may end in zeros.
     fn next_from(&mut self, start: i64) -> Result<Option<Vec<u8>>, Failure> {
         while let Some(segment) = self.0.last_mut() {
             let mut batch = Vec::new();

@@ -1,9 +1,9 @@
-//! A network and disks that can be made to fail.
+//! A network and disks into which faults can be injected.
 //!
 //! Invariant: the machine's own interfaces, packet filter and mounts are never touched. `perf`
-//! first moves into network and mount namespaces of its own, which the kernel removes however it
-//! ends. There, clients and controllers use a bridge, and each broker has a further network
-//! namespace on that bridge and an ext4 file system on a loop device.
+//! first moves into its own network and mount namespaces, which the kernel removes even if `perf`
+//! crashes. Inside them, clients and controllers use a bridge. Each broker has its own network
+//! namespace attached to that bridge, and an ext4 file system on a loop device.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -16,7 +16,7 @@ use std::time::Duration;
 use crate::Failure;
 use crate::process;
 
-/// Holds the network namespace that `perf` was started in, once it has left it.
+/// The environment variable that names `perf`'s original network namespace, set when it leaves.
 const OUTER_NAMESPACE: &str = "PERF_OUTER_NAMESPACE";
 /// The size of a broker's disk, which is a sparse file.
 const DISK_BYTES: u64 = 16 << 30;
@@ -33,8 +33,8 @@ fn is_entered() -> Result<bool, Failure> {
     Ok(std::env::var_os(OUTER_NAMESPACE).is_some_and(|outer| outer != current))
 }
 
-/// Starts this program again in new namespaces, unless it is in them already. Nothing can be
-/// downloaded afterwards.
+/// Re-executes this program in new namespaces, unless it is already in them. There is no outside
+/// network afterwards, so download everything first.
 pub fn enter() -> Result<(), Failure> {
     if is_entered()? {
         return Ok(());
@@ -59,7 +59,7 @@ pub struct Sandbox {
 impl Sandbox {
     /// Makes the bridge. To be called after [`enter`].
     pub fn new() -> Result<Self, Failure> {
-        assert!(is_entered()?, "the machine's own network is not to be changed");
+        assert!(is_entered()?, "refusing to change the host's network: call `enter` first");
         fs::create_dir_all("/run/netns")?;
         process::run("mount", ["-t", "tmpfs", "tmpfs", "/run/netns"])?;
         ip("link set lo up")?;
@@ -69,7 +69,7 @@ impl Sandbox {
         Ok(Self { disks: BTreeMap::new() })
     }
 
-    /// Gives the bridge a controller's address.
+    /// Adds a controller's address to the bridge.
     pub fn add_controller(&self, id: u8) -> Result<(), Failure> {
         ip(&format!("address add {}/24 dev switch0", host(id)))
     }
@@ -95,12 +95,12 @@ impl Sandbox {
         Ok(())
     }
 
-    /// What runs a command in a broker's network namespace, with the same process id.
+    /// The prefix that runs a command in a broker's network namespace, without forking.
     pub fn command_prefix(&self, id: u8) -> Vec<String> {
         vec!["nsenter".into(), format!("--net=/run/netns/broker{id}")]
     }
 
-    /// For this long, the bridge drops the packets that match one of these nftables expressions.
+    /// For `duration`, makes the bridge drop packets that match any of the nftables expressions.
     pub fn drop_packets(&self, matches: &[String], duration: Duration) -> Result<(), Failure> {
         let rules: String = matches.iter().map(|it| format!("{it} drop; ")).collect();
         let chains = ["input", "forward", "output"].map(|hook| {

@@ -1,8 +1,8 @@
-//! How long producers with acks=all stand still in a cluster of real size: with thousands of
-//! partitions, after a leader's death, after an election under load, and beside a failed disk.
+//! Measures how long producers with acks=all stall in a cluster of realistic size: with thousands
+//! of partitions, after a leader dies, after an election under load, and when a disk fails.
 //!
-//! The times depend on the machine, so they are reported and not judged. The same situations are
-//! judged in simulated time, in `broker/tests/sim/stories/replication.rs`.
+//! The times depend on the machine, so they are only reported. The same situations are checked
+//! against limits in simulated time, in `broker/tests/sim/stories/replication.rs`.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -53,7 +53,7 @@ fn create(cluster: &mut Cluster<'_>, topic: &str, partitions: i32) -> Result<Vec
     Ok(all)
 }
 
-/// Writes one record to each partition with acks=all, and repeats what fails. Returns the time.
+/// Writes one record to each partition with acks=all, retrying failures. Returns the time taken.
 fn write_everywhere(
     cluster: &mut Cluster<'_>,
     leader: u8,
@@ -85,7 +85,7 @@ fn wide_request(
     Ok(())
 }
 
-/// The leader dies when broker 3 is one record ahead of broker 2, its successor, in each partition.
+/// Kills the leader while broker 3 is one record ahead of the next leader, broker 2, everywhere.
 fn dead_leader(
     cluster: &mut Cluster<'_>,
     partitions: &[i32],
@@ -110,7 +110,7 @@ fn dead_leader(
     cluster.start_broker(1, kind).map(drop)
 }
 
-/// The leader of 600 partitions has records that no follower has when it is deposed.
+/// Moves the leadership of 600 partitions while the leader has records that no follower has yet.
 fn election_under_load(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
     let all = create(cluster, "loaded", 600)?;
     let mut targets = cluster.await_full_isrs()?;

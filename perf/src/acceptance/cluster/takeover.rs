@@ -1,5 +1,6 @@
-//! Ringlog meets Apache brokers that have two log directories each and keep records for two weeks.
-//! It must refuse one of those directories, and must notice the longer retention when it joins.
+//! Tests Ringlog with an Apache broker that has two log directories and a retention of two weeks.
+//! Ringlog must refuse to take over just one of the directories. When Ringlog joins the cluster, it
+//! must notice the longer retention.
 
 use std::process::Command;
 
@@ -44,7 +45,7 @@ fn without_retention(mut command: Vec<String>) -> Vec<String> {
     command
 }
 
-/// Runs `command` as `ringlog check` and as a start. Both must fail and say `words`.
+/// Runs `command` as `ringlog check` and as a normal start. Both must fail and print `words`.
 fn expect_refusal(
     name: &str,
     command: &[String],

@@ -18,7 +18,7 @@ pub const REASSIGN: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCo
 pub const STORAGE: &str = "kafka.tools.StorageTool";
 pub const TOPICS: &str = "org.apache.kafka.tools.TopicCommand";
 
-/// The JVM: `KafkaCli --serve`.
+/// The JVM process, which runs `KafkaCli --serve`.
 pub struct Tools {
     child: Child,
     requests: ChildStdin,
@@ -26,7 +26,7 @@ pub struct Tools {
 }
 
 impl Tools {
-    /// Starts it, with `folder` as its working directory.
+    /// Starts the JVM with `folder` as its working directory.
     pub fn start(place: &Place, kafka: &Kafka, folder: &std::path::Path) -> Result<Self, Failure> {
         let program = install::programs(place, kafka, &[install::KAFKA_CLI.into()])?.remove(0);
         let mut command = Command::new("setpriv");

@@ -1,7 +1,7 @@
-//! The checked load that runs while a cluster is changed or hurt, all with acks=all:
+//! The verified load that runs during cluster changes and faults. All producers use acks=all.
 //!
 //! - `sequences`: Java's idempotent producer and a group of each protocol, see [`History`];
-//! - `bulk`: the load generator with pipelined batches, held against its acknowledgement log;
+//! - `bulk`: the load generator with pipelined batches, checked against its acknowledgement log;
 //! - `transfers`: transactions of a Java and a librdkafka processor, see [`ledger`].
 
 use std::fs::{self, File};
@@ -31,7 +31,7 @@ const TOPICS: [(&str, &str); 4] = [
 /// Both protocols of consumer groups.
 pub const PROTOCOLS: &[&str] = &["classic", "consumer"];
 const PROCESSORS: [&str; 2] = ["transfer-java", "transfer-rdkafka"];
-/// No processor is killed here, so they have the clients' default session timeout.
+/// The processors' arguments. None is killed here, so they use the default session timeout.
 const PROCESSOR: &str =
     "--source transfers --target movements --group transfers --session-timeout-ms 45000";
 const TRANSFERS_PER_SECOND: u64 = 5;
@@ -43,7 +43,7 @@ const HEAP_MIB: u32 = 128;
 /// Clients bootstrap from the brokers up to this id, since a migration replaces the first three.
 const BOOTSTRAP_ID_MAX: u8 = 4;
 
-/// Whether clients may report errors that an application recovers from, as an aborted transaction.
+/// Whether clients may report recoverable errors, such as an aborted transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ClientErrors {
     Forbidden,
@@ -112,7 +112,7 @@ impl Workload {
             protocols,
         };
         workload.await_progress(cluster)?;
-        // Until here the group was forming, and a rebalance may abort a transaction.
+        // Clear the logs: the group was still forming, and a rebalance may abort a transaction.
         for name in PROCESSORS {
             process::write_file(&cluster.folder().join(format!("{name}.log")), b"")?;
         }
@@ -152,7 +152,7 @@ impl Workload {
     pub fn await_progress(&mut self, cluster: &mut Cluster<'_>) -> Result<(), Failure> {
         let before = self.counters()?;
         cluster.wait_until("the clients make progress", |_| {
-            // One more could have been under way already.
+            // Require an increase of 2, because one operation may already have been in flight.
             self.counters()?.iter().zip(&before).try_for_each(|((name, now), (_, before))| {
                 require(*now > before + 1, format!("{name} stay at {now}"))
             })

@@ -1,7 +1,7 @@
-//! The seeded history of one partition: the same bytes for every broker.
+//! Generates the appends to one partition from a seed, so that every broker gets the same bytes.
 //!
-//! Segments roll where the history says, because its timestamps jump by more than `segment.ms`
-//! there. The history plays the transaction coordinator, so markers lie at fixed offsets too.
+//! The history controls where segments roll, by advancing its timestamps by more than `segment.ms`.
+//! It also acts as the transaction coordinator, so the markers have fixed offsets too.
 
 use fastrand::Rng;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, Compression};
@@ -36,8 +36,8 @@ pub struct Contents {
     pub transactions: bool,
     /// Records without a key.
     pub keyless: bool,
-    /// Values so large that the log does not fit into one segment. They are not compressed, since
-    /// two compressors' different sizes would decide which segments are merged.
+    /// Values so large that the log needs several segments. They are not compressed, because the
+    /// brokers' compressors give different sizes, which would change which segments are merged.
     pub large_values: bool,
 }
 
@@ -66,8 +66,8 @@ pub struct History {
 }
 
 impl History {
-    /// A history whose timestamps begin at `time_ms`. With transactions that must not be in the
-    /// past, or the markers' timestamps would roll segments.
+    /// Creates a history whose timestamps begin at `time_ms`. With transactions, that time must not
+    /// be in the past, or the markers' timestamps would roll segments.
     pub fn new(seed: u64, contents: Contents, time_ms: i64) -> Self {
         let mut random = Rng::with_seed(seed);
         let keys = 4 << random.u64(..5);
@@ -112,7 +112,7 @@ impl History {
         match self.random.u64(..10) {
             _ if producer.is_open => {}
             0 => producer.bump_epoch(),
-            // A new producer takes over, so the old one's last batch has to stay.
+            // Switch to a new producer id. Compaction must keep the old producer's last batch.
             1 | 2 => (producer.id, producer.epoch, producer.sequence) = (producer.id + 1, 0, 0),
             _ => {}
         }
@@ -128,7 +128,7 @@ impl History {
     fn marker(&mut self, index: usize) -> Step {
         let producer = &mut self.producers[index];
         producer.is_open = false;
-        // As version 2 of the transaction protocol does (KIP-890).
+        // Version 2 of the transaction protocol bumps the epoch with each marker (KIP-890).
         if self.random.bool() {
             producer.bump_epoch();
         }

@@ -1,6 +1,6 @@
-//! Turns a finished compaction back into one that a crash interrupted.
+//! Rewinds the files of a finished compaction, so that it looks interrupted by a crash.
 //!
-//! All files are the broker's own: the new segments, and the old ones it renamed to `.deleted`.
+//! Only files that the broker wrote are used: the new segments, and the old `.deleted` ones.
 
 use std::fs;
 
@@ -12,9 +12,9 @@ use crate::acceptance::data_dir::DataDir;
 pub enum Stage {
     /// The new segments are `.cleaned`: the next broker must discard them.
     Cleaned,
-    /// They are `.swap`, beside the old ones: the next broker must finish.
+    /// The new segments are `.swap`, next to the old ones: the next broker must finish the swap.
     Swap,
-    /// They are `.swap`, and the old ones are `.deleted`.
+    /// The new segments are `.swap`, and the old ones are `.deleted`.
     OldDeleted,
     /// Nothing is left to do.
     Finished,
@@ -24,7 +24,7 @@ impl Stage {
     pub const ALL: [Stage; 4] = [Stage::Cleaned, Stage::Swap, Stage::OldDeleted, Stage::Finished];
 }
 
-/// Removes the `.deleted` files, so that after the next compaction only its own are there.
+/// Removes the `.deleted` files, so that any found later come from the next compaction.
 pub fn remove_deleted(data: &DataDir, topic: &str) -> Result<(), Failure> {
     for (base_offset, extension) in data.files(topic)? {
         if extension.ends_with(".deleted") {
@@ -44,7 +44,7 @@ pub fn rewind(data: &DataDir, topic: &str, stage: Stage) -> Result<bool, Failure
         Stage::Swap | Stage::OldDeleted => "swap",
         Stage::Finished => return Ok(true),
     };
-    // In this order a new file makes way before the old one of the same name returns.
+    // In this order, a new file is renamed before the old file with the same name is restored.
     for (base_offset, extension) in files.iter().filter(|(base, _)| base <= last_replaced) {
         let renamed = match extension.strip_suffix(".deleted") {
             Some(original) if stage != Stage::OldDeleted => original.to_string(),

@@ -1,7 +1,7 @@
 //! A partition as consumers see it, in a form that can be compared between brokers.
 //!
-//! Left out is what depends on a broker's clock, compressor or restarts: the timestamps of markers,
-//! the value of a delete horizon (but not its flag), sizes, CRCs and leader epochs.
+//! The view omits everything that depends on a broker's clock, compressor or restarts: marker
+//! timestamps, the value of a delete horizon (but not its flag), sizes, CRCs and leader epochs.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -13,7 +13,7 @@ use ringlog_wire::batch::{Batch, BatchHeader, Codecs, Compression, TransactionEn
 use crate::Failure;
 use crate::acceptance::connection::Connection;
 
-/// Bytes of a `read_committed` fetch: few, so that many fetches begin inside a transaction.
+/// The size of a `read_committed` fetch. It is small, so many fetches begin inside a transaction.
 const COMMITTED_FETCH_BYTES: i32 = 4096;
 
 #[derive(Debug, PartialEq)]

@@ -1,4 +1,4 @@
-//! The broker that is killed: with it, all its coordinators.
+//! The broker under test. Killing it also kills the group and transaction coordinators.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -14,11 +14,11 @@ use crate::acceptance::promises::Promises;
 use crate::process::{self, Server};
 use crate::table::Spread;
 
-/// A broker that does not answer by then is not waited for.
+/// How long a restarted broker may take to respond before the run fails.
 const SERVE_WAIT_MAX: Duration = Duration::from_secs(60);
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Whether a broker answers there.
+/// Whether a broker at this address responds to an ApiVersions request.
 fn answers(address: SocketAddr) -> bool {
     let ask = || {
         let mut socket = TcpStream::connect_timeout(&address, ANSWER_WAIT_MAX)?;
@@ -32,14 +32,14 @@ fn answers(address: SocketAddr) -> bool {
 /// A running broker and the times its restarts took.
 pub struct Broker<'a> {
     brokers: &'a Brokers<'a>,
-    /// How it is started again and again.
+    /// The setup for the first start and for every restart.
     pub setup: Setup<'a>,
     server: Option<Server>,
     restarts: Vec<Duration>,
 }
 
 impl<'a> Broker<'a> {
-    /// Starts it on an empty folder.
+    /// Starts a broker in an empty folder.
     pub fn start(harness: &Harness<'a>, kind: Kind, folder: &'a Path) -> Result<Self, Failure> {
         let setup = Setup {
             kind,
@@ -53,13 +53,13 @@ impl<'a> Broker<'a> {
         Ok(Self { brokers: harness.brokers, setup, server, restarts: Vec::new() })
     }
 
-    /// A port for another server, of the ten behind those of the broker.
+    /// Returns one of the 10 ports that follow the broker's ports, for use by another server.
     pub fn spare_port(&self, index: u16) -> u16 {
-        assert!(index < 10, "twenty ports were looked for");
+        assert!(index < 10, "only 10 spare ports are reserved");
         self.setup.port + 10 + index
     }
 
-    /// `kill -9`, and a new start on the same data at once. A broker that died before is an error.
+    /// Kills the broker with `kill -9` and restarts it on the same data. Fails if it was dead.
     pub fn kill(&mut self) -> Result<(), Failure> {
         self.check_alive()?;
         if let Some(server) = self.server.take() {
@@ -67,7 +67,7 @@ impl<'a> Broker<'a> {
         }
         let started = Instant::now();
         let server = self.server.insert(self.brokers.start(&self.setup)?);
-        // For a moment the dead process's ring may still take connections.
+        // Wait for a response: the dead process's io_uring may accept connections for a moment.
         while !answers(self.setup.address()) {
             server.check_alive()?;
             if started.elapsed() > SERVE_WAIT_MAX {
@@ -78,12 +78,12 @@ impl<'a> Broker<'a> {
         Ok(())
     }
 
-    /// Fails when it is no longer alive.
+    /// Fails if the broker has exited.
     pub fn check_alive(&mut self) -> Result<(), Failure> {
         self.server.as_mut().map_or(Ok(()), Server::check_alive)
     }
 
-    /// Stops it in peace and says how often it was killed.
+    /// Stops the broker cleanly and reports how often it was killed.
     pub fn finish(mut self, promises: &mut Promises) -> Result<(), Failure> {
         self.check_alive()?;
         let Some(server) = self.server.take() else { return Ok(()) };

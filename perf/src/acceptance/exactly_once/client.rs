@@ -1,6 +1,7 @@
-//! Client programs as processes that are killed on purpose.
+//! Runs client programs as processes that the experiment can kill.
 //!
-//! Invariant: none outlives the experiment, see [`process`]; they are started from the main thread.
+//! Invariant: no client outlives the experiment. For this to hold, clients are started from the
+//! main thread; see [`process`].
 
 use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
@@ -13,8 +14,8 @@ use crate::process;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A running program: its output in one file, what it complains of in another, which a program
-/// that takes its place continues.
+/// A running program. Its stdout goes to one file and its stderr to a log file. A restarted program
+/// with the same name appends to that log file.
 pub struct Client {
     name: String,
     child: Child,
@@ -37,17 +38,17 @@ impl Client {
         Ok(Self { name: name.to_string(), child, output, log })
     }
 
-    /// Where its output goes.
+    /// The file that receives the program's stdout.
     pub fn output(&self) -> &Path {
         &self.output
     }
 
-    /// Whether it still runs.
+    /// Whether the program is still running.
     pub fn is_alive(&mut self) -> Result<bool, Failure> {
         Ok(self.child.try_wait()?.is_none())
     }
 
-    /// An error with the end of its log when it no longer runs.
+    /// Fails with the end of the program's log if the program has exited.
     pub fn check_alive(&mut self) -> Result<(), Failure> {
         match self.child.try_wait()? {
             None => Ok(()),
@@ -55,20 +56,20 @@ impl Client {
         }
     }
 
-    /// `kill -9`, at once.
+    /// Kills the program with `kill -9`.
     pub fn kill(mut self) -> Result<(), Failure> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())
     }
 
-    /// Asks it to end, which it must do well.
+    /// Sends SIGTERM, waits for a successful exit, and returns the program's output.
     pub fn stop(self, wait_max: Duration) -> Result<String, Failure> {
         process::run("kill", ["-TERM", &self.child.id().to_string()])?;
         self.finish(wait_max)
     }
 
-    /// Waits for its own, good end and returns its output.
+    /// Waits for the program to exit successfully, and returns its output.
     pub fn finish(mut self, wait_max: Duration) -> Result<String, Failure> {
         let started = Instant::now();
         loop {

@@ -1,6 +1,6 @@
-//! Kafka Connect in distributed mode, two workers: a file's lines go into a topic, exactly once,
-//! and from there into another file. The worker that reads the file is killed while it grows, and
-//! so is the broker.
+//! Runs Kafka Connect in distributed mode with two workers. A source connector copies a file's
+//! lines into a topic exactly once, and a sink connector copies them into another file. While the
+//! input file grows, the broker and the worker that reads the file are killed repeatedly.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -20,13 +20,13 @@ use crate::process;
 const TOPIC: &str = "lines";
 const WORKERS: u16 = 2;
 const LINES_PER_PORTION: u64 = 20;
-/// Less than a batch of the source connector.
+/// The lag, in lines, at which the input file may stop growing. It is less than one source batch.
 const LINES_BEHIND_MAX: u64 = BATCH_LINES / 2;
 const PORTION_INTERVAL: Duration = Duration::from_millis(100);
-/// Between the first sign of life after a kill and the next kill.
+/// The maximum delay between the first new output after a kill and the next kill.
 const UPTIME_MS_MAX: u64 = 3000;
 const KILLS_PER_BROKER_KILL: u32 = 3;
-/// Until the sink has written what the topic holds.
+/// How long the sink may take to write all records of the topic.
 const SINK_WAIT_MAX: Duration = Duration::from_secs(120);
 const SINK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -49,7 +49,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
         let growing = scope.spawn(|| file.grow());
         let outcome = kill_workers(harness, &mut broker, &mut follower, &mut workers, &file);
         file.is_over.store(true, Ordering::Relaxed);
-        growing.join().map_err(|_| "the writer of lines failed")??;
+        growing.join().map_err(|_| "the thread that writes the input file panicked")??;
         outcome
     })?;
     let written = file.lines.into_inner();
@@ -78,8 +78,8 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     broker.finish(promises)
 }
 
-/// Kills and waits for signs of life in turn, then until the topic has caught up with the file.
-/// Returns how many of the killed workers read the file.
+/// Alternates between killing a process and waiting for new output. Then waits until the topic has
+/// caught up with the file. Returns how many of the killed workers were running the source task.
 fn kill_workers(
     harness: &mut Harness<'_>,
     broker: &mut Broker<'_>,
@@ -97,15 +97,15 @@ fn kill_workers(
         } else {
             let index = workers.iter().position(Worker::has_source);
             source_kills += u64::from(index.is_some());
-            // In doubt the first: between two owners, each does something for the source.
+            // If no worker owns the source task, it is being moved, so any worker will do.
             let index = index.unwrap_or(0);
             let worker = workers.remove(index);
             workers.insert(index, worker.kill(harness, broker)?);
         }
         println!("  kill {kill}: {} lines by then", follower.lines()?);
     }
-    // The file connector keeps what it has read beyond a full batch until the file grows again: so
-    // the file must not end while batches are full.
+    // The file connector holds back lines beyond a full batch until the file grows again. So the
+    // file must keep growing until the connector's batches are no longer full.
     loop {
         let written = file.lines.load(Ordering::Relaxed);
         follower.await_lines(written, || broker.check_alive())?;
@@ -137,13 +137,13 @@ impl GrowingFile<'_> {
     }
 }
 
-/// Marked at both ends: a worker that is killed leaves a part of a line in the sink, and the next
-/// one goes on behind it.
+/// Formats a line with a delimiter at both ends. A killed worker can leave a partial line in the
+/// sink file, and its successor appends directly after it.
 fn line(number: u64) -> String {
     format!("<line {number} of the file>\n")
 }
 
-/// What is wrong with lines that were read.
+/// Counts of the missing, repeated and unexpected lines.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Tally {
     missing: u64,
@@ -167,7 +167,7 @@ fn tally<'t>(found: impl Iterator<Item = &'t str>, written: u64) -> Tally {
     tally
 }
 
-/// The whole lines among what the sink holds, parts before them cut off.
+/// Returns the lines of the sink file, without any partial line that precedes them.
 fn whole(sink: &str) -> impl Iterator<Item = &str> {
     sink.lines().filter_map(|text| text.rfind('<').map(|at| &text[at..]))
 }

@@ -13,11 +13,11 @@ use super::rest;
 use crate::Failure;
 use crate::process::{self, Plan, Server};
 
-/// What the source reads at most for one transaction.
+/// The maximum number of lines that the source connector reads for one transaction.
 pub const BATCH_LINES: u64 = 500;
 const HEAP_MIB: u32 = 384;
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
-/// Until a cluster that rebalances takes a new connector.
+/// How long a rebalancing Connect cluster may take to accept a new connector.
 const CREATE_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// A worker of the cluster.
@@ -28,7 +28,7 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Starts it; returns when its REST interface listens.
+    /// Starts a worker, and returns when its REST interface is listening.
     pub fn start(harness: &Harness<'_>, broker: &Broker<'_>, index: u16) -> Result<Self, Failure> {
         let folder = broker.setup.folder;
         let address: SocketAddr = ([127, 0, 0, 1], broker.spare_port(index)).into();
@@ -47,13 +47,13 @@ impl Worker {
         Ok(Self { server, index })
     }
 
-    /// `kill -9`, and a new one in its place.
+    /// Kills the worker with `kill -9` and starts a replacement.
     pub fn kill(self, harness: &Harness<'_>, broker: &Broker<'_>) -> Result<Self, Failure> {
         self.server.kill()?;
         Self::start(harness, broker, self.index)
     }
 
-    /// Whether the source connector's task runs here, as far as is known here.
+    /// Whether this worker reports that it runs the source connector's task.
     pub fn has_source(&self) -> bool {
         let status = rest::call(self.server.address, "GET", "/connectors/source/status", None);
         let Ok((200, status)) = status else { return false };
@@ -86,7 +86,7 @@ fn settings_text(bootstrap: SocketAddr, address: SocketAddr) -> String {
     )
 }
 
-/// Has the cluster copy `source` into the topic and the topic into `sink`.
+/// Creates the connectors that copy `source` into the topic and the topic into `sink`.
 pub fn create(worker: &mut Worker, topic: &str, source: &Path, sink: &Path) -> Result<(), Failure> {
     put(
         worker,
@@ -112,7 +112,7 @@ pub fn create(worker: &mut Worker, topic: &str, source: &Path, sink: &Path) -> R
     )
 }
 
-/// A cluster that has just begun, or rebalances, says so; then it is asked again.
+/// Creates a connector. Retries while the Connect cluster is starting or rebalancing.
 fn put(worker: &mut Worker, name: &str, settings: &Value) -> Result<(), Failure> {
     let started = Instant::now();
     let path = format!("/connectors/{name}/config");
@@ -125,7 +125,7 @@ fn put(worker: &mut Worker, name: &str, settings: &Value) -> Result<(), Failure>
             Err(failure) => failure.to_string(),
         };
         if started.elapsed() > CREATE_WAIT_MAX {
-            return Err(worker.server.failure(&format!("takes no connector: {why}")));
+            return Err(worker.server.failure(&format!("rejects the connector: {why}")));
         }
         sleep(ASK_INTERVAL);
     }

@@ -1,7 +1,7 @@
-//! A consumer that reads what is committed while brokers and clients are killed.
+//! A `read_committed` consumer that keeps reading while brokers and clients are killed.
 //!
-//! It is told apart from the later readers on purpose: what it printed may never turn out to have
-//! been aborted, and nothing may be missing from it.
+//! Its output is compared with that of consumers that read after the kills. It must not have seen
+//! any record that was aborted later, and it must not have missed any record.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -16,10 +16,10 @@ use crate::Failure;
 /// restart of a JVM broker.
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(150);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// When all has come, whatever comes within this time is too much.
+/// How long to keep reading after the last expected record, to catch surplus records.
 const SURPLUS_WAIT: Duration = Duration::from_secs(2);
 
-/// The process and how far its output was counted.
+/// The consumer process, and how much of its output has been counted.
 pub struct Follower {
     client: Client,
     bytes: u64,
@@ -32,12 +32,12 @@ impl Follower {
         Self { client, bytes: 0, lines: 0 }
     }
 
-    /// The file of what it has read.
+    /// The file to which the consumer prints its records.
     pub fn output(&self) -> &std::path::Path {
         self.client.output()
     }
 
-    /// How many records it has read by now.
+    /// The number of records that the consumer has read so far.
     pub fn lines(&mut self) -> Result<u64, Failure> {
         self.client.check_alive()?;
         let mut file = File::open(self.client.output())?;
@@ -48,8 +48,8 @@ impl Follower {
         Ok(self.lines)
     }
 
-    /// Waits until it has read `lines` records; `meanwhile` looks after the other processes. Fails
-    /// when nothing comes for long.
+    /// Waits until the consumer has read `lines` records, and fails if it stops making progress.
+    /// Calls `meanwhile` repeatedly, so that the caller can supervise the other processes.
     pub fn await_lines(
         &mut self,
         lines: u64,
@@ -71,13 +71,13 @@ impl Follower {
         Ok(())
     }
 
-    /// Ends it and returns all it said.
+    /// Stops the consumer and returns its output.
     pub fn finish(self) -> Result<String, Failure> {
         sleep(SURPLUS_WAIT);
         let output = self.client.output().to_path_buf();
         self.client.kill()?;
         let text = std::fs::read_to_string(output)?;
-        // The kill may have cut its last line, which then was not the last of what was awaited.
+        // Drop a last line that the kill cut short. All expected records were complete before.
         let whole = text.rfind('\n').map_or(0, |end| end + 1);
         Ok(text[..whole].to_string())
     }
@@ -89,7 +89,7 @@ pub fn is_alike(one: &str, other: &str) -> bool {
     one.lines().count() == other.lines().count() && set(one) == set(other)
 }
 
-/// The values of what a reader printed; one that printed fewer fields is broken.
+/// Parses a reader's output into pairs of key and value. A line with too few fields is an error.
 pub fn values(text: &str) -> Result<Vec<(&str, &str)>, Failure> {
     let pair = |line: &'_ str| -> Option<(usize, usize)> {
         let mut tabs = line.match_indices('\t').map(|(at, _)| at).skip(1);
@@ -97,7 +97,7 @@ pub fn values(text: &str) -> Result<Vec<(&str, &str)>, Failure> {
     };
     text.lines()
         .map(|line| {
-            let (first, second) = pair(line).ok_or_else(|| format!("a reader said {line:?}"))?;
+            let (first, second) = pair(line).ok_or_else(|| format!("malformed line: {line:?}"))?;
             Ok((&line[first + 1..second], &line[second + 1..]))
         })
         .collect()

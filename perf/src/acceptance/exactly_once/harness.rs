@@ -9,15 +9,15 @@ use crate::acceptance::promises::Promises;
 use crate::place::Place;
 use crate::process::TemporaryFolder;
 
-/// The counts of one kind of run.
+/// The sizes of a run, which differ between quick and full runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
     pub is_quick: bool,
-    /// Kills of the broker under transfers, each tenth with a processor.
+    /// Broker kills in the part `transfer`. Every tenth also kills a processor.
     pub transfer_kills: u32,
-    /// Kills under Kafka Streams: of an instance, and each third of the broker.
+    /// Kills in the part `streams`. Every third hits the broker, the others a Streams instance.
     pub streams_kills: u32,
-    /// Kills under Kafka Connect: of a worker, and each third of the broker.
+    /// Kills in the part `connect`. Every third hits the broker, the others a Connect worker.
     pub connect_kills: u32,
     pub members: u32,
     pub partitions: u32,

@@ -1,4 +1,4 @@
-//! Transfers between accounts, and what applying each exactly once must give.
+//! Generates transfers between accounts, and checks that each was applied exactly once.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,8 +9,8 @@ use fastrand::Rng;
 pub const ACCOUNTS: u64 = 50;
 const AMOUNT_MAX: u64 = 1000;
 
-/// Transfers as the producer program takes them: key, tab, `id from to amount`. Nobody pays to
-/// himself.
+/// Generates input lines for the producer program: key, tab, `id from to amount`. The two accounts
+/// of a transfer always differ.
 pub fn transfers(random: &mut Rng, count: u64) -> String {
     let mut text = String::new();
     for id in 0..count {
@@ -22,18 +22,18 @@ pub fn transfers(random: &mut Rng, count: u64) -> String {
     text
 }
 
-/// What is wrong with movements that were read.
+/// The result of checking the movements (debits and credits) that were read.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// All movements together.
+    /// The sum of all movements, which must be 0.
     pub sum: i64,
-    /// Debits and credits that are not there.
+    /// Debits and credits that are missing.
     pub missing: u64,
-    /// Debits and credits that are there again.
+    /// Debits and credits that are duplicates.
     pub repeated: u64,
-    /// Movements that no transfer asks for.
+    /// Movements that belong to no transfer.
     pub strange: u64,
-    /// Accounts that do not hold what the transfers give.
+    /// Accounts with a wrong final balance.
     pub wrong: u64,
     /// How many movements each processor made.
     pub by: BTreeMap<String, u64>,

@@ -1,4 +1,4 @@
-//! The commands of the client programs, in Java and in Python, and what most parts do with them.
+//! Command lines of the Java and Python client programs, and helpers that run them.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,19 +11,19 @@ use crate::acceptance::clients::install::{self, ExactlyOnce};
 use crate::acceptance::promises::Promises;
 use crate::place::Place;
 
-/// For programs that end by themselves.
+/// How long to wait for a program to exit.
 const END_WAIT_MAX: Duration = Duration::from_secs(90);
 
 /// The installed programs.
 pub struct Programs(ExactlyOnce);
 
 impl Programs {
-    /// Installs them.
+    /// Installs the programs.
     pub fn install(place: &Place, python: install::Python) -> Result<Self, Failure> {
         Ok(Self(install::exactly_once(place, python)?))
     }
 
-    /// A Java class with its arguments. `temporary` is where it unpacks libraries to.
+    /// The command that runs a Java class. The JVM unpacks native libraries into `temporary`.
     pub fn java(
         &self,
         heap_mib: u32,
@@ -42,7 +42,7 @@ impl Programs {
         command
     }
 
-    /// One of `ExactlyOnce.java`.
+    /// The command that runs one of the programs in `ExactlyOnce.java`.
     pub fn ours(
         &self,
         heap_mib: u32,
@@ -56,7 +56,7 @@ impl Programs {
         self.java(heap_mib, temporary, "ringlog.ExactlyOnce", &arguments)
     }
 
-    /// One of `exactly_once.py`.
+    /// The command that runs one of the programs in `exactly_once.py`.
     pub fn python(
         &self,
         program: &str,
@@ -81,7 +81,7 @@ impl Programs {
         Client::start("create", &command, folder)?.finish(END_WAIT_MAX).map(drop)
     }
 
-    /// Starts to read what is committed of a topic, with librdkafka.
+    /// Starts a librdkafka consumer that reads the committed records of a topic.
     pub fn follow(
         &self,
         bootstrap: SocketAddr,
@@ -92,7 +92,7 @@ impl Programs {
         Ok(Follower::new(Client::start("follow", &command, folder)?))
     }
 
-    /// Starts to send the lines of a file, this many a second.
+    /// Starts a producer that sends the lines of a file at a fixed rate.
     pub fn produce(
         &self,
         bootstrap: SocketAddr,
@@ -106,14 +106,14 @@ impl Programs {
         Client::start("produce", &self.python("produce", bootstrap, &arguments), folder)
     }
 
-    /// Ends a producer of [`Programs::produce`] and returns how many lines it had acknowledged.
+    /// Stops a producer from [`Programs::produce`] and returns the number of acknowledged lines.
     pub fn stop_producing(&self, producer: Client) -> Result<u64, Failure> {
         let text = producer.stop(END_WAIT_MAX)?;
-        Ok(text.trim().parse().map_err(|_| format!("the producer said {text:?}"))?)
+        Ok(text.trim().parse().map_err(|_| format!("bad producer output: {text:?}"))?)
     }
 
-    /// Reads a topic anew with librdkafka and with the Java consumer, which must find what the
-    /// follower saw; returns that.
+    /// Reads a topic again with librdkafka and with the Java consumer, and checks that both read
+    /// the same records as in `followed`. Returns the Java consumer's output.
     pub fn read_again(
         &self,
         bootstrap: SocketAddr,

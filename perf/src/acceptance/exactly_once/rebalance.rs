@@ -1,6 +1,6 @@
-//! How long a group of many members and partitions takes to settle, under the classic protocol,
-//! eager and cooperative, and under the consumer protocol: of the broker under test and of Apache
-//! Kafka. Members are consumers of Kafka's Java client, all in one process.
+//! Measures how long a group with many members and partitions takes to rebalance, on the broker
+//! under test and on Apache Kafka. It covers the classic protocol (eager and cooperative) and the
+//! consumer protocol. The members are Java consumers, all in one process.
 
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ const PROTOCOLS: [(&str, &str); 3] = [
     ("consumer", "consumer protocol"),
 ];
 const HEAP_MIB: u32 = 1024;
-/// Three changes of the group, each with a limit of its own in the program.
+/// The time limit of the Java program, which makes three group changes with their own timeouts.
 const END_WAIT_MAX: Duration = Duration::from_secs(400);
 
-/// What the program says of one change of the group.
+/// The Java program's report on one change of the group's membership.
 #[derive(Debug, Deserialize)]
 struct Change {
     change: String,

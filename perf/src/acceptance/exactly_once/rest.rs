@@ -1,4 +1,4 @@
-//! As much HTTP as Kafka Connect's REST interface needs.
+//! A minimal HTTP client for Kafka Connect's REST interface.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -9,10 +9,10 @@ use serde_json::Value;
 use crate::Failure;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_millis(500);
-/// A worker waits for others that long before it answers.
+/// The read timeout. It is long because a worker may wait for other workers before it responds.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(95);
 
-/// Sends a request and returns the status and what came with it; no content is `null`.
+/// Sends a request and returns the status code and the JSON body. An empty body is `null`.
 pub fn call(
     address: SocketAddr,
     method: &str,

@@ -1,5 +1,5 @@
-//! A word count with state on Kafka Streams, `processing.guarantee=exactly_once_v2`: two instances,
-//! of which one or the other is killed, and the broker too, while the input grows.
+//! A stateful word count on Kafka Streams with `processing.guarantee=exactly_once_v2`. While the
+//! input grows, the two Streams instances and the broker are killed repeatedly.
 
 use std::fs;
 use std::path::Path;
@@ -15,10 +15,10 @@ use crate::process;
 
 const INSTANCES: usize = 2;
 const LINES_PER_SECOND: u64 = 200;
-/// More than the longest run sends.
+/// The number of input lines, which is more than the longest run sends.
 const LINES: u64 = LINES_PER_SECOND * 3600;
 const HEAP_MIB: u32 = 256;
-/// Between the first sign of life after a kill and the next kill.
+/// The maximum delay between the first new output after a kill and the next kill.
 const UPTIME_MS_MAX: u64 = 3000;
 const KILLS_PER_BROKER_KILL: u32 = 3;
 
@@ -81,7 +81,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     broker.finish(promises)
 }
 
-/// Starts an instance on its own state folder, which a killed one left behind.
+/// Starts a Streams instance. It reuses the state folder of its killed predecessor.
 fn instance(
     harness: &Harness<'_>,
     broker: &Broker<'_>,
@@ -90,7 +90,7 @@ fn instance(
 ) -> Result<Client, Failure> {
     let name = format!("streams-{index}");
     let state = folder.join(format!("{name}-state"));
-    // Each killed JVM leaves its copy of RocksDB's library there.
+    // Each killed JVM leaves a copy of RocksDB's library in this folder, so empty it.
     let temporary = folder.join(format!("{name}-temporary"));
     if temporary.exists() {
         fs::remove_dir_all(&temporary)?;
@@ -104,7 +104,7 @@ fn instance(
     Client::start(&name, &command, folder)
 }
 
-/// Starts instances again that ended by themselves.
+/// Restarts the instances that have exited unexpectedly.
 fn revive(
     harness: &Harness<'_>,
     broker: &Broker<'_>,

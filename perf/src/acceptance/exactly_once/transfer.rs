@@ -1,9 +1,9 @@
-//! Money moves between accounts: a processor consumes transfers and produces a debit and a credit
-//! of each, in one transaction with its place in the input.
+//! Moves money between accounts. A processor consumes transfers and produces a debit and a credit
+//! for each, in one transaction together with its consumer offsets.
 //!
-//! Two processors are Java's, which speaks the second version of transactions, one is librdkafka's,
-//! which speaks the first; they are one group. The broker, and so both coordinators, is killed all
-//! the time, and now and then a processor.
+//! Three processors form one group. Two use the Java client (transaction protocol version 2), and
+//! one uses librdkafka (version 1). The broker, and with it the group and transaction coordinators,
+//! is killed repeatedly. Occasionally a processor is killed too.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -17,14 +17,14 @@ use super::ledger::{self, ACCOUNTS};
 use crate::Failure;
 use crate::process;
 
-/// Java's, then librdkafka's.
+/// The name of each processor, and whether it uses the Java client rather than librdkafka.
 const PROCESSORS: [(&str, bool); 3] =
     [("transfer-java-0", true), ("transfer-java-1", true), ("transfer-rdkafka", false)];
 const TRANSFERS_PER_SECOND: u64 = 200;
-/// More than the longest run sends.
+/// The number of generated transfers, which is more than the longest run sends.
 const TRANSFERS: u64 = TRANSFERS_PER_SECOND * 3600;
 const HEAP_MIB: u32 = 256;
-/// Between the first sign of life after a kill and the next kill.
+/// The delay between the first new output after a kill and the next kill.
 const UPTIME_MS_MIN: u64 = 50;
 const UPTIME_MS_MAX: u64 = 1000;
 const KILLS_PER_PROCESSOR_KILL: u32 = 10;
@@ -34,7 +34,7 @@ struct Processors<'g, 'a> {
     address: std::net::SocketAddr,
     folder: &'g Path,
     running: Vec<Client>,
-    /// How many gave up by themselves.
+    /// The number of processors that exited without being killed.
     unplanned_exits: u64,
     kills: u64,
 }
@@ -137,7 +137,7 @@ impl<'g, 'a> Processors<'g, 'a> {
         Client::start(name, &command, self.folder)
     }
 
-    /// Starts those again that ended by themselves.
+    /// Restarts the processors that have exited unexpectedly.
     fn revive(&mut self) -> Result<(), Failure> {
         for index in 0..self.running.len() {
             if !self.running[index].is_alive()? {
@@ -148,7 +148,7 @@ impl<'g, 'a> Processors<'g, 'a> {
         Ok(())
     }
 
-    /// Kills one of them, in turn, and starts it again.
+    /// Kills and restarts one processor, chosen round-robin by `turn`.
     fn kill(&mut self, turn: u32) -> Result<(), Failure> {
         let index = turn as usize % PROCESSORS.len();
         self.running.remove(index).kill()?;
@@ -158,7 +158,7 @@ impl<'g, 'a> Processors<'g, 'a> {
         Ok(())
     }
 
-    /// Ends all; returns how many were killed before, and how many gave up.
+    /// Stops all processors. Returns the numbers of earlier kills and of unexpected exits.
     fn stop(self) -> Result<(u64, u64), Failure> {
         for processor in self.running {
             processor.kill()?;

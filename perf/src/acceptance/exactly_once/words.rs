@@ -1,4 +1,4 @@
-//! Lines of words that are known beforehand, and what counting them exactly once must give.
+//! Generates lines of words, and checks that each word was counted exactly once.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,14 +9,14 @@ const WORDS: u64 = 200;
 /// Words in each line.
 pub const WORDS_PER_LINE: u64 = 5;
 
-/// Lines as the producer program takes them: key, tab, words.
+/// Generates input lines for the producer program: key, tab, words.
 pub fn lines(random: &mut Rng, count: u64) -> String {
     let mut text = String::new();
     for index in 0..count {
         let _ = write!(text, "{index}\t");
         for position in 0..WORDS_PER_LINE {
             let space = if position == 0 { "" } else { " " };
-            // The smaller of two: some words are much more frequent than others.
+            // The minimum of two random numbers makes some words much more frequent than others.
             let word = random.u64(..WORDS).min(random.u64(..WORDS));
             let _ = write!(text, "{space}word{word}");
         }
@@ -25,20 +25,20 @@ pub fn lines(random: &mut Rng, count: u64) -> String {
     text
 }
 
-/// What is wrong with counts that were read.
+/// The result of checking the counts that were read.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     /// Different words in the input.
     pub words: u64,
-    /// Counts that never came.
+    /// Counts that are missing.
     pub missing: u64,
-    /// Counts that came again, went back or left one out: anything but the next of its word.
+    /// Counts that are not exactly 1 more than the previous count of the same word.
     pub unexpected: u64,
-    /// Words whose last count is not how often they occur.
+    /// Words whose last count differs from their number of occurrences.
     pub wrong: u64,
 }
 
-/// Holds pairs of word and count, in the order of reading, against the lines.
+/// Checks pairs of word and count, in the order in which they were read, against the input lines.
 pub fn check(lines: &str, counts: &[(&str, &str)]) -> Verdict {
     let mut wanted = BTreeMap::<&str, u64>::new();
     for (_, words) in lines.lines().filter_map(|line| line.split_once('\t')) {
@@ -73,9 +73,9 @@ mod tests {
         assert_eq!(check(lines, &right), Verdict { words: 2, ..Verdict::default() });
         for (counts, missing, unexpected, wrong) in [
             (&right[..4], 1, 0, 1),                                        // one is lost
-            (&[&right[..], &[("b", "2")]].concat(), 0, 1, 0),              // one comes again
+            (&[&right[..], &[("b", "2")]].concat(), 0, 1, 0),              // one is repeated
             (&[&right[..], &[("b", "3")]].concat(), 0, 0, 1),              // one is counted twice
-            (&[&right[..], &[("c", "1")]].concat(), 0, 1, 0),              // nobody said it
+            (&[&right[..], &[("c", "1")]].concat(), 0, 1, 0),              // not in the input
             (&[&right[..3], &[("a", "1"), ("b", "2")]].concat(), 2, 1, 1), // state was lost
             (&[&right[..4], &[("b", "x")]].concat(), 2, 1, 1),             // not a number
         ] {

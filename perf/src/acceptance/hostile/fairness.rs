@@ -1,4 +1,4 @@
-//! Thousands of busy connections, and one that wants everything.
+//! Checks fairness among thousands of busy connections, with and without one greedy connection.
 
 use super::harness::Harness;
 use crate::Failure;
@@ -7,25 +7,25 @@ use crate::load::{Report, Running};
 use crate::process;
 use crate::table::median;
 
-/// Between the connection served best and the one served worst.
+/// The maximum ratio between the request counts of the best and the worst served connection.
 const RATIO_MAX: f64 = 2.0;
-/// What the others must keep of their throughput beside a connection that pipelines: it is one
-/// more of them, but its requests are larger and many.
+/// The fraction of their throughput that the other connections must keep next to a greedy one. The
+/// greedy connection pipelines many requests, which may also be larger.
 const SHARE_MIN: f64 = 0.5;
 /// Each round measures without the greedy client and with each kind of it. The median round counts,
 /// because a shared machine is noisy.
 const ROUNDS: usize = 3;
-/// What a greedy client sends.
+/// The name and the load generator arguments of each kind of greedy client.
 const GREEDY: [(&str, [&str; 4]); 2] = [
     ("beside 64 small requests in flight", ["--message-bytes", "100", "--batch-messages", "1"]),
     ("beside 64 large requests in flight", ["--message-bytes", "1000", "--batch-messages", "900"]),
 ];
 
-/// What was seen beside one kind of greedy client, a value for each round.
+/// The measurements with one kind of greedy client, one value per round.
 #[derive(Debug, Default)]
 struct Seen {
     kept: Vec<f64>,
-    /// The greedy one's messages for each of another connection.
+    /// The greedy client's message rate, divided by the average rate of another connection.
     greed: Vec<f64>,
 }
 
@@ -57,7 +57,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     setup.stop(server)
 }
 
-/// The many, and a greedy one beside them.
+/// Runs the busy connections together with a greedy client. Returns the reports in that order.
 fn beside(
     harness: &Harness<'_>,
     setup: &Setup<'_>,
@@ -84,7 +84,7 @@ fn beside(
     Ok((beside, greedy))
 }
 
-/// Many connections with one small request each under way.
+/// Runs many connections, each with one small request in flight.
 fn busy(harness: &Harness<'_>, setup: &Setup<'_>) -> Result<Report, Failure> {
     let (connections, seconds) =
         (harness.pace.active_connections.to_string(), harness.pace.seconds.to_string());
@@ -110,8 +110,8 @@ fn busy(harness: &Harness<'_>, setup: &Setup<'_>) -> Result<Report, Failure> {
 }
 
 fn told(harness: &mut Harness<'_>, name: &str, report: &Report) -> Result<(), Failure> {
-    let least = report.served_least.ok_or("an old load generator")?;
-    let most = report.served_most.ok_or("an old load generator")?;
+    let least = report.served_least.ok_or("the load generator is too old")?;
+    let most = report.served_most.ok_or("the load generator is too old")?;
     let rate = format!("{:.0} messages/s", report.messages_per_second);
     let found = format!("{rate}, {least} to {most} of each");
     harness

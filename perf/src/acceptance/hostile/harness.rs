@@ -16,7 +16,7 @@ pub const MIB: f64 = 1024.0 * 1024.0;
 /// Latencies below this many microseconds say nothing about the broker: the good client shares its
 /// core with the load, and one tick of the kernel's scheduler is 4,000 microseconds.
 pub const NOISE_US: f64 = 5_000.0;
-/// Between two requests of the good client.
+/// The interval between two requests of the well-behaved client.
 const GOOD_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The durations and counts of one kind of run.
@@ -42,12 +42,11 @@ pub struct Harness<'a> {
     pub promises: Promises,
 }
 
-/// 99th percentiles of several runs, microseconds, in order.
+/// The p99 latencies of several runs, in microseconds, sorted.
 pub struct P99s(Vec<f64>);
 
 impl P99s {
-    /// # Errors
-    /// There is none.
+    /// Sorts the values. Fails if `runs` is empty.
     pub fn new(mut runs: Vec<f64>) -> Result<Self, Failure> {
         runs.sort_by(f64::total_cmp);
         if runs.is_empty() { Err("no run".into()) } else { Ok(Self(runs)) }
@@ -95,7 +94,7 @@ impl<'a> Harness<'a> {
         self.loadgen.run("produce", setup.address(), &arguments).map(drop)
     }
 
-    /// A well-behaved producer's latency, in several runs with a connection each.
+    /// Measures a well-behaved producer's latency in several runs, each on a new connection.
     pub fn good_client(&self, setup: &Setup<'_>) -> Result<P99s, Failure> {
         self.create_probe_topic(setup)?;
         let span = Duration::from_secs_f64(self.pace.seconds / self.pace.good_runs as f64);
@@ -111,8 +110,8 @@ impl<'a> Harness<'a> {
         P99s::new(runs.collect::<Result<_, Failure>>()?)
     }
 
-    /// The 99th percentile of a good client's latency under attack, which may be at most twice what
-    /// it is alone. The median run counts.
+    /// Checks that the well-behaved client's median p99 under attack is at most twice its p99
+    /// without the attack, or at most [`NOISE_US`].
     pub fn compare_p99(&mut self, what: &str, alone: &P99s, beside: &P99s) {
         let limit = (2.0 * alone.median()).max(NOISE_US);
         let (promise, is_kept) = (format!("≤ {limit:.0} µs"), beside.median() <= limit);
@@ -121,7 +120,7 @@ impl<'a> Harness<'a> {
     }
 }
 
-/// Resident memory, once what is being taken down is gone.
+/// The broker's resident memory in bytes, after a pause in which it can free closed connections.
 pub fn settled_resident(server: &Server) -> Result<f64, Failure> {
     sleep(Duration::from_millis(500));
     Ok(server.resident_bytes()? as f64)

@@ -1,10 +1,10 @@
-//! Thousands of connections that do nothing.
+//! Measures the cost of thousands of idle connections.
 
 use super::harness::{Harness, MIB, settled_resident};
 use super::socket;
 use crate::Failure;
 
-/// Resident memory of the broker for one connection that is idle.
+/// The limit on the broker's resident memory per idle connection.
 const CONNECTION_BYTES_MAX: f64 = 10.0 * 1024.0;
 
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
@@ -22,7 +22,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let per_second = count as f64 / started.elapsed().as_secs_f64();
     let after = settled_resident(&server)?;
     let beside = harness.good_client(&setup)?;
-    // None of them was closed meanwhile.
+    // Check on a sample that the broker has not closed the idle connections.
     for stream in connections.iter_mut().step_by(97) {
         socket::ask(stream, &ringlog_loadgen::raw::api_versions(2))?;
     }

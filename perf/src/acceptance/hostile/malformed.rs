@@ -1,8 +1,8 @@
-//! Malformed frames of every API and version, with a good client beside them.
+//! Sends malformed frames of every API and version while a well-behaved client runs.
 //!
-//! Each attacker has one connection. It sends a bad frame and, behind it, a question that any
-//! broker answers: the answer says that the connection lives on, its end that it was refused.
-//! Both are fine; a broker that dies, grows, or leaves the good client waiting is not.
+//! Each attacker has one connection. It sends a bad frame, followed by a valid ApiVersions request
+//! as a probe. The broker may either answer the probe or close the connection. It must not crash,
+//! grow in memory, or delay the well-behaved client.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -20,14 +20,14 @@ use super::socket;
 use crate::Failure;
 
 const ATTACKERS: u64 = 16;
-/// A Fetch may wait that long by right; whoever waits longer is taken for answered.
+/// How long an attacker waits for a response. A timeout is no failure, since a Fetch may wait.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(50);
-/// Answers to what is still a good request come before the probe's.
+/// The probe's correlation id. It tells the probe's response from that to the mutated frame.
 const PROBE: i32 = 0x7ead_beef;
-/// What the broker's tables may take.
+/// The limit on the growth of the broker's resident memory during the attack.
 const GROWTH_BYTES_MAX: f64 = 16.0 * MIB;
 
-/// What became of the bad frames.
+/// Counts of how the broker reacted to the bad frames.
 #[derive(Default)]
 struct Outcomes {
     answered: AtomicU64,
@@ -44,8 +44,8 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
         harness.setup(&folder, &["--memory", "64M", "--durability", "memory"], &settings)?;
     let mut server = harness.brokers.start(&setup)?;
     let outcomes = Outcomes::default();
-    // Once through everything, so that what is made once is made, and records enough to have the
-    // broker touch the memory that it may keep records in.
+    // Warm up before measuring memory: produce enough to fill the broker's record cache, and send
+    // every API, so that all one-time allocations have happened.
     harness.loadgen.run("produce", setup.address(), &["--topic", "warm", "--duration", "5"])?;
     attack(&seeds, setup.address(), 200, &outcomes, harness.seed, || Ok(()))?;
     let alone = harness.good_client(&setup)?;
@@ -81,11 +81,11 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
         "MiB",
     );
     harness.promises.note("memory", format!("{:.1} MiB", after / MIB));
-    harness.compare_p99("good client's p99", &alone, &beside.ok_or("it never ran")?);
+    harness.compare_p99("good client's p99", &alone, &beside.ok_or("the good client never ran")?);
     Ok(())
 }
 
-/// Sends `frames` bad frames of each API, and more until `meanwhile` is over.
+/// Sends at least `frames` bad frames of each API, and continues until `meanwhile` returns.
 fn attack(
     seeds: &Seeds,
     address: SocketAddr,
@@ -128,7 +128,7 @@ struct Attacker<'a> {
 }
 
 impl Attacker<'_> {
-    /// One frame of each API.
+    /// Sends one bad frame of each API.
     fn round(&mut self, seeds: &BTreeMap<i16, Vec<Vec<u8>>>) {
         for seeds in seeds.values() {
             let seed = &seeds[self.random.usize(..seeds.len())];
@@ -170,7 +170,7 @@ fn send(mut stream: &TcpStream, bad: &Bad) -> Outcome {
     if stream.write_all(&[&bad.bytes[..], &probe].concat()).is_err() {
         return Outcome::Refused;
     }
-    // Nothing follows what announces more: the broker must not wait for it for ever.
+    // After a frame with a wrong size, close our side, so the broker does not wait for more bytes.
     if !bad.whole && stream.shutdown(Shutdown::Write).is_err() {
         return Outcome::Refused;
     }

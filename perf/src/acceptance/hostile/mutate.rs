@@ -1,7 +1,7 @@
 //! Mutates valid frames into malformed ones.
 //!
-//! Invariant: a [`Bad`] frame that is `whole` has exactly the bytes that it announces, so what is
-//! sent after it is looked at by itself.
+//! Invariant: if a [`Bad`] frame is `whole`, its size prefix is correct, so the broker parses the
+//! next frame independently.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,16 +11,16 @@ use fastrand::Rng;
 
 use crate::Failure;
 
-/// Kafka's numbers of APIs that change the cluster, groups or transactions. Their seeds lose every
-/// lower-case letter, so that no mutant creates, alters or deletes topics or settings, and few make
-/// groups or transactional ids of their own.
+/// The keys of the APIs that change the cluster, groups or transactions. In their seeds, every
+/// lower-case letter is replaced by `/`, which makes topic names invalid. So no mutated request
+/// creates, alters or deletes topics or settings, and few create groups or transactional ids.
 const CHANGING: [i16; 21] =
     [8, 11, 13, 14, 19, 20, 21, 24, 25, 26, 27, 28, 33, 37, 42, 44, 45, 46, 47, 57, 68];
 const HEADER_BYTES: usize = 8;
 const REPEATS_MAX: usize = 64;
 const RANDOM_BYTES_MAX: usize = 512;
 
-/// Requests of one API, as frame contents.
+/// Valid requests by API key, without their size prefix.
 pub type Seeds = BTreeMap<i16, Vec<Vec<u8>>>;
 
 /// Real requests of every API and version, from the fuzz targets' corpus.
@@ -46,16 +46,16 @@ pub fn seeds(root: &Path) -> Result<Seeds, Failure> {
     Ok(seeds)
 }
 
-/// A frame that is meant to do harm.
+/// A malformed frame.
 #[derive(Clone, Debug)]
 pub struct Bad {
-    /// Size and content.
+    /// The size prefix and the content.
     pub bytes: Vec<u8>,
-    /// The size is that of the content.
+    /// Whether the size prefix matches the length of the content.
     pub whole: bool,
 }
 
-/// Makes a bad frame of a good one's content.
+/// Makes a malformed frame from the content of a valid one.
 pub fn mutate(seed: &[u8], random: &mut Rng) -> Bad {
     let mut content = seed.to_vec();
     for _ in 0..=random.usize(..3) {
@@ -81,7 +81,7 @@ fn corrupt(content: &mut Vec<u8>, random: &mut Rng) {
         content[at..end].copy_from_slice(&bytes[..end - at]);
     };
     match random.usize(..9) {
-        // Counts and lengths that nobody has.
+        // Huge or negative counts and lengths.
         0 => put(&[0x7f, 0xff, 0xff, 0xff]),
         1 => put(&[0xff, 0xff, 0xff, 0xff]),
         2 => put(&[0x80, 0, 0, 0]),

@@ -1,8 +1,8 @@
-//! Ten times the load that the broker can take, in 512 MiB of memory.
+//! Offers 10 times the load that the broker can handle, under a memory limit of 512 MiB.
 //!
-//! The broker is told nothing of the limit: it must find it by itself. A probe (one small request
-//! every ten milliseconds) measures latency before, during and after the overload; what producers
-//! had acknowledged is read back and compared at the end.
+//! The broker must detect the cgroup's limit by itself. A probe (one small request every 10 ms)
+//! measures latency before, during and after the overload. At the end, all acknowledged records are
+//! read back and verified.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +26,7 @@ const PROBE_EVERY: Duration = Duration::from_millis(10);
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 /// How soon after the overload ends the broker must answer normally again.
 const RECOVERY_MAX: Duration = Duration::from_secs(1);
-/// What the broker must still do of what it can.
+/// The fraction of its normal maximum throughput that the broker must keep under overload.
 const THROUGHPUT_MIN: f64 = 0.5;
 const SMALL: [&str; 4] = ["--message-bytes", "100", "--batch-messages", "10"];
 const LARGE: [&str; 4] = ["--message-bytes", "1000", "--batch-messages", "500"];
@@ -73,7 +73,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     setup.stop(server)
 }
 
-/// Messages a second of a closed loop of small requests.
+/// Measures the broker's maximum messages per second, with a closed loop of small requests.
 fn capacity(harness: &mut Harness<'_>, setup: &Setup<'_>) -> Result<f64, Failure> {
     let common = ["--topic", "capacity", "--connections", "4", "--inflight", "8"];
     let time = ["--duration", "2", "--warmup", "0.5"];
@@ -86,7 +86,7 @@ fn capacity(harness: &mut Harness<'_>, setup: &Setup<'_>) -> Result<f64, Failure
 /// When the load began and when it ended.
 type Span = (Instant, Instant);
 
-/// Runs the load to its end.
+/// Runs the overload and waits until it ends.
 fn storm(harness: &mut Harness<'_>, setup: &Setup<'_>, capacity: f64) -> Result<Span, Failure> {
     thread::sleep(QUIET_PERIOD);
     let began = Instant::now();
@@ -118,7 +118,7 @@ fn storm(harness: &mut Harness<'_>, setup: &Setup<'_>, capacity: f64) -> Result<
             harness.loadgen.command("produce", setup.address(), &[&common[..], &sizes].concat());
         producers.push(Running::start(&mut command)?);
     }
-    // Readers of what is no longer in memory.
+    // Add consumers that read old records, which are no longer in memory.
     let mut command = harness.loadgen.command(
         "consume",
         setup.address(),
@@ -154,11 +154,11 @@ fn told(harness: &mut Harness<'_>, samples: &[Sample], (began, end): Span) -> Re
     let between = |from: Instant, to: Instant| -> Vec<Sample> {
         samples.iter().filter(|it| from <= it.due && it.due < to).copied().collect()
     };
-    // The first questions are slower.
+    // Skip the probe's first requests, which are slower.
     let before = between(began - QUIET_PERIOD / 2, began);
     let during = between(began, end);
     if !p99_us(&before).is_finite() {
-        return Err("the probe is not answered before the load begins".into());
+        return Err("the probe failed even before the overload began".into());
     }
     let failed = during.iter().filter(|it| it.latency.is_none()).count();
     harness.promises.note("the probe's p99 before", format!("{:.0} µs", p99_us(&before)));
@@ -199,7 +199,7 @@ fn memory(
     Ok(())
 }
 
-/// Nothing acknowledged is missing.
+/// Checks that no acknowledged record is missing.
 fn check(harness: &mut Harness<'_>, setup: &Setup<'_>, topic: &str) -> Result<(), Failure> {
     let log = ack_log(setup.folder, topic);
     let arguments = ["--topic", topic, "--verify", "--check-acks", &log];

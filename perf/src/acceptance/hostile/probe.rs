@@ -1,8 +1,8 @@
 //! The well-behaved client: one small Produce request at a time, at a fixed rate.
 //!
-//! It sleeps between requests. The load generator polls and yields instead, which on a core shared
-//! with attackers hands them whole scheduler ticks, idle priority or not: it would measure its own
-//! wait for the CPU.
+//! This client sleeps between requests. The load generator is unsuitable here, because it polls and
+//! yields. On a shared core, that gives the attackers whole scheduler ticks even at idle priority,
+//! so the load generator would measure its own wait for the CPU.
 
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
@@ -12,28 +12,28 @@ use ringlog_loadgen::raw;
 
 use super::socket;
 
-/// The topic that it writes to. It has to exist.
+/// The topic that the probe writes to. The caller must create it.
 pub const TOPIC: &str = "probe";
 
 /// One request.
 #[derive(Clone, Copy)]
 pub struct Sample {
-    /// When it was to be sent.
+    /// When the request was scheduled to be sent.
     pub due: Instant,
     /// From `due` to the answer. `None`: an error or no answer.
     pub latency: Option<Duration>,
 }
 
-/// What becomes of the requests that fall due while an answer is awaited.
+/// What to do with requests that become due while the probe waits for a response.
 #[derive(Clone, Copy)]
 pub enum Overdue {
-    /// They are sent afterwards, and their wait counts: no coordinated omission.
+    /// Send them late and count the delay as latency. This avoids coordinated omission.
     Send,
-    /// They are left out, so that a slow period does not reach into the next one.
+    /// Skip them, so that a slow period does not affect the measurements after it.
     Skip,
 }
 
-/// Sends a request at each `interval` until `is_over` says so of the time at which the next is due.
+/// Sends a request every `interval`, until `is_over` returns true for the next request's due time.
 pub fn run(
     address: SocketAddr,
     interval: Duration,
@@ -47,7 +47,7 @@ pub fn run(
     while !is_over(due) {
         if let Some(pause) = due.checked_duration_since(Instant::now()) {
             thread::sleep(pause);
-            // Oversleeping is not the broker's doing.
+            // Do not count oversleeping as the broker's latency.
             due = Instant::now();
         }
         let answer = stream
@@ -68,7 +68,7 @@ pub fn run(
     samples
 }
 
-/// The 99th percentile in microseconds. A failed request takes for ever, and so does no request.
+/// The 99th percentile in microseconds. Failed requests, and an empty sample, count as infinite.
 pub fn p99_us(samples: &[Sample]) -> f64 {
     let mut latencies: Vec<f64> = samples
         .iter()

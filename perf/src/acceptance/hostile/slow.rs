@@ -14,10 +14,10 @@ use crate::Failure;
 
 const MEMORY: &str = "128M";
 const MEMORY_MIB: f64 = 128.0;
-/// Beside the log's memory: receive buffers, connections, the program itself.
+/// The memory allowed on top of `--memory`, for receive buffers, connections and the program.
 const BESIDES_MIB: f64 = 96.0;
 const TOPIC: &str = "read";
-/// More than the broker's memory holds.
+/// The number of messages in the topic. They do not all fit into the broker's memory.
 const TOPIC_MESSAGES: &str = "3000000";
 const FETCHES: usize = 20;
 const FETCH_BYTES: i32 = 4 << 20;
@@ -72,7 +72,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     setup.stop(server)
 }
 
-/// Connections that ask for much and read nothing.
+/// Opens connections that send large fetches and never read the responses.
 fn slow_readers(harness: &Harness<'_>, address: SocketAddr) -> Result<Vec<TcpStream>, Failure> {
     let questions = raw::fetch(TOPIC, 4, FETCH_BYTES).repeat(FETCHES);
     let connect = |_| {
@@ -83,7 +83,7 @@ fn slow_readers(harness: &Harness<'_>, address: SocketAddr) -> Result<Vec<TcpStr
     (0..harness.pace.slow_connections).map(connect).collect()
 }
 
-/// Runs something while connections send large requests byte by byte.
+/// Calls `meanwhile` while connections send large requests one byte at a time.
 fn beside_dribblers(
     harness: &Harness<'_>,
     address: SocketAddr,
@@ -92,7 +92,7 @@ fn beside_dribblers(
     let frame = raw::produce(TOPIC, 0, 1, 1 << 20);
     let connect = |_| {
         let mut stream = socket::connect(address)?;
-        // The first half at once: what has arrived must be kept.
+        // Send the first 32 KiB at once, so that the broker has to buffer them.
         stream.write_all(&frame[..32 << 10])?;
         Ok(stream)
     };
@@ -104,7 +104,7 @@ fn beside_dribblers(
             let mut at = 32 << 10;
             while !is_over.load(Ordering::Relaxed) {
                 for stream in &mut streams {
-                    // The broker may refuse those that hold too much.
+                    // The broker may close connections that hold too much memory.
                     let _ = stream.write_all(&frame[at..=at]);
                 }
                 at = (at + 1).min(frame.len() - 2);
@@ -117,7 +117,7 @@ fn beside_dribblers(
     })
 }
 
-/// Runs something while connections come and go as fast as they can.
+/// Calls `meanwhile` while other threads open and close connections as fast as possible.
 fn with_connection_churn(
     address: SocketAddr,
     meanwhile: impl FnOnce() -> Result<P99s, Failure>,
@@ -129,7 +129,7 @@ fn with_connection_churn(
             scope.spawn(move || {
                 socket::yield_to_others().map_err(|failure| failure.to_string())?;
                 while !is_over.load(Ordering::Relaxed) {
-                    // Some with a word, most without.
+                    // One thread sends a request on each connection. The others only connect.
                     let met = match index {
                         0 => socket::connect_and_greet(address),
                         _ => socket::connect(address),

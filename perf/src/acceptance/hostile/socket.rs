@@ -1,4 +1,4 @@
-//! Sockets, threads and limits of attackers.
+//! Socket, scheduling and resource limit helpers for the attackers.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -14,8 +14,7 @@ use crate::process;
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Connects. When it is closed from this side, nothing of it stays behind: a million connections
-/// would use up all ports otherwise.
+/// Connects with `SO_LINGER` 0. Otherwise a million sockets in TIME_WAIT would use up all ports.
 pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
@@ -25,7 +24,7 @@ pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Connects, and has one question answered: the broker has made everything that a connection needs.
+/// Connects and completes one request, so that the broker allocates all its connection state.
 pub fn connect_and_greet(address: SocketAddr) -> io::Result<TcpStream> {
     let mut stream = connect(address)?;
     ask(&mut stream, &raw::api_versions(1))?;
@@ -51,7 +50,7 @@ pub fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// As many descriptors as the system lets us have, for this process and those that it starts.
+/// Raises the open file limit to the hard limit, for this process and its children.
 pub fn allow_many() -> Result<(), Failure> {
     let text = fs::read_to_string("/proc/self/limits")?;
     let line = text.lines().find(|line| line.starts_with("Max open files"));
@@ -60,7 +59,7 @@ pub fn allow_many() -> Result<(), Failure> {
     process::run("prlimit", [&limit, "--pid", &std::process::id().to_string()]).map(|_| ())
 }
 
-/// This thread runs only when nobody else wants to.
+/// Gives the calling thread idle priority.
 pub fn yield_to_others() -> Result<(), Failure> {
     let link = fs::read_link("/proc/thread-self")?;
     let id = link.file_name().ok_or("/proc/thread-self has no name")?.to_owned();

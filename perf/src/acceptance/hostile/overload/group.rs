@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use crate::Failure;
 
-/// Names of files, by version: limit, peak.
+/// For cgroup v1 and v2: the root folder, the file for the limit, and the file with the peak usage.
 const VERSIONS: [(&str, &str, &str); 2] = [
     ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.max_usage_in_bytes"),
     ("/sys/fs/cgroup", "memory.max", "memory.peak"),
 ];
 
-/// A group of our own; removed at the end, when nothing runs in it any more.
+/// A cgroup that this program created. It is removed on drop, if no process is left in it.
 pub struct Group {
     folder: PathBuf,
     parent: PathBuf,
@@ -19,7 +19,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// Makes it; needs root, as a rule.
+    /// Creates the cgroup. This usually needs root.
     pub fn create(limit_bytes: u64) -> Result<Group, Failure> {
         let found = VERSIONS.iter().find(|(root, limit, _)| {
             // The root of version 2 has no limit file, but lists its controllers.
@@ -40,7 +40,7 @@ impl Group {
         Ok(group)
     }
 
-    /// Starts something inside it: whoever is started inherits the group.
+    /// Calls `start` inside the cgroup, so that the processes that it spawns inherit the cgroup.
     pub fn within<T>(&self, start: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
         self.enter(&self.folder)?;
         let started = start();
@@ -54,7 +54,7 @@ impl Group {
         entered.map_err(|error| format!("cannot enter {}: {error}", folder.display()).into())
     }
 
-    /// The most memory that it ever had.
+    /// The cgroup's peak memory usage.
     pub fn peak_bytes(&self) -> Option<u64> {
         fs::read_to_string(self.folder.join(self.peak)).ok()?.trim().parse().ok()
     }
@@ -79,6 +79,6 @@ fn own_group(root: &str) -> PathBuf {
         is_ours.then(|| path.trim_start_matches('/').to_string())
     });
     let folder = Path::new(root).join(path.unwrap_or_default());
-    // In a container the path may be told as the host sees it.
+    // In a container, this may be the host's path, which does not exist here.
     if folder.is_dir() { folder } else { PathBuf::from(root) }
 }
