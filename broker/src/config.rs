@@ -343,7 +343,7 @@ fn http_listen(text: Option<&str>) -> Result<Option<HttpListen>, String> {
     }
     let with_host = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.into() };
     let address = listeners::look_up(with_host).map_err(|why| {
-        format!("expected HOST:PORT as {HTTP_LISTEN_DEFAULT} or none, found {text:?}: {why}")
+        format!("expected HOST:PORT such as {HTTP_LISTEN_DEFAULT}, or none, found {text:?}: {why}")
     })?;
     Ok(Some(HttpListen { address, is_explicit: true }))
 }
@@ -351,7 +351,7 @@ fn http_listen(text: Option<&str>) -> Result<Option<HttpListen>, String> {
 fn parse_cpus(text: &str, allowed: &[usize]) -> Result<Vec<usize>, String> {
     let cpus = parse_list(text)?;
     match cpus.iter().find(|cpu| !allowed.contains(cpu)) {
-        Some(cpu) => Err(format!("this process may run on {allowed:?}, found {cpu}")),
+        Some(cpu) => Err(format!("this process may only run on the CPUs {allowed:?}, found {cpu}")),
         None => Ok(cpus),
     }
 }
@@ -367,7 +367,7 @@ pub fn parse_list(text: &str) -> Result<Vec<usize>, String> {
         let parse = |s: &str| {
             s.trim()
                 .parse::<usize>()
-                .map_err(|_| format!("expected a list as 0,2,4-7 or none, found {text:?}"))
+                .map_err(|_| format!("expected a list such as 0,2,4-7, or none, found {text:?}"))
         };
         let (low, high) = (parse(low)?, parse(high)?);
         if low > high || high >= 1 << 16 {
@@ -390,13 +390,13 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         "M" | "MB" | "MI" | "MIB" => 20,
         "G" | "GB" | "GI" | "GIB" => 30,
         "T" | "TB" | "TI" | "TIB" => 40,
-        _ => return Err(format!("expected a size as 512M or 4G, found {text:?}")),
+        _ => return Err(format!("expected a size such as 512M or 4G, found {text:?}")),
     };
     digits
         .parse::<u64>()
         .ok()
         .and_then(|n| n.checked_mul(1 << shift))
-        .ok_or_else(|| format!("expected a size as 512M or 4G, found {text:?}"))
+        .ok_or_else(|| format!("expected a size such as 512M or 4G, found {text:?}"))
 }
 
 #[cfg(test)]

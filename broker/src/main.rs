@@ -160,11 +160,14 @@ fn serve_until_signal(config: Config) -> Result<ExitCode, String> {
             }
             let Some(stop) = running.get() else {
                 // Whatever is on the disk now is what a crash could have left.
-                tracing::info!(signal, "told to stop before the logs were open");
+                tracing::info!(signal, "received a stop signal before the logs were open: exiting");
                 std::process::exit(ENDED_BY_SIGNAL);
             };
             if std::mem::replace(&mut is_stopping, true) {
-                tracing::warn!(signal, "told twice to stop: leaving at once");
+                tracing::warn!(
+                    signal,
+                    "received a second stop signal: exiting without a clean shutdown"
+                );
                 std::process::exit(ENDED_BY_SIGNAL);
             }
             tracing::info!(signal, "stopping");
@@ -213,7 +216,8 @@ fn begin_logging(format: LogFormat, filter: Option<&str>) -> Result<(), String> 
     let filter = filter.or(rust_log.as_deref()).unwrap_or("info");
     let parsed = EnvFilter::try_new(filter).map_err(|error| {
         format!(
-            "{origin}: expected a filter as info,ringlog_broker=debug, found {filter:?}: {error}"
+            "{origin}: expected a filter such as info,ringlog_broker=debug, found {filter:?}: \
+             {error}"
         )
     })?;
     // Do not report a failed log write on the same stream: that would end the process.
@@ -239,7 +243,8 @@ fn begin_logging(format: LogFormat, filter: Option<&str>) -> Result<(), String> 
 /// What this process may use, as the kernel tells it.
 fn machine() -> Result<Machine, String> {
     let read = |path: &str| {
-        std::fs::read_to_string(path).map_err(|error| format!("{path}: {error} (is /proc there?)"))
+        std::fs::read_to_string(path)
+            .map_err(|error| format!("{path}: {error} (is /proc mounted?)"))
     };
     let (status, meminfo) = (read("/proc/self/status")?, read("/proc/meminfo")?);
     let field = |text: &str, name: &str| {

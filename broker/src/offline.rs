@@ -71,8 +71,11 @@ impl Cause {
             }
             Cause::Io => "disk error: check the disk (dmesg), writing resumes by itself",
             Cause::FlushFailed => "a flush failed: check the disk (dmesg), then restart the broker",
-            Cause::RecordsLost => "records are gone: check the disk, then restart the broker",
-            Cause::BadDirectory => "unusable directory: see the log, mend it, restart the broker",
+            Cause::RecordsLost => "records are missing: check the disk, then restart the broker",
+            Cause::BadDirectory => {
+                "unusable directory: see the broker's log, repair the directory, then restart the \
+                 broker"
+            }
             Cause::Tiered => {
                 "the topic uses tiered storage, which Ringlog does not support, so this replica \
                  stays offline and untouched: move it to an Apache broker, or give the remote \

@@ -230,7 +230,7 @@ fn log_serving(config: &Config, partitions: usize, elapsed: Duration) {
 fn probe_volume(config: &mut Config, data: &DataDir) -> bool {
     let findings = probe::directory(data.root());
     if config.io != Io::Buffered && probe::loses_direct_writes(&findings) {
-        tracing::warn!("btrfs before Linux 6.14 loses direct writes: --io buffered is used");
+        tracing::warn!("btrfs before Linux 6.14 can lose direct writes: using --io buffered");
         config.io = Io::Buffered;
     }
     findings.iter().all(|finding| finding.name != "fallocate" || finding.level == Level::Ok)
@@ -244,7 +244,7 @@ fn create_directory(config: &Config) -> Result<DataDir, String> {
 
 fn lock_directory(data: &DataDir, config: &Config) -> Result<Lock, String> {
     let lock = data.lock(datadir::LOCK).map_err(in_dir(config))?;
-    lock.ok_or("another broker has it locked; stop it or use another directory")
+    lock.ok_or("another broker has it locked; stop that broker or use another directory")
         .map_err(in_dir(config))
 }
 
@@ -256,7 +256,7 @@ fn take_directory(data: &DataDir, config: &Config) -> Result<(Lock, Option<Conte
     // Again, under the lock: someone may have been faster.
     let contents = inspect(data, config).map_err(in_dir(config))?;
     for warning in contents.iter().flat_map(|it| &it.root.warnings) {
-        tracing::warn!(warning, "a checkpoint is of no use");
+        tracing::warn!(warning, "ignoring an unusable checkpoint file");
     }
     Ok((lock, contents))
 }
@@ -320,7 +320,7 @@ fn start_controller(
             Command::Publish(delta) => Some(delta.new),
             _ => None,
         })
-        .ok_or("the controller's first records publish nothing")?;
+        .ok_or("internal error: the controller published no initial metadata")?;
     assert!(controller.is_serving(), "its registration is durable");
     let clean = RecoveryHint { clean: true, ..RecoveryHint::default() };
     let log = open_metadata_log(config, data, clean)?;
@@ -377,7 +377,10 @@ fn open_logs(
         .map_err(|error| format!("the directory of a deleted topic cannot be removed: {error}"))?;
     let placed = datadir::place(&found, &ids, image, config.node_id, &mut random_uuid);
     for step in &placed.steps {
-        tracing::warn!(?step, "a directory of no partition is set aside");
+        tracing::warn!(
+            ?step,
+            "a directory belongs to no partition of this broker: renaming it to *-stray"
+        );
         carry_out(data, step).map_err(|error| format!("{step:?}: {error}"))?;
     }
     let is_lost = |live: &datadir::LivePartition| {
@@ -514,8 +517,8 @@ fn connection_limits(config: &Config) -> connections::Limits {
     if room < wanted {
         tracing::warn!(
             connections = room,
-            "fewer than max.connections = {wanted}: the limit of open files is {files}; raise it \
-             to {} plus three for each partition (ulimit -n)",
+            "the limit of open files, {files}, allows fewer connections than max.connections = \
+             {wanted}; raise it to {} plus 3 for each partition (ulimit -n)",
             wanted + fixed
         );
     }

@@ -1,5 +1,7 @@
 //! Admin APIs: DescribeCluster, CreatePartitions, topic pagination, the quorum, features, elections
-//! and reassignments, as Kafka 4.3.1 answers them ("rule" is a row of `wire/PROTOCOL.md`).
+//! and reassignments. The expected responses are those of Kafka 4.3.1.
+//!
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use crate::common::client::Topic;
 use crate::common::records::{batch, values};
@@ -186,7 +188,7 @@ fn new_partitions_are_there_for_everyone_when_the_answer_comes() {
         }
         present += 3;
     }
-    // What was there keeps its place and its records, also over a restart.
+    // The partitions keep their leaders and their records across a restart.
     let before = leaders(&mut client, "t");
     drop(client);
     let broker = broker.restart();
@@ -226,7 +228,7 @@ fn growing_and_deleting_at_once_leaves_nothing_behind() {
             let files = broker.dir().files().into_iter();
             files.filter(|(path, _)| path.starts_with("t-")).collect::<Vec<_>>()
         };
-        // Their names are free at once, their space a little later.
+        // The directories are renamed immediately, and their files are removed a little later.
         let named = left().into_iter().filter(|(path, _)| !path.contains("-delete"));
         assert_eq!(named.collect::<Vec<_>>(), [], "round {round}");
         eventually("the files to go", || left().is_empty().then_some(()));
@@ -302,7 +304,7 @@ fn rule_66_topics_come_page_by_page() {
         client.create(name, partitions);
     }
     let all = &["pc", "pa", "pb", "pa"][..];
-    // Names, limit, cursor; topics told, where the next page begins.
+    // (topic names, partition limit, cursor, expected page, expected next cursor)
     type Place<'a> = Option<(&'a str, i32)>;
     let cases: &[(&[&str], i32, Place<'_>, &str, Place<'_>)] = &[
         (all, 2000, None, "pa[0, 1, 2] pb[0, 1, 2] pc[0]", None),
@@ -317,7 +319,7 @@ fn rule_66_topics_come_page_by_page() {
         (all, 2, Some(("pc", 0)), "pc[0]", None),
         (&[], 2, Some(("pab", 1)), "pb[0, 1]", Some(("pb", 2))),
         (&[], 2, Some(("zz", 0)), "", None),
-        // A page begins at a topic that is asked for, at a partition that could be.
+        // The cursor must name a requested topic, and its partition must not be negative.
         (all, 2, Some(("pd", 0)), "pa!INVALID_REQUEST pb!INVALID_REQUEST pc!INVALID_REQUEST", None),
         (
             all,
@@ -450,7 +452,7 @@ fn thousands_of_questions_that_waited_are_answered() {
     let mut first = broker.client();
     first.create("t", 1);
     let mut others: Vec<_> = (0..62).map(|_| broker.client()).collect();
-    // The controller is busy while the others ask.
+    // This request keeps the controller busy, so the other clients' requests queue up.
     let request = CreatePartitionsRequest {
         topics: vec![grow("t", 100)],
         timeout_ms: 60_000,
@@ -576,7 +578,7 @@ fn rule_65_no_election_is_needed() {
             let mut check = |asked: Option<&[(&str, &[i32])]>, expected: &str| {
                 assert_eq!(elect(&mut client, version, kind, asked), expected, "v{version}");
             };
-            // All: none is told that needs none.
+            // An election for all partitions omits the partitions that need no election.
             check(None, "NONE a[] b[]");
             check(Some(&[]), "NONE");
             check(

@@ -1,4 +1,5 @@
-//! The cache of written records fills `--memory` and gives way; indexes keep to their budget.
+//! The cache of written records fills `--memory` and is evicted when the memory is needed. Indexes
+//! stay within their budget.
 
 use std::ops::Range;
 
@@ -18,7 +19,7 @@ fn start(options: Options) -> (Broker, Client) {
     (broker, client)
 }
 
-/// Appends so many batches to each of the partitions.
+/// Appends `batches` batches to each of the partitions.
 fn fill(client: &mut Client, topic: &Topic, partitions: Range<i32>, batches: usize) {
     let records = batch_of_size(BATCH_BYTES);
     (0..batches).for_each(|_| client.append_to_all(topic, partitions.clone(), &records));
@@ -67,7 +68,7 @@ fn a_full_cache_gives_way_to_chunks_of_other_sizes() {
     let (_broker, mut client) = start(Options { memory: "32M", ..Options::default() });
     let (large, wide) = (client.create("large", 1), client.create("wide", 64));
     fill(&mut client, &large, 0..1, 26);
-    // Each batch begins a chunk of 256 KiB: the request takes almost four times its size.
+    // Each batch starts a new chunk of 256 KiB, so the request needs almost 4 times its own size.
     client.append_to_all(&wide, 0..64, &batch_of_size(66_000));
     consume(&mut client, &large, 0, 0..3);
     fill(&mut client, &large, 0..1, 10);

@@ -1,6 +1,6 @@
-//! A wall clock that is wrong when the broker starts, and is set right later.
+//! The wall clock is wrong when the broker starts, and is corrected later.
 //!
-//! Needs libfaketime; without it the tests say so and pass.
+//! These tests need libfaketime. Without it they print a notice and pass.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files")]
 
 use std::path::PathBuf;
@@ -33,7 +33,7 @@ const RETENTION_CHECK: Duration = Duration::from_millis(4500);
 struct WallClock(Dir);
 
 impl WallClock {
-    /// A broker whose clock is off by `offset`, such as `-10d`.
+    /// Starts a broker whose clock is off by `offset`, such as `-10d`.
     fn start(offset: &str) -> Option<(WallClock, Process)> {
         let arch = std::env::consts::ARCH;
         let library = format!("/usr/lib/{arch}-linux-gnu/faketime/libfaketimeMT.so.1");

@@ -1,4 +1,4 @@
-//! Log compaction in a running broker. Storage's tests have the rules for single records.
+//! Log compaction in a running broker. The storage crate tests which individual records are kept.
 
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
 
@@ -27,7 +27,7 @@ fn start(settings: &[&'static str]) -> Broker {
     Broker::start_with(Options { set, http: "127.0.0.1:0", ..Options::two_shards() })
 }
 
-/// Waits longer than other tests do: the cleaner gets little CPU while they run.
+/// Polls `is_done` for at least 60 s, because the cleaner gets little CPU while other tests run.
 fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
     let done = (0..3000).any(|_| {
         std::thread::sleep(Duration::from_millis(20));
@@ -44,7 +44,7 @@ fn wait_for_a_round_to_begin(broker: &Broker) {
     wait_until("a round", || scrape(broker).sum("ringlog_cleaner_read_bytes_total", &[]) > 0.0);
 }
 
-/// A topic of one partition in which every batch begins a segment.
+/// A topic with 1 partition, in which every batch starts a new segment.
 struct Table {
     client: Client,
     topic: Topic,
@@ -61,7 +61,8 @@ impl Table {
         Table { client, topic, timestamp: now_ms(), end: 0 }
     }
 
-    /// Appends a batch with a record for each letter, which is its key and value; `-` has no key.
+    /// Appends a batch with one record per character. The character is the record's key and value,
+    /// except that `-` produces a record without a key.
     fn put(&mut self, keys: &str) {
         self.timestamp += 2;
         let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -75,7 +76,7 @@ impl Table {
         batches.iter().for_each(|keys| self.put(keys));
     }
 
-    /// One character for each offset from `start` on: its value, or a dot where it was removed.
+    /// Returns one character per offset from `start`: the record's value, or a dot if it is gone.
     fn read(&mut self, start: i64) -> String {
         let (mut from, mut values) = (start, BTreeMap::new());
         while from < self.end {

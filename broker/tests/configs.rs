@@ -32,7 +32,7 @@ const BROKER_LOGGER: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
 pub const GROUP: i8 = 32;
 
-/// Sets each `name=value`, deletes each `-name`; the code and words.
+/// Sets each `name=value` and deletes each `-name`. Returns the error code and message.
 fn alter(
     client: &mut Client,
     kind: i8,
@@ -63,7 +63,7 @@ fn alter(
     (response.error_code, response.error_message)
 }
 
-/// As [`alter`], and it must succeed.
+/// Like [`alter`], but asserts success.
 pub fn set(client: &mut Client, kind: i8, name: &str, changes: &[&str]) {
     assert_eq!(alter(client, kind, name, changes), (ErrorCode::None, None), "{changes:?}");
 }
@@ -96,7 +96,7 @@ fn one(client: &mut Client, kind: i8, name: &str, key: &str) -> DescribeConfigsR
     result.configs.remove(0)
 }
 
-/// The value and the number of its source.
+/// Returns a setting's value and its config source code.
 fn value(client: &mut Client, kind: i8, name: &str, key: &str) -> (String, i8) {
     let entry = one(client, kind, name, key);
     (entry.value.unwrap_or("null".into()), entry.config_source)
@@ -121,7 +121,7 @@ fn rule_63_described_in_every_version() {
         let documentation = found.documentation.as_deref().unwrap_or_default();
         assert_eq!(documentation.contains("milliseconds"), version >= 3);
     }
-    // No keys are all keys; unknown ones are passed over.
+    // An empty list of keys selects all keys. Unknown keys are ignored.
     assert_eq!(describe(&mut client, 4, TOPIC, "t", Some(&[])).configs.len(), 35);
     assert_eq!(describe(&mut client, 4, TOPIC, "t", Some(&["nope"])).configs.len(), 0);
 }
@@ -165,7 +165,7 @@ fn rule_63_what_is_not_there_is_not_described() {
         (BROKER, "7", &["log.roll.ms=1"], InvalidRequest, "expected 1, but received 7"),
         (BROKER, "x", &["log.roll.ms=1"], InvalidRequest, "Node id must be an integer"),
         (BROKER_LOGGER, "2", &["root=INFO"], InvalidRequest, "Expected 1, but received 2"),
-        (CLIENT_METRICS, "x", &["interval.ms=1000"], InvalidRequest, "no subscriptions"),
+        (CLIENT_METRICS, "x", &["interval.ms=1000"], InvalidRequest, "client metrics"),
         (GROUP, "", &["consumer.session.timeout.ms=50000"], InvalidRequest, "Default group"),
         (TOPIC, "no", &["retention.ms=1"], UnknownTopicOrPartition, "does not exist"),
     ];
@@ -303,7 +303,8 @@ fn a_broker_is_named_by_its_node_id() {
     assert_eq!(message.as_deref(), Some("Unexpected broker id, expected 1, but received 2"));
 }
 
-/// Largest batch, from the strongest place on: topic, broker, cluster, `--set`, default.
+/// The batch size limit is taken from the first of these levels that sets it: topic, broker,
+/// cluster, `--set`, built-in default.
 #[test]
 fn the_strongest_place_wins_at_once() {
     let broker = Broker::start_with(Options {
@@ -313,7 +314,7 @@ fn the_strongest_place_wins_at_once() {
     let mut client = broker.client();
     let topic = client.create("t", 4);
     let fits = |client: &mut Client, bytes: usize| -> bool {
-        // Every partition, so both shards.
+        // Produce to every partition, so that both shards are checked.
         let codes =
             (0..4).map(|index| client.produce(&topic, index, batch_of_size(bytes)).error_code);
         let codes: Vec<ErrorCode> = codes.collect();
@@ -357,7 +358,7 @@ fn settings_outlive_a_restart() {
     client.append(&topic, 0, batch(&[b"a"]));
 }
 
-/// `.log` files of partition 0.
+/// Counts the `.log` files of partition 0.
 fn segments(broker: &Broker, topic: &Topic) -> usize {
     let dir = format!("{}-0/", topic.name);
     let files = broker.dir().files();
@@ -412,7 +413,7 @@ fn a_small_request_gets_no_huge_answer() {
     let often = request(vec![resource(TOPIC, "t".into()); 100_000]);
     let told: DescribeConfigsResponse = client.call(&describe_configs::API, 4, &often);
     assert_eq!(told.results.len(), 1, "what is asked for twice is told once");
-    // The same broker under names that differ.
+    // The names "1", "01", "001" and so on are distinct, but all refer to broker 1.
     let names = (0..3000).map(|zeros| format!("{}1", "0".repeat(zeros)));
     let brokers = names.map(|name| resource(BROKER, name)).collect();
     client.send(&describe_configs::API, 4, &request(brokers));

@@ -1,4 +1,4 @@
-//! Consumer groups (KIP-848) of a real broker, by raw frames.
+//! Consumer groups (KIP-848) on a real broker, tested with raw protocol requests.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
@@ -31,7 +31,7 @@ fn broker(shards: usize) -> Broker {
     Broker::start_with(Options { shards, ..Options::default() })
 }
 
-/// A client of the group's coordinator.
+/// Returns a client that is connected to the group's coordinator.
 fn coordinator(broker: &Broker, group: &str) -> Client {
     let request = FindCoordinatorRequest {
         key_type: KEY_GROUP,
@@ -48,7 +48,8 @@ fn coordinator(broker: &Broker, group: &str) -> Client {
     Client::connect(address.parse().expect("an address"))
 }
 
-/// A member as clients behave: it beats, takes what it is given, and gives up what it is not.
+/// A group member that behaves like a real client: it sends heartbeats, takes the partitions that
+/// are assigned to it, and releases the others.
 struct Member {
     client: Client,
     group: String,
@@ -56,7 +57,7 @@ struct Member {
     epoch: i32,
     owned: Vec<TopicPartitions>,
     first: ConsumerGroupHeartbeatRequest,
-    /// Its next heartbeat lists what it has.
+    /// Whether the next heartbeat reports the partitions that the member owns.
     lists: bool,
 }
 
@@ -135,7 +136,7 @@ impl Member {
         told.topics[0].partitions[0].error_code
     }
 
-    /// The first committed offset.
+    /// Fetches the group's committed offsets and returns the first one.
     fn committed(&mut self) -> i64 {
         let group = OffsetFetchRequestGroup {
             group_id: self.group.clone(),
@@ -159,7 +160,7 @@ impl Member {
     }
 }
 
-/// Lets both beat until each has so many partitions.
+/// Sends heartbeats until both members have the same epoch and own `counts` partitions.
 fn settle(one: &mut Member, two: &mut Member, counts: (usize, usize)) {
     eventually("everybody's part", || {
         one.send_heartbeat();
@@ -293,7 +294,7 @@ fn a_classic_group_is_upgraded_while_a_member_waits() {
         (told.error_code == ErrorCode::MemberIdRequired).then_some(told)
     });
     request.member_id = told.member_id;
-    // The group waits for more members, and one comes that speaks the new protocol.
+    // While the classic group waits for more members, a member of the new protocol joins.
     let id = client.send(&join_group::API, 9, &request);
     eventually("the group", || {
         let told: ListGroupsResponse =
@@ -309,7 +310,7 @@ fn a_classic_group_is_upgraded_while_a_member_waits() {
     let types: Vec<i8> = one.describe().members.iter().map(|member| member.member_type).collect();
     assert_eq!(types.len(), 2);
     assert!(types.contains(&0) && types.contains(&1));
-    // When it goes, a classic group is left.
+    // When the member of the new protocol leaves, the group becomes a classic group again.
     one.leave();
     assert_eq!(one.describe().error_code, ErrorCode::GroupIdNotFound);
 }
@@ -343,7 +344,7 @@ fn a_silent_member_is_removed_after_its_groups_own_session_timeout() {
         member.send_heartbeat();
         let short = ["consumer.session.timeout.ms=200", "consumer.heartbeat.interval.ms=50"];
         set(&mut broker.client(), GROUP, "g", &short);
-        // Either starts the session anew. The default of 45 s is longer than the wait below.
+        // Both a restart and a heartbeat renew the session with the new, short timeout.
         match restarts {
             true => broker = broker.restart(),
             false => assert_eq!(member.send(Default::default()).error_code, ErrorCode::None),

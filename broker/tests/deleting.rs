@@ -1,5 +1,5 @@
 //! DeleteRecords, OffsetForLeaderEpoch, DescribeProducers and DescribeLogDirs over the wire. The
-//! codes are those that Apache Kafka 4.3.1 answered to the same questions.
+//! expected error codes are those that Apache Kafka 4.3.1 returned for the same requests.
 
 use std::path::Path;
 use std::process::Command;
@@ -33,7 +33,7 @@ use ringlog_wire::api::offset_for_leader_epoch::{
 use ringlog_wire::api::{self};
 use ringlog_wire::{ErrorCode, Uuid};
 
-/// One shard, and two in both ways of telling clients of them; the topic's partitions are on all.
+/// Starts a broker with 1 shard and a broker with 2 shards.
 fn brokers() -> Vec<Broker> {
     vec![Broker::start(), Broker::start_with(Options::two_shards())]
 }
@@ -96,7 +96,7 @@ fn rule_64_delete_records() {
         }
         let none = ErrorCode::None;
         let out = ErrorCode::OffsetOutOfRange;
-        // In order, with partial errors; 9 does not exist.
+        // Results come in request order, and each can fail separately. Partition 9 does not exist.
         let asks = [(2, 2), (9, 1), (0, 5), (1, HIGH_WATERMARK), (0, 0), (2, -2)];
         let told = [
             (2, 2, none),
@@ -113,7 +113,7 @@ fn rule_64_delete_records() {
             delete_as(&mut client, 2, "nobody", &[(0, 0)]),
             [(0, -1, ErrorCode::UnknownTopicOrPartition)]
         );
-        // The start never goes back, and is what everybody sees.
+        // The log start offset never decreases. ListOffsets and Fetch both report the new value.
         assert_eq!(delete(&mut client, &topic, 2, 1), (2, none));
         assert_eq!(client.offset_as(4, &topic, 2, EARLIEST).offset, 2);
         assert_eq!(client.offset_as(4, &topic, 1, EARLIEST).offset, 4);
@@ -122,7 +122,7 @@ fn rule_64_delete_records() {
         assert_eq!((data.error_code, data.log_start_offset), (out, -1));
         let data = client.fetch(&topic, 2, 2);
         assert_eq!((data.error_code, data.log_start_offset), (none, 2));
-        // The batch that holds the start is whole; a consumer passes over what is before.
+        // The batch that contains the log start offset is returned whole. Consumers skip the rest.
         let offsets: Vec<_> =
             records::read(&data.records.unwrap()).iter().map(|r| r.offset).collect();
         assert_eq!(offsets, [0, 1, 2, 3]);
@@ -145,7 +145,7 @@ fn rule_64_policies() {
     }
 }
 
-/// The bases of a partition's segments, by the files that are there.
+/// The base offsets of a partition's segments, taken from the names of its `.log` files.
 pub fn bases(root: &Path, dir: &str) -> Vec<i64> {
     let mut found: Vec<i64> = std::fs::read_dir(root.join(dir))
         .expect("the partition's directory")
@@ -172,7 +172,7 @@ fn rule_64_segments_below_the_start_leave_the_disk_and_it_survives_a_restart() {
     }
     let before = bases(broker.dir().path(), "t-0");
     assert!(before.len() >= 4, "{before:?}");
-    // A reader of what is going away has it open, or gets an error that says what to do.
+    // Read from a segment just before it is deleted. The same fetch is then out of range.
     assert_eq!(client.fetch(&topic, 0, 3).error_code, ErrorCode::None);
     let start = before[2] + 3;
     assert_eq!(delete(&mut client, &topic, 0, start), (start, ErrorCode::None));
@@ -190,7 +190,7 @@ fn rule_64_segments_below_the_start_leave_the_disk_and_it_survives_a_restart() {
         let read = records::read(&data.records.unwrap());
         assert_eq!(read[0].offset, offset);
     }
-    // A time whose record is gone is answered by the first that is left.
+    // A timestamp lookup for a deleted record returns the first remaining record.
     assert_eq!(client.offset_as(4, &topic, 0, 1000).offset, start);
     let broker = broker.restart();
     let checkpoint = broker.dir().path().join("log-start-offset-checkpoint");
@@ -200,7 +200,7 @@ fn rule_64_segments_below_the_start_leave_the_disk_and_it_survives_a_restart() {
     assert_eq!(client.offset_as(4, &topic, 0, EARLIEST).offset, start);
     assert_eq!(client.fetch(&topic, 0, start - 1).error_code, ErrorCode::OffsetOutOfRange);
     assert_eq!(client.append(&topic, 0, batch(&[b"on"])), 50);
-    // Everything up to the end: the active segment stays, and with it the offset.
+    // Delete all records. The active segment remains and preserves the log end offset.
     assert_eq!(delete(&mut client, &topic, 0, HIGH_WATERMARK), (51, ErrorCode::None));
     let broker = broker.restart();
     let mut client = broker.client();
@@ -208,8 +208,7 @@ fn rule_64_segments_below_the_start_leave_the_disk_and_it_survives_a_restart() {
     assert_eq!(client.append(&topic, 0, batch(&[b"on"])), 51);
 }
 
-/// Rule 45 of `wire/PROTOCOL.md`: a wait ends when its offset is gone.
-/// The files of a broker that runs, as a crash would leave them.
+/// Copies the directory of a running broker, to get the files as a crash would leave them.
 fn crashed(broker: &Broker) -> Dir {
     // A copy fails if the broker removes a deleted topic's directory in the middle of it.
     eventually("a complete copy", || {
@@ -263,7 +262,7 @@ fn what_was_deleted_before_a_start_stays_deleted_whatever_is_written_first() {
             assert_eq!(delete(&mut client, &topic, index, 8), (8, ErrorCode::None));
         }
         let broker = broker.restart();
-        // This writes the checkpoint files before any shard has told of its logs.
+        // The deletion rewrites the checkpoint files before any shard has reported its offsets.
         broker.client().delete("other");
         let dir = crashed(&broker);
         drop(broker);
@@ -449,7 +448,8 @@ fn log_dirs_say_what_is_where() {
     }
 }
 
-/// What a later topic of the name would begin with must be off the disk first.
+/// A deletion completes only after the topic's entries are removed from the checkpoint files.
+/// Otherwise a later topic with the same name would inherit the old offsets.
 #[test]
 fn topics_are_deleted_as_soon_as_the_checkpoints_can_be_written() {
     let broker = Broker::start();
@@ -458,7 +458,7 @@ fn topics_are_deleted_as_soon_as_the_checkpoints_can_be_written() {
     for name in names {
         client.create(name, 1);
     }
-    // Where the file is to be written that takes the checkpoint's place.
+    // A directory at the path of the checkpoint's temporary file makes checkpoint writes fail.
     let in_the_way = broker.dir().path().join("replication-offset-checkpoint.tmp");
     eventually("no checkpoint is being written", || std::fs::create_dir(&in_the_way).ok());
     let state = |name: &str| DeleteTopicState { name: Some(name.into()), topic_id: Uuid::ZERO };

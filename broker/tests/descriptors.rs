@@ -25,7 +25,7 @@ fn a_moment_without_descriptors_stops_nothing() {
         client.append_to_all(&topic, 0..3, &batch(&[b"open segments take records"]));
         sleep(Duration::from_millis(100));
     }
-    // Drawing a topic id needs no descriptor either.
+    // Generating a topic id does not need a file descriptor either.
     admin.create("meanwhile", 1);
     std::thread::scope(|scope| {
         scope.spawn(|| client.append_to_all(&topic, 0..3, &batch_of_size(700_000)));

@@ -14,7 +14,7 @@ use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use ringlog_wire::batch::{Batch, Compression};
 use ringlog_wire::{ErrorCode, Uuid};
 
-/// Every file's content, by path.
+/// The contents of every file, by path.
 fn contents(dir: &Dir) -> BTreeMap<String, Vec<u8>> {
     let read = |name: &String| std::fs::read(dir.path().join(name)).expect("a file");
     dir.files().iter().map(|(name, _)| (name.clone(), read(name))).collect()
@@ -24,7 +24,7 @@ fn contents(dir: &Dir) -> BTreeMap<String, Vec<u8>> {
 fn a_second_broker_is_refused() {
     let broker = Broker::start();
     let path = broker.dir().path().display().to_string();
-    // A process of its own: Kafka's kind of lock is held by a process.
+    // The second broker must be a separate process, because Kafka's lock file is held per process.
     let second = Command::new(env!("CARGO_BIN_EXE_ringlog"))
         .args(["--data-dir", &path, "--listen", "127.0.0.1:0", "--shards", "1"])
         .args(["--memory", "64M"])
@@ -33,19 +33,19 @@ fn a_second_broker_is_refused() {
     assert!(!second.status.success());
     let why = String::from_utf8(second.stderr).unwrap();
     assert!(why.contains("another broker") && why.contains(&path), "{why}");
-    // The first is not disturbed.
+    // The first broker still works.
     let mut client = broker.client();
     let topic = client.create("t", 1);
     assert_eq!(client.append(&topic, 0, batch(&[b"v"])), 0);
 }
 
-/// Names and contents.
+/// The name and content of each file.
 type Files<'a> = &'a [(&'a str, &'a str)];
 
 #[test]
 fn directories_of_others_are_refused_untouched() {
     let kafka = "version=1\ncluster.id=4L6g3nShT-eMCtK--X86sw\nnode.id=1\n";
-    // (files, words of the refusal)
+    // (files in the directory, texts that the error message must contain)
     let cases: [(Files, &[&str]); 5] = [
         (&[("holiday.txt", "photos")], &["holiday.txt", "Nothing was touched"]),
         (&[("t-0/00000000000000000000.log", "")], &["t-0", "Nothing was touched"]),
@@ -91,7 +91,7 @@ fn another_nodes_directory_is_refused() {
     assert!(why.contains("node.id 8"), "{why}");
 }
 
-/// What stays as it is over a restart.
+/// The parts of the metadata that a restart must not change: topic names, ids and partition counts.
 fn shape(response: &MetadataResponse) -> Vec<(Option<&str>, Uuid, usize)> {
     let topics = response.topics.iter();
     topics.map(|t| (t.name.as_deref(), t.topic_id, t.partitions.len())).collect()
@@ -173,14 +173,14 @@ fn a_name_may_be_used_again() {
         let topic = client.create("again", 2);
         assert!(!ids.contains(&topic.id), "rule 61: each has an id of its own");
         ids.push(topic.id);
-        // Nothing of the last one is left.
+        // The new topic has nothing from the previous topic with this name.
         let data = client.fetch(&topic, 0, 0);
         assert_eq!((data.error_code, data.high_watermark), (ErrorCode::None, 0));
         for sequence in 0..3 {
             let records = idempotent(1, 0, sequence, 1);
             assert_eq!(client.append(&topic, 0, records), i64::from(sequence));
         }
-        // Deleted at once, after a restart, or before one.
+        // Rotate between 3 cases: no restart, a restart before the deletion, and one after it.
         if round % 3 == 1 {
             broker = broker.restart();
         }
@@ -233,7 +233,7 @@ fn a_clean_stop_leaves_what_kafka_understands() {
             }
         };
         assert!(known, "{name} is no file of Kafka's");
-        // Files have their true length: no space is taken ahead.
+        // Files have their true length and contain no preallocated space.
         assert!(size < 1_300_000 || name == "ringlog.reserve", "{name} has {size} bytes");
     }
     let logs: u64 = dir
@@ -259,7 +259,7 @@ fn a_start_after_an_unclean_end_recovers() {
         assert_eq!(client.append(&topic, 0, idempotent(5, 0, n, 1)), i64::from(n));
     }
     let size = idempotent(5, 0, 0, 1).len();
-    // As a crash leaves them: no marker, a torn tail or space behind the records, no snapshot.
+    // Imitate a crash: no clean shutdown marker, and zeros, garbage or a torn batch at the end.
     let tails: [(&[u8], i64); 4] =
         [(&[0; 5000], 10), (&[7; 100], 10), (&batch(&[b"torn"])[..70], 10), (&[], 10)];
     for (tail, end) in tails {
@@ -278,7 +278,7 @@ fn a_start_after_an_unclean_end_recovers() {
     }
 }
 
-/// `kill -9` while a file is replaced leaves the new one under its other name.
+/// A `kill -9` while the broker replaces a file leaves the new file behind under its `.tmp` name.
 #[test]
 fn half_written_files_of_a_crash_are_no_obstacle() {
     let broker = Broker::start();
@@ -310,7 +310,7 @@ fn rule_58_gaps_in_a_log_that_was_compacted_are_normal() {
         client.append(&topic, 0, batch.clone());
         batch.len()
     });
-    // As compaction leaves it: the second batch is gone, and the middle of the third.
+    // Imitate compaction: remove the second batch and the middle record of the third batch.
     let dir = broker.stop();
     let log = dir.path().join("t-0/00000000000000000000.log");
     let bytes = std::fs::read(&log).unwrap();

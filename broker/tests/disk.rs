@@ -3,8 +3,8 @@
 //! partition goes offline, and later serves only what is on disk. While the disk stalls, pending
 //! writes hold a bounded share of memory.
 //!
-//! Needs root and a loop device for small file systems of its own; without them the tests say so
-//! and pass.
+//! These tests need root and a loop device to create their own small file systems. Without those
+//! they print a notice and pass.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
 
 use std::io::Write;
@@ -34,13 +34,13 @@ use ringlog_wire::batch::Batch;
 
 /// The disk stays full for this long.
 const FULL_FOR: Duration = Duration::from_secs(3);
-/// Records of the first topic are this large, so that few requests fill the disk.
+/// The size of the first topic's record values. It is large so that few requests fill the disk.
 const VALUE_BYTES: usize = 200_000;
 
-/// The records are from 1970, and a full disk makes retention run at once.
+/// Disables retention. The records have timestamps in 1970, and a full disk triggers retention.
 const KEEP: &str = "log.retention.ms=-1";
 
-/// A small file system, unmounted at the end.
+/// A small file system, which is unmounted on drop.
 pub struct Mount {
     image: PathBuf,
     pub at: PathBuf,
@@ -56,8 +56,8 @@ pub fn run(program: &str, args: &[&str]) -> Result<(), String> {
 }
 
 impl Mount {
-    /// A file system of that many MiB, made with `more` options, in a sparse file in `folder`, or
-    /// why there is none.
+    /// Creates and mounts an ext4 file system of `mebibytes` MiB, backed by a sparse file in
+    /// `folder`. `more` holds extra options for `mkfs.ext4`.
     pub fn make(
         name: &str,
         folder: &Path,
@@ -83,7 +83,7 @@ impl Mount {
     }
 }
 
-/// A file system that takes nothing, until this goes.
+/// Freezes a file system, so that all writes to it block until this value is dropped.
 struct Frozen<'a>(&'a Mount);
 
 impl Frozen<'_> {
@@ -101,18 +101,18 @@ impl Drop for Frozen<'_> {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        // Lazily: the kernel holds a killed broker's files until it has taken its ring down.
+        // Unmount lazily: the kernel holds a killed broker's files until its io_uring is torn down.
         let _ = run("umount", &["--lazy", &self.at.display().to_string()]);
         let _ = std::fs::remove_dir(&self.at);
         let _ = std::fs::remove_file(&self.image);
     }
 }
 
-/// Fills the disk but for `left` bytes.
+/// Fills the disk with a file at `path`, leaving about `left` bytes free.
 fn fill(path: &Path, left: u64) {
     let target = path.display().to_string();
     let mut bytes = 256 << 20;
-    // fallocate says no without taking what there is: come down to what fits.
+    // fallocate fails if the whole size does not fit, so reduce the size until it does.
     while run("fallocate", &["-l", &bytes.to_string(), &target]).is_err() {
         let _ = std::fs::remove_file(path);
         bytes -= 1 << 20;
@@ -121,7 +121,7 @@ fn fill(path: &Path, left: u64) {
     run("fallocate", &["-l", &(bytes - left).to_string(), &target]).expect("it fitted before");
 }
 
-/// Takes the last free block.
+/// Appends to `path` until the disk has no free block left.
 pub fn fill_up(path: &Path) {
     let mut file = std::fs::File::options().create(true).append(true).open(path).expect("an inode");
     for bytes in [1 << 20, 4096] {
@@ -135,7 +135,7 @@ fn value(n: i64) -> Vec<u8> {
     value
 }
 
-/// Produces from `first` on until the disk is full; the first offset that was not acknowledged.
+/// Produces from offset `first` until the disk is full. Returns the first unacknowledged offset.
 fn produce_until_full(client: &mut Client, topic: &Topic, first: i64) -> i64 {
     for n in first..1000 {
         let answer = client.produce(topic, 0, batch(&[&value(n)]));
@@ -148,7 +148,7 @@ fn produce_until_full(client: &mut Client, topic: &Topic, first: i64) -> i64 {
     panic!("the disk is never full");
 }
 
-/// All that was acknowledged is there, in its order.
+/// Asserts that all acknowledged records can be read, in order.
 fn check_all(client: &mut Client, topic: &Topic, acknowledged: i64) {
     let mut next = 0;
     while next < acknowledged {
@@ -158,7 +158,7 @@ fn check_all(client: &mut Client, topic: &Topic, acknowledged: i64) {
         assert!(!read.is_empty(), "offset {next} of {acknowledged} is lost");
         for record in read {
             assert_eq!(record.offset, next);
-            // Behind that is what was tried later.
+            // Offsets from `acknowledged` on hold later writes, whose values are not checked.
             let is_acknowledged = next < acknowledged;
             assert!(!is_acknowledged || record.value[..8] == next.to_be_bytes(), "at {next}");
             next += 1;
@@ -166,7 +166,8 @@ fn check_all(client: &mut Client, topic: &Topic, acknowledged: i64) {
     }
 }
 
-/// The first offset of what is taken, within [`crate::common::TIMEOUT`].
+/// Retries a produce until it succeeds, and returns its offset. Fails once
+/// [`crate::common::TIMEOUT`] has passed since `begun`.
 fn resumed(client: &mut Client, topic: &Topic, begun: Instant) -> i64 {
     loop {
         let answer = client.produce(topic, 0, batch(&[&value(-1)]));
@@ -178,7 +179,7 @@ fn resumed(client: &mut Client, topic: &Topic, begun: Instant) -> i64 {
     }
 }
 
-/// Creates a topic, if the disk lets it.
+/// Tries to create a topic. Returns `None` if the broker refuses, as it may on a full disk.
 fn create(client: &mut Client, name: &str) -> Option<Topic> {
     let topic = CreatableTopic {
         name: name.into(),
@@ -209,7 +210,7 @@ fn a_full_disk_stops_producers_and_nothing_else() {
     fill(&filler, 12 << 20);
     let mut acknowledged = produce_until_full(&mut client, &topic, 1);
     fill_up(&mount.at.join("last"));
-    // It stays full for a while. What is there can be read.
+    // The disk stays full for a while. Existing records can still be read.
     let (begun, mut refused) = (Instant::now(), 0);
     while begun.elapsed() < FULL_FOR {
         let answer = client.produce(&topic, 0, batch(&[&value(acknowledged)]));
@@ -223,7 +224,7 @@ fn a_full_disk_stops_producers_and_nothing_else() {
     }
     assert!(refused > 10, "there is room for {acknowledged}");
     let late = create(&mut client, "late");
-    // There is room again: writing goes on by itself.
+    // Once there is free space again, writes resume without a restart.
     std::fs::remove_file(&filler).expect("the filler");
     std::fs::remove_file(mount.at.join("last")).expect("the rest");
     let begun = Instant::now();
@@ -232,18 +233,18 @@ fn a_full_disk_stops_producers_and_nothing_else() {
     assert!(next >= acknowledged, "nothing acknowledged is overwritten: {next}");
     check_all(&mut client, &topic, acknowledged);
     client.append(&other, 0, batch(&[b"and more"]));
-    // A topic that was made, or refused, while there was no room can be used now.
+    // The topic is usable now, whether its creation on the full disk succeeded or not.
     let late = late.unwrap_or_else(|| create(&mut client, "late").expect("there is room"));
     resumed(&mut client, &late, begun);
     let broker = broker.restart();
     check_all(&mut broker.client(), &topic, acknowledged);
-    // The directory goes before the file system does.
+    // Remove the data directory before unmounting the file system.
     drop(broker);
     drop(mount);
 }
 
-/// With `durability=memory` readers see what is not written yet, and may be lost. What takes its
-/// place is told from it by the epoch of its leader.
+/// With `durability=memory`, consumers can read records that are not written yet and may be lost. A
+/// record that reuses a lost record's offset must have a different leader epoch.
 #[test]
 fn a_full_disk_under_memory_gives_no_offset_out_twice_in_one_epoch() {
     let mount = match Mount::make("memory", &std::env::temp_dir(), 192, &[]) {
@@ -273,7 +274,7 @@ fn a_full_disk_under_memory_gives_no_offset_out_twice_in_one_epoch() {
         }
         data.error_code
     };
-    // All at once: a disk that fills slowly refuses producers before any write fails.
+    // Fill the disk in one step. If it fills slowly, producers are refused before any write fails.
     fill_up(&filler);
     let mut number = 0;
     let mut append = |client: &mut Client| {
@@ -302,14 +303,14 @@ fn a_full_disk_under_memory_gives_no_offset_out_twice_in_one_epoch() {
     while again < resumed + 50 {
         assert_eq!(read(&mut again), ErrorCode::None);
     }
-    // The directory goes before the file system does.
+    // Remove the data directory before unmounting the file system.
     drop(broker);
     drop(mount);
 }
 
-/// Records of a broker that has little to do, so that they go through the page cache.
+/// A record size that keeps the broker's load low, so that its writes use the page cache.
 const SMALL_BYTES: usize = 4000;
-/// What is acknowledged at most after the disk has begun to fail.
+/// The most bytes that the broker may acknowledge after the disk has started to fail.
 const UNNOTICED_BYTES: usize = 8 << 20;
 
 fn small(n: i64) -> Vec<u8> {
@@ -318,7 +319,7 @@ fn small(n: i64) -> Vec<u8> {
     value
 }
 
-/// Appends until the log stops, or `count_max` are there; how many are.
+/// Appends until the log fails or has `count_max` records. Returns the number acknowledged.
 fn append_until_it_stops(client: &mut Client, topic: &Topic, count_max: i64) -> i64 {
     for n in 0..count_max {
         let answer = client.produce(topic, 0, batch(&[&small(n)]));
@@ -331,7 +332,7 @@ fn append_until_it_stops(client: &mut Client, topic: &Topic, count_max: i64) -> 
     count_max
 }
 
-/// All that is served is as it was sent; how much that is.
+/// Asserts that every record served equals the one that was sent. Returns the number of records.
 fn check_prefix(client: &mut Client, topic: &Topic) -> i64 {
     let mut next = 0;
     loop {
@@ -352,8 +353,8 @@ fn check_prefix(client: &mut Client, topic: &Topic) -> i64 {
 
 #[test]
 fn a_disk_that_fails_late_stops_the_partition_and_nobody_believes_the_page_cache() {
-    // It promises 400 MiB, and has 64: the rest is an error once the page cache is written back.
-    // What the file system writes for itself has its place already.
+    // The inner file system claims 400 MiB but lives on one of 64 MiB, so writes fail only at
+    // write-back. The options make mkfs write the file system's own metadata up front.
     let bare = ["-O", "^has_journal", "-E", "lazy_itable_init=0"];
     let thin = Mount::make("outer", &std::env::temp_dir(), 64, &bare)
         .and_then(|outer| Ok((Mount::make("inner", &outer.at, 400, &bare)?, outer)));
@@ -374,7 +375,7 @@ fn a_disk_that_fails_late_stops_the_partition_and_nobody_believes_the_page_cache
     assert_eq!(stopped.error_code, ErrorCode::KafkaStorageError, "it stays stopped: {stopped:?}");
     std::fs::remove_file(&filler).expect("the filler");
     let mut broker = broker.restart();
-    // Some kernels (7.3) fail every read of what they could not write, until the next mount.
+    // Some kernels (7.3) fail every read of data whose write-back failed, until the next mount.
     if std::fs::read(broker.dir().path().join("late-0/00000000000000000000.log")).is_err() {
         let refused = broker.client().fetch(&topic, 0, 0);
         assert_eq!(refused.error_code, ErrorCode::KafkaStorageError, "nothing unread is cut off");
@@ -394,13 +395,13 @@ fn a_disk_that_fails_late_stops_the_partition_and_nobody_believes_the_page_cache
         assert_eq!(check_prefix(&mut broker.client(), &topic), end + 100);
         end += 100;
     }
-    // The directory goes before the file systems do.
+    // Remove the data directory before unmounting the file systems.
     drop(broker);
     drop(inner);
     drop(outer);
 }
 
-/// Commits an offset for partition 0 of `topic`, with so many bytes of metadata.
+/// Builds a request that commits an offset for partition 0, with `metadata_bytes` of metadata.
 pub fn commit_request(topic: &Topic, metadata_bytes: usize) -> OffsetCommitRequest {
     let partition = OffsetCommitRequestPartition {
         committed_offset: 1,
@@ -447,7 +448,7 @@ fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
         Ok(mount) => mount,
         Err(why) => return println!("skipped: no file system of our own: {why}"),
     };
-    // A write of `auto` may be one that the shard itself waits for.
+    // With `io = auto`, a write to the frozen file system could block the shard's own thread.
     let options = Options { http: "127.0.0.1:0", io: Io::Direct, ..Options::default() };
     let broker = Broker::start_on(Dir::at(mount.at.join("data")), options);
     let mut clients = [broker.client(), broker.client(), broker.client()];
@@ -463,7 +464,7 @@ fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
         let request = commit_request(&topic, metadata_bytes);
         client.send(&offset_commit::API, COMMIT_VERSION, &request)
     };
-    // The second is refused, but not before the first is durable: it may say that too.
+    // The second commit is invalid, but its error response waits until the first commit is durable.
     let first = send(&mut clients[0], 0);
     eventually("the first to wait", || (held()[0] > 0.0).then_some(()));
     let second = send(&mut clients[1], 30_000);
@@ -483,7 +484,7 @@ fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
     assert_eq!(held()[0], 0.0);
     let again = send(&mut clients[2], 0);
     assert_eq!(committed(&mut clients[2], again), ErrorCode::None);
-    // The directory goes before the file system does.
+    // Remove the data directory before unmounting the file system.
     drop(broker);
     drop(mount);
 }
@@ -528,7 +529,7 @@ fn the_operator_is_told_of_a_full_disk_once_and_of_a_slow_one() {
 
 #[test]
 fn producers_wait_for_the_memory_of_another_shard() {
-    // Together more than a shard has.
+    // Together these requests need more memory than one shard has.
     const REQUESTS: usize = 45;
     let mount = match Mount::make("forwarded", &std::env::temp_dir(), 256, &[]) {
         Ok(mount) => mount,
@@ -572,7 +573,7 @@ fn a_first_batch_that_the_disk_refused_is_not_overtaken_by_the_second() {
         client.produce(&topic, 0, records::idempotent(producer, 0, sequence, 20_000)).error_code
     };
     fill_up(&mount.at.join("filler"));
-    // The write of the first producer fails; the second finds the log failed.
+    // The first producer's write fails. The second producer finds the log already failed.
     for producer in [1, 2] {
         assert_eq!(send(&mut client, producer, 0), ErrorCode::KafkaStorageError);
     }

@@ -1,6 +1,6 @@
 //! Fetch sessions over the wire (rule 49 of `wire/PROTOCOL.md`, KIP-227): epochs and ids, which
-//! partitions a response includes, and what wakes a waiting fetch. The codes and what is left out
-//! are Apache Kafka 4.3.1's.
+//! partitions a response includes, and what wakes a waiting fetch. The expected error codes and
+//! omitted partitions match Apache Kafka 4.3.1.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use ringlog_wire::api::fetch::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-/// One shard, and three with the bus: the session is on one of them, its partitions on all.
+/// Starts brokers with 1 and 3 shards. A session lives on one shard, but reads partitions of all.
 fn brokers() -> Vec<Broker> {
     let three = Options { shards: 3, memory: "128M", ..Options::default() };
     vec![Broker::start(), Broker::start_with(three)]
 }
 
-/// A reader with its session.
+/// A consumer that has a fetch session.
 struct Reader {
     client: Client,
     version: i16,
@@ -30,7 +30,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// Begins a session with these partitions; the first answer says all of them.
+    /// Opens a session with these partitions, and asserts that the first response lists them all.
     fn begin(mut client: Client, version: i16, topic: &Topic, from: &[(i32, i64)]) -> Reader {
         let request = FetchRequest { session_epoch: 0, ..fetch_request(topic, from) };
         let response: FetchResponse = client.call(&fetch::API, version, &request);
@@ -86,12 +86,13 @@ fn rule_49_only_what_has_changed_is_told() {
             let mut reader = Reader::begin(broker.client(), version, &topic, &all);
             assert_eq!(told(&reader.next(&topic, &[], 0)), [], "nothing has changed");
             writer.append(&topic, 4, batch(&[b"a", b"b"]));
-            // Records are told again until the reader goes on behind them.
+            // The same records are returned until the consumer moves its fetch offset past them.
             for _ in 0..2 {
                 assert_eq!(told(&reader.next(&topic, &[], 0)), [(4, NONE, 2)]);
             }
             assert_eq!(told(&reader.next(&topic, &[(4, 2)], 0)), []);
-            // The log's start is news, and so is an error; when it is gone that is news as well.
+            // A partition is included when its log start offset changes, while it has an error, and
+            // once more when the error clears.
             delete(&mut writer, &topic, 4, 2);
             let response = reader.next(&topic, &[], 0);
             assert_eq!(told(&response), [(4, NONE, 0)]);
@@ -105,7 +106,8 @@ fn rule_49_only_what_has_changed_is_told() {
     }
 }
 
-/// On another connection, to another shard, that does not wait.
+/// A fetch that does not wait sees every acknowledged record, even if the record was produced on
+/// another connection and to another shard.
 #[test]
 fn what_was_acknowledged_is_found_at_once() {
     for broker in brokers() {
@@ -157,13 +159,13 @@ fn rule_49_ids_and_epochs() {
     reader.version = 12;
     assert_eq!(code(&|_| (), &mut reader), (NONE, reader.id), "errors leave the session as it is");
     reader.epoch += 1;
-    // The last epoch closes it and is answered in full; a closed one is unknown.
+    // Epoch -1 closes the session and gets a full response. The session id is then unknown.
     let mut request = fetch_request(&topic, &[(1, 0)]);
     (request.session_id, request.session_epoch) = (reader.id, -1);
     let response = reader.ask(&request);
     assert_eq!((told(&response), response.session_id), (vec![(1, NONE, 0)], 0));
     assert_eq!(code(&|_| (), &mut reader), unknown);
-    // A new one closes the old.
+    // Epoch 0 with an existing session id closes that session and opens a new one.
     let mut reader = Reader::begin(reader.client, 12, &topic, &[(0, 0)]);
     let mut request = fetch_request(&topic, &[(1, 0)]);
     (request.session_id, request.session_epoch) = (reader.id, 0);
@@ -191,7 +193,7 @@ fn rule_49_partitions_join_and_are_forgotten() {
             let mut request = reader.request(&topic, &[(1, 0)], 0);
             request.forgotten_topics_data = forget(vec![3, 2]);
             assert_eq!(told(&reader.ask(&request)), [(1, NONE, 1)]);
-            // One that has lost its last partition is over.
+            // A session ends when its last partition is removed.
             let mut request = reader.request(&topic, &[], 0);
             request.forgotten_topics_data = forget(vec![0, 1]);
             let response = reader.ask(&request);
@@ -214,14 +216,14 @@ fn rule_45_a_session_waits_and_any_of_its_partitions_wakes_it() {
             let index = round * 2 % 9;
             let request = reader.request(&topic, &read, LONG_MS);
             let id = reader.client.send(&fetch::API, 12, &request);
-            // Sometimes it waits already, sometimes the records are there first.
+            // In some rounds the fetch is already waiting. In others the records may arrive first.
             std::thread::sleep(Duration::from_millis([0, 0, 20][round as usize % 3]));
             let offset = writer.append(&topic, index, batch(&[b"woken"]));
             let response: FetchResponse = reader.client.receive(&fetch::API, 12, id);
             assert_eq!(told(&response), [(index, NONE, 1)], "round {round}");
             read = vec![(index, offset + 1)];
         }
-        // A wait without anything ends with nothing.
+        // If no records arrive, the fetch waits until its timeout and returns an empty response.
         let begun = now_ms();
         assert_eq!(told(&reader.next(&topic, &read, 200)), []);
         assert!(now_ms() - begun >= 190);
@@ -252,7 +254,8 @@ fn rule_45_a_session_waits_for_its_min_bytes() {
     }
 }
 
-/// What has had its turn goes to the end, so that a reader of little gets something of each.
+/// A partition that returned records moves to the end of the session's order, so that a consumer
+/// with a small `max_bytes` gets records from every partition.
 #[test]
 fn rule_49_partitions_take_turns() {
     let broker = Broker::start();
@@ -294,7 +297,7 @@ fn rule_49_topics_go_and_come() {
         admin.append(&topic, 0, batch(&[b"a"]));
         let mut reader = Reader::begin(broker.client(), version, &topic, &[(0, 1)]);
         assert_eq!(told(&reader.next(&topic, &[], 0)), []);
-        // A wait ends when the topic does, and nothing else is told of it from then on.
+        // Deleting the topic ends the wait. From then on the session reports only errors for it.
         let request = reader.request(&topic, &[], LONG_MS);
         let id = reader.client.send(&fetch::API, version, &request);
         std::thread::sleep(Duration::from_millis(50));
@@ -304,7 +307,7 @@ fn rule_49_topics_go_and_come() {
         let again = admin.create("t", 1);
         assert_ne!(again.id, topic.id);
         let expected = match version {
-            // By name it is the new one, which is shorter.
+            // Version 12 uses the name, which now refers to the new, empty topic.
             12 => ErrorCode::OffsetOutOfRange,
             _ => unknown,
         };
@@ -313,8 +316,8 @@ fn rule_49_topics_go_and_come() {
     }
 }
 
-/// A reader that asks again without waiting is answered in order, one question after the other; one
-/// that asks again elsewhere, or goes, leaves nothing.
+/// Pipelined requests of one session are answered in order. The session also keeps working when the
+/// consumer continues on another connection or disconnects during a wait.
 #[test]
 fn a_session_outlives_its_requests_and_their_connections() {
     let broker = Broker::start();
@@ -334,7 +337,7 @@ fn a_session_outlives_its_requests_and_their_connections() {
         assert_eq!(response.error_code, NONE);
         assert_eq!(told(&response), [(1, NONE, 1)], "request {at}");
     }
-    // Asked again on another connection, the first is not kept waiting.
+    // A request on another connection ends the wait of the session's earlier request.
     let request = reader.request(&topic, &[(1, 1)], LONG_MS);
     let mut first = std::mem::replace(&mut reader.client, broker.client());
     let id = first.send(&fetch::API, 12, &request);
@@ -342,7 +345,7 @@ fn a_session_outlives_its_requests_and_their_connections() {
     assert_eq!(told(&reader.next(&topic, &[], 0)), []);
     let response: FetchResponse = first.receive(&fetch::API, 12, id);
     assert_eq!((response.error_code, told(&response)), (NONE, vec![]));
-    // Another connection goes on with it; the first is closed in the middle of a wait.
+    // The connection is closed during a wait, and a new connection continues the session.
     let request = reader.request(&topic, &[], LONG_MS);
     reader.client.send(&fetch::API, 12, &request);
     reader.client = broker.client();
@@ -361,14 +364,14 @@ fn rule_49_a_session_by_id_of_topics_nobody_knows() {
         let response = reader.next(&nobody, &[], LONG_MS);
         assert_eq!(told(&response), [(0, code, 0)]);
     }
-    // Versions without sessions know nothing of them.
+    // Fetch versions before 7 have no sessions.
     let topic = broker.client().create("t", 1);
     let request = FetchRequest { session_epoch: -1, ..fetch_request(&topic, &[(0, 0)]) };
     let response: FetchResponse = broker.client().call(&fetch::API, 6, &request);
     assert_eq!(response.session_id, 0);
 }
 
-/// One message names a partition and forgets it: as in Kafka, it is forgotten.
+/// If one request both adds and forgets a partition, the partition is forgotten, as in Kafka.
 #[test]
 fn rule_49_what_is_named_and_forgotten_at_once_is_forgotten() {
     let broker = Broker::start();
@@ -383,7 +386,7 @@ fn rule_49_what_is_named_and_forgotten_at_once_is_forgotten() {
     assert_eq!(told(&reader.ask(&request)), []);
 }
 
-/// A session would remember it for as long as it lives.
+/// A name that is too long for a topic must not enter a session, which would keep it in memory.
 #[test]
 fn there_is_no_session_for_names_that_no_topic_has() {
     let broker = Broker::start();
@@ -397,7 +400,7 @@ fn there_is_no_session_for_names_that_no_topic_has() {
         let response: FetchResponse = client.call(&fetch::API, 12, &request);
         assert_eq!(response.session_id > 0, has_session, "{bytes} bytes");
         assert_eq!(told(&response)[1].1, ErrorCode::UnknownTopicOrPartition);
-        // One that there is ends with it.
+        // Adding such a name to an existing session ends the session.
         let mut reader = Reader::begin(broker.client(), 12, &topic, &[(0, 0)]);
         let response = reader.next(&odd, &[(0, 0)], 0);
         assert_eq!((response.error_code, response.session_id > 0), (NONE, has_session));

@@ -1,4 +1,4 @@
-//! Fetch beyond the round trip: waiting, bounds, epochs, cold data, and partitions of other shards.
+//! Fetch in detail: long polls, size limits, epochs, cold data, and partitions of other shards.
 #![allow(clippy::disallowed_methods, reason = "these tests measure how long an answer takes")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +19,7 @@ fn waiting(topic: &Topic, from: &[(i32, i64)], bytes_min: i32, wait_ms: i32) -> 
     FetchRequest { min_bytes: bytes_min, max_wait_ms: wait_ms, ..request }
 }
 
-/// The sizes of all partitions' records in an answer.
+/// The size in bytes of each partition's records in a response.
 fn sizes(response: &FetchResponse) -> Vec<usize> {
     let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|data| data.records.as_ref().expect("rule 44").len()).collect()
@@ -81,7 +81,7 @@ fn rule_45_a_wait_ends_with_what_there_is() {
         let topic = client.create("t", 2);
         let one = batch(&[b"little"]);
         client.append(&topic, 1, one.clone());
-        // (min bytes, from, what comes)
+        // (min bytes, fetch offset, expected bytes)
         let cases = [(1, 1, 0), (1_000_000, 0, one.len())];
         for (bytes_min, from, bytes) in cases {
             let begun = Instant::now();
@@ -91,8 +91,8 @@ fn rule_45_a_wait_ends_with_what_there_is() {
             assert!(took >= Duration::from_millis(290), "{took:?}");
             assert_eq!(sizes(&response), [0, bytes]);
         }
-        // An error is told at once (rule 45 of `wire/PROTOCOL.md`), and so is everything when there
-        // is no wait.
+        // A fetch returns immediately if a partition has an error (rule 45 of `wire/PROTOCOL.md`),
+        // or if the request leaves nothing to wait for.
         for request in [
             waiting(&topic, &[(0, 0), (0, 99)], 1, LONG_MS),
             waiting(&topic, &[(0, 0), (7, 0)], 1, LONG_MS),
@@ -147,15 +147,15 @@ fn rule_46_a_reader_whose_limits_are_full_does_not_wait() {
         let end = [(0, 10), (1, 8)];
         // (case, from, min bytes, max bytes, partition max bytes, whether it waits, batches)
         let cases = [
-            // min_bytes is no more than max_bytes, which whole batches do not fill exactly.
+            // min_bytes is capped at max_bytes, even if whole batches cannot fill it exactly.
             ("max_bytes reached", both, i32::MAX, 5 * size + 1, 1 << 20, false, 5),
             ("first batch too large", both, i32::MAX, size / 2, 1 << 20, false, 1),
-            // A partition counts with at most its own limit.
+            // A partition counts toward min_bytes only up to its own limit.
             ("partition limits met", both, 5 * size, 1 << 20, 2 * size + size / 2, false, 4),
             ("one byte more", both, 5 * size + 1, 1 << 20, 2 * size + size / 2, true, 4),
             ("exact limits met", both, 10 * size, 1 << 20, 5 * size, false, 10),
             ("one byte more, exact", both, 10 * size + 1, 1 << 20, 5 * size, true, 10),
-            // What is there and no more.
+            // Near the log end, only the remaining data counts.
             ("all remaining data", end, 2 * size, 1 << 20, 5 * size, false, 2),
             ("more than remains", end, 2 * size + 1, 1 << 20, 5 * size, true, 2),
         ];
@@ -217,7 +217,7 @@ fn rule_48_whole_batches_come_and_offsets_have_bounds() {
     let mut client = broker.client();
     let topic = client.create("t", 1);
     client.append(&topic, 0, batch(&[b"0", b"1", b"2"]));
-    // (case, from, code, first offset that comes): rule 48 of `wire/PROTOCOL.md`.
+    // (case, fetch offset, error code, first offset returned): rule 48 of `wire/PROTOCOL.md`.
     let cases = [
         ("start of the batch", 0, ErrorCode::None, Some(0)),
         ("inside the batch", 2, ErrorCode::None, Some(0)),
@@ -252,7 +252,7 @@ fn rule_51_leader_epochs_are_checked() {
         let data = client.fetch_as(12, &request);
         assert_eq!(data.error_code, code, "epoch {epoch}");
     }
-    // The last record fetched is of an epoch that the log ended before.
+    // The last fetched epoch and the fetch offset match the log, so no diverging epoch is reported.
     let mut request = fetch_request(&topic, &[(0, 1)]);
     request.topics[0].partitions[0].last_fetched_epoch = 0;
     let data = client.fetch_as(12, &request);
@@ -261,7 +261,7 @@ fn rule_51_leader_epochs_are_checked() {
 
 // --- Cold data -------------------------------------------------------------------------------
 
-/// Reads a partition from its start to its end, `bytes_max` a time.
+/// Reads a whole partition, with a limit of `bytes_max` per fetch.
 fn read_all(client: &mut Client, topic: &Topic, index: i32, bytes_max: i32) -> Vec<records::Read> {
     let mut found: Vec<records::Read> = Vec::new();
     loop {
@@ -285,7 +285,7 @@ fn cold_records_are_those_that_were_produced() {
         Options { memory: "32M", set: vec!["log.segment.bytes=1048576"], ..Options::default() };
     let mut broker = Broker::start_with(options);
     let topic = broker.client().create("t", 1);
-    // About 6 MiB in segments of 1 MiB, in batches of many sizes, twice over restarts.
+    // Write about 6 MiB into 1 MiB segments, in batches of many sizes, in 2 rounds with restarts.
     let mut expected: Vec<Vec<u8>> = Vec::new();
     for round in 0..2 {
         let mut client = broker.client();
@@ -313,14 +313,14 @@ fn cold_records_are_those_that_were_produced() {
     assert!(segments.count() >= 6, "the log rolled");
 }
 
-/// What the disk has read: operations and bytes.
+/// The number of disk reads so far, and the number of bytes read.
 fn disk_reads(broker: &Broker) -> (f64, f64) {
     let page = scrape_fresh(broker);
     let of = |name| page.sum(name, &[("op", "read")]);
     (of("ringlog_disk_operations_total"), of("ringlog_disk_bytes_total"))
 }
 
-/// A broker with so many partitions of 2 MB in batches of 50 KB, none of it in memory.
+/// Starts a broker with `count` partitions of 2 MB each, in batches of 50 KB. Nothing is cached.
 fn cold_partitions(count: i32) -> (Broker, Topic) {
     let broker = Broker::start_with(Options { http: "127.0.0.1:0", ..Options::default() });
     let mut client = broker.client();
@@ -345,7 +345,7 @@ fn the_disk_reads_no_more_than_an_answer_takes() {
     assert!(bytes < 140_000.0, "{bytes}");
 }
 
-/// Four records of a cold partition, which is what fits.
+/// Fetches partition 0 with a size limit that fits 4 records, and asserts that those 4 arrive.
 fn fetch_four(client: &mut Client, topic: &Topic, from: i64) {
     let mut request = fetch_request(topic, &[(0, from)]);
     request.topics[0].partitions[0].partition_max_bytes = 210_000;
@@ -385,13 +385,13 @@ fn readers_who_read_nothing_leave_the_disk_to_others() {
     let share = |name: &str| scrape_fresh(&broker).sum(name, &[("use", "reads")]);
     let all: Vec<_> = (0..10).map(|index| (index, 0)).collect();
     let mut lazy = Vec::new();
-    // Until the next of them would get nothing.
+    // Add clients that never read, until the read budget has no room for another one.
     while share("ringlog_memory_used_bytes") + (1 << 20) as f64
         <= share("ringlog_memory_budget_bytes")
     {
         assert!(lazy.len() < 100, "they take what there is");
         let mut client = broker.client();
-        // The socket takes some of it, and only then is there room for the next.
+        // Send slowly: the next read needs the memory that is freed as the socket buffer fills.
         for _ in 0..3 {
             client.send(&fetch::API, 12, &fetch_request(&topic, &all));
             std::thread::sleep(Duration::from_millis(50));
@@ -409,7 +409,7 @@ fn readers_who_read_nothing_leave_the_disk_to_others() {
 
 #[test]
 fn what_is_read_ahead_for_one_is_no_answer_to_an_offset_before_it() {
-    // With an index entry for each batch, several begin in one block of the disk.
+    // Every batch has an index entry, so several entries point into the same disk block.
     let set = vec!["log.index.interval.bytes=0"];
     let broker = Broker::start_with(Options { set, ..Options::default() });
     let mut client = broker.client();
@@ -429,7 +429,7 @@ fn what_is_read_ahead_for_one_is_no_answer_to_an_offset_before_it() {
     let mut next = fetch(0);
     for _ in 0..6 {
         next = fetch(next);
-        // The part from `next` on is read already, or about to be.
+        // Read-ahead for `next` is done or in flight. Fetch an offset just before it.
         fetch(next - 1);
     }
 }
@@ -496,7 +496,7 @@ fn a_search_by_time_ends_though_batches_lie() {
     let broker = Broker::start_with(options);
     let mut client = broker.client();
     let topic = client.create("t", 1);
-    // Eight segments; every batch says that it has a record at 9000, and none has.
+    // Write 8 segments. Every batch header falsely claims a maximum timestamp of 9000.
     for _ in 0..16 {
         let mut bytes = batch_of_size(600_000);
         bytes[35..43].copy_from_slice(&9000i64.to_be_bytes());
@@ -515,7 +515,7 @@ fn eviction_under_small_memory_loses_nothing() {
     let broker = Broker::start_with(options);
     let mut client = broker.client();
     let topic = client.create("t", 4);
-    // 48 MiB through 32 MiB of memory, pipelined.
+    // Produce 48 MiB with pipelined requests to a broker that has 32 MiB of memory.
     let mut ids = Vec::new();
     for n in 0..64 {
         let value = format!("{n:04}").into_bytes().repeat(192 << 10);
@@ -563,7 +563,7 @@ fn any_shard_answers_for_every_partition() {
         client.call(&ringlog_wire::api::list_offsets::API, 7, &request);
     let told: Vec<_> = response.topics[0].partitions.iter().map(|p| p.offset).collect();
     assert_eq!(told, [1, 1, 0, 0]);
-    // One request, all partitions, one of them bad.
+    // Produce to all partitions in one request. Two of the 4 batches are invalid.
     let mut request = produce_request(-1, &topic, 0, Vec::new());
     let data = |(index, records)| produce::PartitionProduceData { index, records: Some(records) };
     let good = || batch(&[b"v"]);
@@ -606,8 +606,8 @@ fn many_readers_and_writers_over_the_bus() {
     });
 }
 
-/// As in Kafka, which handles one request of a connection at a time: what is behind a fetch that
-/// waits could not be answered before it, and would hold memory.
+/// Like Kafka, the broker does not process requests that follow a waiting fetch on the same
+/// connection. Their responses could not be sent before the fetch's, and would only hold memory.
 #[test]
 fn a_fetch_that_waits_holds_back_what_is_behind_it() {
     for broker in brokers() {
@@ -642,7 +642,7 @@ fn what_is_named_twice_is_told_once_as_it_was_named_last() {
             let once: Vec<_> = (0..count).map(|index| (index, 9)).collect();
             let again: Vec<_> = (0..count).map(|index| (index, 0)).collect();
             let mut request = fetch_request(&topic, &[once, again.clone()].concat());
-            // In another place of the request too, and with nothing.
+            // Repeat the partitions in a second topic entry, and add an entry without partitions.
             request.topics.extend(fetch_request(&topic, &again).topics);
             request.topics.extend(fetch_request(&topic, &[]).topics);
             for version in [12, 13] {

@@ -1,6 +1,7 @@
-//! A real process on a real file system that fills, turns read-only or rots.
+//! Runs a broker process on a real file system that fills up, turns read-only or corrupts data.
 //!
-//! Needs root and a loop device, as `disk.rs` does; without them the tests say so and pass.
+//! Like `disk.rs`, these tests need root and a loop device. Without those they print a notice and
+//! pass.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
 
 use std::fs;
@@ -30,7 +31,7 @@ const IN_FLIGHT: i64 = 5;
 const FLAGS: &str = "--shards 2 --memory 128M --set log.retention.ms=-1 \
                      --set log.cleaner.backoff.ms=100 --set offsets.topic.num.partitions=2";
 
-/// A broker on the root of a new file system, beside its `lost+found`.
+/// Starts a broker whose data directory is the root of a new file system, including `lost+found`.
 fn start(name: &str, mebibytes: usize) -> Option<(Mount, Process)> {
     let options = ["-b", "4096", "-e", "remount-ro"];
     let mount = Mount::make(name, &std::env::temp_dir(), mebibytes, &options);
@@ -48,8 +49,8 @@ fn value(number: i64) -> Vec<u8> {
     number.to_be_bytes().repeat(VALUE_BYTES / 8)
 }
 
-/// An idempotent producer and a consumer of one partition. A record's value and sequence number
-/// are its offset.
+/// An idempotent producer and a consumer of one partition. Each record's sequence number equals its
+/// offset, and its value is derived from the offset.
 struct Load {
     topic: Topic,
     acknowledged: i64,
@@ -91,7 +92,7 @@ impl Load {
         result
     }
 
-    /// Reads all that is acknowledged.
+    /// Reads and checks all acknowledged records.
     fn consume(&mut self, client: &mut Client) {
         while self.consumed < self.acknowledged {
             let bytes = eventually("acknowledged records", || {
@@ -162,7 +163,7 @@ fn fill_under_load(name: &str, is_killed: bool) {
     eventually("the log line", || broker.lines_with("producers are refused").pop());
     assert_eq!(broker.lines_with("ERROR").len(), 1, "no write has failed");
 
-    // Another process takes the rest.
+    // Imitate another process that uses up the remaining space.
     let filler = mount.at.join("filler");
     fill_up(&filler);
     if is_killed {
@@ -217,7 +218,7 @@ fn retention_frees_a_full_disk_without_its_usual_delays() {
 fn compaction_frees_a_full_disk() {
     let Some((mount, mut broker)) = start("compaction", 64) else { return };
     let mut client = broker.client();
-    // The lag lets the disk fill first.
+    // The compaction lag lets the disk fill before the cleaner starts.
     let configs = [
         ("cleanup.policy", "compact"),
         ("segment.bytes", "4194304"),
@@ -240,7 +241,7 @@ fn compaction_frees_a_full_disk() {
     assert_sound(&mount.at);
 }
 
-/// The copies of live segments take the space that their originals still hold as `.deleted` files.
+/// The cleaner's copies need the space that the original segments still occupy as `.deleted` files.
 #[test]
 fn compaction_copies_more_live_records_than_the_disk_has_room_for() {
     let Some((_mount, broker)) = start("copies", 64) else { return };
@@ -251,7 +252,7 @@ fn compaction_copies_more_live_records_than_the_disk_has_room_for() {
         builder.push(now_ms(), Some(&key.to_be_bytes()), Some(&value(0)[..100_000]), &[]);
         client.produce(&topic, 0, builder.finish()).error_code.is_none().then_some(())
     };
-    // 25 MB of live keys, then updates of one.
+    // Write 25 MB of distinct keys, then keep updating a single key.
     assert!((0..2000).any(|number| update(number.min(250)).is_none()), "the disk fills");
     let policy = ["cleanup.policy=compact"];
     crate::configs::set(&mut broker.client(), crate::compaction::TOPIC, "mixed", &policy);
@@ -289,7 +290,7 @@ fn a_full_disk_allows_metadata_changes_and_a_clean_stop_and_keeps_producers_in_o
     let (mut client, filler) = (broker.client(), mount.at.join("filler"));
     let topic = client.create("kept", 1);
     client.create("deleted", 1);
-    // After a start the metadata log has no space allocated.
+    // After a restart, the metadata log has no preallocated space.
     broker.restart("TERM");
     fill_up(&filler);
     broker.client().delete("deleted");
@@ -340,7 +341,7 @@ fn a_file_system_that_turns_read_only_is_reported_and_still_read() {
     let mut loads = ["idle", "busy"].map(|name| Load::new(&mut client, name, &[]));
     loads.iter_mut().for_each(|load| load.produce(&mut client).expect("a sound disk"));
     run("sync", &["-f", at]).unwrap();
-    // ext4 reacts as it does to an error of the device.
+    // Inject an error, which ext4 handles like a device error: it remounts read-only.
     let source = Command::new("findmnt").args(["-no", "SOURCE", at]).output().unwrap().stdout;
     let device = String::from_utf8(source).unwrap().trim().replace("/dev/", "");
     if let Err(why) = fs::write(format!("/sys/fs/ext4/{device}/trigger_fs_error"), "test") {
@@ -348,7 +349,7 @@ fn a_file_system_that_turns_read_only_is_reported_and_still_read() {
     }
     let [idle, busy] = &mut loads;
     assert_eq!(busy.produce(&mut client), Err(ErrorCode::KafkaStorageError));
-    // The HTTP server keeps an answer for a moment, here that of the readiness check.
+    // Poll, because the HTTP server briefly caches the state from the earlier readiness check.
     let unhealthy = || Some(broker.get("/health")).filter(|(status, _)| *status == 503);
     let (_, body) = eventually("bad health", unhealthy);
     assert!(body.contains("busy-0"), "{body}");

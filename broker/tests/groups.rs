@@ -1,4 +1,4 @@
-//! Groups and committed offsets of a real broker, by raw frames.
+//! Classic groups and committed offsets on a real broker, tested with raw protocol requests.
 
 use crate::common::client::{Topic, produce_request};
 use crate::common::{Broker, Client, Options, TIMEOUT, eventually, eventually_within};
@@ -29,14 +29,14 @@ use ringlog_wire::api::sync_group::{
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use ringlog_wire::error::ErrorCode;
 
-/// Members need not wait for each other.
+/// Disables the initial rebalance delay, so that the first member's join completes immediately.
 const AT_ONCE: &str = "group.initial.rebalance.delay.ms=0";
 
 fn options(shards: usize) -> Options {
     Options { shards, set: vec![AT_ONCE], ..Options::default() }
 }
 
-/// A client of the group's coordinator, which may be created by this.
+/// Connects to the group's coordinator. The lookup creates `__consumer_offsets` if necessary.
 pub fn coordinator(broker: &Broker, group: &str) -> Client {
     let request = FindCoordinatorRequest {
         key_type: KEY_GROUP,
@@ -73,7 +73,7 @@ fn join(client: &mut Client, group: &str, member: &str) -> JoinGroupResponse {
     })
 }
 
-/// Joins as a new member: rule 68 of `wire/PROTOCOL.md` has it come twice.
+/// Joins as a new member, which takes 2 JoinGroup requests (rule 68 of `wire/PROTOCOL.md`).
 fn join_new(client: &mut Client, group: &str) -> JoinGroupResponse {
     let first = join(client, group, "");
     assert_eq!(first.error_code, ErrorCode::MemberIdRequired);
@@ -132,7 +132,7 @@ pub fn commit(
     told.topics[0].partitions[0].error_code
 }
 
-/// The committed offset, its note and the code.
+/// Returns the committed offset of partition `t-0`, its metadata and the error code.
 pub fn committed(client: &mut Client, group: &str) -> (i64, Option<String>, ErrorCode) {
     let request = OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {
@@ -165,7 +165,7 @@ fn a_group_lives_on_one_shard_and_on_two() {
     for shards in [1, 2] {
         let broker = Broker::start_with(options(shards));
         broker.client().create("t", 1);
-        // Both shards get some.
+        // These names put groups on both shards.
         for group in ["a", "b", "c", "d"] {
             let mut one = coordinator(&broker, group);
             let first = join_new(&mut one, group);
@@ -226,7 +226,7 @@ fn rule_76_a_restart_forgets_nothing() {
     assert_eq!(committed(&mut client, "simple").0, 99);
     let mut one = coordinator(&broker, "g");
     assert_eq!(committed(&mut one, "g").0, 5);
-    // The member goes on where it was.
+    // The member keeps its id and generation across the restart.
     assert_eq!(send_heartbeat(&mut one, "g", &first), ErrorCode::None);
     assert_eq!(commit(&mut one, "g", Some(&first), 6), ErrorCode::None);
 }
@@ -240,7 +240,8 @@ fn rule_76_what_cannot_be_read_costs_no_group() {
     assert_eq!(commit(&mut client, "g", None, 7), ErrorCode::None);
     let key = b"\0\x01\0\x01g\0\x01t\0\0\0\0";
     let mut junk = BatchBuilder::new(BatchOptions::default());
-    // No such version; no value's end; no type; a share group; a group that is none.
+    // The records are: an unknown version, a truncated value, a key without a type, a share group's
+    // record, and invalid group metadata.
     for (key, value) in [
         (&key[..], &b"\0\x63\0\0\0\0\0\0\0\x08"[..]),
         (key, b"\0\x03\0\0"),
@@ -251,7 +252,7 @@ fn rule_76_what_cannot_be_read_costs_no_group() {
         junk.push(0, Some(key), Some(value), &[]);
     }
     let topic = Topic { name: "__consumer_offsets".into(), id: Uuid::ZERO };
-    // The partition of "g": its letter's number modulo 50.
+    // Group "g" belongs to partition 3: its hash is 103, and there are 50 partitions.
     let request = produce_request(-1, &topic, 3, junk.finish());
     let id = client.send_as("__admin_client", &produce::API, 9, &request);
     let told: ProduceResponse = client.receive(&produce::API, 9, id);
@@ -265,7 +266,7 @@ fn rule_76_what_cannot_be_read_costs_no_group() {
     assert_eq!(committed(&mut coordinator(&broker, "g"), "g").0, 9);
 }
 
-/// An Apache coordinator cannot load a log in which one id has two kinds of group.
+/// Apache Kafka's coordinator cannot load a log in which one group id has two group types.
 #[test]
 fn the_id_of_a_share_or_streams_group_is_not_given_to_another_group() {
     let mut broker = Broker::start_with(options(1));
@@ -339,7 +340,7 @@ fn rule_74_groups_are_listed_described_and_deleted() {
     assert_eq!(list.groups, []);
 }
 
-/// Commits offsets of 200 partitions with notes of 4,000 bytes; each is written anew.
+/// Commits offsets for 200 partitions, each with 4,000 bytes of metadata. Returns the error codes.
 fn try_to_commit_much(client: &mut Client, group: &str, offset: i64) -> Vec<ErrorCode> {
     let partition = |partition_index| OffsetCommitRequestPartition {
         partition_index,
@@ -367,8 +368,8 @@ fn commit_much(client: &mut Client, offset: i64) {
     assert!(codes.iter().all(|code| code.is_none()), "{codes:?}");
 }
 
-/// Fifty coordinators share what there is: no number of groups takes more, and those that are
-/// there go on.
+/// All 50 coordinators share one memory limit. At the limit, new groups are refused and existing
+/// groups keep working.
 #[test]
 fn groups_of_all_coordinators_share_one_limit_of_memory() {
     const LIMIT_BYTES: usize = 16 << 20;
@@ -391,7 +392,8 @@ fn groups_of_all_coordinators_share_one_limit_of_memory() {
     assert_eq!(try_to_commit_much(&mut client, "late", 1)[0], ErrorCode::CoordinatorNotAvailable);
 }
 
-/// All that is known of a group is told each time that it is named, as by Kafka; not without end.
+/// As in Kafka, OffsetFetch returns a group's offsets once for each time that the request names the
+/// group. Ringlog limits the total size of the response.
 #[test]
 fn a_group_named_a_thousand_times_has_a_bounded_answer() {
     for shards in [1, 2] {
@@ -419,7 +421,7 @@ fn a_group_named_a_thousand_times_has_a_bounded_answer() {
             full
         };
         assert_eq!(ask(10), 10);
-        // 800,000 bytes each, and 64 MiB in all.
+        // Each copy takes 800,000 bytes, and the response is limited to 64 MiB.
         let full = ask(1_000);
         assert!((70..=90).contains(&full), "{full}");
         assert_eq!(ask(10), 10);
@@ -441,7 +443,8 @@ pub fn await_compaction(broker: &Broker, topic: &str, bytes_max: u64) {
     });
 }
 
-/// Settings for one coordinator of each kind, whose log is compacted after every MiB.
+/// Settings for 1 group coordinator and 1 transaction coordinator, with logs that are compacted
+/// after every MiB.
 pub const COMPACT_SOON: [&str; 6] = [
     "offsets.topic.num.partitions=1",
     "offsets.topic.segment.bytes=1048576",

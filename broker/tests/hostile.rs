@@ -1,7 +1,7 @@
-//! Bad input: whatever comes, the broker answers with an error or closes the connection, goes on
-//! serving everyone else, and holds no more memory than before.
+//! Malformed and hostile input. The broker must return an error or close the connection, keep
+//! serving other clients, and keep its memory use bounded.
 //!
-//! `RINGLOG_HOSTILE_FRAMES=1000000 cargo test --test hostile` for the long run.
+//! For a long run, use `RINGLOG_HOSTILE_FRAMES=1000000 cargo test --test hostile`.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 #![allow(clippy::disallowed_methods, reason = "a test looks at its process from outside")]
@@ -29,33 +29,33 @@ use ringlog_wire::client::encode_request;
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid};
 
-/// Memory that the process may take beyond what it had, whatever was thrown at it: the log's own
-/// cache (a quarter of 64 MiB), buffers that stay warm, and the allocator's habits.
+/// How much the resident memory may grow during a test. This allows for the log cache (1/4 of 64
+/// MiB), reusable buffers, and memory that the allocator retains.
 const GROWTH_BYTES_MAX: u64 = 40 << 20;
-/// The part of it that the pool keeps ready from the first record on.
+/// The part of that growth that the memory pool prefaults when the first record arrives.
 const PREFAULTED_BYTES: u64 = 16 << 20;
 
-/// Resident memory of this process, bytes.
+/// The resident memory of this process, in bytes.
 fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").expect("Linux");
     let pages: u64 = statm.split(' ').nth(1).expect("a second field").parse().expect("pages");
     pages * 4096
 }
 
-/// The broker's own threads in this process; the kernel's workers for its rings come and go.
+/// Counts the broker's threads. Ignores the kernel's io_uring workers, whose number varies.
 fn threads() -> usize {
     let tasks = std::fs::read_dir("/proc/self/task").expect("Linux");
     let name = |task: std::fs::DirEntry| std::fs::read_to_string(task.path().join("comm")).ok();
     tasks.flatten().filter_map(name).filter(|name| name.starts_with("ringlog-")).count()
 }
 
-/// The tests of this file run one after the other, for they look at the whole process's memory.
+/// Makes the tests in this file run one at a time, because they measure the process's memory.
 fn alone() -> MutexGuard<'static, ()> {
     static ALONE: Mutex<()> = Mutex::new(());
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A good client's round trip.
+/// Asserts that a well-behaved client can still produce and fetch.
 fn check_service(client: &mut Client, topic: &Topic) {
     let offset = client.append(topic, 0, batch(&[b"good"]));
     let data = client.fetch(topic, 0, offset);
@@ -66,7 +66,7 @@ fn frame_of<Q: Message>(api: &Api, version: i16, request: &Q) -> Vec<u8> {
     encode_request(api, version, 1, Some("hostile"), |out| request.write(version, out))
 }
 
-/// A request of an API that the frames above do not fill in: everything in it is empty.
+/// Encodes a request with default values, for an API that [`good_frames`] has no example of.
 fn empty_frame(api: &Api, version: i16) -> Vec<u8> {
     macro_rules! empty {
         ($($module:ident $request:ident)*) => {
@@ -132,7 +132,7 @@ fn empty_frame(api: &Api, version: i16) -> Vec<u8> {
     }
 }
 
-/// Good requests of every API and version. None of them changes which topics there are.
+/// Valid requests for every API and version. None of them creates or deletes a topic.
 fn good_frames(topic: &Topic) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     let software = ApiVersionsRequest {
@@ -180,17 +180,17 @@ fn good_frames(topic: &Topic) -> Vec<Vec<u8>> {
     frames
 }
 
-/// Makes a frame bad, its size prefix right or wrong.
+/// Corrupts a frame. The size prefix may or may not match the result.
 fn mutate(frame: &mut Vec<u8>, random: &mut Rng) {
     match random.usize(..16) {
-        // Nothing but noise.
+        // Replace the whole content with random bytes.
         0 => {
             let bytes = random.usize(..200);
             frame.splice(4.., std::iter::repeat_with(|| random.u8(..)).take(bytes));
         }
         1 | 2 => frame.truncate(4 + random.usize(..frame.len() - 4)),
         3 => frame.extend(std::iter::repeat_n(random.u8(..), random.usize(..100))),
-        // Numbers that are counts, lengths or offsets somewhere.
+        // Write an extreme value somewhere, in the hope of hitting a count, length or offset.
         4..=7 => {
             const NUMBERS: [u32; 8] =
                 [0, 1, u32::MAX, 1 << 31, i32::MAX as u32, 0x7fff_fff0, 0xffff, 0x7fff_0000];
@@ -198,7 +198,7 @@ fn mutate(frame: &mut Vec<u8>, random: &mut Rng) {
             let number = NUMBERS[random.usize(..NUMBERS.len())];
             frame[at..at + 4].copy_from_slice(&number.to_be_bytes());
         }
-        // A piece twice, or missing.
+        // Duplicate or remove a range of bytes.
         8 | 9 => {
             let (at, to) =
                 (4 + random.usize(..frame.len() - 4), 4 + random.usize(..frame.len() - 4));
@@ -226,7 +226,7 @@ fn mutate(frame: &mut Vec<u8>, random: &mut Rng) {
     frame[..4].copy_from_slice(&told.to_be_bytes());
 }
 
-/// A Produce whose batch is changed anywhere, with a CRC that is right nevertheless.
+/// A Produce request whose batch is corrupted at random positions but has a valid CRC.
 fn sealed_frame(topic: &Topic, random: &mut Rng) -> Vec<u8> {
     let mut bytes = batch(&[b"one", b"two", b"three"]);
     for _ in 0..1 + random.usize(..3) {
@@ -242,7 +242,7 @@ fn sealed_frame(topic: &Topic, random: &mut Rng) -> Vec<u8> {
     frame_of(&produce::API, version, &produce_request(1, topic, 0, bytes))
 }
 
-/// Sends a bad frame and a good one; whether the connection is still good for another.
+/// Sends `frame`, followed by a valid request. Returns whether the connection is still usable.
 fn throw(stream: &mut TcpStream, frame: &[u8], id: i32, read: &mut Vec<u8>) -> bool {
     let api = &api::api_versions::API;
     let ping = encode_request(api, 0, id, None, |_| {});
@@ -266,7 +266,7 @@ fn throw(stream: &mut TcpStream, frame: &[u8], id: i32, read: &mut Vec<u8>) -> b
 
 fn open(broker: &Broker) -> TcpStream {
     let stream = TcpStream::connect(broker.address()).expect("it listens");
-    // A frame may say that it is longer than it is, or that its fetch waits: then this ends it.
+    // The timeout ends the wait when a frame overstates its size or is a fetch with a long wait.
     stream.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout");
     stream.set_nodelay(true).expect("no delay");
     stream
@@ -322,7 +322,7 @@ fn rule_12_impossible_sizes_end_the_connection() {
     for size in [-1, i32::MIN, i32::MAX, (100 << 20) + 1, 0, 1, 7] {
         let mut client = broker.client();
         client.stream.write_all(&i32::to_be_bytes(size)).unwrap();
-        // A frame too short for a header is seen when it is there.
+        // The broker detects a frame that is too short for a header once the frame has arrived.
         client.stream.write_all(&[0; 7]).unwrap_or(());
         assert!(client.is_closed(), "size {size}");
     }
@@ -341,7 +341,7 @@ fn rule_12_counts_are_believed_only_with_their_bytes() {
                 let mut client = broker.client();
                 client.stream.write_all(&frame).unwrap();
                 client.stream.shutdown(Shutdown::Write).unwrap();
-                // An answer or an end; not a wait.
+                // The broker must respond or close the connection. It must not hang.
                 let _ = client.frame();
             }
         }
@@ -377,7 +377,7 @@ fn unfinished_frames_are_bounded_together() {
     let mut good = broker.client();
     let topic = good.create("t", 1);
     let begun = vec![1; 4 << 20];
-    // The first record has another thread fault in that much of the pool, which is no frame's.
+    // The first record makes another thread prefault the pool. Wait for that before measuring.
     let faulted = resident_bytes() + PREFAULTED_BYTES;
     let deadline = Instant::now() + Duration::from_secs(10);
     check_service(&mut good, &topic);
@@ -385,7 +385,7 @@ fn unfinished_frames_are_bounded_together() {
         std::thread::sleep(Duration::from_millis(10));
     }
     let before = resident_bytes();
-    // 40 connections of 4 MiB each of frames that never end: an eighth of 64 MiB is allowed.
+    // 40 connections each send 4 MiB of a frame that never ends. The budget is 1/8 of 64 MiB.
     let mut held = Vec::new();
     let mut ended = 0;
     for _ in 0..40 {
@@ -431,13 +431,13 @@ fn clients_whose_requests_pile_up_are_slowed_down_and_not_closed() {
         }
     });
     assert_eq!(broker.client().offset_as(4, &topic, 0, -1).offset, (clients * requests) as i64);
-    // Twice the budget of 8 MiB, one turn's receive buffers, and 32 KiB for each connection.
+    // Allow twice the 8 MiB budget, one shard turn's receive buffers, and 32 KiB per connection.
     let bound = (16 << 20) + (6 << 20) + clients * (32 << 10);
     assert!(held_max > f64::from(8 << 20), "the budget was reached: {held_max}");
     assert!(held_max <= bound as f64, "{held_max} bytes were held");
 }
 
-/// Whether the broker has closed the connection; what it has answered is not looked at.
+/// Whether the broker has closed the connection. Does not block or consume any response.
 fn has_ended(client: &Client) -> bool {
     client.stream.set_nonblocking(true).unwrap();
     let ended = match client.stream.peek(&mut [0]) {
@@ -457,7 +457,7 @@ fn requests_wait_for_memory_and_slow_ones_give_it_up() {
     let request = produce_request(1, &topic, 0, batch_of_size(1_000_000));
     let frame = frame_of(&produce::API, 13, &request);
     let (begin, end) = frame.split_at(600_000);
-    // Unfinished requests may take an eighth of 64 MiB, and what waits as much again.
+    // Incomplete requests may use 1/8 of 64 MiB, and requests that wait for memory another 1/8.
     let begun = |count: usize| -> Vec<Client> {
         let client = |_| {
             let mut client = broker.client();
@@ -474,7 +474,7 @@ fn requests_wait_for_memory_and_slow_ones_give_it_up() {
     for client in &mut clients {
         assert!(!client.is_closed(), "each is answered");
     }
-    // Four of them have a place in their log's memory, and the others these two eighths.
+    // 4 of these requests are received into log memory. The others use up both budgets.
     let silent = begun(24);
     good.append(&topic, 0, batch_of_size(1_000_000));
     good.append(&topic, 0, batch_of_size(1_000_000));
@@ -492,7 +492,7 @@ fn connections_that_break_off_are_forgotten() {
         let mut client = broker.client();
         client.stream.write_all(&frame[..cut]).unwrap();
         match cut % 2 {
-            // Closed, or closed in one direction: the broker has nothing to say.
+            // Close the connection fully or for writing only. The broker must not respond.
             0 => drop(client),
             _ => {
                 client.stream.shutdown(Shutdown::Write).unwrap();
@@ -501,7 +501,7 @@ fn connections_that_break_off_are_forgotten() {
         }
     }
     assert_eq!(good.offset_as(4, &topic, 0, -1).offset, 0, "half a request is none");
-    // Answers that nobody reads any more.
+    // These clients disconnect before their responses are ready.
     for _ in 0..20 {
         let mut client = broker.client();
         let waits = fetch::FetchRequest { max_wait_ms: 200, ..fetch_request(&topic, &[(0, 0)]) };
@@ -533,7 +533,7 @@ fn requests_may_come_in_any_pieces() {
         client.stream.write_all(&[byte]).unwrap();
     }
     receive(&mut client, 0);
-    // Three requests, cut in two at every place.
+    // Send 3 requests in 2 writes, split at every possible position.
     let mut n = 1;
     for cut in 0..3 * request(1).len() {
         let three = [request(n), request(n + 1), request(n + 2)].concat();
@@ -547,7 +547,7 @@ fn requests_may_come_in_any_pieces() {
     }
 }
 
-/// Far more at once than one connection's share of a turn.
+/// A client pipelines far more requests than a shard handles for one connection in one turn.
 #[test]
 fn pipelined_requests_are_answered_in_order_beside_others() {
     let _alone = alone();
@@ -571,8 +571,8 @@ fn pipelined_requests_are_answered_in_order_beside_others() {
     writing.join().unwrap();
 }
 
-/// A producer that wants no answer may leave as soon as all is sent: nothing of it is dropped, even
-/// what waits for further turns.
+/// A producer with acks=0 may disconnect as soon as it has sent everything. The broker must still
+/// process all of its requests, including those left for later turns of the shard.
 #[test]
 fn pipelined_requests_are_handled_though_their_client_leaves() {
     let _alone = alone();

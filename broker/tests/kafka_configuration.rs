@@ -1,5 +1,5 @@
-//! The program with configurations that were written for Apache Kafka: `server.properties` files
-//! and the variables of a container. The rules themselves are tested in `src/config`.
+//! Runs `ringlog` with configurations written for Apache Kafka: `server.properties` files and a
+//! container's environment variables. The translation rules are tested in `src/config`.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 use std::fs;
@@ -17,7 +17,7 @@ use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use crate::common::records::batch;
 use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports};
 
-/// The settings that all three sample files of Kafka 4.3 have, with a directory of the test's.
+/// The settings common to all 3 sample files of Kafka 4.3, with `log.dirs` changed for the test.
 const SAMPLE_COMMON: &str = "controller.quorum.bootstrap.servers=localhost:$CONTROLLER
 controller.listener.names=CONTROLLER
 listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,\
@@ -124,7 +124,8 @@ fn all_metadata(port: u16) -> MetadataResponse {
     client(port).call(&metadata::API, 12, &MetadataRequest { topics: None, ..Default::default() })
 }
 
-/// The only broker, as `ID@HOST:PORT`. Metadata, DescribeCluster and FindCoordinator must agree.
+/// Returns the only broker as `ID@HOST:PORT`. Asserts that Metadata, DescribeCluster and
+/// FindCoordinator agree on it.
 fn advertised(port: u16) -> String {
     let brokers = all_metadata(port).brokers;
     let [broker] = &brokers[..] else { panic!("{brokers:?}") };
@@ -138,7 +139,7 @@ fn advertised(port: u16) -> String {
     format!("{}@{}:{}", broker.node_id, broker.host, broker.port)
 }
 
-/// Creates a topic with the broker's defaults. Returns its partitions and its `retention.ms`.
+/// Creates a topic with the broker's defaults. Returns its partition count and `retention.ms`.
 fn new_topic(port: u16) -> (usize, String) {
     let topic = client(port).create("new", -1);
     assert_eq!(client(port).append(&topic, 0, batch(&[b"v"])), 0);

@@ -17,7 +17,7 @@ use ringlog_wire::batch::BatchOptions;
 use ringlog_wire::client::encode_request;
 use ringlog_wire::message::Message;
 
-/// A request as it is sent, acks = all.
+/// Encodes a Produce request with acks=all.
 fn frame(version: i16, id: i32, topic: &Topic, index: i32, records: Vec<u8>) -> Vec<u8> {
     let request = produce_request(-1, topic, index, records);
     encode_request(&produce::API, version, id, Some("test"), |out| request.write(version, out))
@@ -29,13 +29,13 @@ fn answer(client: &mut Client, version: i16, id: i32) -> (ErrorCode, i64) {
     (partition.error_code, partition.base_offset)
 }
 
-/// A batch of about so many bytes, no two alike.
+/// A batch of about `bytes` bytes, whose content depends on `seed`.
 fn large(bytes: usize, seed: u8) -> Vec<u8> {
     let value: Vec<u8> = (0..bytes).map(|at| (at / 253) as u8 ^ at as u8 ^ seed).collect();
     batch(&[&value, b"and a second record"])
 }
 
-/// All that a partition holds, and that it is what was sent.
+/// Asserts that the partition contains exactly the batches in `sent`.
 fn check(client: &mut Client, topic: &Topic, index: i32, sent: &[Vec<u8>]) {
     let mut offset = 0;
     for (at, batch) in sent.iter().enumerate() {
@@ -64,7 +64,7 @@ fn large_batches_come_in_any_pieces() {
                 let frames = frames
                     .iter()
                     .map(|(at, records)| frame(version, id + at, &topic, 0, records.to_vec()));
-                // All in one stream: where one ends, the next begins.
+                // Send the requests back to back, so that a read can span the boundary between two.
                 let bytes = frames.collect::<Vec<_>>().concat();
                 for piece in
                     [&bytes[..first], &bytes[first..first + 30_000], &bytes[first + 30_000..]]
@@ -141,7 +141,7 @@ fn what_is_wrong_with_a_large_batch_is_told_as_ever() {
         let answer = client.produce(topic, index, records);
         assert_eq!(answer.error_code, expected, "{answer:?}");
     }
-    // A batch need not fill its place.
+    // A few extra bytes after the batch are accepted and not stored.
     let padded = [good.clone(), vec![0; 10]].concat();
     assert_eq!(client.append(&topic, 0, padded), 0);
     assert_eq!(client.append(&topic, 0, good.clone()), 2);
@@ -164,7 +164,7 @@ fn half_sent_batches_keep_nobody_from_sending() {
     assert_eq!(client.append(&topic, 0, sent.clone()), 0);
     slow.truncate(6);
     assert_eq!(client.append(&topic, 0, sent.clone()), 2);
-    // The others end what they began.
+    // The remaining slow clients finish their requests.
     for (at, mut slow) in slow.into_iter().enumerate() {
         slow.stream.write_all(&frame[70_000 * at + 200..]).expect("the broker reads");
         assert_eq!(answer(&mut slow, 10, 1), (ErrorCode::None, 4 + 2 * at as i64));

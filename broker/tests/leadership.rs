@@ -1,5 +1,5 @@
-//! A running node that loses and regains leadership through its metadata log. The other replica,
-//! node [`OTHER`], exists only there: it never fetches.
+//! A running node loses and regains leadership through records in its metadata log. The other
+//! replica, node [`OTHER`], exists only in the metadata and never fetches.
 #![allow(clippy::disallowed_methods, reason = "the test looks at segment files from outside")]
 
 use ringlog_wire::ErrorCode;
@@ -22,9 +22,9 @@ const NOT_LEADER: ErrorCode = ErrorCode::NotLeaderOrFollower;
 /// The timestamp with which ListOffsets asks for the high watermark.
 const LATEST: i64 = -1;
 
-/// A broker of two shards, its node id, and a topic with one record on each shard.
+/// Starts a broker with 2 shards. Returns it, its node id, and a topic with 1 record per shard.
 fn start() -> (Broker, i32, Topic) {
-    // These tests end each wait for a replica themselves, however slow the machine is.
+    // Use a long commit timeout, so that only the test ends a wait for the other replica.
     let set = vec!["offsets.topic.num.partitions=1", "offsets.commit.timeout.ms=600000"];
     let broker = Broker::start_with(Options { set, ..Options::two_shards() });
     let (own, topic) = (broker.config.node_id, broker.client().create("t", 2));
@@ -38,7 +38,7 @@ fn describe(broker: &Broker, name: &str) -> MetadataResponseTopic {
     all.topics.into_iter().find(|topic| topic.name.as_deref() == Some(name)).expect("it exists")
 }
 
-/// Gives every partition of a topic these replicas, in a new epoch led by the first of `isr`.
+/// Assigns these replicas to every partition of a topic, in a new epoch with `isr[0]` as leader.
 fn assign(broker: &Broker, name: &str, replicas: &[i32], isr: &[i32]) {
     let topic = describe(broker, name);
     for (at, before) in topic.partitions.iter().enumerate() {
@@ -54,11 +54,11 @@ fn assign(broker: &Broker, name: &str, replicas: &[i32], isr: &[i32]) {
             (describe(broker, name).partitions[at].leader_epoch > before.leader_epoch).then_some(())
         });
     }
-    // This is answered only when every shard has applied all earlier changes.
+    // CreateTopics returns only after every shard has applied all earlier metadata changes.
     broker.client().create(&format!("after-{name}-{}", topic.partitions[0].leader_epoch), 1);
 }
 
-/// One connection asks for both partitions, so one of them is on another shard.
+/// Asserts that both partitions return `NOT_LEADER`. One of them is not on the connection's shard.
 fn assert_refuses(broker: &Broker, topic: &Topic) {
     let mut client = broker.client();
     for index in 0..2 {
@@ -139,7 +139,7 @@ fn a_node_opens_only_its_own_replicas() {
     assert!(!broker.dir().path().join("t-0").exists());
 }
 
-/// Commits offset 7 on another thread, and returns when that is in the log.
+/// Commits offset 7 on another thread, and returns once the commit is written to the log.
 fn begin_commit(broker: &Broker, mut client: Client) -> std::thread::JoinHandle<ErrorCode> {
     let segment = broker.dir().path().join(format!("{OFFSETS}-0/00000000000000000000.log"));
     let before = std::fs::read(&segment).expect("a segment");
@@ -159,7 +159,7 @@ fn a_coordinator_is_unloaded_and_loaded_with_leadership() {
     assign(&broker, OFFSETS, &[own, OTHER], &[own, OTHER]);
     assert_eq!(committed(&mut client, "g").0, 5);
 
-    // A commit that waits for the other replica ends with the epoch, even if the leader stays.
+    // A commit that waits for the other replica fails on a new epoch, even with the same leader.
     let waiting = begin_commit(&broker, client);
     assign(&broker, OFFSETS, &[own, OTHER], &[own]);
     assert_eq!(waiting.join().expect("an answer"), ErrorCode::NotCoordinator);

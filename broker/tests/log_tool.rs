@@ -1,8 +1,8 @@
-//! `ringlog log dump` and `ringlog log verify`, as a user runs them.
+//! Runs `ringlog log dump` and `ringlog log verify` as a user would.
 //!
-//! `data/kafka-4.3.1` is part of a directory that Apache Kafka wrote, compacted and closed: every
-//! codec, committed and aborted transactions, tombstones, and groups of both protocols.
-//! `data/kafka-4.3.1-compact.txt` is its `DumpLogSegments --print-data-log` of `compact-0`.
+//! `data/kafka-4.3.1` is part of a directory that Apache Kafka wrote, compacted and closed. It has
+//! every codec, committed and aborted transactions, tombstones, and groups of both protocols.
+//! `data/kafka-4.3.1-compact.txt` is Kafka's `DumpLogSegments --print-data-log` of `compact-0`.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files")]
 
 use std::fs;
@@ -33,7 +33,7 @@ fn command(words: &str, path: impl AsRef<Path>) -> Command {
     command
 }
 
-/// The exit code and the JSON lines.
+/// Runs the tool with `--json`. Returns the exit code and the parsed output lines.
 pub fn tool(words: &str, path: impl AsRef<Path>) -> (i32, Vec<Value>) {
     let output = command(words, path).arg("--json").output().expect("it runs");
     let text = String::from_utf8(output.stdout).expect("UTF-8");
@@ -73,7 +73,7 @@ fn a_dump_agrees_with_kafkas() {
         include_str!("data/kafka-4.3.1-compact.txt").lines().filter(is_entry).collect();
     assert_eq!(ours.len(), kafkas.len());
     for (our, kafka) in ours.iter().zip(kafkas) {
-        // Our name of each field, and Kafka's where it differs.
+        // The fields to compare, written as `our_name=kafkaName` where the names differ.
         let names = match our["kind"].as_str().unwrap() {
             "batch" => {
                 "base_offset=baseOffset last_offset=lastOffset count position size crc \
@@ -141,7 +141,7 @@ fn each_kind_of_damage_is_named_with_its_file() {
     check(SEGMENT, "leader epoch 1", |bytes| bytes[15] = 1);
     check(SEGMENT, "batch format", |bytes| bytes[16] = 7);
     check(SEGMENT, "batch length", |bytes| bytes[8] = 0x7f);
-    check(SEGMENT, "or more is due", |bytes| bytes[6] = 0);
+    check(SEGMENT, "or higher", |bytes| bytes[6] = 0);
     check(SEGMENT, "the batch needs", |bytes| _ = bytes.pop());
     check(SEGMENT, "zero bytes", |bytes| bytes.resize(8192, 0));
     check(SEGMENT, "was flushed up to", |bytes| bytes.truncate(first_size(bytes)));
@@ -209,7 +209,7 @@ fn hostile_files_cause_no_panic() {
         for (name, _) in dir.files() {
             let mut bytes = fs::read(Path::new(KAFKA).join(&name)).unwrap();
             let mut from = 0;
-            // Each batch is changed and gets a matching CRC, so that its records are read.
+            // Corrupt each batch and fix its CRC, so that the tool goes on to parse the records.
             while from < bytes.len() {
                 let size = BatchHeader::parse(&bytes[from..]).ok().map(|header| header.size());
                 let size = size.filter(|size| from + size <= bytes.len());

@@ -1,6 +1,6 @@
-//! A real broker in this process, seen by clients over TCP. All of these are one program, since
-//! each program links the whole broker; tests that measure their process's memory are programs of
-//! their own.
+//! Integration tests that talk to a real broker over TCP. They are built as one binary, because
+//! each test binary links the whole broker. A few tests, such as those that measure their process's
+//! memory, are separate binaries.
 
 mod common;
 

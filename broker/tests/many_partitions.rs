@@ -1,7 +1,8 @@
 //! Requests that name many partitions of many shards: each partition is answered once, in the order
 //! asked, and an error in one does not affect the others.
 //!
-//! `RINGLOG_PARTITIONS=10000` is what the long run names; figures are printed with `--nocapture`.
+//! `RINGLOG_PARTITIONS` sets the number of partitions in the largest test (default: 10,000). Use
+//! `--nocapture` to see the timings.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 #![allow(clippy::disallowed_methods, reason = "these tests measure how long an answer takes")]
@@ -31,7 +32,7 @@ use ringlog_wire::api::offset_for_leader_epoch::{
 };
 use ringlog_wire::api::produce::{self, PartitionProduceData, ProduceResponse};
 
-/// Kafka creates no more in one request, for it writes them as one batch.
+/// The most partitions to create per request. Kafka limits this because it writes them as 1 batch.
 const CREATED_MAX: usize = 9000;
 const OK: i16 = 0;
 const OUT_OF_RANGE: i16 = 1;
@@ -40,11 +41,11 @@ const UNKNOWN_PARTITION: i16 = 3;
 const UNKNOWN_EPOCH: i16 = 75;
 const UNKNOWN_ID: i16 = 100;
 
-/// A broker, a topic of many partitions, and what is known of it.
+/// A client, a topic with many partitions, and the topic's expected state.
 struct Bench {
     client: Client,
     topic: Topic,
-    /// Each partition's end.
+    /// The expected log end offset of each partition.
     ends: Vec<i64>,
 }
 
@@ -59,7 +60,7 @@ fn grow(client: &mut Client, name: &str, count: i32) {
     assert_eq!(response.results[0].error_code.code(), OK, "{response:?}");
 }
 
-/// How long something took, where somebody reads it.
+/// Runs `work` and prints how long it took.
 fn timed<T>(what: &str, work: impl FnOnce() -> T) -> T {
     let begun = Instant::now();
     let result = work();
@@ -67,10 +68,10 @@ fn timed<T>(what: &str, work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// 0 to `count` - 1 in an order of no use to anybody, each once; among them numbers of partitions
-/// that there are not.
+/// The partition indexes 0 to `count` - 1 in a scrambled order, mixed with indexes that do not
+/// exist in a topic with `there_are` partitions.
 fn asked(count: usize, there_are: usize) -> Vec<i32> {
-    // No step below divides a power of 10.
+    // 7919 is prime, so each index appears once unless `count` is a multiple of it.
     let mixed = (0..count).map(|n| (n * 7919 + 3) % count);
     let mut indexes = Vec::new();
     for (n, index) in mixed.enumerate() {
@@ -101,7 +102,7 @@ impl Bench {
         Bench { client, topic, ends: vec![0; partitions] }
     }
 
-    /// What a partition is answered with, if nothing else is wrong.
+    /// The expected error code for a valid request to this partition.
     fn code(&self, index: i32) -> i16 {
         if (0..self.ends.len() as i32).contains(&index) { OK } else { UNKNOWN_PARTITION }
     }
@@ -113,7 +114,7 @@ impl Bench {
         }
     }
 
-    /// Produces to all of these, some of it spoilt.
+    /// Produces to all of these partitions. Some of the batches are corrupt.
     fn produce(&mut self, version: i16, indexes: &[i32]) {
         let is_corrupt = |index: i32| index % 7 == 3;
         let mut request = produce_request(-1, &self.topic, 0, Vec::new());
@@ -160,7 +161,7 @@ impl Bench {
         assert_eq!(told, expected);
     }
 
-    /// Fetches all of these in full, some of it out of range or of an epoch that nobody knows.
+    /// Sends a full fetch for these partitions, some with an invalid offset or an unknown epoch.
     fn fetch(&mut self, version: i16, indexes: &[i32]) {
         let far = |index: i32| index % 5 == 4;
         let new = |index: i32| index % 5 == 3;
@@ -210,7 +211,7 @@ impl Bench {
         told.collect()
     }
 
-    /// A session over all of these, in which a few move.
+    /// Opens a fetch session for these partitions, and then appends to a few of them.
     fn session(&mut self, indexes: &[i32]) {
         let at_end = |&index: &i32| {
             let end = usize::try_from(index).ok().and_then(|index| self.ends.get(index));
@@ -231,7 +232,7 @@ impl Bench {
         assert_eq!(told, expected);
         let mut request = fetch_request(&self.topic, &[]);
         (request.session_id, request.session_epoch) = (response.session_id, 1);
-        // What is wrong is told again and again, and nothing else.
+        // Every incremental response repeats the partitions with errors, and omits the idle ones.
         let mut expected = expected;
         expected.retain(|(_, code)| *code != OK);
         let wrong: Vec<_> = expected.into_iter().map(|(index, code)| (index, code, 0)).collect();
@@ -277,7 +278,8 @@ impl Bench {
         assert_eq!(told, self.expected_ends(indexes, new));
     }
 
-    /// Each with its end, but for those of which an epoch is named that is not there yet.
+    /// The expected (index, error code, end offset) of each partition. `new` selects the partitions
+    /// that were requested with a future leader epoch.
     fn expected_ends(&self, asked: &[i32], new: impl Fn(i32) -> bool) -> Vec<(i32, i16, i64)> {
         let expected = asked.iter().map(|&index| {
             let code = self.code_or(index, new(index).then_some(UNKNOWN_EPOCH));
@@ -306,7 +308,7 @@ impl Bench {
         assert_eq!(told, self.expected_ends(indexes, new));
     }
 
-    /// Deletes nothing (to 0), or more than there is.
+    /// Sends DeleteRecords with offset 0 for most partitions, and an offset past the end for some.
     fn delete(&mut self, indexes: &[i32]) {
         let far = |index: i32| index % 5 == 4;
         let partition = |&partition_index: &i32| DeleteRecordsPartition {
@@ -348,8 +350,8 @@ impl Bench {
     }
 }
 
-/// In memory, where there is such a place: on a disk, a partition costs milliseconds of flushes
-/// when it is made, which is not what is tested here.
+/// A data directory in `/dev/shm`, if that exists. On a disk, creating each partition costs
+/// milliseconds of flushes, which these tests are not about.
 fn dir(name: &str) -> Dir {
     let memory = Path::new("/dev/shm");
     match memory.is_dir() {
@@ -377,13 +379,14 @@ fn every_partition_is_answered_once_in_the_order_asked() {
     }
 }
 
-/// A fetch of so many does not look at all of them whenever one moves; it is woken all the same.
+/// A waiting fetch with this many partitions does not recheck all of them after every append. It
+/// must still wake up when enough data has arrived.
 fn wakes_though_it_rests(reader: &mut Client, bench: &mut Bench) {
     for round in 0..3 {
         let from: Vec<_> = (0..).zip(bench.ends.iter().copied()).collect();
         let count = from.len() as i32;
         let mut request = fetch_request(&bench.topic, &from);
-        // Some are not enough, and the last one is.
+        // A single append is smaller than `min_bytes`. It takes several to complete the fetch.
         (request.max_wait_ms, request.min_bytes) = (common::LONG_MS, 300);
         let id = reader.send(&fetch::API, 12, &request);
         for index in [7, 3000, 9999, 5000].map(|index| index % count) {

@@ -53,7 +53,7 @@ fn metadata_high_watermark(client: &mut Client) -> i64 {
 /// files still say that partition 0 starts at offset 8.
 struct StalledRecreation {
     broker: Process,
-    /// A directory in the place of a checkpoint's temporary file.
+    /// A directory at the path of a checkpoint's temporary file, which makes the writes fail.
     obstacle: PathBuf,
     creator: Client,
     correlation_id: i32,
@@ -108,7 +108,7 @@ fn the_controller_runs_ahead_of_the_shards_but_its_answer_waits_for_them() {
         stalled.creator.receive(&create_topics::API, 7, stalled.correlation_id);
     assert_eq!(response.topics[0].error_code, ErrorCode::None);
     assert_topic_is_empty_and_writable(&stalled.broker);
-    assert_eq!(stalled.broker.lines_with("set aside"), [""; 0]);
+    assert_eq!(stalled.broker.lines_with("-stray"), [""; 0]);
 }
 
 #[test]
@@ -116,8 +116,8 @@ fn checkpoint_lines_of_a_deleted_topic_do_not_apply_to_its_successor_after_a_cra
     let dir = Dir::fresh();
     let StalledRecreation { broker, obstacle, .. } = stall_recreation(&dir);
     drop(broker);
-    // A start that cannot remove the lines must not create logs that the next start applies them
-    // to.
+    // If the broker cannot remove the stale checkpoint lines, it must refuse to start. Otherwise it
+    // would create logs to which the next start applies those lines.
     eventually("the killed broker releases the directory", || {
         crate::common::Broker::refusal(dir.path()).contains("offset-checkpoint").then_some(())
     });

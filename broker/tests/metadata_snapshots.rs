@@ -1,4 +1,4 @@
-//! Snapshots of the metadata log: trimming, and starting from intact and damaged ones.
+//! Snapshots of the metadata log: trimming the log, and starting from intact or damaged snapshots.
 
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
 
@@ -14,7 +14,7 @@ const METADATA: &str = "__cluster_metadata-0";
 const KEEP_ALL: &str = "metadata.max.retention.bytes=-1";
 const KEEP_NEWEST: &str = "metadata.max.retention.bytes=0";
 
-/// The metadata directory's files of one kind, oldest first.
+/// The files in the metadata directory that have this extension, oldest first.
 fn files(dir: &Dir, extension: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir.path().join(METADATA)).unwrap().flatten().map(|it| it.path());
     let mut found: Vec<_> =
@@ -23,7 +23,7 @@ fn files(dir: &Dir, extension: &str) -> Vec<PathBuf> {
     found
 }
 
-/// A broker with one snapshot, of a topic that has one record.
+/// Starts a broker that has 1 metadata snapshot. The snapshot includes a topic with 1 record.
 fn snapshotted(retention: &'static str) -> (Broker, Topic) {
     let broker = Broker::start();
     let topic = broker.client().create("before", 1);

@@ -1,5 +1,5 @@
-//! ListOffsets over the wire (rules 55 to 57 of `wire/PROTOCOL.md`), in plain and compressed
-//! batches; each answer was Apache Kafka 4.3.1's first: see `records.rs`.
+//! ListOffsets over the wire (rules 55 to 57 of `wire/PROTOCOL.md`), with plain and compressed
+//! batches. The expected responses were recorded from Apache Kafka 4.3.1, as in `records.rs`.
 
 use crate::common::client::{Topic, offsets_request};
 use crate::common::oracle::Target;
@@ -19,7 +19,7 @@ fn records_at(timestamps: &[i64]) -> Vec<u8> {
     builder.finish()
 }
 
-/// Offsets 0 to 9 in three batches of this compression.
+/// Creates a topic that has offsets 0 to 9 in 3 batches, compressed with `codec`.
 fn filled(target: &Target, codec: Compression) -> Topic {
     let topic = target.topic(&[]);
     let mut client = target.client();

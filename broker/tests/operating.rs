@@ -114,7 +114,7 @@ fn errors_are_counted_under_kafkas_names() {
         timeout_ms: 5000,
         ..DeleteTopicsRequest::default()
     };
-    // Whatever answers, its errors are counted, each as often as it was said.
+    // Errors are counted for every API, once for each occurrence in a response.
     let unknown: DeleteTopicsResponse = client.call(&delete_topics::API, 5, &request);
     assert_eq!(unknown.responses.len(), 2);
     let page = scrape_fresh(&broker);
@@ -181,7 +181,7 @@ fn bad_http_hurts_nobody() {
         let (head, _) = exchange(broker.http(), request);
         assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{head}");
     }
-    // Connections that say nothing, or half of it, make way for one that does.
+    // Connections with no request or a partial one are closed to make room for a new one.
     let idle: Vec<TcpStream> = (0..100)
         .map(|n| {
             let mut stream = TcpStream::connect(broker.http()).expect("it listens");
@@ -192,9 +192,9 @@ fn bad_http_hurts_nobody() {
         .collect();
     let begun = Instant::now();
     assert_eq!(get(&broker, "/health").0, 200);
-    // Waiting for them to time out, 16 at a time, would take 12 s on any machine.
+    // Waiting for the idle connections to time out, 16 at a time, would take at least 12 s.
     assert!(begun.elapsed() < Duration::from_secs(10), "the oldest gives way at once");
-    // They end by themselves.
+    // The broker closes all idle connections without a response.
     for mut stream in idle {
         stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         let mut rest = Vec::new();
@@ -212,7 +212,7 @@ fn an_address_that_was_asked_for_and_is_taken_is_an_error() {
     assert!(why.contains("--http-listen") && why.contains(address), "{why}");
 }
 
-/// Whether the broker serves a new connection.
+/// Opens a connection, and returns it if the broker answers a request on it.
 fn is_served(to: SocketAddr) -> Option<Client> {
     let mut stream = TcpStream::connect(to).ok()?;
     stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");

@@ -1,4 +1,4 @@
-//! What the broker remembers of idempotent producers: within a budget, and across restarts.
+//! The state of idempotent producers stays within its memory budget and survives restarts.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock")]
 
 use std::time::{Duration, Instant};
@@ -62,7 +62,7 @@ fn five_thousand_partitions_restart_quickly_and_checkpoint_without_a_pause() {
     for producer in 0..1000 {
         client.append_to_all(&topic, 0..100, &idempotent(producer, 0, 0, 1));
     }
-    // Checkpoints begin a minute after the start and are spread over half a minute.
+    // Checkpoints start 60 s after startup and are spread over 30 s.
     let (begun, mut waits) = (Instant::now(), Vec::new());
     while begun.elapsed() < Duration::from_secs(90) {
         let sent = Instant::now();

@@ -1,7 +1,7 @@
-//! Produce over the wire, beyond what becomes of one batch: offsets, epochs, headers, the
-//! coordinators' topics, and what an idempotent producer can rely on (rules 11, 16, 23, 24, 28 to
-//! 31, 58 of `wire/PROTOCOL.md`). Those of one shard were put to Apache Kafka 4.3.1 first: see
-//! `records.rs`.
+//! Produce over the wire: offsets, epochs, headers, internal topics, and the guarantees for
+//! idempotent producers (rules 11, 16, 23, 24, 28 to 31, 58 of `wire/PROTOCOL.md`). Batch
+//! validation is tested in `records.rs`, which also shows how the single-shard tests were checked
+//! against Apache Kafka 4.3.1.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use ringlog_wire::client::encode_request;
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Reader, Uuid, header};
 
-/// Two shards, both ways of telling clients of them, and four.
+/// Starts a broker with 2 shards and a broker with 4 shards.
 fn brokers() -> Vec<Broker> {
     let four = Options { shards: 4, memory: "128M", ..Options::default() };
     let options = [Options::two_shards(), four];
@@ -38,7 +38,7 @@ fn codes(response: &ProduceResponse) -> Vec<ErrorCode> {
 
 // --- acks = 0 --------------------------------------------------------------------------------
 
-/// One batch for each of these partitions.
+/// Builds a Produce request with one batch for each of these partitions.
 fn produce_to(acks: i16, topic: &Topic, parts: &[(i32, Vec<u8>)]) -> ProduceRequest {
     let mut request = produce_request(acks, topic, 0, Vec::new());
     let data = |(index, records): &(i32, Vec<u8>)| PartitionProduceData {
@@ -54,11 +54,11 @@ fn rule_11_acks_0_ends_the_connection_whichever_shard_refuses() {
     for broker in brokers() {
         let mut good = broker.client();
         let topic = good.create("t", 8);
-        // Partitions of every shard, whichever one the connection is on.
+        // Try every partition, to cover both the connection's own shard and the other shards.
         for index in 0..8 {
             let mut client = broker.client();
             client.send(&produce::API, 7, &produce_request(0, &topic, index, batch(&[b"heard"])));
-            // No answer before the next request's.
+            // The acks=0 request gets no response, so the next response belongs to this request.
             assert_eq!(client.append(&topic, index, batch(&[b"loud"])), 1);
             client.send(&produce::API, 7, &produce_request(0, &topic, index, vec![1, 2]));
             assert!(client.is_closed(), "partition {index} of {}", broker.options.shards);
@@ -74,7 +74,7 @@ fn rule_11_acks_0_ends_the_connection_whichever_shard_refuses() {
             }
             assert!(client.is_closed(), "partition {index} of {}", broker.options.shards);
         }
-        // All shards refuse at once; the good part of a request is taken all the same.
+        // Batches fail on all shards at once. The request's one valid batch is still appended.
         let mut client = broker.client();
         let mut parts: Vec<_> = (0..7).map(|index| (index, vec![1, 2])).collect();
         parts.push((7, batch(&[b"good"])));
@@ -105,7 +105,7 @@ fn rule_16_offset_and_epoch_are_set_in_place_and_the_crc_stays() {
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
         sent.push(compressed(&plain, codec, 3));
     }
-    // A client may say what it likes of the leader's epoch: the CRC does not cover it.
+    // A client may send any partition leader epoch. The CRC does not cover that field.
     for epoch in [-1, 0, 77, i32::MIN] {
         sent.push(reheaded(&plain, |header| header.partition_leader_epoch = epoch));
     }
@@ -147,7 +147,7 @@ fn rule_16_a_later_epoch_stands_in_later_batches_only() {
     }
 }
 
-/// A record as it is compared: time, key, value, headers.
+/// The compared fields of a record: timestamp, key, value and headers.
 type Told = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Vec<(String, Option<Vec<u8>>)>);
 
 fn records_of(bytes: &[u8]) -> Vec<Told> {
@@ -173,7 +173,7 @@ fn records_of(bytes: &[u8]) -> Vec<Told> {
 fn rule_23_time_deltas_are_varlongs_and_headers_may_be_null() {
     let target = Target::start();
     let now = now_ms();
-    // 50 years between neighbours: more than 32 bits of milliseconds, up and down.
+    // Neighbouring timestamps are decades apart, so the deltas need more than 32 bits and a sign.
     let times = [now, 0, 1 << 40, 1, now - (1 << 33), now];
     let long = vec![b'h'; 70_000];
     type Headers<'a> = &'a [(&'a str, Option<&'a [u8]>)];
@@ -202,7 +202,7 @@ fn rule_23_time_deltas_are_varlongs_and_headers_may_be_null() {
             let stored = fetched(&mut client, &topic, offset);
             assert_eq!(records_of(&stored), expected, "{codec:?} to a topic of {kind}");
         }
-        // By time: the first at or after, though its batch says another time in front.
+        // A timestamp lookup returns the first record whose timestamp is at or after the target.
         for (time, offset) in [(0, 0), (2, 0), (now + 1, -1), (1 << 50, -1)] {
             assert_eq!(client.offset_as(7, &topic, 0, time).offset, offset, "{kind}: {time}");
         }
@@ -226,7 +226,7 @@ fn rule_58_offsets_are_dense_and_the_end_is_the_last_plus_1() {
                 let response: ProduceResponse = client.receive(&produce::API, 9, id);
                 assert_eq!(response.responses[0].partition_responses[0].base_offset, end);
             }
-            // Refusals leave no gap.
+            // A rejected batch leaves no gap in the offsets.
             let bad = client.produce(&topic, 0, reheaded(&plain, |header| header.crc = 1));
             assert_eq!(bad.error_code, ErrorCode::None, "a header's CRC is made right");
             let bad = client.produce(&topic, 0, idempotent(1, 0, -5, 1));
@@ -258,7 +258,7 @@ fn rule_58_offsets_are_dense_and_the_end_is_the_last_plus_1() {
 
 // --- The coordinators' topics ------------------------------------------------------------------
 
-/// Produces as a client of that name.
+/// Sends a Produce request with `name` as the client id.
 fn produce_named(
     client: &mut Client,
     name: Option<&str>,
@@ -271,7 +271,7 @@ fn produce_named(
     client.receive(&produce::API, version, 77)
 }
 
-/// The topic of that name, which may be there already.
+/// Creates an internal topic with 2 partitions, and waits until the broker serves it.
 fn internal_topic(client: &mut Client, name: &str) -> Topic {
     let new = create_topics::CreatableTopic {
         name: name.into(),
@@ -305,7 +305,7 @@ fn rule_24_clients_do_not_write_to_the_coordinators_topics() {
                 let records = builder.finish();
                 produce_to(1, topic, &[(0, records.clone()), (1, records.clone()), (9, records)])
             };
-            // What is not there is not there, whatever its name.
+            // An internal topic that does not exist gets the same error as any unknown topic.
             let absent = Topic { name: name.into(), id: Uuid([9; 16]) };
             let response = produce_named(&mut client, Some("any"), 9, &ask(&absent));
             assert_eq!(
@@ -331,7 +331,7 @@ fn rule_24_clients_do_not_write_to_the_coordinators_topics() {
                 [ErrorCode::None, ErrorCode::None, UnknownTopicOrPartition]
             );
             assert_eq!(client.offset_as(4, &topic, 0, -1).offset, 1);
-            // Reading is no secret.
+            // Any client may read an internal topic.
             assert!(!fetched(&mut client, &topic, 0).is_empty());
             let mut silent = target.client();
             silent.send(&produce::API, 9, &produce_request(0, &topic, 0, batch(&[b"v"])));
@@ -357,7 +357,7 @@ const EXPECTED_CODES: [ErrorCode; 10] = [
     ErrorCode::UnknownTopicId,
 ];
 
-/// Every code that an idempotent producer was answered with is one that it knows how to take.
+/// Asserts that the response has no `UNKNOWN_SERVER_ERROR`, and adds its error codes to `seen`.
 fn check_codes(seen: &mut Vec<ErrorCode>, response: &ProduceResponse) {
     for code in codes(response) {
         assert_ne!(code, UnknownServerError, "rule 28: {response:?}");
@@ -367,7 +367,7 @@ fn check_codes(seen: &mut Vec<ErrorCode>, response: &ProduceResponse) {
     }
 }
 
-/// Good, bad and impossible batches of producer 5.
+/// Valid, out-of-sequence and malformed batches, mostly of producer 5.
 fn idempotent_batches() -> Vec<Vec<u8>> {
     let good = |n| idempotent(5, 0, n, 1);
     let large = reheaded(&batch_of_size(1_100_000), |header| {
@@ -413,7 +413,7 @@ fn rule_28_no_idempotent_batch_is_answered_with_an_unknown_error() {
             }
         }
     }
-    // While its topic comes and goes.
+    // Produce while the topic is repeatedly created and deleted.
     for round in 0..20 {
         let topic = client.create("gone", 4);
         let mut ids = Vec::new();
@@ -430,7 +430,7 @@ fn rule_28_no_idempotent_batch_is_answered_with_an_unknown_error() {
             check_codes(&mut seen, &client.receive(&produce::API, version, id));
         }
     }
-    // While memory is short.
+    // Produce while the broker is short of memory.
     let value = vec![b'x'; 900_000];
     let mut ids = Vec::new();
     for n in 0..60 {
@@ -460,8 +460,8 @@ fn delete_before(client: &mut Client, topic: &Topic, before: i64) {
     assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::None);
 }
 
-/// The producer of `rule_29_…` has written sequences 0 to 5, the last of them at `offset`. Kafka's
-/// snapshots keep the last batch of a producer; those before it are known as long as it runs.
+/// Checks the state of the producer in `rule_29_…`, which has written sequences 0 to 5, the last at
+/// `offset`. Only that batch is retried, because Kafka's snapshots keep only the last batch.
 fn check_remembered(broker: &Broker, topic: &Topic, offset: i64, what: &str) {
     let mut client = broker.client();
     for (case, epoch, sequence, expected) in [
@@ -496,7 +496,7 @@ fn rule_29_producers_are_remembered_over_restarts_crashes_and_deletions() {
     };
     broker = crash(broker);
     check_remembered(&broker, &topic, 5, "after a crash");
-    // Others fill segment after segment; then the producer's records go, and their segment.
+    // Fill several more segments, then delete the segment that has the producer's records.
     let mut client = broker.client();
     for _ in 0..8 {
         client.append(&topic, 0, batch_of_size(400_000));
@@ -510,7 +510,7 @@ fn rule_29_producers_are_remembered_over_restarts_crashes_and_deletions() {
     check_remembered(&broker, &topic, 5, "after a deletion and a stop");
     broker = crash(broker);
     check_remembered(&broker, &topic, 5, "after a deletion and a crash");
-    // All records go.
+    // Delete all records.
     let mut client = broker.client();
     delete_before(&mut client, &topic, -1);
     check_remembered(&broker, &topic, 5, "without a record");
@@ -528,10 +528,10 @@ fn rule_29_a_producer_that_is_silent_for_long_is_forgotten() {
     client.append(&topic, 0, idempotent(31, 2, 0, 1));
     let gap = client.produce(&topic, 0, idempotent(31, 2, 9, 1));
     assert_eq!(gap.error_code, ErrorCode::OutOfOrderSequenceNumber);
-    // A producer is kept for ten checks, which are a second apart at least.
+    // The broker keeps a producer for at least 10 expiration checks, which are at least 1 s apart.
     std::thread::sleep(Duration::from_secs(8));
-    // Rule 26 of `wire/PROTOCOL.md`: nothing is known of it, so any sequence and any epoch is its
-    // first.
+    // Once the producer is forgotten, the broker accepts any sequence and epoch from it (rule 26 of
+    // `wire/PROTOCOL.md`).
     eventually("it is forgotten", || {
         client.produce(&topic, 0, idempotent(31, 0, 9, 1)).error_code.is_none().then_some(())
     });
@@ -552,7 +552,7 @@ fn rule_30_producer_ids_are_new_whatever_the_producer_has() {
         let told: InitProducerIdResponse = client.call(&init_producer_id::API, version, &request);
         (told.error_code, told.producer_id, told.producer_epoch)
     };
-    // Kafka has no ids to give at first.
+    // Just after startup, Kafka has not allocated a block of producer ids yet.
     eventually("there are ids", || (ask(5, -1, -1).0 == ErrorCode::None).then_some(()));
     for version in init_producer_id::API.versions() {
         let (code, first, epoch) = ask(version, -1, -1);
@@ -561,13 +561,13 @@ fn rule_30_producer_ids_are_new_whatever_the_producer_has() {
         if version < 3 {
             continue;
         }
-        // Kafka bumps nothing without a transactional id: a new id, which is what is wanted.
+        // Without a transactional id, Kafka does not bump the epoch. It returns a new producer id.
         for (id, epoch) in [(first, 0), (first, 5), (first, i16::MAX), (0, 0), (1 << 60, 3)] {
             let (code, new, new_epoch) = ask(version, id, epoch);
             assert_eq!((code, new_epoch), (ErrorCode::None, 0), "v{version} {id} {epoch}");
             assert!(seen.insert(new), "{new} is new");
         }
-        // One without the other is no producer's.
+        // A producer id without an epoch is invalid, and so is an epoch without an id.
         for (id, epoch) in [(first, -1), (-1, 0), (-1, 7)] {
             assert_eq!(
                 ask(version, id, epoch),
@@ -584,8 +584,8 @@ fn rule_31_a_pipeline_is_appended_in_its_order_on_every_shard() {
     for broker in brokers() {
         let mut client = broker.client();
         let topic = client.create("t", 6);
-        // Each request has a batch for each partition, some of several records, in every size; the
-        // answers are read when all is sent, or a few behind.
+        // Each request has one batch per partition, with varying sizes and record counts. Responses
+        // are read `lag` requests behind, which for producer 1 means after everything is sent.
         for (producer, lag) in [(1, ROUNDS as usize), (2, 7), (3, 64)] {
             let mut ids = std::collections::VecDeque::new();
             let mut sequences = [0; 6];
@@ -634,7 +634,7 @@ fn rule_31_a_pipeline_is_appended_in_its_order_on_every_shard() {
     }
 }
 
-/// A producer that is not told would send again: each record would be there twice.
+/// Without a response, a producer would retry a batch that was appended, and duplicate its records.
 #[test]
 fn a_clean_stop_answers_all_that_it_has_appended() {
     const PARTITIONS: i32 = 4;
@@ -643,8 +643,8 @@ fn a_clean_stop_answers_all_that_it_has_appended() {
         let topic = client.create("t", PARTITIONS);
         let parts: Vec<_> = (0..PARTITIONS).map(|index| (index, batch_of_size(8000))).collect();
         let request = produce_to(-1, &topic, &parts);
-        // A socket that is closed before all is read from it drops what it has yet to send. So the
-        // answers are read as they come.
+        // A socket that is closed with unread input discards its unsent output. The test therefore
+        // reads the responses as they arrive.
         let mut reader = Client::of(client.stream.try_clone().unwrap());
         let reading = std::thread::spawn(move || {
             let mut answered = [0; PARTITIONS as usize];
@@ -661,7 +661,7 @@ fn a_clean_stop_answers_all_that_it_has_appended() {
             client.send(&produce::API, 13, &request);
         }
         let options = broker.options.clone();
-        // What the shards have not read yet stays unread.
+        // The stop discards requests that the shards have not read yet.
         let dir = broker.stop();
         let answered = reading.join().unwrap();
         let broker = Broker::start_on(dir, options);
@@ -686,7 +686,8 @@ fn unknown_partitions_come_before_all_other_refusals() {
     assert_eq!(client.offset_as(4, &topic, 0, -1).offset, 1);
 }
 
-/// One frame may name thousands of partitions, each with a few bytes that open to a hundred MiB.
+/// The limit on decompressed bytes applies to the whole request. Otherwise one small request could
+/// have thousands of batches that each decompress to 100 MiB.
 #[test]
 fn batches_of_a_request_open_to_a_hundred_mebibytes_together() {
     let broker = Broker::start();

@@ -1,5 +1,5 @@
-//! What clients see: negotiation, versions, and Kafka's rules (`wire/PROTOCOL.md`; "rule" below is
-//! a row there).
+//! The protocol as clients see it: version negotiation, all API versions, and Kafka's behaviour.
+//! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use crate::common::client::{Topic, fetch_request, offsets_request, produce_request};
 use crate::common::records::{self, batch, batch_at, idempotent};
@@ -29,7 +29,7 @@ use ringlog_wire::batch::Compression;
 use ringlog_wire::{ErrorCode, Uuid};
 use std::io::Write;
 
-/// A frame of a request whose body is `body`, whatever the key and version.
+/// Builds a request frame around `body`, without checking the API key or version.
 fn raw_frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let mut frame = Vec::new();
     frame.extend_from_slice(&(8 + body.len() as i32).to_be_bytes());
@@ -52,7 +52,7 @@ fn rule_1_api_versions_of_any_version_is_answered() {
         let expected = [&[0, 0, 0, 7, 0, 35, 0, 0, 0, 1][..], &[0, 18, 0, 0, 0, 4]].concat();
         assert_eq!(answer, expected, "version {version}");
     }
-    // The connection lives on.
+    // The connection is still usable.
     client.create("t", 1);
 }
 
@@ -135,7 +135,7 @@ fn rule_11_pipelined_requests_are_answered_in_order() {
     let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     let topic = client.create("t", 2);
-    // More than may be in flight at once, cheap ones behind those that wait for the disk.
+    // Send more requests than may be in flight, with fast ones behind ones that wait for the disk.
     let mut ids = Vec::new();
     for n in 0..200 {
         let request = produce_request(-1, &topic, n % 2, batch(&[b"v"]));
@@ -225,7 +225,7 @@ fn rule_11_acks_0_has_no_answer_and_its_errors_end_the_connection() {
     let mut client = broker.client();
     let topic = client.create("t", 1);
     client.send(&produce::API, 7, &produce_request(0, &topic, 0, batch(&[b"silent"])));
-    // The next answer is the next request's (rule 11 of `wire/PROTOCOL.md`).
+    // The next response belongs to the next request (rule 11 of `wire/PROTOCOL.md`).
     assert_eq!(client.append(&topic, 0, batch(&[b"loud"])), 1);
     client.send(&produce::API, 7, &produce_request(0, &topic, 9, batch(&[b"nowhere"])));
     assert!(client.is_closed());
@@ -269,7 +269,7 @@ fn produce_refuses_with_kafkas_codes() {
 
 #[test]
 fn a_request_may_be_larger_than_what_is_free() {
-    // 32 MiB of memory, a request of 40 MiB: it must be answered, somehow, in finite time.
+    // A 40 MiB request must get some response, even though the broker has only 32 MiB of memory.
     let broker = Broker::start_with(Options { memory: "32M", ..Options::default() });
     let mut client = broker.client();
     let topic = client.create("t", 40);
@@ -328,7 +328,7 @@ fn metadata_in_every_version_creates_topics() {
         assert_eq!(broker_told.port, i32::from(broker.address().port()));
         assert_eq!(response.controller_id, if version >= 1 { 1 } else { -1 });
         assert_eq!(response.cluster_id.is_some(), version >= 2);
-        // It can be produced to at once.
+        // The new topic accepts records immediately.
         let topic = Topic { name, id: topic.topic_id };
         assert_eq!(client.append(&topic, 2, batch(&[b"v"])), 0);
     }
@@ -351,7 +351,7 @@ fn metadata_creates_the_coordinators_topics_as_they_are_needed() {
     assert_eq!(response.topics[0].error_code, ErrorCode::UnknownTopicOrPartition);
 }
 
-/// Java replaces what is not UTF-8; librdkafka sends names as the system has them.
+/// librdkafka sends the client id in the system's encoding. Kafka tolerates invalid UTF-8 there.
 #[test]
 fn a_name_in_another_encoding_is_no_reason_to_leave() {
     let broker = Broker::start();
@@ -442,7 +442,7 @@ fn rule_61_a_topic_that_comes_back_has_another_id() {
     client.delete("t");
     let second = client.create("t", 1);
     assert_ne!(second.id, first.id);
-    // Nothing of the first is left, and nothing reaches the second by the first one's id.
+    // The new topic is empty, and requests with the old topic id do not reach it.
     assert_eq!(client.offset_as(4, &second, 0, -1).offset, 0);
     let refused = client.produce_as(13, -1, &first, 0, batch(&[b"v"]));
     assert_eq!(refused.error_code, ErrorCode::UnknownTopicId);
@@ -465,7 +465,7 @@ fn rules_9_and_10_headers_and_tags_that_we_do_not_know() {
     let (_, body) = ringlog_wire::header::parse_response(&metadata::API, 12, &answer).unwrap();
     let told = MetadataResponse::decode(12, body).unwrap();
     assert_eq!((told.topics.len(), told.topics[0].error_code), (1, ErrorCode::None));
-    // Tags that do not ascend, or say more than there is, end the connection.
+    // The broker closes the connection if tags are not ascending or a field overstates its size.
     for tags in [&[2, 5, 0, 5, 0][..], &[1, 5, 9]] {
         let body = [&header[..], &[1, 0, 0], tags].concat();
         let mut client = broker.client();
@@ -483,11 +483,11 @@ fn offsets_by_time_and_special_timestamps() {
     let topic = client.create("t", 1);
     let empty = client.offset_as(7, &topic, 0, MAX_TIMESTAMP);
     assert_eq!((empty.error_code, empty.offset, empty.timestamp), (ErrorCode::None, -1, -1));
-    // Offsets 0-2 at 1000.., 3-4 at 5000.., 5 at 2000.
+    // Offsets 0-2 have timestamps from 1000, offsets 3-4 from 5000, and offset 5 has 2000.
     client.append(&topic, 0, batch_at(1000, &[b"0", b"1", b"2"]));
     client.append(&topic, 0, batch_at(5000, &[b"3", b"4"]));
     client.append(&topic, 0, batch_at(2000, &[b"5"]));
-    // (timestamp, first version, offset, timestamp of the answer)
+    // (requested timestamp, first version that supports it, expected offset, expected timestamp)
     let cases = [
         (list_offsets::LATEST, 1, 6, -1),
         (list_offsets::EARLIEST, 1, 0, -1),
@@ -576,7 +576,7 @@ fn topics_are_created_and_deleted_in_every_version() {
             let seen = ask_metadata(&mut client, 12, &[&name], false);
             let id = seen.topics[0].topic_id;
             let state = match delete_version {
-                // By name and by id in turn.
+                // Alternate between deleting by id and by name.
                 6 if version % 2 == 0 => DeleteTopicState { name: None, topic_id: id },
                 _ => DeleteTopicState { name: Some(name.clone()), topic_id: Uuid::ZERO },
             };
@@ -666,7 +666,7 @@ fn deletions_are_refused_with_kafkas_codes() {
         let told: Vec<_> = response.responses.iter().map(|t| t.error_code).collect();
         assert_eq!(told, codes, "{response:?}");
     }
-    // What is deleted is gone for producers and consumers alike.
+    // Produce and Fetch both report the deleted topic as unknown.
     assert_eq!(client.produce(&a, 0, batch(&[b"v"])).error_code, UnknownTopicOrPartition);
     assert_eq!(client.fetch(&a, 0, 0).error_code, UnknownTopicOrPartition);
     assert_eq!(client.fetch_as(13, &fetch_request(&a, &[(0, 0)])).error_code, UnknownTopicId);
@@ -748,12 +748,12 @@ fn rules_27_and_31_sequences_wrap_and_a_pipeline_keeps_its_order() {
     let mut client = broker.client();
     let topic = client.create("t", 2);
     let (_, id, _) = producer_id(&mut client, 5, None);
-    // Nothing is known of the producer: any first sequence is taken (rule 26 of
-    // `wire/PROTOCOL.md`); MAX is followed by 0 (rule 27).
+    // An unknown producer may start at any sequence (rule 26 of `wire/PROTOCOL.md`). The sequence
+    // wraps from `i32::MAX` to 0 (rule 27).
     assert_eq!(client.append(&topic, 0, idempotent(id, 0, i32::MAX - 1, 2)), 0);
     assert_eq!(client.append(&topic, 0, idempotent(id, 0, 0, 1)), 2);
     assert_eq!(client.append(&topic, 0, idempotent(id, 0, 1, 1)), 3);
-    // Rule 31 of `wire/PROTOCOL.md`, here and over the bus.
+    // Order is kept on the connection's shard and on the other one (rule 31 of `wire/PROTOCOL.md`).
     let (_, id, _) = producer_id(&mut client, 5, None);
     let mut ids = Vec::new();
     for sequence in 0..50 {

@@ -1,6 +1,6 @@
-//! What becomes of a produced batch: Kafka's rules 14 to 28 (`wire/PROTOCOL.md`), over the wire,
-//! with batches made by hand. Each case was put to Apache Kafka 4.3.1 first:
-//! `RINGLOG_ORACLE=127.0.0.1:9092 cargo test -p ringlog --test broker records` does so again.
+//! Validation and storage of produced batches (rules 14 to 28 of `wire/PROTOCOL.md`), tested with
+//! hand-made batches. Each case was first run against Apache Kafka 4.3.1. To repeat that, run
+//! `RINGLOG_ORACLE=127.0.0.1:9092 cargo test -p ringlog --test broker records`.
 
 use std::io::Write;
 
@@ -17,7 +17,7 @@ use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Compression, HEADER
 const CODECS: [Compression; 4] =
     [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-/// Records with these timestamps, and a key if their place says so.
+/// A batch of records with these timestamps. `has_key` selects by index which records get a key.
 fn records_at(timestamps: &[i64], has_key: impl Fn(usize) -> bool) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     for (at, timestamp) in timestamps.iter().enumerate() {
@@ -73,12 +73,12 @@ fn rule_14_one_batch_of_magic_2_and_zstd_from_v7_on() {
 
 type Change = fn(&mut ringlog_wire::batch::BatchHeader);
 
-/// Three records, with another header.
+/// A batch of 3 records, with a modified header.
 fn header(change: Change) -> Vec<u8> {
     reheaded(&good(), change)
 }
 
-/// Three compressed records, with a modified header.
+/// A compressed batch of 3 records, with a modified header.
 fn small(change: Change) -> Vec<u8> {
     reheaded(&compressed(&good(), Compression::Lz4, 0), change)
 }
@@ -195,7 +195,7 @@ fn rule_15_headers_that_promise_what_they_may_not() {
     );
 }
 
-/// A record of these bytes, without its length.
+/// Builds a batch body from raw records, by putting a length prefix before each.
 fn raw_body(records: &[&[u8]]) -> Vec<u8> {
     let mut body = Vec::new();
     for record in records {
@@ -206,8 +206,8 @@ fn raw_body(records: &[&[u8]]) -> Vec<u8> {
     body
 }
 
-/// Three records of these bytes: attributes, timestamp delta, offset delta, key length, value
-/// length, headers.
+/// A batch of 3 raw records: [`FIRST`], `second` and `third`. Each has the attributes, timestamp
+/// delta, offset delta, key length, value length, value and header count.
 fn three(second: &[u8], third: &[u8]) -> Vec<u8> {
     rebodied(&good(), Compression::None, &raw_body(&[FIRST, second, third]))
 }
@@ -223,7 +223,7 @@ fn rule_15_records_that_contradict() {
         let gzip = gzipped(batch.body());
         let plain = case(what, bytes.clone(), expected);
         let gzip = case(what, rebodied(&good(), Compression::Gzip, &gzip), expected);
-        // Kafka stores wrong offset deltas, or, in a compressed batch, fails on them.
+        // Kafka accepts wrong offset deltas in a plain batch, but fails on a compressed one.
         match what.starts_with("offset") {
             true => cases.extend([
                 plain.but_kafka_says("NONE"),
@@ -286,9 +286,9 @@ fn rule_20_streams_that_are_not_what_they_say() {
     let target = Target::start();
     let topic = target.topic(&[]);
     let mut cases = Vec::new();
-    // What Kafka says to a stream that: is cut; has garbage behind it; has none of it; is empty;
-    // comes twice. -1 makes an idempotent producer start over (rule 28 of `wire/PROTOCOL.md`), and
-    // what Java passes over behind a stream other readers do not: 87 says that the batch is bad.
+    // Kafka's responses to a stream that is truncated, followed by garbage, only garbage, empty, or
+    // repeated. Ringlog always returns INVALID_RECORD, because UNKNOWN_SERVER_ERROR resets an
+    // idempotent producer (rule 28 of `wire/PROTOCOL.md`) and only Java skips trailing bytes.
     let kafka = [
         (
             Compression::Gzip,
@@ -451,7 +451,7 @@ fn rule_18_timestamps_and_keys_of_compacted_topics() {
     }
 }
 
-/// The first stored batch of a topic at or after `offset`: its header.
+/// The header of the first stored batch at or after `offset`.
 fn stored(target: &Target, topic: &Topic, offset: i64) -> ringlog_wire::batch::BatchHeader {
     let mut client = target.client();
     let bytes = crate::common::eventually("the batch can be fetched", || {
@@ -481,7 +481,7 @@ fn rule_17_log_append_time() {
             case("any timestamps", far, "NONE +time"),
         ],
     );
-    // The newest batch shall have a time of its own.
+    // Make sure that the next batch gets a later log append time than the earlier ones.
     std::thread::sleep(std::time::Duration::from_millis(5));
     check(
         &target,
@@ -499,13 +499,13 @@ fn rule_17_log_append_time() {
         assert_eq!(header.base_offset, offset);
     }
     assert_eq!(stored(&target, &topic, 0).base_timestamp, 1000, "what the client sent is kept");
-    // A duplicate is answered with the time of the original.
+    // The response to a duplicate has the log append time of the original batch.
     let mut client = target.client();
     let original = stored(&target, &topic, 9).max_timestamp;
     std::thread::sleep(std::time::Duration::from_millis(20));
     let again = client.produce(&topic, 0, once);
     assert_eq!((again.base_offset, again.log_append_time_ms), (9, original));
-    // By time: the batch's, for every record of it.
+    // Timestamp lookups use the batch's log append time for all of its records.
     let times = [0, 3, 6].map(|offset| stored(&target, &topic, offset).max_timestamp);
     let answer = client.offset_as(7, &topic, 0, times[0]);
     assert_eq!((answer.offset, answer.timestamp), (0, times[0]));
@@ -594,7 +594,7 @@ fn rule_19_sizes() {
     );
 }
 
-/// A batch worth compressing, of an idempotent producer.
+/// A compressible batch from an idempotent producer.
 fn large() -> Vec<u8> {
     let now = now_ms();
     let text: Vec<Vec<u8>> = (0..200).map(|n| format!("value {n} of many").into_bytes()).collect();
@@ -636,7 +636,7 @@ fn rule_20_recompression() {
                 )
             };
             assert_eq!(told(&header), told(&want), "{kind} from {from:?}");
-            // The same codec is kept as it was sent.
+            // A batch that already uses the topic's codec is stored unchanged.
             if from as i16 == codec {
                 let (sent, _) = Batch::parse(&bytes).unwrap();
                 assert_eq!(header.crc, sent.header().crc);
@@ -655,7 +655,7 @@ fn rule_20_recompression() {
         ("cleanup.policy", "compact"),
     ]);
     check(&target, &topic, vec![case("no keys", good(), "INVALID_RECORD [0, 1, 2]")]);
-    // What is not idempotent has no sequence, before and after.
+    // A batch without a producer id still has no sequence number after recompression.
     let topic = target.topic(&[("compression.type", "zstd"), ("compression.zstd.level", "22")]);
     check(
         &target,
@@ -705,10 +705,10 @@ fn rule_21_acks() {
     }
     assert_eq!(asked(&mut client, 1, &topic), ErrorCode::None);
     let strict = target.topic(&[("min.insync.replicas", "2")]);
-    // It asks for no more replicas in sync than there are.
+    // The effective `min.insync.replicas` is capped at the number of replicas.
     assert_eq!(asked(&mut client, -1, &strict), ErrorCode::None);
     assert_eq!(asked(&mut client, 1, &strict), ErrorCode::None);
-    // acks = 0 has no answer; an error ends the connection.
+    // acks=0 gets no response, so the broker reports an error by closing the connection.
     client.send(&produce::API, 9, &produce_request(0, &topic, 0, good()));
     client.send(&produce::API, 9, &produce_request(0, &topic, 0, vec![1]));
     assert!(client.is_closed(), "rule 11");

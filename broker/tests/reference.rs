@@ -20,7 +20,7 @@ use crate::common::{Broker, Options};
 
 const UPDATE: &str = "UPDATE_REFERENCE=1 cargo test --test broker reference";
 
-/// Compares a page with the text that it should have, or rewrites it.
+/// Compares a page with its expected text. With `UPDATE_REFERENCE=1`, rewrites the page instead.
 fn check_page(name: &str, body: &str) {
     let expected = format!("<!-- Generated from the code. To update it: {UPDATE} -->\n\n{body}");
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference").join(name);
@@ -86,11 +86,11 @@ fn flag_row(argument: &Arg) -> [String; 4] {
     [code(&usage), variable.unwrap_or_default(), default, description]
 }
 
-/// The section of a command, and then those of its subcommands. `path` is how a user calls it.
+/// Renders the sections of a command and its subcommands. `path` is the command as a user types it.
 fn command_sections(command: &Command, path: &str) -> String {
     let about = command.get_long_about().or(command.get_about()).expect("a description");
     let mut out = format!("\n## `{path}`\n\n{}\n", sentence(about));
-    // `check` has the options of the broker, which are listed once.
+    // `ringlog check` takes the same options as the broker, so they are not listed again.
     let arguments: Vec<_> = command.get_arguments().filter(|_| path != "ringlog check").collect();
     let mut headings = Vec::new();
     for heading in arguments.iter().map(|argument| argument.get_help_heading()) {

@@ -52,7 +52,7 @@ fn by_default_segments_expire_after_seven_days_and_their_files_wait() {
     let broker = start();
     let mut client = broker.client();
     let topic = create_with(&mut client, "t", &[("segment.ms", "1000")]);
-    // The last record shares its segment with a younger one.
+    // The 30-day-old record does not expire, because it shares a segment with the 6-day-old one.
     for age_days in [9, 8, 6, 30] {
         client.append(&topic, 0, batch_at(now_ms() - age_days * DAY_MS, &[b"v"]));
     }

@@ -1,5 +1,5 @@
-//! Requests about ACLs, SASL, tokens, quotas and credentials to a broker that has none of them.
-//! The codes are Apache Kafka 4.3.1's; `RINGLOG_ORACLE` runs the same tests against it.
+//! Requests about ACLs, SASL, tokens, quotas and credentials, sent to a broker without these
+//! features. The expected codes are those of Apache Kafka 4.3.1 (see `RINGLOG_ORACLE`).
 
 use ringlog_wire::ErrorCode::{
     self, DelegationTokenRequestNotAllowed, DuplicateResource, IllegalSaslState, InvalidRequest,
@@ -152,7 +152,7 @@ fn a_quota_can_be_removed_but_not_set() {
     let response = check(&mut target.client(), &API, &removal, &[]);
     assert_eq!(response.entries[0].entity, removal.entries[0].entity);
     check(&mut target.client(), &API, &request("rack", true), &[InvalidRequest]);
-    // Kafka would store it.
+    // This case always runs against Ringlog, because Kafka would store the quota.
     check(&mut Broker::start().client(), &API, &request("user", false), &[InvalidRequest]);
 }
 
@@ -179,7 +179,7 @@ fn a_scram_credential_can_be_neither_deleted_nor_stored() {
             ..Default::default()
         }],
     };
-    // Kafka would store the second.
+    // This test always runs against Ringlog, because Kafka would store the new credential.
     let (broker, errors) = (Broker::start(), [ResourceNotFound, UnsupportedSaslMechanism]);
     check::<AlterUserScramCredentialsResponse>(&mut broker.client(), &API, &request, &errors);
 }

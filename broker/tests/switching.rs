@@ -1,4 +1,4 @@
-//! Directories of Apache Kafka that a broker has to refuse. A start and `ringlog check` run as
+//! Apache Kafka data directories that a broker must refuse. The broker and `ringlog check` run as
 //! processes, and must give the same verdict without changing anything.
 #![allow(clippy::disallowed_methods, reason = "a test looks at files from outside")]
 
@@ -15,7 +15,7 @@ const META: (&str, &str) = (
 );
 const MARKER: (&str, &str) = (".kafka_cleanshutdown", r#"{"version":0,"brokerEpoch":17}"#);
 const SEGMENT: (&str, &str) = ("orders-0/00000000000000000000.log", "records");
-/// No controller listens there: these directories are refused before one is needed.
+/// No controller listens at this address. The broker refuses the directories before it needs one.
 const JOIN: &str = "--join 127.0.0.1:1";
 const JOIN_WITH_RETENTION: &str = "--join 127.0.0.1:1 --set log.retention.ms=-1";
 
@@ -32,7 +32,7 @@ fn contents(dir: &Dir) -> BTreeMap<String, Vec<u8>> {
     dir.files().iter().map(|(name, _)| (name.clone(), read(name))).collect()
 }
 
-/// Runs `ringlog`, and returns whether it has succeeded and all that it has printed.
+/// Runs `ringlog`. Returns whether it succeeded, and its standard output and standard error.
 fn run(command: Option<&str>, dir: &Dir, flags: &str) -> (bool, String) {
     let mut ringlog = Command::new("timeout");
     ringlog.args(["60", env!("CARGO_BIN_EXE_ringlog")]).args(command);

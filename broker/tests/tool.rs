@@ -1,4 +1,4 @@
-//! The program itself, run as people run it: `ringlog topic`, its log lines, its metrics address.
+//! Runs the `ringlog` binary as users do, to test `ringlog topic`, log lines and the HTTP address.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 use std::io::{BufRead, BufReader, Read};
@@ -9,7 +9,7 @@ use crate::common::{Broker, Dir, Options, eventually, free_ports};
 
 const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
 
-/// `ringlog topic …` against a broker: exit code, standard output, standard error.
+/// Runs `ringlog topic …` against a broker. Returns the exit code, stdout and stderr.
 fn topic(broker: &Broker, args: &[&str]) -> (i32, String, String) {
     let bootstrap = broker.address().to_string();
     told(Command::new(RINGLOG).arg("topic").args(args).args(["--bootstrap-server", &bootstrap]))
@@ -60,7 +60,7 @@ fn topics_are_looked_after_from_the_command_line() {
     assert!(lines[2].contains("PARTITION") && lines[2].contains("LEADER"), "{out}");
     assert!(lines[5].trim_start().starts_with("2 "), "{out}");
     bad(&["describe", "--topic", "nope"], "does not exist");
-    let altered = "topic orders has its settings\n";
+    let altered = "updated the settings of topic orders\n";
     good(&["alter", "--topic", "orders", "--config", "retention.ms=60000"], altered);
     let own = |expected: &[&str]| {
         let (_, out, _) = topic(&broker, &["describe", "--topic", "orders"]);
@@ -101,7 +101,7 @@ struct Program {
 }
 
 impl Program {
-    /// On ports of the system's choice, and with these arguments.
+    /// Starts `ringlog` with these arguments, on ports that the system picks.
     fn start(args: &[&str]) -> Program {
         Program::start_on("127.0.0.1:0", "1", args)
     }
@@ -117,7 +117,7 @@ impl Program {
         Program { child, errors, _dir: dir }
     }
 
-    /// Its next log lines, up to the one that has `word` in it.
+    /// Reads log lines up to and including the first one that contains `word`.
     fn lines_until(&mut self, word: &str) -> Vec<String> {
         let mut lines = Vec::new();
         loop {
@@ -187,7 +187,7 @@ fn text_log_lines_have_no_colours_in_a_file_and_are_filtered() {
 
 const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/ringlog.toml");
 
-/// `ringlog ARGS --config my.toml`, in a directory where that file holds `text`.
+/// Writes `text` to `my.toml` in `dir`, and builds the command `ringlog ARGS --config my.toml`.
 fn with_file(dir: &Dir, text: &str, args: &[&str]) -> Command {
     std::fs::create_dir_all(dir.path()).expect("a directory");
     std::fs::write(dir.path().join("my.toml"), text).expect("a file");
@@ -247,7 +247,7 @@ fn an_error_names_the_line_the_variable_or_the_flag_that_gave_the_value() {
 #[test]
 fn an_unwritable_data_directory_gets_the_advice_of_check() {
     let dir = Dir::fresh();
-    // Not even root can write there.
+    // Not even root can create a directory in `/sys`.
     let mut command = with_file(&dir, "data-dir = '/sys/ringlog'\nhttp-listen = 'none'", &[]);
     assert_fails_with(&mut command, "my.toml:1: data-dir /sys/ringlog: ");
     assert!(told(&mut command).2.contains("give it to the user that runs ringlog"));

@@ -1,9 +1,8 @@
-//! Transactions in the log, over the wire: what ends them, what readers of committed records see,
-//! and what is left of them after a restart (rules 24, 26, 33, 35, 36, 38, 39, 43, 49b, 55 of
-//! `wire/PROTOCOL.md`).
+//! Transactions in a partition's log: markers, what `read_committed` consumers see, and the state
+//! after a restart (rules 24, 26, 33, 35, 36, 38, 39, 43, 49b, 55 of `wire/PROTOCOL.md`).
 //!
-//! The brokers do not ask transactions' coordinators (`transaction.partition.verification.enable`),
-//! and markers come in by WriteTxnMarkers, as `kafka-transactions abort` sends them.
+//! Most tests bypass the coordinator by disabling `transaction.partition.verification.enable`. They
+//! send markers with WriteTxnMarkers, as `kafka-transactions abort` does.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
 
 use std::time::{Duration, Instant};
@@ -34,7 +33,7 @@ fn unverified(shards: usize) -> Options {
     Options { shards, memory: "128M", set, ..Options::default() }
 }
 
-/// One shard, and three with the bus between the connection and the partitions.
+/// Starts brokers with 1 and 3 shards. With 3, some partitions are not on the connection's shard.
 fn brokers() -> Vec<Broker> {
     let options = [unverified(1), unverified(3)];
     options.into_iter().map(Broker::start_with).collect()
@@ -48,11 +47,11 @@ fn transactional(producer: (i64, i16), sequence: i32, values: &[&[u8]]) -> Vec<u
         transactional: true,
         ..BatchOptions::default()
     };
-    // Markers carry the broker's time: from another one, they would begin a segment.
+    // Use the current time, as markers do. After old records, a marker would roll the segment.
     build(options, now_ms(), values)
 }
 
-/// A batch in no transaction.
+/// A non-transactional batch.
 fn plain(values: &[&[u8]]) -> Vec<u8> {
     batch_at(now_ms(), values)
 }
@@ -62,7 +61,7 @@ fn in_transaction(topic: &Topic, index: i32, records: Vec<u8>) -> ProduceRequest
     ProduceRequest { transactional_id: id, ..produce_request(-1, topic, index, records) }
 }
 
-/// Produces in a transaction; the first offset, or why not.
+/// Produces with a transactional id. Returns the base offset or the error code.
 fn produce(
     client: &mut Client,
     topic: &Topic,
@@ -75,7 +74,7 @@ fn produce(
     if data.error_code.is_none() { Ok(data.base_offset) } else { Err(data.error_code) }
 }
 
-/// A marker as its coordinator sends it.
+/// The fields of a transaction marker, as a coordinator sends them.
 #[derive(Clone, Copy)]
 struct End {
     producer: (i64, i16),
@@ -125,8 +124,8 @@ fn read_committed(client: &mut Client, topic: &Topic, index: i32, from: i64) -> 
     client.fetch_as(12, &committed(topic, index, from))
 }
 
-/// The values that a consumer of committed records would hand on: it skips what the list names,
-/// until that producer's next marker.
+/// The records that a `read_committed` consumer would deliver. It skips each listed aborted
+/// transaction up to that producer's next marker.
 fn visible(data: &PartitionData) -> Vec<(i64, Vec<u8>)> {
     let mut aborted = data.aborted_transactions.clone().expect("a list (rule 49b)");
     aborted.sort_by_key(|txn| txn.first_offset);
@@ -149,7 +148,7 @@ fn visible(data: &PartitionData) -> Vec<(i64, Vec<u8>)> {
     found
 }
 
-/// Where each batch ends.
+/// The end offset (exclusive) of each batch in the response.
 fn ends(data: &PartitionData) -> Vec<i64> {
     let (mut found, mut rest) = (Vec::new(), &data.records.as_ref().expect("rule 44")[..]);
     while !rest.is_empty() {
@@ -204,7 +203,7 @@ fn rule_38_and_39_readers_of_committed_records_see_what_is_decided() {
             assert_eq!((marks(&nothing), values(&nothing).len()), ((0, 5), 0));
             assert_eq!(nothing.aborted_transactions, Some(vec![]));
             assert_eq!(End::commit(B).write(&mut client, &topic, &[index]), [ErrorCode::None]);
-            // What B committed waits for A.
+            // B's committed record stays invisible while A's earlier transaction is open.
             let nothing = read_committed(&mut client, &topic, index, 0);
             assert_eq!((marks(&nothing), values(&nothing).len()), ((0, 6), 0));
             let latest_of = [0, 1].map(|level| latest(&mut client, &topic, index, level));
@@ -216,7 +215,7 @@ fn rule_38_and_39_readers_of_committed_records_see_what_is_decided() {
             let list = all.aborted_transactions.unwrap();
             let list: Vec<_> = list.iter().map(|txn| (txn.producer_id, txn.first_offset)).collect();
             assert_eq!(list, [(A.0, 0)]);
-            // Behind what A wrote, nothing is aborted; its marker comes with the rest.
+            // A fetch that starts at A's abort marker still lists A's transaction as aborted.
             let rest = read_committed(&mut client, &topic, index, 6);
             assert_eq!(rest.aborted_transactions.as_ref().unwrap().len(), 1);
             let plain = client.fetch(&topic, index, 0);
@@ -242,7 +241,8 @@ fn rule_38_the_bound_is_exclusive_and_cuts_a_fetch() {
     assert_eq!(read_committed(&mut client, &topic, 0, 4).error_code, ErrorCode::None);
     let beyond = read_committed(&mut client, &topic, 0, 5).error_code;
     assert_eq!(beyond, ErrorCode::OffsetOutOfRange);
-    // Records are deleted past where the transaction begins: the log's start is decided.
+    // Deleting records past the open transaction's start moves the last stable offset up with the
+    // log start offset.
     let name = topic.name.clone();
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 3 }];
     let topics = vec![DeleteRecordsTopic { name, partitions }];
@@ -259,7 +259,7 @@ fn rule_45_a_reader_of_committed_records_waits_for_the_marker() {
         let topic = writer.create("t", 3);
         for index in 0..3 {
             produce(&mut writer, &topic, index, transactional(A, 0, &[b"first"])).unwrap();
-            // More than is wanted is there, but may not be told: the wait is whole.
+            // The log has enough bytes, but they are uncommitted, so the fetch times out.
             let begun = Instant::now();
             let request = FetchRequest { max_wait_ms: 300, ..committed(&topic, index, 0) };
             assert_eq!(values(&reader.fetch_as(12, &request)).len(), 0);
@@ -367,7 +367,7 @@ fn one_request_ends_transactions_of_many_partitions() {
             produce(&mut client, &topic, *index, transactional(of, 0, &[b"v"])).unwrap();
         }
     }
-    // A producer that is named twice is answered once.
+    // A producer that appears twice in the request gets only one entry in the response.
     let markers = vec![
         End::abort(A).marker(&topic, &all[..5]),
         End::commit(B).marker(&topic, &all),
@@ -403,7 +403,7 @@ fn what_a_request_with_transactional_records_must_have() {
         for data in &response.responses[0].partition_responses {
             assert_eq!(data.error_code, ErrorCode::InvalidProducerIdMapping);
         }
-        // Kafka leaves acks to the client; and an id without a transaction means nothing.
+        // As in Kafka, transactions may use acks=1, and plain batches ignore the transactional id.
         for (acks, sequence) in [(1, 0), (-1, 1)] {
             let records = transactional(A, sequence, &[b"v"]);
             let request = ProduceRequest { acks, ..in_transaction(&topic, 2, records) };
@@ -435,7 +435,7 @@ fn rule_33_nothing_is_appended_that_no_coordinator_knows_of() {
             silent.send(&produce::API, 11, &request);
             assert!(silent.is_closed(), "acks = 0 is told by the end of the connection");
             assert_eq!(latest(&mut client, &topic, index, 0), 0);
-            // What is in no transaction goes on.
+            // Non-transactional batches are still accepted.
             assert_eq!(client.append(&topic, index, plain(&[b"plain"])), 0);
         }
     }
@@ -464,7 +464,8 @@ fn rule_43_producers_are_described_with_their_transactions() {
     }
 }
 
-/// Transactions of 8 KiB, the odd ones aborted, up to the third segment; one is left open.
+/// Fills the log up to its third segment with transactions of 8 KB, and aborts every second one.
+/// Then leaves one transaction open and returns its offset.
 fn fill(client: &mut Client, topic: &Topic) -> i64 {
     let value = vec![b'x'; 8000];
     for n in 0..300 {
@@ -477,7 +478,7 @@ fn fill(client: &mut Client, topic: &Topic) -> i64 {
     open
 }
 
-/// Reads all that is committed, fetch by fetch: the offsets of what a consumer hands on.
+/// Reads the whole partition with `read_committed`. Returns the offsets of the delivered records.
 fn drain(client: &mut Client, topic: &Topic) -> Vec<i64> {
     let (mut from, mut found) = (0, Vec::new());
     loop {

@@ -1,4 +1,4 @@
-//! Transactions of a real broker, by raw frames: both versions of them (KIP-890).
+//! Both versions of the transaction protocol (KIP-890), tested with raw requests to a real broker.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
@@ -123,7 +123,7 @@ impl Producer {
             transactional: true,
             ..BatchOptions::default()
         };
-        // Old records and new markers would not share a segment.
+        // Use the current time, as markers do. After old records, a marker would roll the segment.
         let records = build(options, now_ms(), &[value.as_bytes()]);
         let mut request = produce_request(-1, topic, index, records);
         request.transactional_id = Some(self.id.clone());
@@ -151,7 +151,8 @@ impl Producer {
     }
 }
 
-/// What a reader of committed records may see and is told of aborted transactions.
+/// Fetches with `read_committed`. Returns the values (including aborted ones), the last stable
+/// offset and the number of aborted transactions.
 fn committed(broker: &Broker, topic: &Topic, index: i32) -> (Vec<String>, i64, usize) {
     let mut client = broker.client();
     let ask = fetch_request(topic, &[(index, 0)]);
@@ -166,7 +167,7 @@ fn committed(broker: &Broker, topic: &Topic, index: i32) -> (Vec<String>, i64, u
     (seen, told.last_stable_offset, aborted.len())
 }
 
-/// Once the markers are written.
+/// Waits until the last stable offset is `end`. Returns the values and the number of aborts.
 fn settled(broker: &Broker, topic: &Topic, index: i32, end: i64) -> (Vec<String>, usize) {
     eventually("the last stable offset", || {
         let (values, stable, aborted) = committed(broker, topic, index);
@@ -224,7 +225,7 @@ fn rule_34_version_2_of_transactions_adds_partitions_by_itself() {
                 settled(&broker, &topic, index, 2 * (round + 1));
             }
         }
-        // An abort where nothing is open is fine.
+        // Aborting succeeds even if no transaction is open.
         assert_eq!(producer.end(&broker, 5, false), ErrorCode::None);
     }
 }
@@ -330,7 +331,7 @@ fn try_to_commit_offset(
     told.topics[0].partitions[0].error_code
 }
 
-/// The group's offset, for those that only want decided ones.
+/// Fetches the committed offset of group `g` with `require_stable`.
 fn stable_offset(broker: &Broker, topic: &Topic) -> Result<i64, ErrorCode> {
     let request = OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {
@@ -443,7 +444,7 @@ fn rule_76_compacted_logs_restore_committed_aborted_and_open_transactions() {
     assert_eq!(settled(&broker, &topic, 0, 2), (vec!["v1".to_string()], 0));
 }
 
-/// Their markers have nowhere to go, so each ends as soon as its decision is durable.
+/// A deleted topic needs no markers, so each transaction ends as soon as its decision is durable.
 #[test]
 fn transactions_of_a_deleted_topic_end() {
     let set = vec!["transaction.state.log.num.partitions=1"];

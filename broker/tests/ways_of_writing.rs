@@ -1,6 +1,6 @@
-//! `io = auto`: small writes go through the page cache and large ones past it, in one file, and
-//! what is read back is what was written. `io = direct`: more logs write than the disk is given at
-//! a time.
+//! With `io = auto`, small writes use the page cache and large writes use direct I/O on the same
+//! file, and the data must read back unchanged. With `io = direct`, more logs write at the same
+//! time than the disk scheduler admits.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
 
 use std::time::Duration;
@@ -12,17 +12,17 @@ use crate::common::{Broker, Options};
 use ringlog_broker::config::Io;
 use ringlog_wire::api::produce::{self, PartitionProduceData, ProduceRequest, ProduceResponse};
 
-/// A record of the busy phases: a few of them make a shard fast.
+/// The record size in the busy phases. A few such records make a shard switch to direct I/O.
 const LARGE_BYTES: usize = 900_000;
 
-/// Record `n`, recognisable from its first byte to its last.
+/// The value of record `n`. All of its bytes depend on `n`, so that misplaced data is detected.
 fn value(n: i64, bytes: usize) -> Vec<u8> {
     let mut value: Vec<u8> = (0..bytes).map(|at| (at as i64 * 31 + n * 7) as u8).collect();
     value[..8].copy_from_slice(&n.to_be_bytes());
     value
 }
 
-/// How large record `n` is: runs of small ones, of all sizes around a block, between large ones.
+/// The size of record `n`. Runs of large records alternate with runs of sizes around a disk block.
 fn size_of(n: i64) -> usize {
     match n % 40 {
         0..=9 => LARGE_BYTES,
@@ -33,7 +33,7 @@ fn size_of(n: i64) -> usize {
 fn append(client: &mut Client, topic: &Topic, range: std::ops::Range<i64>) {
     for n in range {
         if n % 40 == 10 {
-            // The busy phase is over.
+            // Pause, so that the shard notices the end of the busy phase.
             std::thread::sleep(Duration::from_millis(120));
         }
         assert_eq!(client.append(topic, 0, batch(&[&value(n, size_of(n))])), n);
@@ -55,14 +55,14 @@ fn check(client: &mut Client, topic: &Topic, end: i64) {
     }
 }
 
-/// Bytes written past the page cache, and through it.
+/// The bytes written with direct I/O, and the bytes written through the page cache.
 fn written(broker: &Broker) -> (f64, f64) {
     let page = scrape_fresh(broker);
     let of = |op| page.sum("ringlog_disk_bytes_total", &[("op", op)]);
     (of("write"), of("write_cached"))
 }
 
-/// A broker with these settings that has taken busy and quiet phases.
+/// Starts a broker with these settings, and writes to it in alternating busy and quiet phases.
 fn mixed(set: Vec<&'static str>) -> (Broker, Client, Topic) {
     let options = Options { set, http: "127.0.0.1:0", ..Options::default() };
     let broker = Broker::start_with(options);
@@ -74,7 +74,7 @@ fn mixed(set: Vec<&'static str>) -> (Broker, Client, Topic) {
 
 #[test]
 fn small_writes_go_through_the_page_cache_and_large_ones_past_it() {
-    // No segment is full: while one is flushed, large writes go through the page cache, too.
+    // No segment may fill up here: while one is flushed, large writes also use the page cache.
     let (broker, mut client, topic) = mixed(vec![]);
     let (direct, cached) = written(&broker);
     assert!(direct > 20e6, "the large ones go past the page cache: {direct}");
@@ -85,12 +85,12 @@ fn small_writes_go_through_the_page_cache_and_large_ones_past_it() {
 
 #[test]
 fn small_and_large_writes_meet_in_one_file() {
-    // Segments of 8 MiB: rolled in all phases.
+    // With segments of 8 MiB, the log rolls at different points of the phases.
     let set = vec!["log.segment.bytes=8388608"];
     let (mut broker, mut client, topic) = mixed(set);
     check(&mut client, &topic, 130);
     for end in [150, 170] {
-        // What was in memory is read from the disk now.
+        // After a restart, the records that were cached are read from the disk.
         broker = broker.restart();
         client = broker.client();
         check(&mut client, &topic, end - 20);
@@ -99,10 +99,10 @@ fn small_and_large_writes_meet_in_one_file() {
     }
 }
 
-/// Several times as many logs as may begin to write at once (`node/disk/scheduler.rs`).
+/// Several times the number of logs that may start a write at once (`node/disk/scheduler.rs`).
 const LOGS: i32 = 100;
 
-/// Record `n` for every partition at once.
+/// Builds a request that produces record `n` to every partition.
 fn to_all(topic: &Topic, n: i64) -> ProduceRequest {
     let mut request = produce_request(-1, topic, 0, Vec::new());
     let data = |index| {
@@ -113,7 +113,7 @@ fn to_all(topic: &Topic, n: i64) -> ProduceRequest {
     request
 }
 
-/// The answer to record `n`: each partition has taken it.
+/// Reads the response for record `n`, and asserts that every partition accepted the record.
 fn all_took(client: &mut Client, id: i32, n: i64) {
     let response: ProduceResponse = client.receive(&produce::API, 10, id);
     let told = &response.responses[0].partition_responses;
@@ -121,7 +121,7 @@ fn all_took(client: &mut Client, id: i32, n: i64) {
     assert!(told.iter().all(|it| it.error_code.is_none() && it.base_offset == n), "{n}: {told:?}");
 }
 
-/// Each partition holds its records from the first on, without a gap; how many the shortest has.
+/// Asserts that each partition has its records without gaps. Returns the shortest one's length.
 fn shortest(client: &mut Client, topic: &Topic) -> i64 {
     let lengths = (0..LOGS).map(|index| {
         let data = client.fetch(topic, index, 0);
@@ -147,7 +147,7 @@ fn logs_that_wait_for_the_disk_all_have_their_turn() {
         let mut other = broker.client();
         let id = other.send(&produce::API, 10, &to_all(&gone, 0));
         all_took(&mut other, id, 0);
-        // Several at once to the one topic, while the other goes in the middle of its writes.
+        // Pipeline writes to one topic, while the other topic is deleted during its own writes.
         let ids: Vec<i32> =
             (n..n + 20).map(|n| client.send(&produce::API, 10, &to_all(&topic, n))).collect();
         let id = other.send(&produce::API, 10, &to_all(&gone, 1));
@@ -158,7 +158,7 @@ fn logs_that_wait_for_the_disk_all_have_their_turn() {
             all_took(&mut client, id, n);
             n += 1;
         }
-        // The broker ends while logs wait: what it has acknowledged is there.
+        // Restart the broker while writes are queued. All acknowledged records must survive.
         let id = client.send(&produce::API, 10, &to_all(&topic, n));
         all_took(&mut client, id, n);
         client.send(&produce::API, 10, &to_all(&topic, n + 1));

@@ -165,7 +165,10 @@ impl Cluster {
         let answer: MetadataResponse = control.call(&api::metadata::API, &request)?;
         check(answer.error_code, || format!("Metadata at {}", control.peer()))?;
         let Some(topic) = answer.topics.first() else {
-            return Err(Error::protocol(format!("Metadata of {} without the topic", self.topic)));
+            return Err(Error::protocol(format!(
+                "the Metadata response does not contain topic {}",
+                self.topic
+            )));
         };
         if !topic.error_code.is_none() {
             return Ok(Some(topic.error_code));

@@ -424,8 +424,8 @@ impl SweepOptions {
         self.at(self.from_rate).check()?;
         if self.produce.producing.rate.is_some() || self.produce.common.messages.is_some() {
             return Err(Error::Usage(
-                "sweep goes with neither --rate nor --messages: it has rates of its own, each for \
-                 --duration"
+                "sweep cannot be combined with --rate or --messages: it chooses the rates itself \
+                 and runs each for --duration"
                     .into(),
             ));
         }
@@ -524,8 +524,8 @@ impl Producing {
         }
         if self.is_idempotent() && common.inflight > IDEMPOTENT_INFLIGHT_MAX {
             return Err(Error::Usage(format!(
-                "{name} allows at most {IDEMPOTENT_INFLIGHT_MAX} requests under way \
-                 (brokers remember that many), found --inflight {}",
+                "{name} allows at most {IDEMPOTENT_INFLIGHT_MAX} requests in flight (brokers \
+                 remember that many), found --inflight {}",
                 common.inflight
             )));
         }
@@ -534,18 +534,18 @@ impl Producing {
         }
         if self.ack_log.is_some() && self.transactional.is_some() {
             return Err(Error::Usage(
-                "--ack-log goes with no --transactional: only a commit promises anything".into(),
+                "--ack-log cannot be combined with --transactional: an acknowledged record may \
+                 still be aborted"
+                    .into(),
             ));
         }
         self.check_linger()?;
         if bare && self.compression != Codec::None {
-            return Err(Error::Usage(
-                "--bare goes with no --compression: records are walked".into(),
-            ));
+            return Err(Error::Usage("--bare cannot be combined with --compression".into()));
         }
         if bare && (self.is_idempotent() || common.verify || self.acks == Acks::None) {
             return Err(Error::Usage(
-                "--bare goes with neither --verify, --idempotent, --transactional nor --acks 0"
+                "--bare cannot be combined with --verify, --idempotent, --transactional or --acks 0"
                     .into(),
             ));
         }
@@ -607,14 +607,14 @@ impl ConsumeOptions {
         self.consuming.check()?;
         within("--consumers", self.consumers, 1, CONNECTIONS_MAX)?;
         if self.check_acks.is_some() && self.consumers > 1 {
-            return Err(Error::Usage("--check-acks goes with one of --consumers".into()));
+            return Err(Error::Usage("--check-acks needs --consumers 1".into()));
         }
         if self.check_acks.is_some() && !self.common.verify {
             return Err(Error::Usage("--check-acks needs --verify".into()));
         }
         if self.repeat && (self.common.verify || self.from == From::Latest) {
             return Err(Error::Usage(
-                "--repeat goes with neither --verify nor --from latest".into(),
+                "--repeat cannot be combined with --verify or --from latest".into(),
             ));
         }
         if self.repeat || self.from == From::Latest { bounded(&self.common) } else { Ok(()) }

@@ -445,7 +445,7 @@ impl Producer {
             // At the end of the run, a lost connection without pending requests is not needed.
             let is_needed = !self.stopping || !lane.flow.is_idle();
             if is_needed && lane.down_since.is_some_and(late) {
-                let what = "a connection could not be made again";
+                let what = "a connection could not be re-established";
                 return Err(self.tally.timed_out(what, self.common.timeout));
             }
             if let Some(oldest) = lane.flow.oldest()

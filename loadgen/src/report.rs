@@ -280,14 +280,15 @@ impl<Options: Serialize> Report<Options> {
         if self.unsent > 0 {
             let _ = write!(
                 text,
-                "\nthe rate was not reached: {} sends were due and never begun",
+                "\nthe rate was not reached: {} scheduled sends were never started",
                 grouped(self.unsent)
             );
         }
         if self.unanswered > 0 {
             let _ = write!(
                 text,
-                "\nstill unanswered at the end: {} requests; until then their latencies count",
+                "\nstill unanswered at the end: {} requests; their waiting times count as \
+                 latencies",
                 grouped(self.unanswered)
             );
         }

@@ -1,4 +1,4 @@
-//! The whole producing path against the sink: sockets, frames, rates, reports.
+//! Tests the whole produce path against the sink: sockets, frames, rates and reports.
 
 // This test is a client of a socket.
 #![allow(clippy::disallowed_methods)]
@@ -33,7 +33,7 @@ fn every_message_is_sent_and_acknowledged_once() {
     assert!(report.is_success(), "{}", report.text());
     assert_eq!((report.messages, report.requests), (100_000, 500));
     assert_eq!(report.latency.as_ref().unwrap().count, 500);
-    // What left is the batches and a head of eight bytes for each request.
+    // The sink received the batches plus an 8-byte header for each request.
     assert_eq!(sink.stop(), report.bytes + 8 * report.requests);
 }
 
@@ -73,7 +73,7 @@ fn a_sink_that_goes_away_is_an_error_after_the_timeout() {
     stopper.join().unwrap();
     assert!(!report.is_success(), "{}", report.text());
     let failure = report.failure.unwrap();
-    // Whichever is seen first: some answer may or may not have been on its way.
+    // Either failure can come first, depending on whether a request was in flight.
     let known = ["messages were not acknowledged within 1 s", "made again within 1 s"];
     assert!(known.iter().any(|it| failure.contains(it)), "{failure}");
     assert!(report.errors["reconnection failed"] > 0);

@@ -1,4 +1,4 @@
-//! The program itself: signals, exit codes, what it prints and writes.
+//! Tests the loadgen binary: signals, exit codes, printed output and written files.
 
 // This test starts processes and reads files.
 #![allow(clippy::disallowed_methods)]
@@ -17,7 +17,7 @@ fn loadgen(words: &[&str]) -> Command {
     command
 }
 
-/// Starts it against a sink, and sends it a signal after so long.
+/// Starts loadgen against a sink, and sends it `signal` once `after` has passed.
 fn signalled(words: &[&str], signal: &str, after: Duration) -> Output {
     let sink = Sink::start();
     let address = sink.address().to_string();

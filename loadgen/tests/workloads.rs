@@ -1,4 +1,4 @@
-//! Every kind of work against a broker in this process, which is strict and can be stalled.
+//! Runs every workload against a strict in-process broker that can be stalled.
 
 // This test is a client of sockets and files.
 #![allow(clippy::disallowed_methods)]
@@ -90,7 +90,7 @@ fn an_open_loop_counts_what_a_stalled_broker_delays() {
     let report = produce(&broker, line);
     stopper.join().unwrap();
     let latency = report.latency.unwrap();
-    // Each of the requests that were due meanwhile is late, not only the four that were under way.
+    // Every request that was due during the stall counts as late, not only the four in flight.
     assert!((150..=201).contains(&latency.count), "{}", latency.count);
     assert!((190..=201).contains(&(latency.count + report.unsent)), "{}", report.unsent);
     let (_, at_85) = latency.percentiles.iter().copied().find(|(at, _)| *at >= 85.0).unwrap();
@@ -168,7 +168,7 @@ fn transactions_are_committed_and_read() {
         let versions = broker.state().versions.clone();
         assert!(versions.contains(&("Produce", produce_version)), "{versions:?}");
         assert_eq!(versions.contains(&("AddPartitionsToTxn", 3)), adds, "{versions:?}");
-        // 100 requests by five, and one of each connection that was begun and not full.
+        // 100 requests make 20 transactions of 5. Each connection may add one partial transaction.
         assert!((20..=23).contains(&broker.state().commits), "{}", broker.state().commits);
         assert_eq!(commits.committed, broker.state().commits);
         assert_eq!(commits.latency.unwrap().count, commits.committed);
@@ -222,8 +222,8 @@ fn end_to_end_waits_for_commits_and_for_lingering_producers() {
     }
 }
 
-/// A busy machine may not hold even these rates, so what follows from each step is looked at; which
-/// rates are tried is tested beside the search itself.
+/// A busy machine may not sustain even these rates, so this test only checks that the result is
+/// consistent with the steps. The search's own unit tests check which rates are tried.
 #[test]
 fn a_sweep_finds_the_highest_rate_that_is_good() {
     let broker = Broker::start(2, 2);
@@ -238,7 +238,7 @@ fn a_sweep_finds_the_highest_rate_that_is_good() {
         assert!(step.latency.count > 0 && step.p50_us <= step.p99_us, "{step:?}");
         assert_eq!(step.is_held, step.messages_per_second >= step.rate * sweep::HELD);
     }
-    // A bound that nothing can keep.
+    // No rate can meet this latency limit.
     let line = line.replace("5000", "0.000001");
     let found = sweep::run(&options::<SweepOptions>(&broker, &line)).unwrap();
     assert_eq!((found.steps.len(), found.knee), (1, None));
@@ -263,9 +263,9 @@ fn options_that_contradict_each_other_are_refused() {
         ("--transactional 0", "--transactional: expected at least 1"),
         ("--transactional 1 --acks 1", "--transactional needs --acks all"),
         ("--transactional 1 --inflight 6", "--transactional allows at most 5"),
-        ("--transactional 1 --verify --ack-log x", "--ack-log goes with no --transactional"),
-        ("--transactional 1 --bare", "--bare goes with neither"),
-        ("--compression lz4 --bare", "--bare goes with no --compression"),
+        ("--transactional 1 --verify --ack-log x", "--ack-log cannot be combined with"),
+        ("--transactional 1 --bare", "--bare cannot be combined with --verify"),
+        ("--compression lz4 --bare", "--bare cannot be combined with --compression"),
     ] {
         let line = format!("--duration 1 {line}");
         let text = refused::<ProduceOptions, _>(&line, produce::run);
@@ -273,7 +273,7 @@ fn options_that_contradict_each_other_are_refused() {
     }
     for (line, expected) in [
         ("--consumers 0", "--consumers: expected 1 to"),
-        ("--verify --consumers 2 --check-acks x", "--check-acks goes with one of --consumers"),
+        ("--verify --consumers 2 --check-acks x", "--check-acks needs --consumers 1"),
     ] {
         let text = refused::<ConsumeOptions, _>(line, consume::run);
         assert!(text.contains(expected), "{line}: {text}");
@@ -290,8 +290,8 @@ fn options_that_contradict_each_other_are_refused() {
         assert!(text.contains(expected), "{line}: {text}");
     }
     for (line, expected) in [
-        ("--rate 5", "sweep goes with neither --rate nor --messages"),
-        ("--messages 5", "sweep goes with neither --rate nor --messages"),
+        ("--rate 5", "sweep cannot be combined with --rate or"),
+        ("--messages 5", "sweep cannot be combined with --rate or"),
         ("--from-rate 0", "--rate: expected"),
         ("--growth 1", "--growth: expected more than 1"),
         ("--to-rate 5", "--to-rate: expected more than 10000"),

@@ -251,8 +251,8 @@ fn file_system(file: &File) -> Finding {
     let name = FILE_SYSTEMS.iter().find(|(number, _)| *number == magic);
     let name = name.map_or_else(|| format!("{magic:#x}"), |(_, name)| name.to_string());
     let fine = matches!(name.as_str(), "ext4" | "xfs" | "f2fs");
-    let remedy = "put the data directory on a local ext4 or xfs: others copy on write, go \
-                  through the page cache, or lose data with the machine";
+    let remedy = "put the data directory on a local ext4 or xfs: other file systems may copy on \
+        write, go through the page cache, or lose data when the machine stops";
     finding(FILE_SYSTEM, (name, "ext4 or xfs"), fine, (Level::Slow, remedy))
 }
 
@@ -280,7 +280,7 @@ fn direct(file: &File) -> Finding {
 
 fn alignment(file: &File) -> Finding {
     let told = file.alignment().ok().flatten();
-    let found = told.map_or("not told by the kernel".into(), |told| {
+    let found = told.map_or("not reported by the kernel".into(), |told| {
         format!("memory {} B, offset {} B", told.memory, told.offset)
     });
     let most = BLOCK_BYTES as u32;
@@ -305,10 +305,10 @@ fn discard(file: &File) -> Finding {
     let device = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let is_on = mounts.lines().any(|mount| discards(mount, &device));
-    let remedy = "mount it without `discard` and have fstrim.timer do that weekly: writes wait \
-                  while the disk is told of a freed block, for seconds in some virtual machines";
+    let remedy = "mount it without `discard` and enable the weekly fstrim.timer: online discard \
+        stalls writes, for seconds in some virtual machines";
     let found = if is_on { "mounted with `discard`" } else { "none" };
-    finding("TRIM at once", (found, "none"), !is_on, (Level::Slow, remedy))
+    finding("online TRIM", (found, "none"), !is_on, (Level::Slow, remedy))
 }
 
 /// Whether a line of `mountinfo` (proc_pid_mountinfo(5)) mounts `device` with the `discard` option.

@@ -53,7 +53,8 @@ impl fmt::Display for StartError {
             StartError::Config(what) => write!(out, "configuration: {what}"),
             StartError::Listen(addr, error) => write!(
                 out,
-                "cannot listen on {addr}: {error}; choose another address or stop its owner"
+                "cannot listen on {addr}: {error}; choose another address or stop the process that \
+                 uses it"
             ),
             StartError::Unsuitable(findings) => {
                 write!(out, "this machine cannot run shards:")?;
@@ -235,7 +236,7 @@ fn check(config: &ShardConfig) -> Result<(), StartError> {
         return wrong("receive buffers must be a power of two, at most 16384");
     }
     if config.receive_small_buffer_bytes == 0 || config.receive_buffer_bytes == 0 {
-        return wrong("receive buffers must have bytes");
+        return wrong("the size of receive buffers must be above 0");
     }
     Ok(())
 }

@@ -374,7 +374,7 @@ impl<S: Service> Shard<S> {
             Err(error) if out_of_resources(&error) => {
                 self.paused_listeners.push(listener);
                 self.resume_accept_at = Some(self.core.now() + ACCEPT_BACKOFF);
-                self.refuse("the process has no descriptors or memory left");
+                self.refuse("the process is out of file descriptors or memory");
             }
             // The peer went away before it was accepted.
             Err(_) => {}

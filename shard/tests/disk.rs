@@ -1,4 +1,4 @@
-//! Files through the ring: direct writes at depth, reads, syncs, errors.
+//! File operations through the ring: concurrent direct writes, reads, syncs and errors.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -27,7 +27,8 @@ fn fill(number: u64) -> Vec<u8> {
         .collect()
 }
 
-/// allocate → write all at once → sync → read all and one past the end → a bad write → done
+/// A service that allocates a file, submits all writes at once and syncs. It then reads everything
+/// back, reads past the end, and tries a write that must fail.
 struct Writer {
     path: PathBuf,
     file: Option<File>,

@@ -1,4 +1,4 @@
-//! Shards among themselves and alone: messages, doorbells, blocking jobs, timers, idleness.
+//! Tests of shards without clients: messages, wake-ups, blocking jobs, timers and idling.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -11,7 +11,7 @@ use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::{CloseReason, ConnId, Core, Host, Service, ShardConfig, ShardId, run};
 
 enum Message {
-    /// Play this many rounds with the other shard and report the time.
+    /// Exchange this many round trips with the other shard and report the time.
     Play {
         rounds: u32,
         pause: Duration,
@@ -256,7 +256,7 @@ fn timers_fire_and_not_early() {
     }
 }
 
-/// CPU time of this process, all threads.
+/// The CPU time that all threads of this process have used.
 fn cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();

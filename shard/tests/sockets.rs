@@ -1,4 +1,4 @@
-//! Connections: an echo service driven over real sockets, on both hosts.
+//! Tests connections with an echo service over real sockets, on the bare and the glommio host.
 
 #![allow(clippy::disallowed_methods)]
 
@@ -16,8 +16,8 @@ const COMMAND_CLOSE: u8 = b'C';
 const COMMAND_ABORT: u8 = b'A';
 const COMMAND_BULK: u8 = b'B';
 const COMMAND_PAUSE: u8 = b'P';
-/// Followed by a number of bytes (u32), more than a receive buffer takes, which are to be landed
-/// and come back at once.
+/// A u32 length follows, which exceeds a receive buffer. The service receives that many bytes into
+/// a `Landing` and echoes them in one piece.
 const COMMAND_LAND: u8 = b'L';
 const LAND_HEAD_BYTES: usize = 5;
 const LAND_START: usize = 100;
@@ -278,14 +278,14 @@ fn aborting_and_leaving_while_sends_are_in_flight_harms_nobody() {
     let mut stream = connect(addr);
     stream.write_all(b"still here").unwrap();
     expect(&mut stream, b"still here");
-    // Stopping with a full socket must end too.
+    // The shard must also stop while a socket's send buffer is full.
     let mut full = connect(addr);
     full.write_all(&[COMMAND_BULK]).unwrap();
     std::thread::sleep(Duration::from_millis(20));
     finish(handle);
 }
 
-/// Its send is where a cancel does not find it on Linux 6.18.
+/// On Linux 6.18, an io_uring cancel does not find the blocked send to such a client.
 #[test]
 fn a_client_that_hangs_up_and_reads_nothing_is_gone() {
     let (handle, counts, addr) = serve(|config| config.connections_max = 1);
@@ -298,7 +298,7 @@ fn a_client_that_hangs_up_and_reads_nothing_is_gone() {
     stream.shutdown(Shutdown::Write).unwrap();
     wait_until("the close", || counts.closed.load(Ordering::Relaxed) == 1);
     assert_eq!(counts.drained.load(Ordering::Relaxed), 0, "it has read what was sent");
-    // It still holds on to its end; its place is free.
+    // The client keeps its socket open, but the server has freed the connection slot.
     wait_until("its place", || {
         let mut next = connect(addr);
         let echoed = next.write_all(b"x").and_then(|()| next.read(&mut [0]));
@@ -320,7 +320,7 @@ fn a_paused_connection_gets_its_bytes_later_and_in_order() {
     stream.write_all(b"second").unwrap();
     expect(&mut stream, b"first second");
     assert!(begun.elapsed() >= PAUSE / 2, "nothing came back while paused");
-    // The end of input is told after the bytes before it.
+    // The end of input is reported after the bytes that precede it.
     stream.write_all(&[COMMAND_PAUSE]).unwrap();
     expect(&mut stream, b"p");
     stream.write_all(b"last").unwrap();
@@ -330,7 +330,7 @@ fn a_paused_connection_gets_its_bytes_later_and_in_order() {
     finish(handle);
 }
 
-/// A command to land `len` bytes, and these.
+/// Returns a `COMMAND_LAND` for `len` bytes, and a payload of that length.
 fn land(len: usize) -> (Vec<u8>, Vec<u8>) {
     let command = [&[COMMAND_LAND][..], &(len as u32).to_be_bytes()].concat();
     (command, (0..len).map(|at| (at / 251) as u8 ^ at as u8).collect())
@@ -346,7 +346,7 @@ fn landed_bytes_come_whole_and_the_rest_behind_them() {
             let (mut first, bytes) = land(len);
             first.extend_from_slice(&bytes[..begun]);
             stream.write_all(&first).unwrap();
-            // Now and then the receive is in the ring before the rest comes, now and then not.
+            // The pause varies whether the receive is submitted before the remaining bytes arrive.
             for pause in [0, 5] {
                 std::thread::sleep(Duration::from_millis(pause));
                 stream.write_all(&[&bytes[begun..], b"and on"].concat()).unwrap();
@@ -364,7 +364,7 @@ fn landed_bytes_come_whole_and_the_rest_behind_them() {
 #[test]
 fn who_leaves_before_all_has_landed_leaves_no_memory_behind() {
     let (handle, counts, addr) = serve(|_| {});
-    // More than the pool has.
+    // Together, the rounds need more memory than the pool has.
     let rounds = 40;
     for round in 0..rounds {
         let mut stream = connect(addr);
@@ -377,7 +377,7 @@ fn who_leaves_before_all_has_landed_leaves_no_memory_behind() {
         drop(stream);
         wait_until("the close", || counts.closed.load(Ordering::Relaxed) == round + 1);
     }
-    // Stopping with one under way must end too.
+    // The shard must also stop while a receive into a `Landing` is in flight.
     let mut last = connect(addr);
     last.write_all(&land(1_000_000).0).unwrap();
     std::thread::sleep(Duration::from_millis(20));
@@ -452,7 +452,7 @@ fn an_address_in_use_is_a_clear_error() {
     finish(handle);
 }
 
-/// What the shards of one program share, two programs do not.
+/// The shards of one program share a port, but a second program must not be able to bind it.
 #[test]
 fn a_shared_port_is_not_shared_with_another_program() {
     let (handle, _, addr) = serve(|config| config.shards = 2);

@@ -75,7 +75,7 @@ impl std::fmt::Display for IndexError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match *self {
             Self::Size { bytes, entry_bytes } => {
-                write!(f, "index of {bytes} bytes is no multiple of {entry_bytes}")
+                write!(f, "the index size, {bytes} bytes, is not a multiple of {entry_bytes}")
             }
             Self::TooMany { entries, entries_max } => {
                 write!(f, "index of {entries} entries, at most {entries_max} are allowed")

@@ -196,9 +196,7 @@ impl fmt::Display for DiskError {
         let text = match self.kind {
             DiskErrorKind::NotFound => "no such file",
             DiskErrorKind::Exists => "already exists",
-            DiskErrorKind::NoSpace => {
-                "no room for it (a full disk, a quota, or a limit of file sizes)"
-            }
+            DiskErrorKind::NoSpace => "no space (a full disk, a quota, or a file size limit)",
             DiskErrorKind::Denied => "not permitted",
             DiskErrorKind::NoDescriptors => "too many open files",
             DiskErrorKind::Io => "input/output error",

@@ -113,8 +113,8 @@ pub enum TxnIndexError {
 impl std::fmt::Display for TxnIndexError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Size { bytes } => write!(f, "transaction index of {bytes} bytes is cut"),
-            Self::Entry { at } => write!(f, "transaction index's entry {at} is impossible"),
+            Self::Size { bytes } => write!(f, "transaction index of {bytes} bytes is truncated"),
+            Self::Entry { at } => write!(f, "transaction index's entry {at} is invalid"),
         }
     }
 }

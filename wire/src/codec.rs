@@ -67,19 +67,21 @@ pub enum DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DecodeError::Truncated => write!(f, "the bytes end inside a field"),
-            DecodeError::Length(length) => write!(f, "length {length} is not possible"),
+            DecodeError::Truncated => write!(f, "the data ends in the middle of a field"),
+            DecodeError::Length(length) => write!(f, "length {length} is invalid"),
             DecodeError::Count { count, remaining } => {
                 write!(f, "{count} elements do not fit the remaining {remaining} bytes")
             }
-            DecodeError::Allowance => write!(f, "too many small elements for one message"),
+            DecodeError::Allowance => write!(f, "the message has too many elements for its size"),
             DecodeError::Varint => write!(f, "a varint is longer than its type"),
             DecodeError::NotUtf8 => write!(f, "a string is not UTF-8"),
-            DecodeError::Null => write!(f, "null where this version has none"),
+            DecodeError::Null => write!(f, "a field is null, which this version does not allow"),
             DecodeError::Tag(tag) => {
                 write!(f, "tagged field {tag} is out of order or of a wrong size")
             }
-            DecodeError::Trailing(bytes) => write!(f, "{bytes} bytes follow the message"),
+            DecodeError::Trailing(bytes) => {
+                write!(f, "{bytes} unexpected bytes follow the message")
+            }
             DecodeError::Unknown { key, version } => {
                 write!(f, "record type {key} version {version} is not known to this build")
             }

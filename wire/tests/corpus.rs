@@ -1,9 +1,9 @@
-//! The fuzz targets' corpus (`wire/fuzz/corpus`), through the fuzz targets' functions, without a
-//! fuzzer: what was found once stays found. The same frames are what `cargo perf hostile` mutates,
-//! so every API and version must be there.
+//! Runs the fuzz targets over their corpus (`wire/fuzz/corpus`) without a fuzzer, as a regression
+//! test. `cargo perf hostile` mutates the same frames, so the corpus must cover every API and
+//! version.
 //!
-//! `UPDATE_CORPUS=1` adds what is missing: messages of one version written in every other, the
-//! batches inside Produce and Fetch, and the records of the metadata log named by `CORPUS_LOG`.
+//! `UPDATE_CORPUS=1` adds missing inputs: messages converted to the other versions, the batches
+//! inside Produce and Fetch, and the records of the metadata log named by `CORPUS_LOG`.
 #![allow(clippy::disallowed_methods)]
 
 #[path = "../fuzz/src/lib.rs"]
@@ -20,9 +20,9 @@ use ringlog_wire::client::encode_request;
 use ringlog_wire::header::{RequestHeader, begin_response};
 use ringlog_wire::records::{GroupRecord, MetadataRecord, TransactionRecord};
 
-/// Inputs above this are not kept.
+/// The maximum size of one corpus input, in bytes.
 const INPUT_BYTES_MAX: usize = 4096;
-/// The whole corpus stays below this.
+/// The size limit of the whole corpus, in bytes.
 const CORPUS_BYTES_MAX: u64 = 900 << 10;
 
 type Check = fn(&[u8]);
@@ -51,7 +51,7 @@ fn add(target: &str, input: &[u8]) {
         return;
     }
     fs::create_dir_all(folder(target)).unwrap();
-    // FNV-1a: the same input has the same name wherever it is made.
+    // The file name is the input's FNV-1a hash, so it is the same on every machine.
     let name = input.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     });
@@ -67,7 +67,7 @@ fn parts(side: Side, input: &[u8]) -> Option<Parts<'_>> {
     }
 }
 
-/// As [`parts`], for inputs whose body can be read.
+/// Like [`parts`], but returns `None` if the body cannot be decoded.
 fn good(side: Side, input: &[u8]) -> Option<Parts<'_>> {
     let (api, version, body) = parts(side, input)?;
     checks::bodies::recode(side, api.key, version, body).ok()?;
@@ -78,7 +78,7 @@ fn target(side: Side) -> &'static str {
     if side == Side::Request { "request" } else { "response" }
 }
 
-/// An input of the target, around a body.
+/// Wraps a body in a header to make an input for the fuzz target.
 fn input(side: Side, api: &Api, version: i16, body: &[u8]) -> Vec<u8> {
     if side == Side::Request {
         return encode_request(api, version, 1, Some("corpus"), |out| out.extend(body))
@@ -91,7 +91,7 @@ fn input(side: Side, api: &Api, version: i16, body: &[u8]) -> Vec<u8> {
     out
 }
 
-/// APIs and versions of which the corpus has no input that can be read.
+/// Returns the API keys and versions for which the corpus has no valid input.
 fn missing(side: Side) -> BTreeSet<(i16, i16)> {
     let inputs = inputs(target(side));
     let there: BTreeSet<(i16, i16)> = inputs
@@ -103,7 +103,7 @@ fn missing(side: Side) -> BTreeSet<(i16, i16)> {
     all.filter(|pair| !there.contains(pair)).collect()
 }
 
-/// The longest message of each API, in every version that is missing.
+/// Converts the longest message of each API to every missing version, and adds the results.
 fn add_versions(side: Side) {
     let inputs = inputs(target(side));
     let mut richest = BTreeMap::<i16, (i16, &[u8])>::new();
@@ -143,7 +143,7 @@ fn add_batches() {
 fn add_records() {
     for (key, _, version_max) in MetadataRecord::TYPES {
         for version in 0..=*version_max {
-            // The shortest record: nothing but zeros, as many as it takes.
+            // Find the shortest valid record whose fields are all zero bytes.
             let head = [1, *key as u8, version as u8];
             let value = |zeros| [&head[..], &vec![0; zeros]].concat();
             let shortest = (0..256).map(value).find(|it| MetadataRecord::decode_value(it).is_ok());
@@ -168,7 +168,7 @@ fn add_records() {
     }
 }
 
-/// The shortest record of each type and version of the coordinators' topics, and its end.
+/// Adds the shortest record of each coordinator record type and version, and its tombstone.
 fn add_coordinator_records() {
     let types = GroupRecord::TYPES.iter().map(|it| (checks::GROUP, it));
     let types = types.chain(TransactionRecord::TYPES.iter().map(|it| (checks::TRANSACTION, it)));
@@ -177,7 +177,7 @@ fn add_coordinator_records() {
             checks::GROUP => GroupRecord::decode(key, value).is_ok(),
             _ => TransactionRecord::decode(key, value).is_ok(),
         };
-        // Ones where zeros are refused: a compact length of 0 is null.
+        // Pad with ones where zeros are rejected, because a compact length of 0 means null.
         let padded = |head: i16| {
             let fills = [0, 1].into_iter().flat_map(|fill| (0..256).map(move |n| vec![fill; n]));
             fills.map(move |fill| [&head.to_be_bytes()[..], &fill].concat())
@@ -197,7 +197,7 @@ fn add_coordinator_records() {
     }
 }
 
-/// Requests again, with little of their bodies, which the target does not look at.
+/// Adds the requests as frames. Their bodies are shortened, because the frame target ignores them.
 fn add_frames() {
     for content in inputs("request") {
         let Some((api, ..)) = parts(Side::Request, &content) else { continue };

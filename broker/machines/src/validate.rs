@@ -131,7 +131,7 @@ fn next_batch(bytes: &[u8]) -> Result<Option<BatchAndRest<'_>>, ProduceError> {
     let length = i32::from_be_bytes([a, b, c, d]);
     let corrupt = |why| Err((ErrorCode::CorruptMessage, why).into());
     let Some(length) = usize::try_from(length).ok().filter(|it| *it >= LENGTH_MIN_ANY) else {
-        return corrupt("The batch's length is not possible.");
+        return corrupt("The batch's length field is invalid.");
     };
     match bytes.get(MAGIC_AT) {
         None => return Ok(None),
@@ -160,11 +160,11 @@ fn check_header_fields(header: &BatchHeader) -> Result<(), ProduceError> {
     let count = header.records_count;
     let is_idempotent = header.producer_id >= 0;
     let refusal = if count <= 0 || header.last_offset_delta.checked_add(1) != Some(count) {
-        (InvalidRecord, "The record count contradicts the last offset.")
+        (InvalidRecord, "The batch's record count does not match its last offset delta.")
     } else if header.is_control() {
         (InvalidRecord, "Clients may not write control records.")
     } else if header.producer_id < NO_PRODUCER_ID || is_idempotent && header.producer_epoch < 0 {
-        (InvalidRecord, "The producer's id and epoch contradict.")
+        (InvalidRecord, "The batch has an invalid producer id or producer epoch.")
     } else if is_idempotent && header.base_sequence < 0 {
         (InvalidRecord, "An idempotent batch needs a base sequence.")
     } else {
@@ -277,7 +277,7 @@ fn find_problems(
     found?;
     let why = match code {
         None => return Ok(()),
-        Some(ErrorCode::InvalidTimestamp) => "Records have timestamps that the topic refuses.",
+        Some(ErrorCode::InvalidTimestamp) => "One or more records have an invalid timestamp.",
         Some(_) => "Records without a key cannot be written to a compacted topic.",
     };
     Err(ProduceError { code: code.expect("it was just matched"), why, records })
@@ -363,21 +363,26 @@ fn refuse(error: BatchError) -> ProduceError {
         BatchError::Compression(_) => {
             (ErrorCode::UnsupportedCompressionType, "Unknown compression type.")
         }
-        BatchError::Truncated { .. } | BatchError::Length(_) => {
-            (ErrorCode::CorruptMessage, "The batch's length contradicts the request's.")
-        }
+        BatchError::Truncated { .. } | BatchError::Length(_) => (
+            ErrorCode::CorruptMessage,
+            "The batch's length field does not match the size of the data.",
+        ),
         BatchError::Magic(_) => (ErrorCode::InvalidRecord, "Expected a record batch of magic 2."),
         // The CRC was valid, so a retry would send the same bytes. Avoid CORRUPT_MESSAGE, which
         // clients retry.
-        BatchError::Corrupt(_) => (ErrorCode::InvalidRecord, "The records cannot be opened."),
-        BatchError::Inflated { .. } => {
-            (ErrorCode::MessageTooLarge, "A request's records may open to 100 MiB.")
-        }
+        BatchError::Corrupt(_) => (ErrorCode::InvalidRecord, "The records cannot be decompressed."),
+        BatchError::Inflated { .. } => (
+            ErrorCode::MessageTooLarge,
+            "The records of one request exceed 100 MiB when decompressed.",
+        ),
         BatchError::Deflated { .. } => {
-            let why = "The batch is larger than max.message.bytes in the topic's compression.";
+            let why = "The batch exceeds max.message.bytes after conversion to the topic's \
+                compression.type.";
             (ErrorCode::MessageTooLarge, why)
         }
-        _ => (ErrorCode::InvalidRecord, "A record contradicts its batch."),
+        _ => {
+            (ErrorCode::InvalidRecord, "A record is malformed or does not match the batch header.")
+        }
     };
     refusal.into()
 }

@@ -95,7 +95,7 @@ impl Outcome {
 
     /// A request with more than [`ELEMENTS_MAX`] elements ends its connection.
     pub fn too_many_elements(api: &Api) -> Outcome {
-        Outcome::Close(format!("{} names more than {ELEMENTS_MAX} things", api.name))
+        Outcome::Close(format!("{} request has more than {ELEMENTS_MAX} elements", api.name))
     }
 
     /// A request with more than [`PARTITIONS_MAX`] partitions ends its connection.

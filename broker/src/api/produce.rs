@@ -110,7 +110,7 @@ pub fn refuse_transaction(view: &RequestView<'_>, landed: Option<&[u8]>) -> Opti
         return Some((ErrorCode::TransactionalIdAuthorizationFailed, why).into());
     }
     if several {
-        let why = "The transactional records are of more than one producer.";
+        let why = "The request has transactional records from more than one producer id.";
         return Some((ErrorCode::InvalidProducerIdMapping, why).into());
     }
     None

@@ -108,7 +108,7 @@ pub(super) fn resolve(
     let span = |name: &str| Duration::from_millis(defaults.number(name) as u64);
     let selector = sources.setting("replica.selector.class");
     if let Some(class) = selector.as_ref().filter(|class| class.value != RACK_AWARE_SELECTOR) {
-        report.problem(&class.origin, format!("Ringlog has only {RACK_AWARE_SELECTOR}"));
+        report.problem(&class.origin, format!("Ringlog supports only {RACK_AWARE_SELECTOR}"));
     }
     let fetch_wait = span("replica.fetch.wait.max.ms");
     for longer in ["replica.socket.timeout.ms", "replica.lag.time.max.ms"] {

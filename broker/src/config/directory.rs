@@ -18,7 +18,10 @@ const ONE_DIRECTORY_ONLY: &str = "Ringlog has only one log directory. For a new 
 pub(super) fn resolve(sources: &Sources, report: &mut Report) -> (PathBuf, Option<Origin>) {
     let (list, single) = (sources.setting("log.dirs"), sources.setting("log.dir"));
     if let (Some(list), Some(single)) = (&list, &single) {
-        report.warn(&single.origin, format!("has no effect beside {}", list.origin));
+        report.warn(
+            &single.origin,
+            format!("has no effect, because it is overridden by {}", list.origin),
+        );
     }
     let setting = list.or(single);
     if let Some(path) = &sources.flags.data_dir
@@ -37,7 +40,8 @@ pub(super) fn resolve(sources: &Sources, report: &mut Report) -> (PathBuf, Optio
     match setting {
         Some(setting) => (only_directory(&setting, report), Some(setting.origin)),
         None if sources.has_properties_file => {
-            let why = format!("is not set, so the data is kept in {KAFKA_DEFAULT}, as by Kafka");
+            let why =
+                format!("is not set, so the data is kept in Kafka's default, {KAFKA_DEFAULT}");
             report.warn("log.dirs", why);
             (KAFKA_DEFAULT.into(), None)
         }

@@ -85,6 +85,9 @@ fn warn_of_stronger_synonym(sources: &Sources, setting: &Setting, report: &mut R
     let synonyms = broker_config::synonyms_of(&setting.name);
     let mut stronger = synonyms.into_iter().take_while(|name| *name != setting.name);
     if let Some(winner) = stronger.find_map(|name| sources.setting(name)) {
-        report.warn(&setting.given.origin, format!("has no effect beside {}", winner.origin));
+        report.warn(
+            &setting.given.origin,
+            format!("has no effect, because it is overridden by {}", winner.origin),
+        );
     }
 }

@@ -165,7 +165,12 @@ impl HttpThread {
             match self.poll.poll(&mut events, wait) {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) => return tracing::error!(%error, "no more metrics: polling failed"),
+                Err(error) => {
+                    return tracing::error!(
+                        %error,
+                        "the HTTP server has stopped, because polling failed"
+                    );
+                }
             }
             for event in &events {
                 match event.token() {

@@ -80,11 +80,11 @@ impl Response {
         let (status, body) = match why {
             HttpError::Malformed => ("400 Bad Request", "This is not HTTP/1.1.\n"),
             HttpError::TooLarge => {
-                ("431 Request Header Fields Too Large", "The request's head is too large.\n")
+                ("431 Request Header Fields Too Large", "The request headers are too large.\n")
             }
             HttpError::Method => ("405 Method Not Allowed", "Only GET is served here.\n"),
             HttpError::NotFound => {
-                ("404 Not Found", "There is /metrics, /health and /ready here.\n")
+                ("404 Not Found", "Not found. Use /metrics, /health or /ready.\n")
             }
         };
         Response::new(status, "text/plain; charset=utf-8", body.into())

@@ -62,7 +62,7 @@ const SUMS: [Metric; 10] = [
     ("kafka_server_brokertopicmetrics_replicationbytesout_total", Kind::Counter,
      "Bytes of records sent to followers.", |it| it.bytes_out),
     ("ringlog_replication_partition_reads_total", Kind::Counter,
-     "Times that a follower's fetch looked at a partition, also while it waited.",
+     "Partition reads for followers' fetches, including repeats while a fetch waits.",
      |it| it.partition_reads),
 ];
 

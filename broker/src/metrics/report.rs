@@ -112,7 +112,11 @@ fn space(text: &mut Text, space: SpaceFigures) {
     let gauges = [
         ("ringlog_disk_full", "1 while producers are refused.", u64::from(space.is_full)),
         ("ringlog_disk_free_bytes", "Free bytes of the data volume.", space.free_bytes),
-        ("ringlog_disk_available_bytes", "Bytes left for producers.", space.available_bytes),
+        (
+            "ringlog_disk_available_bytes",
+            "Free bytes that producers may still fill.",
+            space.available_bytes,
+        ),
         ("ringlog_disk_reserve_bytes", "The size of the reserve file.", space.reserve_bytes),
     ];
     for (name, help, value) in gauges {
@@ -257,7 +261,7 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
     text.family(
         "kafka_network_requestmetrics_totaltime_seconds",
         Kind::Histogram,
-        "From the turn that reads a request to the turn that answers it.",
+        "Time from reading a request to answering it.",
     );
     for (api, counters) in apis.iter().filter(|(_, counters)| counters.latency.count() > 0) {
         text.histogram(&[("request", api.name)], &counters.latency);
@@ -281,7 +285,7 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
         (
             "kafka_server_socketservermetrics_connection_creation_total",
             Kind::Counter,
-            "Connections taken in.",
+            "Connections accepted.",
             |figures| figures.connections_opened,
         ),
         (
@@ -293,7 +297,7 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
         (
             "kafka_server_socketservermetrics_expired_connections_killed_total",
             Kind::Counter,
-            "Connections closed for being silent for connections.max.idle.ms.",
+            "Connections closed after being idle for connections.max.idle.ms.",
             |figures| figures.connections_closed.idle,
         ),
         (
@@ -313,7 +317,7 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
     text.family(
         "ringlog_connections_refused_total",
         Kind::Counter,
-        "Connections turned away or ended by the broker, by reason.",
+        "Connections refused or closed by the broker, by reason.",
     );
     for (at, why) in Refused::ALL.into_iter().enumerate() {
         let count = total(shards, |figures| figures.connections_refused[at]);
@@ -347,7 +351,7 @@ fn partitions(text: &mut Text, shards: &[Shard<'_>]) {
     text.single(
         "ringlog_partitions_not_listed",
         Kind::Gauge,
-        "Partitions without figures of their own, for there are too many.",
+        "Partitions left out of the per-partition metrics, because there are too many.",
         online.saturating_sub(all.len() as u64),
     );
 }
@@ -373,7 +377,7 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<Controller
         let active = u64::from(controller.is_serving && !controller.is_failed);
         gauge(
             "kafka_controller_kafkacontroller_activecontrollercount",
-            "1 where the active controller is.",
+            "1 if this node is the active controller.",
             active,
         );
         gauge(
@@ -393,7 +397,7 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<Controller
         );
         gauge(
             "kafka_controller_kafkacontroller_offlinepartitionscount",
-            "Partitions without a leader that can be used.",
+            "Partitions that have no usable leader.",
             offline,
         );
     }
@@ -411,7 +415,7 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<Controller
     let help = "Bytes of the segments deleted by retention.";
     text.single("ringlog_retention_deleted_bytes_total", Kind::Counter, help, bytes);
     let evicted = total(shards, |figures| figures.producers_evicted);
-    let help = "Idempotent producers forgotten for lack of memory; what they send again is new.";
+    let help = "Idempotent producers evicted for lack of memory. Their retries can be duplicated.";
     text.single("ringlog_producers_evicted_total", Kind::Counter, help, evicted);
     let rounds = total(shards, |figures| figures.cleanup.rounds_keeping_tombstones);
     let help = "Rounds of compaction that kept all tombstones because a replica was not in sync.";
@@ -428,19 +432,22 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
         text.sample(&[("shard", &shard.name)], shard.figures.core.cpu.as_secs_f64());
     }
     let each: [Row<Figures>; 6] = [
-        ("ringlog_shard_turns_total", Kind::Counter, "Turns of the shard's loop.", |f| {
-            f.core.turns
-        }),
+        (
+            "ringlog_shard_turns_total",
+            Kind::Counter,
+            "Iterations of the shard's event loop.",
+            |f| f.core.turns,
+        ),
         (
             "ringlog_shard_turns_busy_total",
             Kind::Counter,
-            "Turns that found something to do.",
+            "Iterations of the event loop that found work.",
             |figures| figures.core.turns_busy,
         ),
         (
             "ringlog_shard_submissions_total",
             Kind::Counter,
-            "System calls that gave work to the ring or waited for it.",
+            "System calls that submitted work to io_uring or waited for it.",
             |figures| figures.core.submissions,
         ),
         (
@@ -452,13 +459,13 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
         (
             "ringlog_shard_bus_waiting",
             Kind::Gauge,
-            "Messages of other shards that wait to be taken.",
+            "Messages from other shards that wait to be processed.",
             |figures| figures.core.messages_waiting as u64,
         ),
         (
             "ringlog_shard_bus_held",
             Kind::Gauge,
-            "Messages for other shards that found their lane full.",
+            "Messages for other shards held back by a full queue.",
             |figures| figures.messages_held as u64,
         ),
     ];
@@ -469,8 +476,8 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
         }
     }
     for (name, help) in [
-        ("ringlog_memory_used_bytes", "Memory of a shard in use, by what it is for."),
-        ("ringlog_memory_budget_bytes", "What that may come to."),
+        ("ringlog_memory_used_bytes", "Memory that a shard uses, by purpose."),
+        ("ringlog_memory_budget_bytes", "Memory that a shard may use, by purpose."),
     ] {
         text.family(name, Kind::Gauge, help);
         for shard in shards {
@@ -485,7 +492,7 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
 
 fn disks(text: &mut Text, shards: &[Shard<'_>]) {
     let families: [Row<DiskCounters>; 4] = [
-        ("ringlog_disk_operations_total", Kind::Counter, "Disk operations ended.", |disk| {
+        ("ringlog_disk_operations_total", Kind::Counter, "Disk operations completed.", |disk| {
             disk.latency.count()
         }),
         (
@@ -498,7 +505,7 @@ fn disks(text: &mut Text, shards: &[Shard<'_>]) {
         (
             "ringlog_disk_operations_in_flight",
             Kind::Gauge,
-            "Disk operations handed out and not ended.",
+            "Disk operations submitted and not yet completed.",
             |disk| disk.begun.saturating_sub(disk.latency.count()),
         ),
     ];
@@ -513,7 +520,7 @@ fn disks(text: &mut Text, shards: &[Shard<'_>]) {
     text.family(
         "ringlog_disk_latency_seconds",
         Kind::Histogram,
-        "From the turn that hands out a disk operation to the turn that hears of its end.",
+        "Time from submitting a disk operation until the shard sees its completion.",
     );
     for (at, of) in DiskKindOf::ALL.into_iter().enumerate() {
         let mut sum = Histogram::default();
@@ -532,7 +539,7 @@ fn process(text: &mut Text, info: &ProcessInfo) {
     gauge("process_resident_memory_bytes", "Resident memory.", process.resident_bytes);
     gauge("process_virtual_memory_bytes", "Virtual memory.", process.virtual_bytes);
     gauge("process_open_fds", "Open file descriptors.", process.open_files);
-    gauge("process_max_fds", "Most file descriptors.", process.open_files_max);
+    gauge("process_max_fds", "The limit on open file descriptors.", process.open_files_max);
     gauge("process_threads", "Threads.", process.threads);
     if let Some(seconds) = process.cpu_seconds {
         let help = "Processor time of all threads.";
@@ -540,7 +547,7 @@ fn process(text: &mut Text, info: &ProcessInfo) {
     }
     let help = "When the process started, seconds since 1970.";
     text.single("process_start_time_seconds", Kind::Gauge, help, info.started_seconds);
-    text.family("ringlog_build_info", Kind::Gauge, "1, with what was built as labels.");
+    text.family("ringlog_build_info", Kind::Gauge, "Always 1. The labels describe the build.");
     let node = info.node_id.to_string();
     text.sample(&[("version", env!("CARGO_PKG_VERSION")), ("node_id", &node)], 1);
 }

@@ -29,7 +29,10 @@ impl LogLimiter {
     /// Begins a new tick, and says how many lines the last one withheld.
     pub fn report(&mut self) {
         if self.suppressed > 0 {
-            tracing::warn!(suppressed = self.suppressed, "more refusals, not logged one by one");
+            tracing::warn!(
+                suppressed = self.suppressed,
+                "log lines were suppressed by the rate limit"
+            );
         }
         *self = LogLimiter::default();
     }

@@ -377,7 +377,7 @@ impl Parts {
                     ReadOwner::Ahead(key) => self.reader.on_prefetch_done(cx, key, result, buffer),
                 }
             }
-            None => tracing::error!(token, "a disk operation ended that nobody began"),
+            None => tracing::error!(token, "internal error: an unknown disk operation completed"),
         }
     }
 
@@ -390,7 +390,7 @@ impl Parts {
                 Event::Resigned(slot) => self.coordinators.unload(cx, slot),
                 Event::Follow(of, leader) => self.peers.follow(cx, of, leader),
                 Event::NoSpaceToFollow(of) => {
-                    let why = "a follower has no room for its leader's records";
+                    let why = "there is no disk space to replicate the leader's records";
                     self.lifecycle.outages.went_offline(cx, of, Cause::DiskFull, &why);
                 }
                 Event::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),

@@ -46,8 +46,8 @@ impl Client {
             return Err("--bootstrap-server: expected HOST:PORT, found nothing".into());
         }
         Err(format!(
-            "no broker answers ({}); start one with `ringlog`, or say with --bootstrap-server \
-             where it is",
+            "no broker answers ({}); start one with `ringlog`, or give its address with \
+             --bootstrap-server",
             reasons.join("; ")
         ))
     }
@@ -75,9 +75,12 @@ impl Client {
         let ask = ApiVersionsRequest::default();
         let answer: ApiVersionsResponse = self
             .exchange(&api::api_versions::API, 0, &ask)
-            .map_err(|why| format!("{why}; is it a Kafka broker, and its port without TLS?"))?;
+            .map_err(|why| format!("{why}; check that this is a Kafka broker's PLAINTEXT port"))?;
         if !answer.error_code.is_none() {
-            return Err(format!("it does not say what it speaks: {}", answer.error_code.name()));
+            return Err(format!(
+                "its ApiVersions response has the error {}",
+                answer.error_code.name()
+            ));
         }
         self.versions = answer.api_keys;
         Ok(())
@@ -93,7 +96,12 @@ impl Client {
             .map(|theirs| (theirs.min_version.max(api.min), theirs.max_version.min(api.max)))
             .filter(|(low, high)| low <= high)
             .map(|(_, high)| high)
-            .ok_or_else(|| format!("{} serves no {} that we speak", self.address, api.name))?;
+            .ok_or_else(|| {
+                format!(
+                    "{} supports no version of {} that this tool can use",
+                    self.address, api.name
+                )
+            })?;
         self.exchange(api, version, request).map_err(|why| format!("{}: {why}", self.address))
     }
 
@@ -112,19 +120,21 @@ impl Client {
         let mut size = [0; 4];
         self.stream.read_exact(&mut size).map_err(broken)?;
         let size = usize::try_from(i32::from_be_bytes(size)).ok();
-        let size = size.filter(|size| *size <= ANSWER_BYTES_MAX).ok_or("no Kafka answer came")?;
+        let size = size
+            .filter(|size| *size <= ANSWER_BYTES_MAX)
+            .ok_or("the response is not in Kafka's protocol")?;
         let mut body = Vec::new();
         let got = Read::by_ref(&mut self.stream)
             .take(size as u64)
             .read_to_end(&mut body)
             .map_err(broken)?;
         if got < size {
-            return Err("the connection ended within an answer".into());
+            return Err("the connection closed in the middle of a response".into());
         }
-        let unreadable = |error| format!("an answer that cannot be read: {error}");
+        let unreadable = |error| format!("the response cannot be decoded: {error}");
         let (found, body) = header::parse_response(api, version, &body).map_err(unreadable)?;
         if found != id {
-            return Err("an answer to another request came".into());
+            return Err("the response has the wrong correlation id".into());
         }
         R::read_from(version, &mut Reader::new(body)).map_err(unreadable)
     }

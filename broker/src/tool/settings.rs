@@ -46,7 +46,7 @@ pub fn own(client: &mut Client, topic: &str) -> Result<Vec<(String, String)>, St
     let result = answer.results.into_iter().next().ok_or("the broker's answer names no topic")?;
     if !result.error_code.is_none() {
         let why = refusal(result.error_code, result.error_message.as_deref());
-        return Err(format!("topic {topic}: its settings are not told: {why}"));
+        return Err(format!("topic {topic}: cannot read its settings: {why}"));
     }
     let own = result.configs.into_iter().filter(|config| config.config_source == SOURCE_TOPIC);
     let mut own: Vec<_> =

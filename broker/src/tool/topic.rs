@@ -177,7 +177,7 @@ fn metadata_of(
         MetadataRequest { topics, allow_auto_topic_creation: false, ..MetadataRequest::default() };
     let mut answer: MetadataResponse = client.call(&metadata::API, &request)?;
     if !answer.error_code.is_none() {
-        return Err(format!("no topics are told: {}", answer.error_code.name()));
+        return Err(format!("cannot read the topics' metadata: {}", answer.error_code.name()));
     }
     let mut topics = std::mem::take(&mut answer.topics);
     topics.sort_by(|a, b| a.name.cmp(&b.name));
@@ -253,7 +253,9 @@ fn describe(client: &mut Client, names: &[String], out: &mut String) -> Result<(
 /// Prints the broker's free disk space, the only hint that Kafka's protocol gives about why
 /// replicas are offline.
 fn explain_offline(client: &mut Client, count: usize, out: &mut String) {
-    out.push_str(&format!("{count} offline: no writes are taken; /health and the log say why\n"));
+    out.push_str(&format!(
+        "{count} offline: writes are refused; see /health and the broker's log\n"
+    ));
     let request = DescribeLogDirsRequest::default();
     let dirs: DescribeLogDirsResponse =
         client.call(&describe_log_dirs::API, &request).unwrap_or_default();
@@ -268,7 +270,7 @@ fn explain_offline(client: &mut Client, count: usize, out: &mut String) {
 fn missing(name: &str, code: ErrorCode) -> String {
     match code {
         ErrorCode::UnknownTopicOrPartition => {
-            format!("topic {name} does not exist; `ringlog topic list` names those that do")
+            format!("topic {name} does not exist; `ringlog topic list` shows all topics")
         }
         code => format!("topic {name}: {}", code.name()),
     }
@@ -277,7 +279,7 @@ fn missing(name: &str, code: ErrorCode) -> String {
 fn alter(client: &mut Client, args: &AlterArgs, out: &mut String) -> Result<(), String> {
     let AlterArgs { topic, partitions, settings, delete_config } = args;
     if partitions.is_none() && settings.is_empty() && delete_config.is_empty() {
-        return Err("nothing to alter: say --partitions, --config or --delete-config".into());
+        return Err("nothing to alter: give --partitions, --config or --delete-config".into());
     }
     if let Some(count) = partitions {
         grow(client, topic, *count, out)?;
@@ -285,7 +287,7 @@ fn alter(client: &mut Client, args: &AlterArgs, out: &mut String) -> Result<(), 
     if !settings.is_empty() || !delete_config.is_empty() {
         let set = settings.iter().map(|text| setting(text)).collect::<Result<_, _>>()?;
         settings::change(client, topic, set, delete_config)?;
-        out.push_str(&format!("topic {topic} has its settings\n"));
+        out.push_str(&format!("updated the settings of topic {topic}\n"));
     }
     Ok(())
 }

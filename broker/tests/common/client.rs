@@ -1,4 +1,4 @@
-//! A client: one connection, requests out, answers in.
+//! A blocking Kafka client that uses a single connection.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -26,7 +26,7 @@ use ringlog_wire::{ErrorCode, Reader, Uuid, header};
 
 use super::TIMEOUT;
 
-/// A topic's two names.
+/// A topic's name and id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
     pub name: String,
@@ -48,12 +48,12 @@ impl Client {
         Client::of(stream)
     }
 
-    /// On a connection that there is.
+    /// Wraps an existing connection.
     pub fn of(stream: TcpStream) -> Client {
         Client { stream, correlation_id: 0 }
     }
 
-    /// Sends a request; its correlation id comes back.
+    /// Sends a request and returns its correlation id.
     pub fn send<Q: Message>(&mut self, api: &Api, version: i16, request: &Q) -> i32 {
         self.send_as("test", api, version, request)
     }
@@ -75,7 +75,7 @@ impl Client {
         id
     }
 
-    /// Reads the answer to request `id`; all of it must be read.
+    /// Reads the response to request `id`. Fails if bytes are left over after decoding.
     pub fn receive<R: Message>(&mut self, api: &Api, version: i16, id: i32) -> R {
         let frame = self.frame().expect("an answer");
         let (found, body) = header::parse_response(api, version, &frame).expect("a header");
@@ -86,7 +86,7 @@ impl Client {
         response
     }
 
-    /// One request and its answer.
+    /// Sends a request and waits for its response.
     pub fn call<Q: Message, R: Message>(&mut self, api: &Api, version: i16, request: &Q) -> R {
         let id = self.send(api, version, request);
         self.receive(api, version, id)
@@ -109,12 +109,12 @@ impl Client {
         }
     }
 
-    /// Whether the broker closes the connection without another word.
+    /// Whether the broker closes the connection without sending another response.
     pub fn is_closed(&mut self) -> bool {
         self.frame().is_none()
     }
 
-    /// Creates a topic; clients find it at once.
+    /// Creates a topic, which clients can use as soon as this returns.
     pub fn create(&mut self, name: &str, partitions: i32) -> Topic {
         let topic = CreatableTopic {
             name: name.into(),
@@ -128,7 +128,6 @@ impl Client {
         Topic { name: name.into(), id: response.topics[0].topic_id }
     }
 
-    /// Deletes a topic.
     pub fn delete(&mut self, name: &str) {
         let topics = vec![DeleteTopicState { name: Some(name.into()), topic_id: Uuid::ZERO }];
         let request =
@@ -137,7 +136,7 @@ impl Client {
         assert_eq!(response.responses[0].error_code, ErrorCode::None, "{response:?}");
     }
 
-    /// Produces one batch with acks = all, in a version with names.
+    /// Produces one batch with acks=all, using Produce v10, which identifies topics by name.
     pub fn produce(
         &mut self,
         topic: &Topic,
@@ -161,14 +160,14 @@ impl Client {
         response.responses.remove(0).partition_responses.remove(0)
     }
 
-    /// Produces one batch that must be taken; its first offset.
+    /// Produces one batch, asserts that it is accepted, and returns its base offset.
     pub fn append(&mut self, topic: &Topic, index: i32, records: Vec<u8>) -> i64 {
         let response = self.produce(topic, index, records);
         assert_eq!(response.error_code, ErrorCode::None, "{response:?}");
         response.base_offset
     }
 
-    /// Produces the same batch to many partitions in one request; all must take it.
+    /// Produces the same batch to many partitions in one request, and asserts that all accept it.
     pub fn append_to_all(&mut self, topic: &Topic, partitions: Range<i32>, records: &[u8]) {
         let data = |index| PartitionProduceData { index, records: Some(records.to_vec()) };
         let mut request = produce_request(-1, topic, 0, Vec::new());
@@ -180,7 +179,7 @@ impl Client {
         }
     }
 
-    /// Fetches one partition in one version.
+    /// Sends a Fetch request in the given version, and returns the result for its first partition.
     pub fn fetch_as(&mut self, version: i16, request: &FetchRequest) -> PartitionData {
         let mut response: FetchResponse = self.call(&api::fetch::API, version, request);
         assert_eq!(response.error_code, ErrorCode::None);
@@ -192,7 +191,7 @@ impl Client {
         self.fetch_as(12, &fetch_request(topic, &[(index, offset)]))
     }
 
-    /// Asks for an offset.
+    /// Sends a ListOffsets request for one partition.
     pub fn offset_as(
         &mut self,
         version: i16,
@@ -207,7 +206,7 @@ impl Client {
     }
 }
 
-/// One batch for one partition.
+/// Builds a Produce request with one batch for one partition.
 pub fn produce_request(acks: i16, topic: &Topic, index: i32, records: Vec<u8>) -> ProduceRequest {
     let data = PartitionProduceData { index, records: Some(records) };
     let topic = TopicProduceData {
@@ -218,7 +217,7 @@ pub fn produce_request(acks: i16, topic: &Topic, index: i32, records: Vec<u8>) -
     ProduceRequest { transactional_id: None, acks, timeout_ms: 5000, topic_data: vec![topic] }
 }
 
-/// Partitions of one topic, each from an offset on, without waiting.
+/// Builds a Fetch request that does not wait. `from` lists (partition, fetch offset) pairs.
 pub fn fetch_request(topic: &Topic, from: &[(i32, i64)]) -> FetchRequest {
     let partition = |&(partition, fetch_offset): &(i32, i64)| FetchPartition {
         partition,
@@ -234,7 +233,7 @@ pub fn fetch_request(topic: &Topic, from: &[(i32, i64)]) -> FetchRequest {
     FetchRequest { min_bytes: 1, topics: vec![topic], ..FetchRequest::default() }
 }
 
-/// Partitions of one topic, each with a timestamp.
+/// Builds a ListOffsets request. `asks` lists (partition, timestamp) pairs.
 pub fn offsets_request(topic: &Topic, asks: &[(i32, i64)]) -> ListOffsetsRequest {
     let partition = |&(partition_index, timestamp): &(i32, i64)| ListOffsetsPartition {
         partition_index,

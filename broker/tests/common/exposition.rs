@@ -10,12 +10,12 @@ use super::{Broker, TIMEOUT};
 /// A sample's name and labels, sorted.
 pub type Series = (String, BTreeMap<String, String>);
 
-/// A page that was read.
+/// A parsed `/metrics` page.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// Families by name: what they are.
+    /// The type of each metric family, by family name.
     pub kinds: BTreeMap<String, String>,
-    /// Every sample.
+    /// The value of each series.
     pub samples: BTreeMap<Series, f64>,
 }
 
@@ -85,7 +85,7 @@ impl Page {
         self.samples.get(&(name.to_string(), labels.collect())).copied()
     }
 
-    /// The sum of a name's series that have these labels among theirs.
+    /// The sum of all series of metric `name` that have at least these labels.
     pub fn sum(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
         let fits = |(series, _): &(&Series, &f64)| {
             let has = |(name, value): &(&str, &str)| {
@@ -96,7 +96,7 @@ impl Page {
         self.samples.iter().filter(fits).map(|(_, value)| value).sum()
     }
 
-    /// Fails if a counter of `self` is smaller in `later`, or gone.
+    /// Fails if a counter or histogram series of this page is smaller or missing in `later`.
     pub fn check_monotonic(&self, later: &Page) {
         for (series, value) in &self.samples {
             let is_gauge = self.kinds.get(&series.0).is_some_and(|kind| kind == "gauge");
@@ -139,7 +139,7 @@ fn sample(line: &str) -> (Series, f64) {
     ((name.to_string(), labels), value)
 }
 
-/// A label's value up to its closing quote, and what follows that.
+/// Returns a label's value up to its closing quote, and the text after the quote.
 fn quoted(text: &str) -> (String, &str) {
     let mut value = String::new();
     let mut chars = text.char_indices();
@@ -157,7 +157,7 @@ fn quoted(text: &str) -> (String, &str) {
     panic!("a label without an end: {text:?}");
 }
 
-/// Sends `request` and reads to the end: status line and headers, and body.
+/// Sends an HTTP request. Returns the response's head (status line and headers) and its body.
 pub fn exchange(to: SocketAddr, request: &[u8]) -> (String, String) {
     let mut stream = TcpStream::connect(to).expect("the HTTP thread listens");
     stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
@@ -168,7 +168,7 @@ pub fn exchange(to: SocketAddr, request: &[u8]) -> (String, String) {
     (head.to_string(), body.to_string())
 }
 
-/// The status and the body of a page.
+/// Sends an HTTP GET request, and returns the status code and the body.
 pub fn get(broker: &Broker, path: &str) -> (u16, String) {
     let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\n\r\n");
     let (head, body) = exchange(broker.http(), request.as_bytes());
@@ -177,14 +177,14 @@ pub fn get(broker: &Broker, path: &str) -> (u16, String) {
     (head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status"), body)
 }
 
-/// The figures, which may be a moment old.
+/// Scrapes `/metrics`. The values may be slightly out of date.
 pub fn scrape(broker: &Broker) -> Page {
     let (status, text) = get(broker, "/metrics");
     assert_eq!(status, 200);
     Page::read(&text)
 }
 
-/// A page that shows what was done before the call.
+/// Scrapes `/metrics` after a short wait, so that the values include everything before the call.
 pub fn scrape_fresh(broker: &Broker) -> Page {
     std::thread::sleep(Duration::from_millis(120));
     scrape(broker)

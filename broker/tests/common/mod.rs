@@ -1,6 +1,6 @@
-//! A real broker in this process, and a client that speaks to it over TCP.
+//! Starts a real broker in the test's process, and provides a client that talks to it over TCP.
 //!
-//! Every wait has an end: a client whose answer does not come within [`TIMEOUT`] fails its test.
+//! Every wait is bounded: a test fails if a response does not arrive within [`TIMEOUT`].
 #![allow(dead_code, reason = "each test file uses its own part of this")]
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
@@ -20,19 +20,19 @@ use ringlog_broker::serve::{self, Clocks, Server};
 
 pub use client::Client;
 
-/// How long a test waits for anything before it fails. This finds what hangs; a slow machine does
-/// not reach it.
+/// How long a test waits for anything before it fails. The timeout is meant to detect hangs, and is
+/// long enough for a slow machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
-/// A fetch's `max_wait_ms` that is longer than [`TIMEOUT`]. If such a fetch is answered at all, the
-/// broker did not let it wait to its end.
+/// A value for `max_wait_ms` that is longer than [`TIMEOUT`]. If a test receives the response to
+/// such a fetch, the broker must have answered before the wait expired.
 pub const LONG_MS: i32 = 240_000;
 
-/// A directory of its own for a test, removed at the end.
+/// A test's private directory, which is removed on drop.
 #[derive(Debug)]
 pub struct Dir(PathBuf);
 
 impl Dir {
-    /// A path where nothing is.
+    /// Picks an unused temporary path. The directory is not created.
     pub fn fresh() -> Dir {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let name = format!(
@@ -43,7 +43,7 @@ impl Dir {
         Dir::at(std::env::temp_dir().join(name))
     }
 
-    /// This path, emptied.
+    /// Uses `path`, and removes any directory that is already there.
     pub fn at(path: PathBuf) -> Dir {
         let _ = std::fs::remove_dir_all(&path);
         Dir(path)
@@ -53,7 +53,7 @@ impl Dir {
         &self.0
     }
 
-    /// Every file below, as a path relative to the directory, with its size; sorted.
+    /// The relative path and size of every file in the directory tree, sorted by path.
     pub fn files(&self) -> Vec<(String, u64)> {
         let mut found = Vec::new();
         collect(&self.0, &self.0, &mut found);
@@ -63,7 +63,7 @@ impl Dir {
 }
 
 fn collect(root: &Path, dir: &Path, found: &mut Vec<(String, u64)>) {
-    // A directory may go while others are looked at.
+    // The broker may remove a directory during this walk.
     for entry in std::fs::read_dir(dir).into_iter().flatten() {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
@@ -81,7 +81,8 @@ impl Drop for Dir {
     }
 }
 
-/// Most tests' records have timestamps of 1970, and must not expire when a test runs slowly.
+/// Delays the first retention check by a day. Most tests' records have timestamps in 1970, and must
+/// not expire when a test runs slowly.
 const NO_RETENTION_CHECK: &str = "log.initial.task.delay.ms=86400000";
 
 /// How a broker is to be started.
@@ -101,7 +102,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Two shards.
+    /// The default options, but with 2 shards.
     pub fn two_shards() -> Options {
         Options { shards: 2, ..Options::default() }
     }
@@ -116,17 +117,17 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// One shard on a new directory.
+    /// Starts a broker with 1 shard on a new directory.
     pub fn start() -> Broker {
         Broker::start_with(Options::default())
     }
 
-    /// On a new directory.
+    /// Starts a broker on a new directory.
     pub fn start_with(options: Options) -> Broker {
         Broker::start_on(Dir::fresh(), options)
     }
 
-    /// On that directory.
+    /// Starts a broker on `dir`.
     pub fn start_on(dir: Dir, options: Options) -> Broker {
         for _ in 0..20 {
             let config = resolve(dir.path(), &options);
@@ -134,7 +135,7 @@ impl Broker {
                 Ok(server) => {
                     return Broker { server: Some(server), dir: Some(dir), options, config };
                 }
-                // Another test took the port in between.
+                // Another test took the port after it was chosen. Retry with a new port.
                 Err(why) if why.contains("cannot listen") => {}
                 Err(why) => panic!("the broker does not start: {why}"),
             }
@@ -142,7 +143,7 @@ impl Broker {
         panic!("no free ports");
     }
 
-    /// Why no broker starts on that directory.
+    /// Asserts that a broker refuses to start on `path`, and returns the error message.
     pub fn refusal(path: &Path) -> String {
         match serve::start(resolve(path, &Options::default()), clocks()) {
             Ok(_) => panic!("a broker starts on {}", path.display()),
@@ -150,7 +151,7 @@ impl Broker {
         }
     }
 
-    /// Why no broker starts so.
+    /// Asserts that a broker refuses to start with `options`, and returns the error message.
     pub fn refusal_of(options: &Options) -> String {
         let dir = Dir::fresh();
         match serve::start(resolve(dir.path(), options), clocks()) {
@@ -167,29 +168,29 @@ impl Broker {
         self.dir.as_ref().expect("it runs")
     }
 
-    /// Where it listens.
+    /// The address of the broker's first listener.
     pub fn address(&self) -> SocketAddr {
         self.config.listeners[0].address
     }
 
-    /// Where its metrics are; it must have been started with an address for them.
+    /// The address of the broker's HTTP server. Panics unless [`Options::http`] enabled the server.
     pub fn http(&self) -> SocketAddr {
         let server = self.server.as_ref().expect("it runs");
         server.http_address().expect("it listens")
     }
 
-    /// A client of any of its shards.
+    /// Connects a new client. Any shard may accept the connection.
     pub fn client(&self) -> Client {
         Client::connect(self.address())
     }
 
-    /// Stops in order, and gives the directory back.
+    /// Stops the broker cleanly and returns its directory.
     pub fn stop(mut self) -> Dir {
         self.end().expect("a clean stop");
         self.dir.take().expect("it ran")
     }
 
-    /// Stops, and starts on the same directory.
+    /// Stops the broker cleanly and starts it again on the same directory.
     pub fn restart(self) -> Broker {
         let options = self.options.clone();
         Broker::start_on(self.stop(), options)
@@ -237,7 +238,7 @@ pub fn now_ms() -> i64 {
     since.as_millis() as i64
 }
 
-/// The first of `count` ports in a row that nobody listens on, below those the system gives out.
+/// Finds `count` consecutive free ports below the ephemeral range, and returns the first address.
 pub fn free_ports(count: usize) -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     for _ in 0..1000 {
@@ -253,12 +254,12 @@ pub fn free_ports(count: usize) -> SocketAddr {
     panic!("no free ports");
 }
 
-/// Waits until `check` gives something.
+/// Polls `check` until it returns a value. Fails after [`TIMEOUT`].
 pub fn eventually<T>(what: &str, check: impl FnMut() -> Option<T>) -> T {
     eventually_within(TIMEOUT, what, check)
 }
 
-/// As [`eventually`], for what may take longer.
+/// Like [`eventually`], but with a custom timeout.
 pub fn eventually_within<T>(
     timeout: Duration,
     what: &str,

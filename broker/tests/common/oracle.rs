@@ -1,7 +1,8 @@
 //! Runs a test against Ringlog or against Apache Kafka: with `RINGLOG_ORACLE=HOST:PORT` in the
 //! environment, the test connects to that broker instead of starting one.
 //!
-//! Expectations are what Apache Kafka 4.3.1 said; where Ringlog differs on purpose, a case says so.
+//! The expected results were recorded from Apache Kafka 4.3.1. Cases in which Ringlog differs on
+//! purpose list both results.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -22,7 +23,7 @@ pub struct Target {
 }
 
 impl Target {
-    /// The oracle, if there is one, else a broker of one shard.
+    /// Connects to the oracle if one is configured; otherwise starts Ringlog with 1 shard.
     pub fn start() -> Target {
         Target::start_with(Options::default())
     }
@@ -43,12 +44,12 @@ impl Target {
         Client::connect(self.address)
     }
 
-    /// Whether Apache Kafka answers.
+    /// Whether the broker under test is Apache Kafka.
     pub fn is_kafka(&self) -> bool {
         self.broker.is_none()
     }
 
-    /// A new topic of one partition with these settings, once it can be written to.
+    /// Creates a topic with 1 partition and these settings, and waits until it accepts writes.
     pub fn topic(&self, settings: &[(&str, &str)]) -> Topic {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
@@ -80,18 +81,18 @@ impl Target {
     }
 }
 
-/// One batch to one partition, and what becomes of it.
+/// A test case: one batch to produce to one partition, and the expected result.
 pub struct Case {
     pub what: &'static str,
     pub version: i16,
     pub records: Vec<u8>,
-    /// See [`told`].
+    /// The expected response, in the notation of [`told`].
     pub expected: &'static str,
-    /// What Kafka says, where Ringlog says something else on purpose.
+    /// Kafka's response, if Ringlog differs from it on purpose.
     pub kafka: Option<&'static str>,
 }
 
-/// A case in Produce v9 in which both agree.
+/// A case that uses Produce v9 and expects the same result from Ringlog and Kafka.
 pub fn case(what: &'static str, records: Vec<u8>, expected: &'static str) -> Case {
     Case { what, version: 9, records, expected, kafka: None }
 }
@@ -106,8 +107,9 @@ impl Case {
     }
 }
 
-/// An answer in short: the error's name; `@offset` if the batch is not at `end`, the log end;
-/// `+time` if it has a time; the records that were the reason.
+/// Summarizes a response as the error name, followed by up to 3 parts: `@offset` if the base offset
+/// is not the usual one (the log end offset `end`, or -1 after an error), `+time` if the response
+/// has a log append time, and the indexes of the records that caused the error.
 pub fn told(answer: &PartitionProduceResponse, end: i64) -> String {
     let mut text = answer.error_code.name().to_string();
     let expected = if answer.error_code == ErrorCode::None { end } else { -1 };
@@ -124,7 +126,7 @@ pub fn told(answer: &PartitionProduceResponse, end: i64) -> String {
     text
 }
 
-/// Produces each batch in turn with acks = all, and compares.
+/// Produces each case's batch with acks=all, and compares the response with the expected one.
 pub fn check(target: &Target, topic: &Topic, cases: Vec<Case>) {
     let mut client = target.client();
     let mut wrong = Vec::new();
@@ -133,7 +135,7 @@ pub fn check(target: &Target, topic: &Topic, cases: Vec<Case>) {
         let answer = client.produce_as(version, -1, topic, 0, records);
         let expected = kafka.filter(|_| target.is_kafka()).unwrap_or(expected);
         let found = told(&answer, end);
-        // Kafka has words for few of them.
+        // Only Ringlog must send an error message. Kafka sends one for few of these errors.
         let says_why =
             version < 8 || answer.error_code == ErrorCode::None || answer.error_message.is_some();
         assert!(says_why || target.is_kafka(), "{what}: refused without a word");

@@ -1,5 +1,5 @@
-//! The broker as a process of its own, for tests of limits, clocks, kills and log lines.
-//! `RINGLOG_BINARY` names another build than the one under test, such as a release.
+//! Runs the broker as a separate process, for tests of limits, clocks, kills and log lines. Set
+//! `RINGLOG_BINARY` to test a different binary, such as a release build.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
@@ -41,7 +41,7 @@ impl Launch {
         process
     }
 
-    /// Starts it, and waits only until it answers over HTTP.
+    /// Starts the broker and waits for its HTTP port to open, but not for readiness.
     pub fn start_unready(self) -> Process {
         let (scratch, address) = (Dir::fresh(), free_ports(2));
         fs::create_dir_all(scratch.path()).expect("a directory");
@@ -81,22 +81,22 @@ impl Process {
         Client::connect(self.address)
     }
 
-    /// Ends it with that signal and starts it again; returns how long the start took.
+    /// Stops the process with `signal` and starts it again. Returns how long the start took.
     pub fn restart(&mut self, signal: &str) -> Duration {
         self.stop(signal);
         self.start_again()
     }
 
-    /// Ends it with that signal.
+    /// Sends `signal` to the process and waits for it to exit.
     pub fn stop(&mut self, signal: &str) {
         let kill = format!("kill -{signal} {}", self.child.id());
         assert!(Command::new("sh").args(["-c", &kill]).status().expect("a shell").success());
         eventually("the stop", || self.child.try_wait().expect("it is our child"));
     }
 
-    /// Starts it after [`Process::stop`]; returns how long that took.
+    /// Starts the process again after [`Process::stop`]. Returns how long the start took.
     pub fn start_again(&mut self) -> Duration {
-        // The kernel releases a ring's sockets some time after its process has ended.
+        // Use new ports: the kernel releases an io_uring's sockets some time after the exit.
         self.address = free_ports(2);
         let begun = Instant::now();
         self.child = self.launch.spawn(&self.scratch, self.address);
@@ -114,7 +114,7 @@ impl Process {
         fs::read_dir(format!("/proc/{}/fd", self.child.id())).expect("it runs").count()
     }
 
-    /// The number behind `key` in a file of `/proc/PID`.
+    /// The number that follows `key` in `/proc/PID/file`.
     pub fn proc_number(&self, file: &str, key: &str) -> u64 {
         let text = fs::read_to_string(format!("/proc/{}/{file}", self.child.id())).unwrap();
         let line = text.lines().find_map(|line| line.strip_prefix(key)).expect("the key");
@@ -127,7 +127,7 @@ impl Process {
         log.lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
     }
 
-    /// The status and the body of a page.
+    /// Sends an HTTP GET request, and returns the status code and the body.
     pub fn get(&self, path: &str) -> (u16, String) {
         let request = format!("GET {path} HTTP/1.1\r\n\r\n");
         let (head, body) = exchange(http_of(self.address), request.as_bytes());

@@ -1,4 +1,4 @@
-//! Record batches as a producer makes them, and as a consumer reads them.
+//! Helpers that build, modify and read record batches.
 
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchHeader, BatchOptions, Codecs, Compression};
 
@@ -7,12 +7,12 @@ pub fn batch(values: &[&[u8]]) -> Vec<u8> {
     batch_at(1000, values)
 }
 
-/// A batch of these values, with timestamps from `timestamp` on, one a millisecond.
+/// A batch of these values, with timestamps that start at `timestamp` and increase by 1 ms.
 pub fn batch_at(timestamp: i64, values: &[&[u8]]) -> Vec<u8> {
     build(BatchOptions::default(), timestamp, values)
 }
 
-/// A batch of one value of so many bytes.
+/// A batch with a single record whose value has the given size.
 pub fn batch_of_size(bytes: usize) -> Vec<u8> {
     batch(&[&vec![b'x'; bytes]])
 }
@@ -29,7 +29,7 @@ pub fn idempotent(producer: i64, epoch: i16, sequence: i32, count: usize) -> Vec
     build(options, 1000, &vec![value; count])
 }
 
-/// A batch of these values that says of itself what `options` say.
+/// A batch of these values, with the header fields given in `options`.
 pub fn build(options: BatchOptions, timestamp: i64, values: &[&[u8]]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(options);
     for (at, value) in values.iter().enumerate() {
@@ -38,7 +38,7 @@ pub fn build(options: BatchOptions, timestamp: i64, values: &[&[u8]]) -> Vec<u8>
     builder.finish()
 }
 
-/// This batch, its records compressed.
+/// Returns a copy of the batch with its records compressed.
 pub fn compressed(batch: &[u8], to: Compression, level: i32) -> Vec<u8> {
     let (batch, _) = Batch::parse(batch).expect("a good batch");
     let mut codecs = Codecs::new();
@@ -46,7 +46,7 @@ pub fn compressed(batch: &[u8], to: Compression, level: i32) -> Vec<u8> {
     [&header.encode()[..], codecs.body()].concat()
 }
 
-/// This batch with another header; length and CRC are right again.
+/// Returns a copy of the batch with `change` applied to its header, and a valid length and CRC.
 pub fn reheaded(batch: &[u8], change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
     let (batch, _) = Batch::parse(batch).expect("a good batch");
     let mut header = *batch.header();
@@ -54,7 +54,7 @@ pub fn reheaded(batch: &[u8], change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> 
     [&header.sealed(batch.body()).encode()[..], batch.body()].concat()
 }
 
-/// This batch with another body; length and CRC are right again.
+/// Returns a copy of the batch with a different body, and a valid length and CRC.
 pub fn rebodied(batch: &[u8], compression: Compression, body: &[u8]) -> Vec<u8> {
     let (batch, _) = Batch::parse(batch).expect("a good batch");
     let attributes = batch.header().attributes & !7 | compression as i16;
@@ -69,7 +69,7 @@ pub struct Read {
     pub value: Vec<u8>,
 }
 
-/// All records of whole batches; each batch's CRC must be right.
+/// Parses the records of complete batches, and checks each batch's CRC.
 pub fn read(mut bytes: &[u8]) -> Vec<Read> {
     let mut found = Vec::new();
     while !bytes.is_empty() {
@@ -87,18 +87,18 @@ pub fn read(mut bytes: &[u8]) -> Vec<Read> {
     found
 }
 
-/// The values alone.
+/// Like [`read`], but returns only the values.
 pub fn values(bytes: &[u8]) -> Vec<Vec<u8>> {
     read(bytes).into_iter().map(|record| record.value).collect()
 }
 
-/// Makes a batch that was changed look whole again: its CRC is right.
+/// Recomputes the CRC of a batch that was modified.
 pub fn seal(batch: &mut [u8]) {
     let crc = crc32c(&batch[21..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
 }
 
-/// Castagnoli's CRC, bit by bit.
+/// Computes CRC-32C bit by bit.
 fn crc32c(bytes: &[u8]) -> u32 {
     let step = |crc: u32, byte: &u8| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| (crc >> 1) ^ (0x82f6_3b78 * (crc & 1)))

@@ -1,5 +1,5 @@
-//! What goes wrong, and when. Each node suffers only some kinds of faults: with all of them at
-//! once it would rarely get far enough for any to matter.
+//! Fault injection for a single node. Each node gets only some kinds of faults, because with all
+//! kinds at once it would rarely make enough progress for any fault to matter.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::FAULTY_SPAN;
 use crate::clients::pause;
 use crate::node::Node;
 
-/// The longest that a stall, a partition or a disk fault lasts, in milliseconds.
+/// The longest duration of a stall, a network partition or a disk fault, in milliseconds.
 const SPAN_MS_MAX: u64 = 4000;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -51,13 +51,13 @@ pub async fn inject(node: &Node) {
     let mut random = sim::random();
     let drawn = FAULTS.iter().filter(|(_, percent)| random.percent(*percent));
     let mut faults: Vec<Fault> = drawn.map(|(fault, _)| *fault).collect();
-    // Most nodes are spared what their durability need not survive: then no loss is excused.
+    // Usually omit the faults that may lose data at this durability, so that any loss is a failure.
     if node.history.borrow().durability != Durability::Synced && random.percent(75) {
         faults.retain(|it| {
             ![Fault::Crash(Crash::PowerLoss), Fault::Disk(DiskFault::Flush)].contains(it)
         });
     }
-    // Only with `memory` can a failed write lose what was read, and few nodes have that durability.
+    // Favour write faults here: only with the rare `memory` durability can they lose consumed data.
     if node.history.borrow().durability == Durability::Memory && random.percent(50) {
         faults = vec![Fault::Disk(DiskFault::Write), Fault::Reset];
     }
@@ -104,7 +104,7 @@ async fn strike(node: &Node, fault: Fault, random: &mut Random) {
             machine.fail_disk(fault, random.pick(&[3, 20, 100]), span);
         }
         Fault::DiskFills => {
-            // Nothing is left, or producers soon reach the gibibyte that they must leave free.
+            // Leave no space, a little, or just over the 1 GiB that producers must leave free.
             let some = random.range(0..200_000);
             machine.fill_disk(random.pick(&[0, some, (1 << 30) + some]), span);
         }
@@ -112,7 +112,7 @@ async fn strike(node: &Node, fault: Fault, random: &mut Random) {
         Fault::ShardStall => machine.stall_a_shard(span),
         Fault::Reset => machine.reset_connections(random.pick(&[30, 100])),
         Fault::Partition => sim::partition(machine.ip(), CLIENT_IP, span),
-        // Less than the day after which idempotent producers are rightly forgotten.
+        // The jumps are shorter than the 1 day after which idempotent producers expire.
         Fault::ClockJump => {
             let skew_ms: i64 = random.pick(&[-7_200_000, -9000, 0, 9000, 7_200_000]);
             let lead = Duration::from_millis(skew_ms.max(0) as u64);

@@ -1,4 +1,5 @@
-//! All that the clients of one node did and saw. Times are simulated time since the beginning.
+//! A record of everything that the clients did and observed. Times are simulated, and count from
+//! the start of the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -8,7 +9,7 @@ use ringlog_storage::Durability;
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::BatchHeader;
 
-/// From sending a request to receiving its response.
+/// The time from sending a request to receiving its response.
 pub type Span = Range<Duration>;
 
 /// A partition of one incarnation of a topic.
@@ -24,35 +25,35 @@ pub struct History {
     pub durability: Durability,
     /// The node's `log.retention.ms`, if records can get that old in a run.
     pub retention: Option<Duration>,
-    /// When the node's wall clock was set, and how far ahead of the true time.
+    /// Each change of the node's wall clock: its time, and how far ahead the clock was afterwards.
     pub clock_leads: Vec<(Duration, Duration)>,
-    /// Whether it is a cluster's. A deposed or a new leader may then show an old high watermark.
+    /// Whether the target is a cluster, where a leader change can expose a stale high watermark.
     pub is_replicated: bool,
     pub losses: Vec<Loss>,
-    /// A batch's index here is the key of its records.
+    /// All batches that were sent. A batch's index in this list is the key of its records.
     pub batches: Vec<SentBatch>,
     pub transactions: Vec<Transaction>,
     /// The ids that were given to idempotent producers.
     pub producer_ids: Vec<i64>,
-    /// Of each partition, in the order in which the responses came.
+    /// The fetch results of each partition, in the order in which the responses arrived.
     pub reads: BTreeMap<Partition, Vec<Read>>,
-    /// A commit's index here is the offset that it commits.
+    /// All offset commits. A commit's index in this list is the offset that it commits.
     pub commits: Vec<OffsetCommit>,
     pub fetched_offsets: Vec<FetchedOffset>,
     pub topics: BTreeMap<Uuid, Topic>,
     pub record_deletions: Vec<RecordDeletion>,
-    /// The records sent to the compacted topic. A record's index here is its value.
+    /// The records sent to the compacted topic. A record's index in this list is its value.
     pub updates: Vec<Update>,
     pub scans: Vec<Scan>,
     /// The scans that ended in a storage error.
     pub unreadable_scans: Vec<Span>,
-    /// The partitions that exist in the end.
+    /// The partitions that exist at the end of the run.
     pub final_partitions: BTreeSet<Partition>,
     /// From this time on no client writes, and everything is read once more.
     pub final_reads_from: Duration,
 }
 
-/// A crash or disk errors, which may lose whatever is less durable than `survives`.
+/// A crash or a period of disk errors. Data written with a durability below `survives` may be lost.
 pub struct Loss {
     pub span: Span,
     pub survives: Durability,
@@ -64,19 +65,19 @@ pub struct SentBatch {
     /// An index into [`History::transactions`].
     pub transaction: Option<usize>,
     pub first_sent: Duration,
-    /// The base offset that was acknowledged, and the request that was.
+    /// The acknowledged base offset, and the time span of the request that was acknowledged.
     pub acknowledged: Option<(i64, Span)>,
 }
 
 #[derive(Default)]
 pub struct Transaction {
-    /// When the producer first asked to commit it.
+    /// When the producer first asked to commit the transaction.
     pub commit_requested: Option<Duration>,
     /// When the commit was acknowledged.
     pub committed: Option<Duration>,
 }
 
-/// What a fetch response says of one partition.
+/// The result for one partition in a fetch response.
 pub struct Read {
     pub span: Span,
     pub read_committed: bool,
@@ -91,7 +92,7 @@ pub struct ReadBatch {
     pub header: BatchHeader,
     /// An index into [`History::batches`]; `None` for a transaction marker.
     pub id: Option<usize>,
-    /// The response's list of aborted transactions covers it.
+    /// Whether the response's list of aborted transactions covers this batch.
     pub is_aborted: bool,
 }
 
@@ -100,7 +101,7 @@ pub struct OffsetCommit {
     pub partition: Partition,
     pub transaction: Option<usize>,
     pub sent: Duration,
-    /// When it was acknowledged; not set for a commit within a transaction.
+    /// When the commit was acknowledged. Not set for a commit within a transaction.
     pub acknowledged: Option<Duration>,
 }
 
@@ -110,25 +111,25 @@ pub struct FetchedOffset {
     pub span: Span,
     /// An index into [`History::commits`]; `None` if nothing is committed.
     pub commit: Option<usize>,
-    /// The coordinator may have had a successor already.
+    /// Whether the coordinator that responded may already have been replaced.
     pub may_be_stale: bool,
 }
 
 #[derive(Default)]
 pub struct Topic {
-    /// The most partitions that were acknowledged or seen in metadata.
+    /// The highest partition count that was acknowledged or seen in metadata.
     pub partitions: i32,
     pub delete_requested: bool,
     pub delete_acknowledged: bool,
 }
 
-/// A DeleteRecords request, which names its topic by name only.
+/// A DeleteRecords request. The request identifies its topic only by name.
 pub struct RecordDeletion {
     pub partition: Partition,
     pub before: i64,
-    /// It cannot have reached a later topic of the same name.
+    /// Whether the request is known not to have reached another topic with the same name.
     pub is_topic_certain: bool,
-    /// When it was answered without an error.
+    /// When the successful response arrived.
     pub acknowledged: Option<Duration>,
 }
 
@@ -139,7 +140,7 @@ pub struct Update {
     pub offset: Option<i64>,
 }
 
-/// The compacted topic, read from its beginning to its high watermark.
+/// One read of the compacted topic, from its start to its high watermark.
 pub struct Scan {
     pub span: Span,
     /// Indexes into [`History::updates`], by offset.
@@ -181,7 +182,7 @@ impl History {
         self.may_lose(Duration::ZERO..time)
     }
 
-    /// Whether a read may have been answered from outdated knowledge of its partition.
+    /// Whether the broker that answered this read may have had stale state for the partition.
     pub fn may_be_stale(&self, read: &Read) -> bool {
         self.is_replicated && read.span.start < self.final_reads_from
     }
@@ -190,7 +191,7 @@ impl History {
         self.reads.iter().flat_map(|(at, reads)| reads.iter().map(move |read| (at, read)))
     }
 
-    /// Notes that a topic has at least so many partitions.
+    /// Records that a topic has at least `partitions` partitions.
     pub fn saw_topic(&mut self, id: Uuid, partitions: i32) {
         let topic = self.topics.entry(id).or_default();
         topic.partitions = topic.partitions.max(partitions);

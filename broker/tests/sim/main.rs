@@ -1,9 +1,9 @@
-//! Whole nodes under one seed: the production broker, from `serve::start` to its clean stop, on the
-//! simulated machines of `ringlog_shard::sim`, tested as a black box over the Kafka protocol.
+//! Deterministic simulation of whole nodes. The production broker runs on the simulated machines of
+//! `ringlog_shard::sim`, and is tested as a black box over the Kafka protocol.
 //!
-//! The simulators of the log, of groups and of transactions go deep into one state machine each.
-//! This one tests what lies between them: produce → acknowledge → read, image → logs, and
-//! coordinators → markers.
+//! The simulators of the log, of groups and of transactions each test one state machine in depth.
+//! This simulation tests how those parts work together: produced records reach consumers, metadata
+//! changes reach the logs, and coordinators write their markers.
 //!
 //! A seed decides the nodes and their settings (`node`), what the `clients` do for a simulated
 //! minute, and the `faults` meanwhile. Then the faults end, the node must serve again, and all that
@@ -11,14 +11,14 @@
 //!
 //! ```text
 //! cargo test --test sim                                  a sample of seeds
-//! RINGLOG_SEEDS=10000 cargo test --test sim seeds        so many, from RINGLOG_FIRST_SEED or 0
-//! RINGLOG_SEED=17 cargo test --test sim seeds            replays one
+//! RINGLOG_SEEDS=10000 cargo test --test sim seeds        10,000 seeds from RINGLOG_FIRST_SEED or 0
+//! RINGLOG_SEED=17 cargo test --test sim seeds            replays one seed
 //! RINGLOG_LOG=debug RINGLOG_SEED=17 cargo test …         with log lines; `trace` adds the disk
 //! cargo test --test sim planted -- --ignored --nocapture finds each planted bug
 //! ```
 //!
-//! The planted bugs (`broker/src/planted.rs`) stand in the production code, and one is switched on
-//! at a time. Each must fail one of 500 seeds that passes without it.
+//! The planted bugs (`broker/src/planted.rs`) are deliberate defects in the production code, which
+//! are enabled one at a time. Within 500 seeds, each bug must fail a seed that passes without it.
 //!
 //! Not covered: group membership, compression, memory pressure, and topics whose durability differs
 //! from their node's.
@@ -50,20 +50,20 @@ use tracing_subscriber::fmt::format::Writer;
 
 use node::Node;
 
-/// A planted bug must be found within so many seeds.
+/// A planted bug must be found within this many seeds.
 const SEEDS_PLANTED_MAX: u64 = 500;
-/// For how long clients work and faults are injected.
+/// How long clients run and faults are injected.
 const FAULTY_SPAN: Duration = Duration::from_secs(60);
-/// Failed seeds after which a run gives up.
+/// A run stops after this many failed seeds.
 const FAILURES_MAX: usize = 20;
 
-/// What is simulated.
+/// A kind of simulation: single nodes or a cluster.
 struct Scenario {
     main: fn() -> Pin<Box<dyn Future<Output = ()>>>,
     bugs: &'static [Bug],
-    /// The filter that selects its main test.
+    /// The `cargo test` filter that selects the scenario's main test.
     test: &'static str,
-    /// The variable that has the count of seeds, and the count without it.
+    /// The environment variable that sets the number of seeds, and the default number.
     seeds: (&'static str, u64),
 }
 
@@ -97,12 +97,12 @@ fn simulate(scenario: &Scenario, seed: u64, bug: Option<Bug>) -> Result<Trace, S
     })
 }
 
-/// One node, or a few that share nothing but the thread and the network.
+/// Runs one node, or a few independent nodes that share only the thread and the network.
 async fn exercise_nodes() {
     let count = if sim::random().percent(5) { sim::random().range(2..4) } else { 1 };
     let nodes: Vec<_> = (0..count).map(|_| Rc::new(Node::draw())).collect();
     nodes.iter().for_each(|node| sim::spawn(exercise(node.clone())));
-    // Every task holds its node until it ends.
+    // Every task holds a reference to its node, so this waits for all tasks to end.
     while nodes.iter().any(|node| Rc::strong_count(node) > 1) {
         sim::sleep(Duration::from_secs(1)).await;
     }
@@ -125,12 +125,12 @@ fn show_log_lines() {
     if let Ok(filter) = std::env::var("RINGLOG_LOG") {
         let time: fn(&mut Writer<'_>) -> _ = |out| write!(out, "{:.6?}", sim::elapsed());
         let lines = tracing_subscriber::fmt().with_env_filter(filter).with_timer(time);
-        // Another test may have installed it already.
+        // Another test may have installed the subscriber already.
         let _ = lines.with_ansi(false).try_init();
     }
 }
 
-/// The seeds that the environment asks for, or one in `divisor` of them.
+/// The seeds that the environment selects, with their number divided by `divisor`.
 fn chosen_seeds(scenario: &Scenario, divisor: u64) -> Range<u64> {
     show_log_lines();
     let first = number_from("RINGLOG_FIRST_SEED").unwrap_or(0);
@@ -145,7 +145,7 @@ fn replay_line(seed: u64, test: &str) -> String {
 fn check_invariants(scenario: &Scenario) {
     let failure = |seed| {
         let why = simulate(scenario, seed, None).err()?;
-        // With `--nocapture` a long run shows it at once.
+        // Print now, so that a long run with `--nocapture` shows the failure immediately.
         eprintln!("{}", replay_line(seed, scenario.test));
         Some(format!("FAILED {why}   {}", replay_line(seed, scenario.test)))
     };

@@ -15,21 +15,21 @@ use crate::history::{History, Loss};
 
 /// The port on which the broker listens.
 pub const PORT: u16 = 9092;
-/// How long a clean stop may take, stalls of the disk included.
+/// How long a clean stop may take, including disk stalls.
 const STOP_SPAN_MAX: Duration = Duration::from_secs(60);
 
 pub struct Node {
     pub machine: Machine,
     pub history: RefCell<History>,
-    /// The clients of the faulty minute that are still at work.
+    /// The number of workload clients that are still running.
     pub clients: Cell<usize>,
-    /// How the process dies if it dies by a crash that was planned.
+    /// The kind of crash that [`Node::crash_after`] has scheduled, if any.
     planned_crash: Cell<Option<Crash>>,
-    /// Whether operations were ever made to fail, other than by a disk that filled.
+    /// Whether any disk fault was ever injected, not counting a disk that filled up.
     pub had_disk_faults: Cell<bool>,
     /// Whether flushes were ever made to fail.
     pub had_flush_faults: Cell<bool>,
-    /// The disk's count of errors when the process started.
+    /// The disk's error count at the time when the process started.
     errors_at_start: Cell<u64>,
     started: Cell<Duration>,
     server: RefCell<Option<Server>>,
@@ -37,7 +37,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node that has not been started, with settings from the seed.
+    /// Creates a node with random settings, without starting it.
     pub fn draw() -> Node {
         let (machine, mut random) = (Machine::add(), sim::random());
         let (flag, durability) = match random.range(0..10) {
@@ -90,7 +90,7 @@ impl Node {
         }
     }
 
-    /// Whether the broker serves. Takes note of a planned crash that has happened.
+    /// Whether the broker is running. Also records a scheduled crash if it has happened.
     pub fn is_up(&self) -> bool {
         if self.server.borrow().is_some() && !self.machine.is_running() {
             self.ended(Some(self.planned_crash.get().expect("liveness: the shards ended unasked")));
@@ -98,12 +98,12 @@ impl Node {
         self.server.borrow().is_some()
     }
 
-    /// Whether the disk has failed an operation of the present process.
+    /// Whether a disk operation of the current process has failed.
     pub fn had_disk_errors(&self) -> bool {
         self.machine.disk_errors() > self.errors_at_start.get()
     }
 
-    /// Starts the broker, each time with another number of shards. Only a fault may prevent that.
+    /// Starts the broker with a random number of shards. Only a fault may make the start fail.
     pub fn start(&self) {
         let cpus = (0..sim::random().range(1..4) as usize).collect();
         let hardware = config::Machine { cpus, cpu_quota: None, memory_bytes: 512 << 20 };
@@ -139,13 +139,13 @@ impl Node {
         self.ended(Some(how));
     }
 
-    /// Has the process crash in the middle of whatever it does after so many changes of the disk.
+    /// Schedules a crash after `operations` more disk changes, whatever the process is doing then.
     pub fn crash_after(&self, operations: u64, how: Crash) {
         self.planned_crash.set(Some(how));
         self.machine.crash_after(operations, how);
     }
 
-    /// The process returns from its `main`.
+    /// Simulates the return from the process's `main`.
     fn exit(&self, result: Result<(), String>) {
         if let Err(why) = result {
             tracing::info!(why, "the broker exits with an error");
@@ -157,7 +157,7 @@ impl Node {
         self.ended(None);
     }
 
-    /// Records what the process that has ended was allowed to lose.
+    /// Records in the history which data the ended process was allowed to lose.
     fn ended(&self, crash: Option<Crash>) {
         self.server.take();
         self.planned_crash.set(None);

@@ -432,7 +432,7 @@ impl Flow {
     /// Handles one response frame, given without its size prefix.
     pub fn answer(&mut self, content: &[u8], outcome: &mut impl Outcome) -> Result<(), Error> {
         let Some(at) = self.answers.pop_front() else {
-            return Err(Error::protocol("an answer that nothing was asked for"));
+            return Err(Error::protocol("a response arrived with no request in flight"));
         };
         let setup = Rc::clone(&self.setup);
         let expected = self.slots[at].correlation_id;

@@ -176,7 +176,7 @@ impl Transactions {
     /// One frame arrived from the coordinator, without its size. An error ends the run.
     pub fn answer(&mut self, content: &[u8]) -> Result<Answered, Error> {
         if !std::mem::take(&mut self.is_in_flight) {
-            return Err(Error::protocol("the coordinator answers what it was not asked"));
+            return Err(Error::protocol("the coordinator responded with no request in flight"));
         }
         match &self.pending {
             Some(TxnRequest::Add(_)) => self.is_added(content),

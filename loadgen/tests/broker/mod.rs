@@ -1,5 +1,5 @@
-//! A broker for tests: one node, one topic, logs in memory, one thread for each connection. It is
-//! strict where a client's mistakes would show: sequences, epochs, partitions of transactions.
+//! A broker for tests: one node, one topic, logs in memory, one thread for each connection. To
+//! catch client bugs, it strictly checks sequences, epochs and the partitions of transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -19,21 +19,21 @@ use ringlog_wire::{ErrorCode, Uuid, frame};
 const NODE: i32 = 1;
 const TOPIC_ID: Uuid = Uuid([9; 16]);
 
-/// What a broker has seen and keeps.
+/// The broker's data, and statistics about the requests that it has received.
 #[derive(Default)]
 pub struct State {
     logs: Vec<Log>,
     producers: BTreeMap<i64, Producer>,
     stalled_until: Option<Instant>,
-    /// Transactions that were committed.
+    /// The number of committed transactions.
     pub commits: u64,
-    /// Messages of each batch, in the order in which they came.
+    /// The number of messages in each batch, in order of arrival.
     pub batches: Vec<u32>,
-    /// The compression of the batches.
+    /// The compression codecs that the batches used.
     pub compressions: BTreeSet<u8>,
-    /// Partitions of each Produce request.
+    /// The distinct numbers of partitions per Produce request.
     pub widths: BTreeSet<usize>,
-    /// Versions of Produce and of AddPartitionsToTxn that were spoken.
+    /// The versions of Produce and AddPartitionsToTxn that clients used.
     pub versions: BTreeSet<(&'static str, i16)>,
 }
 
@@ -83,7 +83,7 @@ struct Producer {
 /// A running broker; its threads end with the process.
 #[derive(Clone)]
 pub struct Broker {
-    /// Where it listens.
+    /// The address that the broker listens on.
     pub address: SocketAddr,
     shared: Arc<Shared>,
 }
@@ -117,7 +117,7 @@ impl Broker {
         Broker { address, shared }
     }
 
-    /// Nothing is answered for so long, as if the process were stopped.
+    /// Answers no request for `duration`, as if the process were stopped.
     pub fn stall(&self, duration: Duration) {
         self.state().stalled_until = Some(Instant::now() + duration);
     }
@@ -155,7 +155,7 @@ fn serve(shared: &Shared, mut stream: TcpStream) {
     }
 }
 
-/// False: the request wants no answer.
+/// Writes the response to `out`. Returns false if the request needs no response.
 fn answer(shared: &Shared, key: i16, version: i16, body: &[u8], out: &mut Vec<u8>) -> bool {
     macro_rules! handle {
         ($request:ty, $handler:expr) => {{

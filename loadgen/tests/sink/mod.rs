@@ -40,12 +40,12 @@ impl Sink {
         Sink { address, stop, thread: Some(thread) }
     }
 
-    /// Where it listens.
+    /// The address that the sink listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Stops it; returns how many bytes it took in.
+    /// Stops the sink and returns the number of bytes that it received.
     pub fn stop(mut self) -> u64 {
         self.end()
     }
@@ -62,7 +62,7 @@ impl Drop for Sink {
     }
 }
 
-/// One connection: what is left of the frame that is being received, and its head.
+/// One connection, with the header and the remaining length of the frame that is being received.
 struct Peer {
     stream: TcpStream,
     head: Vec<u8>,

@@ -88,7 +88,7 @@ fn a_lock_is_refused_to_another_process() {
     let dir = scratch("lock");
     let lock = dir.lock(".lock").unwrap();
     assert!(lock.is_some());
-    // Python asks in the same way as Java's FileChannel does: fcntl(F_SETLK).
+    // Python takes the lock in the same way as Java's FileChannel: with fcntl(F_SETLK).
     let script = "import fcntl,sys\nf=open(sys.argv[1],'r+')\n\
         try:\n fcntl.lockf(f,fcntl.LOCK_EX|fcntl.LOCK_NB)\nexcept OSError:\n sys.exit(7)";
     let path = dir.path(".lock");

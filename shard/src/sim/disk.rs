@@ -97,7 +97,7 @@ impl Disk {
         }
     }
 
-    /// When an operation ends that begins at `begin`.
+    /// Returns the completion time of an operation that starts at `begin`.
     pub(super) fn completion_time(&mut self, begin: Micros) -> Micros {
         begin.max(self.stalled_until) + self.random.latency(self.latency)
     }
@@ -114,7 +114,7 @@ impl Disk {
         }
     }
 
-    /// Fails if the present fault is among `faults` and strikes this time.
+    /// Fails with the current fault's probability, if that fault is among `faults`.
     pub(super) fn inject(&mut self, faults: &[DiskFault]) -> io::Result<()> {
         let Some((fault, percent, until)) = self.fault else { return Ok(()) };
         if NOW.get() >= until || !faults.contains(&fault) || !self.random.percent(percent) {
@@ -129,7 +129,7 @@ impl Disk {
         })
     }
 
-    /// Counts an operation that changes the disk; fails from a planned crash on.
+    /// Counts an operation that changes the disk. Fails once the planned crash has happened.
     fn count_change(&mut self) -> io::Result<()> {
         let Some((left, _)) = &mut self.planned_crash else { return Ok(()) };
         *left = left.saturating_sub(1);
@@ -159,7 +159,7 @@ impl Disk {
         }
     }
 
-    /// The directory that holds `path`, and its name there.
+    /// Returns the parent directory and the file name of `path`.
     fn locate<'a>(&self, path: &'a Path) -> io::Result<(usize, &'a str)> {
         match (path.parent(), path.file_name().and_then(|name| name.to_str())) {
             (Some(parent), Some(name)) => Ok((self.find_dir(parent)?, name)),
@@ -179,7 +179,7 @@ impl Disk {
         Space { total: VOLUME_BYTES, usable: if is_full { 0 } else { self.free_bytes() } }
     }
 
-    /// Leaves `free` bytes for files to grow by, until `until`. Holes count as used.
+    /// Limits the free space to `free` bytes until the time `until`. Holes count as used space.
     pub(super) fn fill(&mut self, free: u64, until: Micros) {
         self.capacity = Some((self.used_bytes(Inode::Dir(0)) + free, until));
     }
@@ -364,7 +364,7 @@ impl Disk {
         result
     }
 
-    /// A write that is cut short: none, some or all of its first sectors.
+    /// Simulates an interrupted write, which stores a random number of its leading sectors.
     pub(super) fn write_part(&mut self, file: OpenFile, at: u64, bytes: &[u8]) {
         let sectors = self.random.index(bytes.len().div_ceil(SECTOR_BYTES) + 1);
         let part = &bytes[..bytes.len().min(sectors * SECTOR_BYTES)];

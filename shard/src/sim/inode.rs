@@ -1,4 +1,4 @@
-//! Files and directories: what a process sees of each, and what would survive a power loss.
+//! Files and directories, each with a visible state and a state that would survive a power loss.
 //!
 //! Invariant: the durable state with all unflushed changes applied in order is the visible state,
 //! except after a failed flush: then the page cache still shows what the disk has lost.
@@ -14,7 +14,7 @@ pub(super) const SECTOR_BYTES: usize = 512;
 
 type Block = Rc<[u8; BLOCK_BYTES]>;
 
-/// The bytes of a sparse file. Those beyond its size are zero.
+/// The bytes of a sparse file. Bytes beyond the file's size are zero.
 #[derive(Clone, Default)]
 struct Content {
     blocks: BTreeMap<usize, Block>,
@@ -138,17 +138,17 @@ impl FileNode {
     }
 }
 
-/// What a name refers to: an index into a disk's files or directories.
+/// The target of a directory entry: an index into a disk's files or directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Inode {
     File(usize),
     Dir(usize),
 }
 
-/// Names that are set or removed atomically: one, or the two of a rename.
+/// An atomic change of directory entries. A rename changes two entries, other operations one.
 type NameChange = Vec<(String, Option<Inode>)>;
 
-/// A directory. Only its own flush makes its entries durable, as POSIX has it.
+/// A directory. As in POSIX, its entries become durable only when the directory itself is flushed.
 #[derive(Default)]
 pub(super) struct DirNode {
     pub(super) visible: BTreeMap<String, Inode>,

@@ -58,8 +58,8 @@ impl Machine {
         })
     }
 
-    /// Replaces the speed that the seed has drawn: how long a disk operation typically takes, and
-    /// how long a shard with work typically waits for its turn.
+    /// Overrides the randomly chosen speed: the typical latency of a disk operation, and the
+    /// typical time that a shard with work waits for its turn.
     pub fn set_speed(self, disk_latency: Duration, turn_latency: Duration) {
         self.change(|state| {
             state.disk.latency = disk_latency.as_micros() as Micros;
@@ -67,7 +67,7 @@ impl Machine {
         });
     }
 
-    /// Its address: 10.0.0.1 for the first machine, and so on.
+    /// The machine's address: 10.0.0.1 for the first machine, and so on.
     pub fn ip(self) -> IpAddr {
         IpAddr::from([10, 0, 0, u8::try_from(self.0 + 1).expect("at most 255 machines")])
     }
@@ -83,7 +83,7 @@ impl Machine {
         (!has_crashed).then_some(result)
     }
 
-    /// Runs `code` on the machine's files from outside its process: no fault strikes it.
+    /// Runs `code` on the machine's files from outside its process, with disk faults disabled.
     pub fn inspect<R>(self, code: impl FnOnce() -> R) -> R {
         let faults = self.change(|it| (it.disk.fault.take(), it.disk.planned_crash.take()));
         let outer = CURRENT.replace(Some(self));
@@ -117,7 +117,7 @@ impl Machine {
             state.disk.crash(how);
             shards
         });
-        // They own sockets, so they are dropped when the world is no longer borrowed.
+        // Shards own sockets, so they must be dropped while the world is not borrowed.
         drop(shards);
     }
 
@@ -127,12 +127,12 @@ impl Machine {
         self.change(|state| state.disk.planned_crash = Some((operations + 1, how)));
     }
 
-    /// Withdraws [`Machine::crash_after`].
+    /// Cancels the crash that [`Machine::crash_after`] planned.
     pub fn cancel_crash(self) {
         self.change(|state| state.disk.planned_crash = None);
     }
 
-    /// How many of its processes have ended.
+    /// The number of processes that have ended on this machine.
     pub fn crashes(self) -> u64 {
         self.change(|state| state.process)
     }
@@ -157,12 +157,12 @@ impl Machine {
         self.change(|state| state.disk.fill(free_bytes, after(span)));
     }
 
-    /// How many flushes of a file, a directory or the volume its processes have asked for.
+    /// The number of file, directory and volume flushes that were requested on this machine.
     pub fn flushes(self) -> u64 {
         self.change(|state| state.disk.flushes)
     }
 
-    /// How many operations have been failed on purpose.
+    /// The number of disk operations that have failed because of injected faults.
     pub fn disk_errors(self) -> u64 {
         self.change(|state| state.disk.errors)
     }
@@ -172,7 +172,7 @@ impl Machine {
         self.change(|state| state.disk.stalled_until = after(span));
     }
 
-    /// One shard, drawn from the seed, gets no processor for `span`.
+    /// Stalls one randomly chosen shard for `span`.
     pub fn stall_a_shard(self, span: Duration) {
         let shards = self.change(|state| state.shards.clone());
         if !shards.is_empty() {
@@ -181,7 +181,7 @@ impl Machine {
         }
     }
 
-    /// No shard gets a processor for `span`, as between SIGSTOP and SIGCONT.
+    /// Stalls all shards for `span`, as between SIGSTOP and SIGCONT.
     pub fn pause(self, span: Duration) {
         for index in self.change(|state| state.shards.clone()) {
             with(|world| world.shard(index).stalled_until = after(span));

@@ -51,7 +51,7 @@ thread_local! {
     static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
     /// The machine whose process is executing.
     static CURRENT: Cell<Option<Machine>> = const { Cell::new(None) };
-    /// Kept beside the world, so that a log line can tell the time while the world is borrowed.
+    /// The simulated time. It is outside the world, so logging works while the world is borrowed.
     static NOW: Cell<Micros> = const { Cell::new(0) };
 }
 
@@ -75,7 +75,7 @@ impl Trace {
 }
 
 struct World {
-    /// What the monotonic clock shows at time 0. Only differences from it can be observed.
+    /// The value of the monotonic clock at time 0. Only differences from it can be observed.
     origin: Instant,
     random: Random,
     /// The pending events, ordered by time and then by order of scheduling.
@@ -165,7 +165,7 @@ pub fn now() -> Instant {
     with(|world| world.origin) + elapsed()
 }
 
-/// The wall clock of the executing machine, or the true one for a task; milliseconds since 1970.
+/// The wall clock in milliseconds since 1970. It includes the executing machine's clock skew.
 pub fn wall_ms() -> i64 {
     let skew_ms = CURRENT.get().map_or(0, |it| with(|world| world.machine(it).clock_skew_ms));
     EPOCH_MS + (NOW.get() / 1000) as i64 + skew_ms

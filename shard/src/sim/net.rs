@@ -1,7 +1,7 @@
 //! TCP between machines and tasks: delays, segmentation, flow control, partitions and resets.
 //!
-//! Invariant: a socket receives a prefix of what its peer sent, in order. Different connections
-//! overtake each other freely.
+//! Invariant: a socket receives a prefix of what its peer sent, in order. There is no ordering
+//! between different connections.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -19,15 +19,15 @@ pub const CLIENT_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 255, 1));
 /// The lowest port that is assigned to a socket without an explicit port.
 const EPHEMERAL_PORTS: u16 = 32_768;
 
-/// An index into [`Network::sockets`], never used again. Shards know it as the descriptor.
+/// An index into [`Network::sockets`] that is never reused. Shards use it as the file descriptor.
 pub(super) type SocketId = usize;
 
 pub(super) struct Network {
     pub(super) sockets: Vec<SocketState>,
     pub(super) listeners: BTreeMap<SocketId, Listener>,
-    /// Until when nothing passes from the first address to the second.
+    /// The time until which traffic from the first address to the second is blocked.
     partitions: BTreeMap<(IpAddr, IpAddr), Micros>,
-    /// How long a packet typically travels.
+    /// The typical one-way latency of a packet.
     latency: Micros,
     /// Extra latency from the first address to the second.
     distances: BTreeMap<(IpAddr, IpAddr), Micros>,
@@ -46,7 +46,7 @@ pub(super) struct SocketState {
     pub(super) address: SocketAddr,
     peer: Option<SocketId>,
     inbox: Vec<u8>,
-    /// The peer has closed, and all that it sent before is in the inbox.
+    /// The peer has closed the connection, and all of its data has reached the inbox.
     has_ended: bool,
     /// The error code of a connection that was reset or refused.
     pub(super) failure: Option<i32>,
@@ -60,7 +60,7 @@ pub(super) struct SocketState {
     pub(super) connector: Option<Owner>,
 }
 
-/// Who waits for a socket's bytes.
+/// The task or shard that is waiting to read from a socket.
 pub(super) enum Reader {
     Task(usize),
     Shard(Owner, Receive),
@@ -87,8 +87,8 @@ impl Network {
     }
 }
 
-/// Replaces the network that the seed has drawn: how long a packet typically travels, and how many
-/// bytes a shard may send on a connection before its peer has read them.
+/// Overrides the randomly chosen network: the typical latency of a packet, and the number of bytes
+/// that a shard may send on a connection before its peer has read them.
 pub fn set_network(latency: Duration, window_bytes: usize) {
     with(|world| {
         (world.net.latency, world.net.window_bytes) = (latency.as_micros() as Micros, window_bytes)
@@ -101,7 +101,7 @@ pub fn set_distance(one: IpAddr, other: IpAddr, round_trip: Duration) {
     with(|world| world.net.distances.extend([((one, other), one_way), ((other, one), one_way)]));
 }
 
-/// Holds back what is sent between two addresses from now on, until `span` has passed.
+/// Delays all traffic between two addresses until `span` has passed.
 pub fn partition(one: IpAddr, other: IpAddr, span: Duration) {
     cut(one, other, span);
     cut(other, one, span);
@@ -133,7 +133,7 @@ impl World {
 
     pub(super) fn connect(&mut self, socket: SocketId, to: SocketAddr) {
         let peer = self.open_socket(to.ip());
-        // The far end counts as closed until a listener takes it.
+        // The server's socket counts as closed until a listener takes it.
         let far = &mut self.net.sockets[peer];
         (far.address, far.peer, far.is_closed) = (to, Some(socket), true);
         self.net.sockets[socket].peer = Some(peer);
@@ -182,7 +182,7 @@ impl World {
         }
     }
 
-    /// Resets both ends of a connection; what is in flight is lost.
+    /// Resets both ends of a connection. Data in flight is lost.
     pub(super) fn reset(&mut self, socket: SocketId) {
         let Some(peer) = self.net.sockets[socket].peer else { return };
         self.arrive(socket, Packet::Reset(libc::ECONNRESET));
@@ -255,7 +255,7 @@ impl Socket {
         id.map(Socket)
     }
 
-    /// Listens on a port of the executing machine; 0 takes a free one. Returns the address too.
+    /// Listens on `port` of the executing machine, or on a free port if it is 0.
     pub(super) fn listen(port: u16) -> (Socket, SocketAddr) {
         with(|world| {
             let id = world.open_socket(current().ip());
@@ -281,7 +281,7 @@ impl Socket {
     }
 
     pub(crate) fn shut_down(&self) {
-        // There is no world any more while a simulation is torn down.
+        // The world no longer exists while a simulation is being torn down.
         WORLD.with_borrow_mut(|world| world.as_mut().map(|world| world.close(self.0, false)));
     }
 }

@@ -1,7 +1,7 @@
 //! The threads of a simulated process: shards, helpers and background threads, as events.
 //!
 //! Invariant: a shard gets a turn exactly when the real loop would take one (after a busy turn, a
-//! completion, a message or its timer), so a missing wake-up hangs here as it would there.
+//! completion, a message or its timer). A missing wake-up therefore hangs the simulation too.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -51,12 +51,12 @@ pub(super) struct ShardState {
     pub(super) completions: Vec<Completion>,
     pub(super) file_ops: BTreeMap<u64, FileOp>,
     has_turn_scheduled: bool,
-    /// The key of the event that ends its sleep.
+    /// The key of the event that ends the shard's sleep.
     timer: Option<(Micros, u64)>,
     pub(super) stalled_until: Micros,
 }
 
-/// What [`crate::run`] does in a simulated process.
+/// Implements [`crate::run`] for a simulated process.
 pub(crate) fn start_shards<S: Service>(
     config: &ShardConfig,
     make: impl Fn(ShardId) -> S,
@@ -66,7 +66,7 @@ pub(crate) fn start_shards<S: Service>(
     let helper = |is_ordered| {
         helper::Helper::Simulated(Helper { is_ordered, busy_until: AtomicU64::new(0) })
     };
-    // Some processes get short lanes: a light load would never fill the usual ones.
+    // Some processes get short queues between shards, so that even a light load fills them.
     let lane_messages = super::random().pick(&[2, 16, config.lane_messages]);
     for bus in bus::connect(config.shards, lane_messages) {
         let (id, mut listening) = (bus.me(), Vec::new());
@@ -135,7 +135,7 @@ impl World {
         }
     }
 
-    /// Takes out a shard that has stopped. Its file operations in flight run to their end.
+    /// Removes a shard that has stopped. Its file operations in flight still complete.
     fn remove_shard(&mut self, index: usize) -> Option<ShardState> {
         let mut state = self.shards[index].take()?;
         let machine = self.machine(state.machine);
@@ -194,7 +194,7 @@ fn execute_at(time: Micros, work: impl FnOnce() + 'static) {
     });
 }
 
-/// Helper threads: one that keeps the order of its jobs, or several that do not.
+/// Simulates either one helper thread that runs jobs in order, or a pool that may reorder them.
 pub(crate) struct Helper {
     is_ordered: bool,
     /// When the latest job ends. Atomic only because real helpers are shared between threads.
@@ -202,7 +202,7 @@ pub(crate) struct Helper {
 }
 
 impl Helper {
-    /// The job runs after a latency of the disk, and its result arrives after another.
+    /// Runs `job` after one disk latency, and delivers its result after a second one.
     pub(crate) fn give<M: 'static>(&self, mailbox: Arc<Mailbox<M>>, job: Box<dyn FnOnce() -> M>) {
         let free = if self.is_ordered { self.busy_until.load(Ordering::Relaxed) } else { 0 };
         let (runs, ends) = with(|world| {
@@ -222,7 +222,7 @@ impl Helper {
     }
 }
 
-/// Calls `work` now and then for as long as the executing process lives.
+/// Calls `work` at random intervals for as long as the executing process lives.
 pub(crate) fn background(mut work: Box<dyn FnMut()>) {
     execute_at(NOW.get() + super::random().latency(BACKGROUND_INTERVAL), move || {
         work();

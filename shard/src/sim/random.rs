@@ -29,7 +29,7 @@ impl Random {
         self.0.u64(..)
     }
 
-    /// A number of `range`, which must not be empty.
+    /// A number in `range`, which must not be empty.
     pub fn range(&mut self, range: Range<u64>) -> u64 {
         self.0.u64(range)
     }
@@ -39,7 +39,7 @@ impl Random {
         self.range(0..len as u64) as usize
     }
 
-    /// True in `percent` of 100 cases.
+    /// Returns true with a probability of `percent` %.
     pub fn percent(&mut self, percent: u64) -> bool {
         self.range(0..100) < percent
     }
@@ -49,7 +49,7 @@ impl Random {
         items[self.index(items.len())].clone()
     }
 
-    /// Fills `bytes`; fallible only to look like the kernel's source.
+    /// Fills `bytes`. It never fails, but has the same signature as the kernel's random source.
     pub(crate) fn fill(&mut self, bytes: &mut [u8]) -> std::io::Result<()> {
         self.0.fill(bytes);
         Ok(())

@@ -1,7 +1,7 @@
 //! The operations of [`crate::uring::Ring`] on the simulated network and disk.
 //!
-//! Invariant: as with io_uring, each operation has exactly one last completion, also when it is
-//! cancelled, and file operations complete in any order.
+//! Invariant: as with io_uring, each operation has exactly one final completion, even if it is
+//! cancelled. File operations complete in any order.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -177,7 +177,7 @@ impl Ring {
         });
     }
 
-    /// As the kernel's, it does not cancel a receive into a landing.
+    /// Cancels a receive. Like the real ring, it does not cancel a receive into a `Landing`.
     pub(crate) fn cancel_receive(&mut self, conn: u64) {
         with(|world| {
             let reader = &mut world.net.sockets[self.sockets[&conn]].reader;
@@ -272,7 +272,7 @@ impl World {
         }
     }
 
-    /// Sends as much of a waiting batch as the peer's window takes.
+    /// Sends as much of the pending batch as fits into the send window.
     pub(super) fn continue_send(&mut self, id: SocketId) {
         let socket = &mut self.net.sockets[id];
         let room = self.net.window_bytes.saturating_sub(socket.unread_bytes);
@@ -288,7 +288,7 @@ impl World {
         );
     }
 
-    /// Hands what has arrived at a socket to whoever waits for it.
+    /// Delivers a socket's received bytes to the task or shard that waits for them.
     pub(super) fn continue_receive(&mut self, id: SocketId) {
         while let Some(reader) = self.net.sockets[id].reader.take() {
             let (owner, receive) = match reader {

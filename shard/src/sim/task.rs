@@ -15,7 +15,7 @@ use super::{Micros, NOW, World, after, error, with};
 
 #[derive(Default)]
 pub(super) struct Tasks {
-    /// `None` while a task is being polled and after its end. The first is the main task.
+    /// The future of each task, main task first. `None` during a poll and after the task ends.
     futures: Vec<Option<Pin<Box<dyn Future<Output = ()>>>>>,
     polled: usize,
 }
@@ -118,7 +118,7 @@ impl Listener {
 pub struct Stream(Socket);
 
 impl Stream {
-    /// Begins to connect. It can be sent to at once; a refusal is reported by [`Stream::receive`].
+    /// Starts to connect. Sending works at once, and [`Stream::receive`] reports a refusal.
     pub fn connect(to: SocketAddr) -> Stream {
         Stream(Socket(with(|world| {
             let socket = world.open_socket(CLIENT_IP);

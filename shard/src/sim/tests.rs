@@ -12,7 +12,7 @@ use crate::{CloseReason, ConnId, Core, Service, ShardConfig, ShardId};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Over many seeds, what the file "f" holds after `act` and a crash; `None` where it is missing.
+/// Returns the contents of file "f" after `act` and a crash, over many seeds. `None` means missing.
 fn outcomes(how: Crash, act: fn(Machine, &DataDir)) -> BTreeSet<Option<Vec<u8>>> {
     let outcomes = Rc::new(RefCell::new(BTreeSet::new()));
     for seed in 0..200 {
@@ -67,7 +67,7 @@ fn a_second_flush_does_not_bring_back_what_a_failed_one_lost() {
     assert!(found.contains(&Some(b"old".to_vec())));
 }
 
-/// Passes one client's bytes to another machine and back; without one, it echoes them.
+/// Relays one client's bytes to the `next` machine and back, or echoes them if `next` is `None`.
 struct Relay {
     next: Option<SocketAddr>,
     ends: Vec<ConnId>,

@@ -611,7 +611,8 @@ impl Drop for Ring {
         if self.outstanding > 0 && !self.drain(DRAIN_TIMEOUT) {
             tracing::error!(
                 operations = self.outstanding,
-                "the kernel did not end its operations in {DRAIN_TIMEOUT:?}; their memory is kept"
+                "io_uring operations did not complete within {DRAIN_TIMEOUT:?}; their memory is \
+                 not freed"
             );
             std::mem::forget(std::mem::take(&mut self.ops));
             self.groups.iter_mut().for_each(BufferGroup::leak);

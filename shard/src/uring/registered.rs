@@ -34,7 +34,10 @@ impl Registered {
             return Registered::none();
         }
         if let Err(error) = io.submitter().register_buffers_sparse(count as u32) {
-            tracing::warn!(%error, "writes go without registered buffers");
+            tracing::warn!(
+                %error,
+                "io_uring buffers cannot be registered, so writes may be slower"
+            );
             return Registered::none();
         }
         let done = vec![false; count];
@@ -99,7 +102,8 @@ impl Registered {
                 tracing::info!(
                     %error,
                     registered_mib = registered,
-                    "no more memory can be registered (memlock limit); the rest is used as it is"
+                    "no more memory can be registered with io_uring (memlock limit); the rest is \
+                     used unregistered"
                 );
                 self.left_bytes = 0;
                 false

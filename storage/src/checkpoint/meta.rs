@@ -92,7 +92,7 @@ fn properties(text: &str) -> Result<Properties, CheckpointError> {
         let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
         let (value, _) = unescape(at, rest.trim_start_matches([' ', '\t', '\x0c']), false)?;
         if keys.insert(key, (at, value)).is_some() {
-            return Err(CheckpointError::at(at, "the key is there twice", line));
+            return Err(CheckpointError::at(at, "duplicate key", line));
         }
     }
     Ok(keys)
@@ -107,7 +107,7 @@ fn unescape(at: usize, text: &str, is_key: bool) -> Result<(String, &str), Check
             '\\' => match chars.next() {
                 Some((_, 't')) => out.push('\t'),
                 Some((_, 'n' | 'r' | 'f' | 'u')) | None => {
-                    return Err(CheckpointError::at(at, "an escape that is not taken here", text));
+                    return Err(CheckpointError::at(at, "unsupported escape sequence", text));
                 }
                 Some((_, literal)) => out.push(literal),
             },

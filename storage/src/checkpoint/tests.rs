@@ -75,8 +75,8 @@ fn meta_properties_in_any_order_and_dress() {
         ("version=1\ncluster.id=\nnode.id=1\n", "the cluster id is empty"),
         ("version=1\ncluster.id=c\n", "the node id is missing"),
         ("version=1\ncluster.id=c\nnode.id=-1\n", "node id"),
-        ("version=1\nversion=1\n", "the key is there twice"),
-        ("version=1\\", "an escape that is not taken here"),
+        ("version=1\nversion=1\n", "duplicate key"),
+        ("version=1\\", "unsupported escape sequence"),
     ] {
         assert_eq!(MetaProperties::parse(text.as_bytes()).unwrap_err().what, what, "{text:?}");
     }
@@ -144,8 +144,7 @@ fn malformed_json_is_an_error() {
     assert!(error.at == 2 && error.found.contains("brokerEpoch"), "{error}");
 }
 
-/// Every parser on every cut and on many mutations of good files: an error or a value, never a
-/// panic.
+/// Feeds every parser all truncations and many mutations of valid files. No parser may panic.
 #[test]
 fn hostile_bytes_never_panic() {
     let meta = format!("version=1\ncluster.id=c\\:\\=\nnode.id=1\ndirectory.id={ID}\n");

@@ -40,12 +40,12 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Vec<(usize, &str)>, CheckpointError>
     let expected = number::<usize>(2, "number of lines", count)?;
     let lines: Vec<_> = lines.map(|(line, at)| (at, line)).collect();
     if lines.len() != expected {
-        return Err(CheckpointError::at(2, "the number of lines differs", count));
+        return Err(CheckpointError::at(2, "the entry count does not match the lines", count));
     }
     if !text.ends_with('\n') {
         // A number that lost its last digits would still parse.
         let (at, line) = lines.last().copied().unwrap_or((2, count));
-        return Err(CheckpointError::at(at, "the last line is cut", line));
+        return Err(CheckpointError::at(at, "the last line is truncated", line));
     }
     Ok(lines)
 }

@@ -57,7 +57,7 @@ fn time_goes_only_up_and_closing_adds_the_largest() {
     for (n, timestamp) in [50, 40, 30, 20, 10, 60, 5].into_iter().enumerate() {
         indexes.batch(n as u32 * 1000, BASE + n as i64, timestamp, 1500).unwrap();
     }
-    // Entries at 2000 (max 50 by 1000), 4000 (still 50: skipped), 6000 (60 by 1005).
+    // Position 2000 adds (50, 1000), 4000 adds nothing (still 50), and 6000 adds (60, 1005).
     let times: Vec<_> = indexes.time.iter().map(|e| (e.timestamp, e.offset)).collect();
     assert_eq!(times, [(50, 1000), (60, 1005)]);
     assert_eq!(indexes.offset.entries_count(), 3);

@@ -71,7 +71,7 @@ impl std::fmt::Display for AppendError {
             AppendError::TooLarge { segment_bytes } => {
                 write!(out, "the batch is larger than segment.bytes = {segment_bytes}")
             }
-            AppendError::Malformed => out.write_str("the batch's header is impossible"),
+            AppendError::Malformed => out.write_str("the batch's header is invalid"),
             AppendError::NoMemory => out.write_str("the memory for log chunks is exhausted"),
             AppendError::Failed => out.write_str("the log failed and must be reopened"),
         }

@@ -38,7 +38,7 @@ impl fmt::Display for FailedOperation {
             FailedOperation::Allocate => "allocating space",
             FailedOperation::Write => "a write",
             FailedOperation::Flush => "a flush",
-            FailedOperation::TruncateFile => "cutting the file",
+            FailedOperation::TruncateFile => "truncating the file",
             FailedOperation::ReplaceIndex => "replacing an index or snapshot",
             FailedOperation::CloseFile => "closing the file",
             FailedOperation::ReplaceEpochs => "replacing leader-epoch-checkpoint",

@@ -159,7 +159,10 @@ impl std::fmt::Display for OpenError {
                 write!(out, "{PARTITION_METADATA} says {found}, expected topic id {expected}")
             }
             OpenError::RecordsLost { end, expected } => {
-                write!(out, "the log ends at offset {end}, but had reached {expected}")
+                write!(
+                    out,
+                    "records are missing: the log ends at offset {end}, but had reached {expected}"
+                )
             }
             OpenError::OldFormat(path) => write!(
                 out,

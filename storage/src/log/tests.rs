@@ -31,7 +31,7 @@ const CRASHED: RecoveryHint = RecoveryHint {
     cleaner_offset: 0,
 };
 
-/// A log moves between threads whole.
+/// Checks at compile time that a log can be moved to another thread.
 const _: fn() = || {
     fn is_send<T: Send>() {}
     is_send::<Log<SimMemory>>();
@@ -114,7 +114,7 @@ impl Bench {
         ops
     }
 
-    /// What is asked for, in words.
+    /// Takes the ops that the log has requested, and returns them as text.
     fn ops(&mut self) -> Vec<String> {
         self.take().iter().map(|op| format!("{} {}", op.id, describe(&op.kind))).collect()
     }
@@ -143,7 +143,7 @@ impl Bench {
         assert_eq!(self.log().ops_in_flight(), 0);
     }
 
-    /// Like `settle`, but the replacement of a file with this number fails. Returns their count.
+    /// Like `settle`, but fails the `Replace` op at index `failing`. Returns the `Replace` count.
     fn settle_failing(&mut self, failing: usize) -> usize {
         let mut replaced = 0;
         loop {
@@ -172,7 +172,7 @@ impl Bench {
         log.close(&mut self.disk).expect("closed");
     }
 
-    /// All bytes from `from` on, in as many reads as it takes.
+    /// Reads all bytes from offset `from` to the end, using as many reads as needed.
     fn read_all(&mut self, from: i64, bytes_max: usize) -> Vec<u8> {
         let upto = self.log().end_offset();
         let (mut from, mut out) = (from, Vec::new());

@@ -62,13 +62,17 @@ impl std::fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Size { bytes } => {
-                write!(f, "producer snapshot of {bytes} bytes is cut or padded")
+                write!(f, "producer snapshot has an invalid size of {bytes} bytes")
             }
             Self::Version(version) => write!(f, "producer snapshot of version {version}, not 1"),
             Self::Crc { stated, computed } => {
-                write!(f, "producer snapshot's CRC is {stated:08x}, its bytes give {computed:08x}")
+                write!(
+                    f,
+                    "producer snapshot's CRC is {stated:08x}, but the computed CRC is \
+                    {computed:08x}"
+                )
             }
-            Self::Entry { at } => write!(f, "producer snapshot's entry {at} is impossible"),
+            Self::Entry { at } => write!(f, "producer snapshot's entry {at} is invalid"),
         }
     }
 }

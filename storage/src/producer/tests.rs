@@ -15,7 +15,7 @@ fn batch(producer_id: i64, epoch: i16, first_sequence: i32, records: i32) -> Pro
     }
 }
 
-/// Checks and, if it is new, appends at `base_offset`.
+/// Checks a batch, appends it at `base_offset` if it is new, and returns the verdict as text.
 fn offer(table: &mut ProducerTable, b: ProducerBatch, base_offset: i64) -> String {
     match table.check(&b, Origin::Client) {
         Ok(Verdict::Append) => {
@@ -35,7 +35,7 @@ fn marker(producer_id: i64, producer_epoch: i16, coordinator_epoch: i32) -> Mark
     Marker { producer_id, producer_epoch, committed: false, coordinator_epoch }
 }
 
-/// (epoch, first sequence, records) → what happens, in order; new batches get the next offsets.
+/// Offers a batch for each step of (epoch, first sequence, record count, expected verdict).
 fn check(steps: &[(i16, i32, i32, &str)]) {
     let mut table = ProducerTable::new(10);
     let mut end = 100;
@@ -111,7 +111,7 @@ fn a_new_epoch_begins_at_zero_and_fences_the_old() {
     ]);
 }
 
-/// The producers that go in as many looks as it takes, at two of them at a time.
+/// Runs `LOOKS_MIN` expiry passes, two producers per call. Returns how many producers expired.
 fn expired(table: &mut ProducerTable, now_ms: i64) -> usize {
     let before = table.count();
     (0..LOOKS_MIN).for_each(|_| while !table.expire(now_ms, 1000, 2) {});
@@ -153,7 +153,7 @@ fn a_full_table_forgets_the_longest_silent() {
     }
     assert!(table.get(9).is_some() && table.get(8).is_some() && table.get(7).is_some());
     assert_eq!((table.take_evicted(), table.take_evicted()), (7, 0));
-    // Whoever wrote last stays longest, whatever the timestamps of its records.
+    // The producer that wrote last is evicted last, regardless of its records' timestamps.
     table.update(&ProducerBatch { base_offset: 200, timestamp: -1, ..batch(7, 0, 1, 1) });
     assert_eq!(offer(&mut table, batch(10, 0, 0, 1), 201), "append");
     assert!(table.get(7).is_some() && table.get(8).is_none());
@@ -230,8 +230,8 @@ fn a_coordinators_records_have_an_epoch_and_no_sequence() {
     assert_eq!(outside, Err(ProducerError::InvalidTxnState));
 }
 
-/// Epoch 5 of producer 1 with a transaction open or not, whose last marker was of coordinator
-/// epoch 3; a marker; what becomes of it.
+/// Producer 1 has epoch 5, and its last marker had coordinator epoch 3. The columns are: whether a
+/// transaction is open, the transaction version, the marker, and the expected result.
 #[test]
 fn rule_35_markers_are_fenced_by_version() {
     use ProducerError::{CoordinatorFenced, InvalidEpoch};
@@ -291,7 +291,7 @@ fn a_marker_ends_what_is_open_and_says_what_is_stable() {
     let ended = table.update_marker(&commit, 32, 0);
     assert_eq!(ended, Some(Completed { txn: txn(1, 10, 32, 33), committed: true }));
     assert_eq!(table.first_unstable_offset(), None);
-    // A snapshot carries what is open.
+    // A snapshot includes the open transactions.
     table.update(&ProducerBatch { base_offset: 40, ..transactional(1, 1, 0) });
     let read = ProducerTable::decode_snapshot(&table.encode_snapshot(), 3).unwrap();
     assert_eq!(read.open_transactions().collect::<Vec<_>>(), [(40, 1)]);
@@ -334,7 +334,7 @@ fn a_snapshot_keeps_the_last_batch_of_each() {
 fn of_a_snapshot_with_too_many_producers_the_last_heard_of_are_kept() {
     let read = ProducerTable::decode_snapshot(&sample().encode_snapshot(), 12).unwrap();
     let ids: Vec<_> = read.iter().map(|(id, _)| id).collect();
-    // 0, 3, … have transactions open, and of 19 the file does not say where it was heard of.
+    // Producers 0, 3, … have open transactions. The snapshot has no last offset for producer 19.
     assert_eq!(ids, [0, 3, 6, 9, 11, 12, 13, 14, 15, 16, 17, 18]);
 }
 
@@ -345,7 +345,7 @@ fn a_snapshot_that_is_taken_in_slices_says_what_was_when_it_began() {
         let (expected, ticket) = (table.encode_snapshot(), table.begin_snapshot());
         assert!(table.is_encoding() && table.take_snapshot(&ticket).is_none());
         for step in 0..30i64 {
-            // One goes, one writes, one is new; those encoded by then and those that are not.
+            // Update, add and evict producers, both before and after the snapshot encodes them.
             table.update(&ProducerBatch { base_offset: 9000 + step, ..batch(changed, 9, 0, 1) });
             table.update(&ProducerBatch { base_offset: 9100 + step, ..batch(30 - step, 9, 0, 1) });
             table.evict(usize::from(step % 10 == 0));
@@ -384,7 +384,7 @@ fn a_clean_stop_remembers_all_batches() {
     }
 }
 
-/// Another broker's snapshot at the same offset.
+/// Returns the snapshot without one producer, as another broker might have it at the same offset.
 fn restored_without_one(snapshot: &[u8]) -> Vec<u8> {
     let mut table = ProducerTable::decode_snapshot(snapshot, 100).unwrap();
     table.evict(1);
@@ -399,7 +399,7 @@ fn an_empty_snapshot_is_ten_bytes() {
     assert_eq!(ProducerTable::decode_snapshot(&bytes, 1).unwrap().count(), 0);
 }
 
-/// The bytes with the checksum made right again.
+/// Recomputes the checksum of a modified snapshot.
 fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let crc = crc32c::crc32c(&bytes[COUNT_AT..]).to_be_bytes();
     bytes[CRC_AT..COUNT_AT].copy_from_slice(&crc);

@@ -59,7 +59,7 @@ impl SimDisk {
     }
 }
 
-/// What is left of an unsynced change.
+/// Returns the part of an unsynced change that survives a power loss.
 fn kept(change: Change, luck: u64, random: &mut Random) -> Option<Change> {
     if random.chance(luck, 100) {
         return Some(change);

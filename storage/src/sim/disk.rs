@@ -39,7 +39,7 @@ pub(super) enum Change {
         at: usize,
         bytes: Vec<u8>,
     },
-    /// Grow with `fill`, or cut.
+    /// Truncates the file to `size`, or extends it with `fill`.
     Size {
         size: usize,
         fill: Vec<u8>,
@@ -101,7 +101,7 @@ impl Node {
 /// An atomic change of directory entries: each path is pointed at a file or removed.
 pub(super) type NameChange = Vec<(PathBuf, Option<usize>)>;
 
-/// See [`super`].
+/// A simulated disk that tracks which data is durable. See [`super`].
 #[derive(Debug)]
 pub struct SimDisk {
     pub(super) nodes: Vec<Node>,
@@ -119,12 +119,12 @@ pub struct SimDisk {
     ops: u64,
     faults_struck: u64,
     pub(super) lost_flush: bool,
-    /// The modification time that every file is listed with, milliseconds.
+    /// The modification time that is reported for every file, in milliseconds.
     pub modified_ms: i64,
 }
 
 impl SimDisk {
-    /// An empty disk; `seed` decides everything that is left to chance.
+    /// Creates an empty disk. `seed` determines all of its random choices.
     pub fn new(seed: u64) -> Self {
         Self {
             nodes: Vec::new(),
@@ -157,7 +157,7 @@ impl SimDisk {
         self.faults.push((point, fault));
     }
 
-    /// Forgets faults that have not struck.
+    /// Removes the injected faults that have not occurred yet.
     pub fn heal(&mut self) {
         self.faults.clear();
     }
@@ -172,7 +172,7 @@ impl SimDisk {
         self.ops
     }
 
-    /// Faults that have struck.
+    /// The number of injected faults that have occurred.
     pub fn faults_count(&self) -> u64 {
         self.faults_struck
     }
@@ -182,19 +182,18 @@ impl SimDisk {
         self.stopped
     }
 
-    /// Whether a flush has failed since the last time this was asked: what was written and not
-    /// flushed may be gone.
+    /// Whether a flush has failed since the previous call. If so, unflushed writes may be lost.
     pub fn take_lost_flush(&mut self) -> bool {
         std::mem::take(&mut self.lost_flush)
     }
 
-    /// The names and sizes of all files, to look at.
+    /// The names and sizes of all files, for inspection by tests.
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
         let size = |node: usize| self.nodes[node].data.len() as u64;
         self.names.iter().map(|(path, &node)| (path.clone(), size(node))).collect()
     }
 
-    /// A file's content, to look at.
+    /// A file's content, for inspection by tests.
     pub fn content(&self, path: &Path) -> Option<&[u8]> {
         self.names.get(path).map(|&node| self.nodes[node].data.as_slice())
     }
@@ -205,7 +204,7 @@ impl SimDisk {
         self.strike(at)
     }
 
-    /// Counts a call; an error when a fault strikes it, or the machine has stopped.
+    /// Counts a blocking call. Fails if a fault is injected at it or the machine has stopped.
     fn call(&mut self) -> Result<(), DiskError> {
         let at = FaultPoint::Call(self.calls);
         self.calls += 1;
@@ -239,7 +238,7 @@ impl SimDisk {
         self.changes.push(change);
     }
 
-    /// The file at `path`, made when it is not there.
+    /// Returns the file at `path`, and creates it if it does not exist.
     pub(super) fn create(&mut self, path: &Path) -> Result<usize, DiskError> {
         if let Some(&node) = self.names.get(path) {
             return Ok(node);
@@ -292,7 +291,7 @@ impl SimDisk {
         Ok(())
     }
 
-    /// A replacement that got no further than its temporary file.
+    /// Simulates a file replacement that is interrupted while writing the temporary file.
     pub(super) fn put_partly(&mut self, path: &Path, bytes: &[u8]) {
         let temporary = temporary(path);
         if let Ok(node) = self.create(&temporary) {
@@ -316,7 +315,7 @@ impl SimDisk {
     }
 }
 
-/// Where a replacement is written first.
+/// Returns the path of the temporary file that is used to replace `path`.
 fn temporary(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".tmp");

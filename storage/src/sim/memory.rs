@@ -1,4 +1,4 @@
-//! Chunks over shared vectors, within a budget.
+//! Simulated memory: chunks that are backed by shared vectors and limited by a budget.
 //!
 //! A write reads its memory late, as a device does. Bytes that are appended to a block while its
 //! write is in flight may or may not reach the disk.
@@ -41,7 +41,7 @@ impl Memory for SimMemory {
     }
 }
 
-/// A chunk. Fresh memory is not zeroed, as a pool's is not.
+/// A chunk of simulated memory. As in the real pool, a new chunk is not zeroed.
 #[derive(Debug)]
 pub struct SimChunk {
     bytes: Arc<Mutex<Vec<u8>>>,
@@ -101,7 +101,7 @@ impl Chunk for SimChunk {
     }
 }
 
-/// A range on its way to the disk.
+/// A range of a chunk that is being written to the disk.
 #[derive(Clone, Debug)]
 pub struct SimWrite {
     memory: Arc<Mutex<Vec<u8>>>,
@@ -110,22 +110,22 @@ pub struct SimWrite {
 }
 
 impl SimWrite {
-    /// How many bytes it writes.
+    /// The number of bytes to write.
     pub fn len(&self) -> usize {
         self.range.len()
     }
 
-    /// A write is never empty.
+    /// Whether the range is empty. The log never submits an empty write.
     pub fn is_empty(&self) -> bool {
         self.range.is_empty()
     }
 
-    /// What the memory held when the write was made.
+    /// The range's bytes at the time when the write was created.
     pub fn early(&self) -> &[u8] {
         &self.now
     }
 
-    /// What it holds now.
+    /// The range's current bytes.
     pub fn late(&self) -> Vec<u8> {
         let bytes = self.memory.lock().unwrap_or_else(PoisonError::into_inner);
         bytes[self.range.clone()].to_vec()

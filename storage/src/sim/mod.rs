@@ -15,8 +15,8 @@
 //! `RINGLOG_SEED=n cargo test -p ringlog-storage sim::` replays one, `RINGLOG_SEEDS=n` sets how
 //! many are run.
 //!
-//! Absent on purpose: bit rot of synced data and misdirected writes (no single copy of a log
-//! survives those), and time (an op takes as long as the seed leaves it in the queue).
+//! Two things are deliberately not simulated. One is bit rot of synced data and misdirected writes,
+//! which no single copy of a log survives. The other is time: ops have an order, but no duration.
 
 mod crash;
 mod disk;

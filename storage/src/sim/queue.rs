@@ -28,7 +28,7 @@ struct Queued {
     covers: usize,
 }
 
-/// What one running log has asked for.
+/// The pending ops and open files of one running log.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     dir: PathBuf,
@@ -42,7 +42,7 @@ pub(super) struct Queue {
 }
 
 impl SimDisk {
-    /// A log runs in `dir` from now on; ops name their files relative to it.
+    /// Attaches the disk to a log in `dir`. The paths in later ops are relative to `dir`.
     pub fn attach(&mut self, dir: &Path) {
         assert!(self.queue.waiting.is_empty(), "the log before was closed or has crashed");
         self.queue = Queue { dir: dir.to_owned(), ..Queue::default() };
@@ -54,22 +54,22 @@ impl SimDisk {
         self.queue.released.insert(file, open);
     }
 
-    /// Ops taken and not done.
+    /// The number of ops that were submitted and have not completed.
     pub fn in_flight(&self) -> usize {
         self.queue.waiting.len()
     }
 
-    /// The first rule of the ops that the log broke.
+    /// The first rule of `ops.rs` that the log broke, if any.
     pub fn broken_rule(&self) -> Option<&str> {
         self.queue.broken.as_deref()
     }
 
-    /// An op in a few words.
+    /// Returns a short description of an op.
     pub fn describe(op: &DiskOp<SimWrite>) -> String {
         describe(&op.kind)
     }
 
-    /// Takes an op.
+    /// Checks an op against the rules and queues it.
     pub fn submit(&mut self, op: DiskOp<SimWrite>) {
         if let Err(rule) = self.queue.check(&op)
             && self.queue.broken.is_none()
@@ -142,7 +142,7 @@ impl SimDisk {
                     self.sync_names(&self.queue.dir.clone());
                 }
                 let unsynced = self.nodes[node].unsynced.len();
-                // What was completed while the flush was under way may be in it, or not.
+                // The flush may or may not cover writes that completed while it was in flight.
                 let extra = self.random.index(unsynced.saturating_sub(covers) + 1);
                 self.nodes[node].sync((covers + extra).min(unsynced));
                 self.shrink_covers(op.file, covers + extra);
@@ -192,14 +192,14 @@ impl SimDisk {
         Ok(())
     }
 
-    /// Flushes of the same file that are still under way now have fewer changes to cover.
+    /// Lowers the number of changes that other in-flight flushes of `file` have to cover.
     fn shrink_covers(&mut self, file: FileId, by: usize) {
         for queued in self.queue.waiting.iter_mut().filter(|queued| queued.op.file == file) {
             queued.covers = queued.covers.saturating_sub(by);
         }
     }
 
-    /// Each sector as it was when the write was made, or as it is now.
+    /// Returns a write's bytes. Each sector randomly has its original or its current content.
     fn read_memory(&mut self, data: &SimWrite) -> Vec<u8> {
         let mut bytes = data.late();
         for (late, early) in bytes.chunks_mut(SECTOR_BYTES).zip(data.early().chunks(SECTOR_BYTES)) {
@@ -275,7 +275,7 @@ impl Queue {
         }
     }
 
-    /// The rules of `ops.rs`.
+    /// Checks an op against the rules of `ops.rs`.
     fn check(&mut self, op: &DiskOp<SimWrite>) -> Result<(), &'static str> {
         if !self.ids.insert(op.id) {
             return Err("its id was used before");

@@ -20,17 +20,17 @@ impl Random {
         self.0.u64(..bound)
     }
 
-    /// An index into something of `len`.
+    /// An index below `len`, which must not be 0.
     pub fn index(&mut self, len: usize) -> usize {
         self.below(len as u64) as usize
     }
 
-    /// A number of `range` (its end excluded).
+    /// A number in `range`, excluding its end.
     pub fn range(&mut self, range: std::ops::Range<u64>) -> u64 {
         self.0.u64(range)
     }
 
-    /// True `of` times in `in_all`.
+    /// Returns true with a probability of `of / in_all`.
     pub fn chance(&mut self, of: u64, in_all: u64) -> bool {
         self.below(in_all) < of
     }
@@ -40,7 +40,7 @@ impl Random {
         items[self.index(items.len())]
     }
 
-    /// Random bytes.
+    /// Fills `into` with random bytes.
     pub fn fill(&mut self, into: &mut [u8]) {
         self.0.fill(into);
     }

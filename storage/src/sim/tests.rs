@@ -8,16 +8,16 @@ use super::{Crash, Fault, FaultPoint, SimDisk, SimMemory};
 use crate::ops::DiskErrorKind;
 use crate::{Disk, Log, LogConfig, Planted, RecoveryHint};
 
-/// Seeds of a plain `cargo test`.
+/// The number of seeds that a plain `cargo test` runs.
 const SEEDS_DEFAULT: u64 = 300;
-/// A planted bug must be found within these.
+/// A planted bug must be found within this many seeds.
 const SEEDS_PLANTED_MAX: u64 = 500;
 
 pub(super) fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Runs a plan; a panic in the log is an outcome as well.
+/// Runs a plan, and converts a panic in the log into an error.
 fn run(plan: &Plan) -> Outcome<Figures> {
     let plan = plan.clone();
     catch_unwind(AssertUnwindSafe(|| World::run(plan))).unwrap_or_else(|panic| {
@@ -48,7 +48,7 @@ fn report(what: &str, figures: &Figures, runs: u64, started: std::time::Duration
     );
 }
 
-/// Processor time is the clock of a report: tests may not ask for another one.
+/// Returns the process's CPU time for the report, because tests may not read the system clock.
 fn cpu_time() -> std::time::Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
@@ -94,7 +94,7 @@ fn runs_replay() {
     }
 }
 
-/// A workload without chaos, for the exhaustive runs.
+/// A workload without random crashes or faults, for the exhaustive runs.
 fn calm(seed: u64) -> Plan {
     Plan { actions: 60, chaos: false, ..Plan::random(seed) }
 }
@@ -145,7 +145,7 @@ fn a_fault_at_every_step() {
     });
 }
 
-/// The seed that finds the bug, and what it says.
+/// Returns the first seed that finds the planted bug, and the error message.
 fn find(bug: Planted) -> Option<(u64, String)> {
     (0..SEEDS_PLANTED_MAX).find_map(|seed| {
         let plan = Plan { planted: Some(bug), ..Plan::random(seed) };

@@ -1,4 +1,4 @@
-//! Record batches: every way of reading one agrees with every other.
+//! Checks that all ways of reading a record batch give the same result.
 
 use ringlog_wire::batch::{
     Batch, BatchBuilder, BatchHeader, BatchOptions, Codecs, Compression, HEADER_BYTES,
@@ -6,7 +6,7 @@ use ringlog_wire::batch::{
     encode_offset_and_epoch,
 };
 
-/// Batches, one after the other, as far as they are whole.
+/// Checks each complete batch in `bytes`.
 pub fn batch(bytes: &[u8]) {
     let mut rest = bytes;
     while let Ok((batch, after)) = Batch::parse(rest) {
@@ -41,7 +41,7 @@ fn one(batch: &Batch<'_>, bytes: &[u8]) {
     rebuilt(header, &records);
 }
 
-/// A transaction's end that can be read is read again from what is written of it.
+/// Checks that a valid transaction marker survives encoding and decoding.
 fn marker(batch: &Batch<'_>) {
     let Ok(Some(end)) = TransactionEnd::of_batch(batch) else { return };
     let bytes = end.to_batch();
@@ -50,7 +50,7 @@ fn marker(batch: &Batch<'_>) {
     assert_eq!(TransactionEnd::of_batch(&again), Ok(Some(end)));
 }
 
-/// What the log changes in a batch stays a batch.
+/// Checks that a batch stays valid when the log rewrites its header fields.
 fn stamps(batch: &Batch<'_>, whole: &[u8]) {
     let mut bytes = whole.to_vec();
     let good = batch.verify_crc().is_ok();
@@ -69,7 +69,7 @@ fn stamps(batch: &Batch<'_>, whole: &[u8]) {
     assert_eq!(stamped.header().max_timestamp, 11);
 }
 
-/// Whatever the body is, opening it ends; what is good is good in every other codec.
+/// Checks that decompression terminates, and that a valid batch stays valid when recompressed.
 fn opened(batch: &Batch<'_>) {
     let mut codecs = Codecs::new();
     let Ok(summary) = batch.walk_opened(&mut codecs) else { return };

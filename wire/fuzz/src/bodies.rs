@@ -1,6 +1,6 @@
-//! The bodies of every API by its number: each line of [`bodies!`] is an API.
+//! Dispatches request and response bodies by API key. Each line of [`bodies!`] is one API.
 //!
-//! Invariant: every API of `api::API_LIST` and `api::SOON` has a line (`tests/corpus.rs` compares).
+//! Invariant: every API in `api::API_LIST` and `api::SOON` has a line. `tests/corpus.rs` checks it.
 
 use ringlog_wire::DecodeError;
 use ringlog_wire::api;
@@ -17,10 +17,10 @@ pub enum Side {
 
 macro_rules! bodies {
     ($($module:ident $request:ident $response:ident;)*) => {
-        /// The APIs that have a line.
+        /// The keys of all listed APIs.
         pub const KEYS: &[i16] = &[$(api::$module::API.key),*];
 
-        /// Reads a body, writes it, reads that, and compares. Returns what was written.
+        /// Decodes a body, encodes it, decodes it again and compares. Returns the encoded bytes.
         pub fn recode(
             side: Side,
             key: i16,
@@ -130,7 +130,7 @@ fn again<M: Message + PartialEq + std::fmt::Debug>(
         Ok(again) if again == message => {}
         // A quota may be NaN, which is not equal to itself.
         Ok(again) => assert_eq!(format!("{again:?}"), format!("{message:?}")),
-        // What was ignored (bytes after the body, unknown tags) counted for the allowance.
+        // The memory allowance can shrink, since trailing bytes and unknown tags were dropped.
         Err(error) => assert_eq!(error, DecodeError::Allowance),
     }
     Ok(out)

@@ -1,5 +1,5 @@
-//! What must hold of any bytes: one function for each fuzz target. `tests/corpus.rs` runs the same
-//! functions over the whole corpus under `cargo test`.
+//! The checks that must hold for any input, with one function for each fuzz target.
+//! `tests/corpus.rs` runs the same functions over the whole corpus under `cargo test`.
 //!
 //! ```text
 //! cargo fuzz run --fuzz-dir wire/fuzz TARGET -- -max_total_time=600 -rss_limit_mb=512 -timeout=5
@@ -12,12 +12,12 @@
 //! | `request`  | a request frame's content: key i16, version i16, … |
 //! | `response` | key i16, version i16, then a response frame's content |
 //! | `batch`    | record batches, one after the other |
-//! | `records`  | u8: 0 = a metadata record's value, n = a control record's of type n - 1; |
-//! |            | [`GROUP`] or [`TRANSACTION`] = u8 key length, key, value of a coordinator's; |
-//! |            | [`SUBSCRIPTION`] or [`ASSIGNMENT`] = a message of the consumer protocol |
+//! | `records`  | first byte 0: a metadata record's value; n: a control record of type n - 1; |
+//! |            | [`GROUP`] or [`TRANSACTION`]: a coordinator record (u8 key length, key, value); |
+//! |            | [`SUBSCRIPTION`] or [`ASSIGNMENT`]: a message of the consumer protocol |
 //!
-//! Invariants: nothing panics; what is taken can be written, and reads as what it was; the borrowed
-//! forms take and refuse what the owned ones do, and say the same.
+//! Invariants: nothing panics. A decoded value can be encoded, and decodes to the same value again.
+//! The borrowed and the owned forms accept the same inputs and return the same values.
 #![forbid(unsafe_code)]
 
 mod batches;
@@ -36,7 +36,7 @@ use ringlog_wire::header::{self, RequestHeader};
 use ringlog_wire::records::{ControlRecord, GroupRecord, MetadataRecord, TransactionRecord};
 use ringlog_wire::{DecodeError, Reader};
 
-/// What a connection's bytes begin with: frames, as the broker takes them apart.
+/// Splits a connection's bytes into frames as the broker does, and checks their headers.
 pub fn frame(bytes: &[u8]) {
     let mut rest = bytes;
     while let Ok(Some(size)) = frame_size(rest, FRAME_BYTES_MAX) {
@@ -44,7 +44,7 @@ pub fn frame(bytes: &[u8]) {
         rest = after;
         let content = &whole[SIZE_BYTES..];
         let Ok(prefix) = header::parse_prefix(content) else { continue };
-        // Versions that are not served have headers too: ApiVersions answers them.
+        // Headers of unsupported versions are parsed too, because ApiVersions must answer them.
         let Some(api) = api::find(prefix.key) else { continue };
         if let Ok((head, body)) = RequestHeader::parse(api, content) {
             assert_eq!(head.correlation_id, prefix.correlation_id);
@@ -59,14 +59,14 @@ pub fn frame(bytes: &[u8]) {
     }
 }
 
-/// A request frame's content, through header and body.
+/// Checks the header and the body of a request frame's content.
 pub fn request(content: &[u8]) {
     let Some((api, version, body)) = request_parts(content) else { return };
     let _ = bodies::recode(Side::Request, api.key, version, body);
     views::request(api, version, body);
 }
 
-/// The API, the version and the body of a request frame's content, if it is served.
+/// Splits a request frame's content into API, version and body, if the broker supports them.
 pub fn request_parts(content: &[u8]) -> Option<(&'static Api, i16, &[u8])> {
     let prefix = header::parse_prefix(content).ok()?;
     let api = api::find(prefix.key).filter(|api| api.serves(prefix.version))?;
@@ -74,7 +74,7 @@ pub fn request_parts(content: &[u8]) -> Option<(&'static Api, i16, &[u8])> {
     Some((api, prefix.version, body))
 }
 
-/// A response frame's content, with the API and the version that it answers before it.
+/// Checks a response frame's content, which is preceded by the API key and the version.
 pub fn response(bytes: &[u8]) {
     let Some((api, version, body)) = response_parts(bytes) else { return };
     let _ = bodies::recode(Side::Response, api.key, version, body);
@@ -90,16 +90,16 @@ pub fn response_parts(bytes: &[u8]) -> Option<(&'static Api, i16, &[u8])> {
     Some((api, version, body))
 }
 
-/// As the first byte of `records`: a record of `__consumer_offsets`; without a value, its end.
+/// Selects a `__consumer_offsets` record in `records`. An empty value makes it a tombstone.
 pub const GROUP: u8 = 0xf0;
-/// As the first byte of `records`: a record of `__transaction_state`; without a value, its end.
+/// Selects a `__transaction_state` record in `records`. An empty value makes it a tombstone.
 pub const TRANSACTION: u8 = 0xf1;
-/// As the first byte of `records`: what a member of a group wants.
+/// Selects a group member's subscription in `records`.
 pub const SUBSCRIPTION: u8 = 0xf2;
-/// As the first byte of `records`: what a member of a group is to own.
+/// Selects a group member's assignment in `records`.
 pub const ASSIGNMENT: u8 = 0xf3;
 
-/// A record of the metadata log or of a coordinator's topic, or what a record carries.
+/// Checks a metadata, control or coordinator record, or a consumer protocol message.
 pub fn records(bytes: &[u8]) {
     let Some((&kind, value)) = bytes.split_first() else { return };
     match kind {
@@ -121,7 +121,8 @@ pub fn records(bytes: &[u8]) {
     }
 }
 
-/// What was written reads as what it was, or has become too small for its allowance.
+/// Asserts that a re-encoded value decodes unchanged. The only permitted error is an exceeded
+/// memory allowance, because the allowance shrinks with the input.
 fn again<T: PartialEq + std::fmt::Debug>(read: Result<T, DecodeError>, wrote: T) {
     match read {
         Ok(read) => assert_eq!(read, wrote),
@@ -148,7 +149,7 @@ fn quorum_record(kind: u8, value: &[u8]) {
         let Ok((record, version)) = MetadataRecord::decode_value(value) else { return };
         record.encode_value(version, &mut out);
         match MetadataRecord::decode_value(&out) {
-            // A quota may be "not a number", which equals nothing.
+            // A quota may be NaN, which is not equal to itself.
             Ok(again) => assert_eq!(format!("{again:?}"), format!("{:?}", (record, version))),
             Err(error) => assert_eq!(error, DecodeError::Allowance),
         }

@@ -1,8 +1,8 @@
-//! The borrowed forms of Produce and Fetch against the owned ones.
+//! Compares the borrowed forms of Produce and Fetch with the owned forms.
 
 use ringlog_wire::api::{Api, fetch, produce};
 
-/// A request's body.
+/// Compares both forms of a request body.
 pub fn request(api: &Api, version: i16, body: &[u8]) {
     if *api == produce::API {
         produce_request(version, body);
@@ -11,7 +11,7 @@ pub fn request(api: &Api, version: i16, body: &[u8]) {
     }
 }
 
-/// A response's body.
+/// Compares both forms of a response body.
 pub fn response(api: &Api, version: i16, body: &[u8]) {
     if *api == produce::API {
         produce_response(version, body);

@@ -54,27 +54,31 @@ impl fmt::Display for BatchError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BatchError::Truncated { need, have } => {
-                write!(f, "the batch needs {need} bytes, {have} are there")
+                write!(f, "the batch needs {need} bytes, but only {have} are present")
             }
             BatchError::Magic(magic) => {
                 write!(f, "batch format {magic}; only format 2 is accepted")
             }
-            BatchError::Length(length) => write!(f, "batch length {length} is not possible"),
+            BatchError::Length(length) => write!(f, "batch length {length} is invalid"),
             BatchError::Crc { stored, computed } => {
                 write!(f, "crc32c is {computed:#010x}, the batch says {stored:#010x}")
             }
             BatchError::Compression(kind) => write!(f, "compression {kind} is not known"),
             BatchError::Compressed => write!(f, "the records are compressed"),
             BatchError::Record(index) => write!(f, "record {index} is malformed"),
-            BatchError::OffsetDelta(index) => write!(f, "record {index} has another offset delta"),
-            BatchError::RecordsCount(count) => write!(f, "{count} records are not possible"),
+            BatchError::OffsetDelta(index) => {
+                write!(f, "record {index} has an unexpected offset delta")
+            }
+            BatchError::RecordsCount(count) => write!(f, "record count {count} is invalid"),
             BatchError::Trailing(bytes) => write!(f, "{bytes} bytes follow the last record"),
-            BatchError::Corrupt(codec) => write!(f, "the records are not {codec}"),
+            BatchError::Corrupt(codec) => {
+                write!(f, "the records cannot be decompressed with {codec}")
+            }
             BatchError::Inflated { bytes_max } => {
-                write!(f, "the records open to more than {bytes_max} bytes")
+                write!(f, "the records decompress to more than {bytes_max} bytes")
             }
             BatchError::Deflated { bytes_max } => {
-                write!(f, "the records, compressed anew, are larger than {bytes_max} bytes")
+                write!(f, "the recompressed records are larger than {bytes_max} bytes")
             }
         }
     }

@@ -6,12 +6,12 @@ use crate::error::ErrorCode;
 use crate::message::{Form, Message};
 use crate::uuid::Uuid;
 
-/// A value that a version can carry.
+/// A type that can generate a random value that is valid in a given version.
 pub trait Arbitrary {
     fn arbitrary(form: Form, rng: &mut Rng) -> Self;
 }
 
-/// A whole message for a version.
+/// Generates a random message for `version`.
 pub fn message<M: Message + Arbitrary>(version: i16, rng: &mut Rng) -> M {
     let flexible = version >= M::FLEXIBLE_FROM;
     M::arbitrary(Form { version, flexible, nullable: false }, rng)
@@ -63,7 +63,7 @@ impl Arbitrary for ErrorCode {
 
 impl Arbitrary for String {
     fn arbitrary(_form: Form, rng: &mut Rng) -> String {
-        // Long enough, now and then, for a length of two bytes.
+        // Some strings are long enough to need a 2-byte varint length.
         let length = if rng.usize(..16) == 0 { 100 + rng.usize(..200) } else { rng.usize(..12) };
         (0..length).map(|_| ['a', 'Z', '0', '.', '_', '-', 'é', '✓'][rng.usize(..8)]).collect()
     }

@@ -5,7 +5,7 @@ use fastrand::Rng;
 
 use crate::batch::*;
 
-/// A batch of `count` records with values of `value_bytes`, a key and a header here and there.
+/// A batch of `count` records with values of `value_bytes`. Some records have a key or a header.
 pub fn sample(count: usize, value_bytes: usize) -> Vec<u8> {
     let mut rng = Rng::with_seed(count as u64);
     let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -26,7 +26,7 @@ fn parse(bytes: &[u8]) -> Batch<'_> {
     batch
 }
 
-/// The batch with its CRC made right, for changes that only later checks are to see.
+/// Recomputes a batch's CRC, so that a corruption reaches the checks after the CRC check.
 fn resealed(mut bytes: Vec<u8>) -> Vec<u8> {
     let crc = crc32c::crc32c(&bytes[21..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
@@ -165,7 +165,8 @@ fn broken_records_are_told_apart() {
         let bytes = resealed(bytes);
         assert_eq!(parse(&bytes).walk(), Err(error));
     };
-    // Two records: 61 length, 62 attributes, 63 timestamp delta, 64 offset delta, 65 key length.
+    // The first record has its length at byte 61, followed by attributes (62), timestamp delta
+    // (63), offset delta (64) and key length (65).
     check(&|bytes| bytes[64] = 2, BatchError::OffsetDelta(0));
     check(&|bytes| bytes[61] += 2, BatchError::Record(0));
     check(&|bytes| bytes[65] = 3, BatchError::Record(0));
@@ -193,8 +194,8 @@ fn varints_of_every_width_are_walked() {
     assert_eq!(batch.records().count(), 10);
 }
 
-/// Prints what walking and checking cost: `cargo test -p ringlog-wire --release -- --ignored
-/// --nocapture figures`.
+/// Prints the cost of scanning and validating batches: `cargo test -p ringlog-wire --release --
+/// --ignored --nocapture figures`.
 #[test]
 #[ignore = "a measurement; run it optimised"]
 #[allow(clippy::disallowed_methods, reason = "a measurement needs a clock")]

@@ -11,7 +11,7 @@ use crate::batch::*;
 const CODECS: [Compression; 4] =
     [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
 
-/// This batch with another body and compression; the CRC is right.
+/// Replaces the body and the compression type of `batch`, and recomputes its CRC.
 pub fn rebuilt(batch: &[u8], compression: Compression, body: &[u8]) -> Vec<u8> {
     let (batch, _) = Batch::parse(batch).expect("a good batch");
     let attributes = batch.header().attributes & !7 | compression as i16;
@@ -95,7 +95,7 @@ fn what_is_cut_or_changed_is_refused_or_the_same_and_never_a_panic() {
                 body[at] = rng.u8(..);
             }
             let bytes = rebuilt(&plain, codec, &body);
-            // A value may have changed unnoticed: framing is all that is promised.
+            // Only the framing is validated, so a corrupted value may go unnoticed.
             let _ = walk(&bytes, &mut codecs);
         }
         for _ in 0..500 {
@@ -128,7 +128,7 @@ fn counts_that_lie_are_refused() {
     }
 }
 
-/// A batch of one record whose value is so many zeros, compressed piece by piece.
+/// A compressed batch of one record whose value is `zeros` zero bytes.
 fn bomb(codec: Compression, zeros: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.push(0, None, Some(&vec![0; zeros]), &[]);
@@ -160,7 +160,7 @@ fn a_bomb_costs_what_the_limit_says() {
     body.splice(0..0, first.finish().expect("memory"));
     let inflated = Err(BatchError::Inflated { bytes_max: INFLATED_BYTES_MAX });
     assert_eq!(walk(&rebuilt(&large_record(), Compression::Gzip, &body), &mut codecs), inflated);
-    // A snappy block that says it opens to 4 GiB.
+    // A snappy block that claims to decompress to 4 GiB.
     let body = [0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0];
     let bytes = rebuilt(&large_record(), Compression::Snappy, &body);
     assert_eq!(walk(&bytes, &mut codecs), inflated);
@@ -216,7 +216,7 @@ fn lz4_frames_that_java_does_not_read_are_refused() {
     let plain = sample(100, 100);
     let small = compressed(&plain, Compression::Lz4, 0);
     let mut codecs = Codecs::new();
-    // Flags, and how many of all checksums of the head make a frame that is read.
+    // Columns: the LZ4 frame flags, and how many of the 256 header checksums are accepted.
     let cases = [(0x60, 1), (0x40, 0), (0x62, 0), (0x61, 0), (0x20, 0), (0xa0, 0), (0x70, 0)];
     for (flags, good) in cases {
         let read = (0..=255).filter(|checksum| {

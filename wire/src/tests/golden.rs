@@ -18,7 +18,7 @@ use crate::records::control::{KRaftVersionRecord, LeaderChangeVoter};
 use crate::records::*;
 use crate::uuid::Uuid;
 
-/// The bytes of hexadecimal digits.
+/// Decodes a hexadecimal string.
 pub fn hex(digits: &str) -> Vec<u8> {
     assert!(digits.len().is_multiple_of(2), "two digits a byte");
     let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("two digits");

@@ -1,8 +1,8 @@
-//! Malformed input: random bytes, and good messages mutated and cut, through every decoder. Nothing
-//! panics; the reader's allowance bounds what is allocated (asserted where it is spent: see
-//! `codec::Reader::charge`, which every allocation passes first).
+//! Feeds every decoder malformed input: random bytes, and mutated or truncated valid messages. No
+//! decoder may panic. The reader's allowance limits memory use; `codec::Reader::charge` enforces
+//! that before every allocation.
 //!
-//! `WIRE_HOSTILE_ROUNDS` sets the rounds per API and decoder; by default they are few.
+//! `WIRE_HOSTILE_ROUNDS` sets the number of rounds per API and decoder. The default is small.
 
 use fastrand::Rng;
 
@@ -24,7 +24,7 @@ fn rounds() -> usize {
     std::env::var("WIRE_HOSTILE_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(ROUNDS)
 }
 
-/// Bytes made from a good message, or from nothing.
+/// Returns a corrupted copy of `good`, or sometimes purely random bytes.
 fn corrupt(good: &[u8], rng: &mut Rng) -> Vec<u8> {
     if good.is_empty() || rng.usize(..8) == 0 {
         return (0..rng.usize(..64)).map(|_| rng.u8(..)).collect();
@@ -33,7 +33,7 @@ fn corrupt(good: &[u8], rng: &mut Rng) -> Vec<u8> {
     for _ in 0..rng.usize(..4) {
         let at = rng.usize(..bytes.len());
         match rng.usize(..4) {
-            // Lengths and counts: the largest, the smallest, one off.
+            // These values make lengths and counts extreme or off by one.
             0 => bytes[at] = [0xff, 0x7f, 0x80, 0][rng.usize(..4)],
             1 => bytes[at] = bytes[at].wrapping_add(1),
             2 => bytes[at] = rng.u8(..),
@@ -46,7 +46,7 @@ fn corrupt(good: &[u8], rng: &mut Rng) -> Vec<u8> {
     bytes
 }
 
-/// Feeds a decoder of owned messages, and one of borrowed ones.
+/// Feeds corrupted messages to the owned decoder of `M`, and to the borrowed decoder in `also`.
 fn check<M: Message + Arbitrary>(api: &Api, also: impl Fn(i16, &[u8])) {
     let mut rng = Rng::with_seed(api.key as u64);
     let mut good = Vec::new();
@@ -149,8 +149,8 @@ apis! {
     list_transactions: list_transactions ListTransactionsRequest ListTransactionsResponse;
 }
 
-/// The owned and the borrowed form take and refuse the same bytes, but for strings that are not
-/// UTF-8: these cannot be borrowed.
+/// Asserts that the owned and the borrowed form accept the same bytes. The exception is a string
+/// that is not UTF-8, which cannot be borrowed.
 fn compare<V, M>(view: &Result<V, DecodeError>, owned: Result<M, DecodeError>) {
     match view {
         Err(DecodeError::NotUtf8) => {}
@@ -158,7 +158,7 @@ fn compare<V, M>(view: &Result<V, DecodeError>, owned: Result<M, DecodeError>) {
     }
 }
 
-/// What is taken can be gone through.
+/// Every request that the borrowed form accepts can also be iterated.
 #[test]
 fn produce() {
     use produce::*;
@@ -221,7 +221,7 @@ fn metadata_log() {
         }
         let mut bytes = corrupt(&good, &mut rng);
         if rng.usize(..2) == 0 && bytes.len() >= 3 {
-            // Any type, read as what it is not.
+            // Relabel the record with a random type and version.
             let types = MetadataRecord::TYPES;
             bytes[1] = types[rng.usize(..types.len())].0 as u8;
             bytes[2] = rng.usize(..3) as u8;
@@ -254,7 +254,7 @@ fn coordinators_topics() {
         let bad_key = if rng.usize(..2) == 0 { key.clone() } else { corrupt(&key, &mut rng) };
         let mut bad_value = corrupt(&value, &mut rng);
         if rng.usize(..2) == 0 && bad_value.len() >= 2 {
-            // Any version, read as what it is not.
+            // Relabel the value with a random version.
             bad_value[..2].copy_from_slice(&[0, rng.usize(..6) as u8]);
         }
         accepted += usize::from(GroupRecord::decode(&bad_key, Some(&bad_value)).is_ok());
@@ -272,7 +272,7 @@ fn batches() {
     for _ in 0..rounds() {
         let mut bytes = corrupt(&good, &mut rng);
         if bytes.len() > 16 && rng.usize(..2) == 0 {
-            // As long as its header says, so that the records are reached.
+            // Fix the length and the magic byte, so that decoding reaches the records.
             let length = bytes.len() as i32 - 12;
             bytes[8..12].copy_from_slice(&length.to_be_bytes());
             bytes[16] = 2;
@@ -300,7 +300,7 @@ fn floods_of_small_elements_are_refused() {
     bytes.put_uvarint(0);
     let refused = delete_topics::DeleteTopicsRequest::decode(5, &bytes);
     assert_eq!(refused, Err(DecodeError::Allowance));
-    // The largest count of the largest elements, in the smallest frame.
+    // A 4-byte body claims the maximum count of large elements.
     let refused = metadata::MetadataResponse::decode(1, &[0x7f, 0xff, 0xff, 0xff]);
     assert_eq!(refused, Err(DecodeError::Count { count: 0x7fff_ffff, remaining: 0 }));
 }

@@ -145,8 +145,8 @@ fn write_txn_markers_version_2() {
     check(2, response, "0200000000000001020202740200000003002f00000000");
 }
 
-/// Reads and writes a record that this build writes as Kafka does; its value is "-" when it has
-/// none.
+/// Checks that a record decodes from Kafka's bytes and encodes to them again. A `value` of "-"
+/// stands for a tombstone.
 fn check_group(record: GroupRecord, key: &str, value: &str) {
     let read = GroupRecord::decode(&hex(key), (value != "-").then(|| hex(value)).as_deref());
     assert_eq!(read, Ok(record.clone()));
@@ -208,7 +208,7 @@ fn committed_offsets() {
         "000000016700017400000003",
         "0000000000000000010200016d00000000000003e8",
     );
-    // Older versions, which are read only.
+    // Ringlog reads these older versions but does not write them.
     let with_epoch = OffsetCommitValue { leader_epoch: 7, ..plain.clone() };
     let old = [
         ("0000000000000000010200016d00000000000003e8", plain.clone()),
@@ -255,7 +255,7 @@ fn classic_groups() {
     let empty =
         GroupMetadataValue { current_state_timestamp: 1000, ..GroupMetadataValue::default() };
     check_group(record(empty), "0002000167", "0003000000000000ffffffff00000000000003e800000000");
-    // Other versions, which are read only.
+    // Ringlog reads these versions but does not write them.
     let dynamic = MemberMetadata { group_instance_id: None, ..member };
     let oldest = MemberMetadata { rebalance_timeout: -1, ..dynamic.clone() };
     let others = [
@@ -493,11 +493,11 @@ fn what_is_no_marker() {
         assert_eq!(TransactionEnd::of_batch(&batch), expected);
     };
     let marker: Option<&[u8]> = Some(&[0, 0, 0, 0, 1, 2]);
-    // Records, another control record, and one of a type that comes later.
+    // These are not markers: a data batch, another control type, and an unknown control type.
     check(false, Some(&[0, 0, 0, 1]), marker, Ok(None));
     check(true, Some(&[0, 0, 0, 2]), marker, Ok(None));
     check(true, Some(&[0, 9, 0, 99]), None, Ok(None));
-    // A later format of a marker is read as far as it is known.
+    // A marker of a newer version is decoded up to the last known field.
     let end = TransactionEnd {
         producer_id: 1,
         producer_epoch: 2,
@@ -506,7 +506,7 @@ fn what_is_no_marker() {
         timestamp: 7,
     };
     check(true, Some(&[0, 1, 0, 1]), Some(&[0, 1, 0, 0, 1, 2, 9]), Ok(Some(end)));
-    // What cannot be read.
+    // Malformed markers are errors.
     check(true, None, marker, Err(DecodeError::Null));
     check(true, Some(&[0, 0, 0]), marker, Err(DecodeError::Truncated));
     check(true, Some(&[0, 0, 0, 1]), None, Err(DecodeError::Null));
@@ -514,7 +514,7 @@ fn what_is_no_marker() {
     let unknown = DecodeError::Unknown { key: 1, version: -1 };
     check(true, Some(&[0xff, 0xff, 0, 1]), marker, Err(unknown));
     check(true, Some(&[0, 0, 0, 1]), Some(&[0xff, 0xff, 0, 0, 1, 2]), Err(unknown));
-    // What compaction leaves when the record is gone.
+    // Compaction can leave a control batch without its record.
     let options = BatchOptions { control: true, ..BatchOptions::transactional(1, 2, -1) };
     let bytes = BatchBuilder::new(options).finish();
     let (batch, _) = Batch::parse(&bytes).expect("good");
@@ -571,7 +571,7 @@ fn the_consumer_protocol() {
         assert_eq!(assignment.to_bytes(version as i16), bytes);
         assert_eq!(ConsumerProtocolAssignment::from_bytes(&bytes), Ok(assignment));
     }
-    // A later version, with what this build does not know at its end.
+    // A newer version is accepted, and its unknown trailing bytes are ignored.
     let later = [&[0, 9], &newest.to_bytes(9)[2..], &[1, 2, 3]].concat();
     assert_eq!(ConsumerProtocolSubscription::from_bytes(&later), Ok(newest));
     assert_eq!(read_version(&later), Ok(VERSION_MAX));
@@ -580,7 +580,7 @@ fn the_consumer_protocol() {
     assert_eq!(read_version(&[0]), Err(DecodeError::Truncated));
 }
 
-/// A value in any of its versions, through the record and back, and through what is written of it.
+/// Checks that a record with a random value of `version` decodes, and survives a round trip.
 fn round<V: Message + arbitrary::Arbitrary>(
     version: i16,
     rng: &mut Rng,
@@ -635,7 +635,7 @@ fn every_group_record_survives_in_every_version() {
 
 #[test]
 fn records_of_other_kinds_are_kept() {
-    // A share group's epoch, a streams group's, its end, and a type that nobody has yet.
+    // A share group's epoch, a streams group's epoch and its tombstone, and an unassigned type.
     let others: [(&[u8], Option<&[u8]>); 4] = [
         (&[0, 11, 0, 1, b'g'], Some(&[0, 0, 0, 0, 0, 9, 0])),
         (&[0, 17, 0, 1, b'g'], Some(&[])),

@@ -1,6 +1,6 @@
-//! Compares two messages that come from different crates by what their `Debug` forms say: the same
-//! field names, under them the same values. Field order, struct names, newtypes, and the spelling
-//! of bytes, ids and error codes do not matter.
+//! Compares two messages from different crates by their `Debug` output. They must have the same
+//! field names and values. Field order, struct names, newtypes, and the formatting of bytes, ids
+//! and error codes do not matter.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use crate::error::ErrorCode;
 use crate::uuid::Uuid;
 
-/// A `Debug` form, taken apart.
+/// Parsed `Debug` output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tree {
     Leaf(String),
@@ -17,8 +17,8 @@ pub enum Tree {
     Fields(BTreeMap<String, Tree>),
 }
 
-/// What one of the two does not have: of the oracle InitProducerId v6, unstable, and of ours what
-/// came after its schemas (DescribeLogDirs v5).
+/// Fields that only one crate has. The oracle has the unstable InitProducerId v6, and Ringlog has
+/// DescribeLogDirs v5, which is newer than the oracle's schemas.
 const LEFT_OUT: [&str; 5] = [
     "enable_2_pc",
     "keep_prepared_txn",
@@ -27,7 +27,7 @@ const LEFT_OUT: [&str; 5] = [
     "is_cordoned",
 ];
 
-/// Fields that are bytes where they are a list of numbers.
+/// Fields whose lists of numbers are compared as byte strings.
 const BYTES: [&str; 15] = [
     "records",
     "metadata",
@@ -46,11 +46,11 @@ const BYTES: [&str; 15] = [
     "unaligned_records",
 ];
 
-/// What ours has in versions that came after the oracle's schemas, where others have it long since:
-/// OffsetCommit v10, OffsetFetch v10, TxnOffsetCommit v6, DeleteGroups v3, WriteTxnMarkers v2.
+/// Fields that the oracle lacks only in some messages, because they were added in OffsetCommit v10,
+/// OffsetFetch v10, TxnOffsetCommit v6, DeleteGroups v3 or WriteTxnMarkers v2.
 pub const NEWER: [&str; 3] = ["topic_id", "error_message", "transaction_version"];
 
-/// What the oracle has in a version that we do not speak: FetchSnapshot v1.
+/// The oracle's fields of FetchSnapshot v1, which Ringlog does not support.
 pub const UNSPOKEN: [&str; 2] = ["replica_directory_id", "node_endpoints"];
 
 impl Tree {
@@ -201,7 +201,7 @@ impl Parser<'_> {
     }
 }
 
-/// One spelling for ids and error codes.
+/// Normalizes the formatting of ids and error codes.
 fn leaf(field: &str, word: String) -> String {
     if field.ends_with("error_code") {
         let named = ErrorCode::ALL.iter().find(|code| format!("{code:?}") == word);

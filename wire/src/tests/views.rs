@@ -8,7 +8,7 @@ use crate::message::Message;
 
 const ROUNDS: u64 = 300;
 
-/// A body of a random message, and the message.
+/// Returns a random message and its encoded body.
 fn body<M: Message + arbitrary::Arbitrary>(version: i16, seed: u64) -> (M, Vec<u8>) {
     let message: M = arbitrary::message(version, &mut Rng::with_seed(seed << 8 | version as u64));
     let mut bytes = Vec::new();
@@ -229,7 +229,7 @@ fn fetch_responses_written_around_their_records() {
     for (version, seed) in API.versions().flat_map(|v| (0..ROUNDS).map(move |seed| (v, seed))) {
         let (mut owned, _) = body::<FetchResponse>(version, seed);
         for partition in owned.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            // Records are never null in what is written here.
+            // The borrowed writer never writes null records.
             partition.records.get_or_insert_default();
         }
         let mut bytes = Vec::new();
@@ -239,8 +239,8 @@ fn fetch_responses_written_around_their_records() {
     }
 }
 
-/// A response through the writer; the records stay outside and are put in their places afterwards,
-/// or are written at once.
+/// Encodes a response with the borrowed writer. If `at_once` is set, the records are written
+/// inline. Otherwise they are spliced in afterwards.
 fn write_fetch(version: i16, owned: &fetch::FetchResponse, at_once: bool) -> Vec<u8> {
     use fetch::*;
     let mut out = Vec::new();

@@ -102,7 +102,7 @@ impl Guarded {
             Guarded::TransactionalIds => "it expires no transactional ids",
             Guarded::ProducerIds => "it expires no producer ids",
             Guarded::TimestampType => {
-                "it keeps the timestamps of producers, so records with old ones expire early"
+                "it keeps the producers' timestamps, so records with old timestamps expire early"
             }
             Guarded::MinIsr => "it acknowledges writes that only one replica has",
         }
@@ -211,7 +211,7 @@ impl Holds {
         };
         let silent = self.overdue.iter().map(|broker| {
             format!(
-                "Broker {broker} has not told its retention settings, so this broker deletes \
+                "Broker {broker} has not reported its retention settings, so this broker deletes \
                  nothing by its built-in defaults. Start broker {broker}, or move its replicas \
                  away. If it runs, check that it answers DescribeConfigs."
             )

@@ -300,7 +300,10 @@ impl Observer {
             return Ok(Observed::Again);
         }
         if part.size > HELD_BYTES_MAX as i64 {
-            return Err(format!("the metadata snapshot has {} bytes: over 1 GiB", part.size));
+            return Err(format!(
+                "the metadata snapshot has {} bytes, more than the limit of 1 GiB",
+                part.size
+            ));
         }
         bytes.extend(&part.unaligned_records);
         if (bytes.len() as i64) < part.size {

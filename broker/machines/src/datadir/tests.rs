@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 const NOW_MS: i64 = 1_800_000_000_000;
 
-/// As Kafka writes it.
+/// A `quorum-state` file as Kafka writes it.
 const QUORUM_STATE: &str = concat!(
     r#"{"leaderId":1,"leaderEpoch":3,"votedId":-1,"#,
     r#""votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","data_version":1}"#,
@@ -35,7 +35,7 @@ fn node() -> Node {
     }
 }
 
-/// A data directory in memory: files with their bytes, directories without.
+/// A data directory in memory. A file maps to its bytes, and a directory maps to `None`.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Dir(BTreeMap<String, Option<Vec<u8>>>);
 
@@ -67,7 +67,7 @@ impl Dir {
         }
     }
 
-    /// The step's crash: of a replacement, a part of the new file lies beside the old one.
+    /// Simulates a crash during `step`. A replacement leaves half of its temporary file behind.
     fn half(&mut self, step: &Step) {
         if let Step::Replace(path, bytes) = step {
             self.0.insert(format!("{path}{TMP_SUFFIX}"), Some(bytes[..bytes.len() / 2].to_vec()));
@@ -172,7 +172,7 @@ fn the_files_of_formatting() {
     let mut dir = Dir::default();
     steps.iter().for_each(|step| dir.carry_out(step));
     let size = |path: &str| dir.file(path).expect("written").len();
-    // Kafka's own: 241 bytes, and 411 with two features more (of 27 and 29 bytes).
+    // Kafka's files have 241 and 411 bytes. The second has two more features (27 and 29 bytes).
     assert_eq!(size("__cluster_metadata-0/00000000000000000000-0000000000.checkpoint"), 241);
     assert_eq!(size("bootstrap.checkpoint"), 411 - 27 - 29);
     let files = OwnedFiles { meta: dir.file("meta.properties"), ..Default::default() };
@@ -271,7 +271,7 @@ fn directories_are_sorted_by_name() {
     }
 }
 
-/// One topic `t` with the id 7 and partitions 0 and 1 on this node, 2 on another.
+/// An image with topic `t` (id 7). Partitions 0 and 1 are on this node, and 2 is on another.
 fn image() -> Image {
     let partition = |replica| PartitionImage { replicas: vec![replica], ..Default::default() };
     let partitions =

@@ -94,7 +94,7 @@ impl Groups {
         ConsumerGroup::check_heartbeat(*version, request, &self.config.consumer)?;
         let id = &request.group_id;
         if !self.has_room_for_heartbeat(call) {
-            let message = "The coordinator has no room for more members.";
+            let message = "The group coordinator has reached its memory limit.";
             return Err(GroupError::new(ErrorCode::CoordinatorNotAvailable, message));
         }
         let joins = request.member_epoch == EPOCH_JOIN;
@@ -171,7 +171,10 @@ impl Groups {
         records.extend(answer.records);
         if !records::fit(&records, self.config.batch_bytes_max) {
             let code = ErrorCode::UnknownServerError;
-            return Err(GroupError::new(code, "The group's change is larger than a batch may be."));
+            return Err(GroupError::new(
+                code,
+                "The records for this group change exceed the maximum batch size.",
+            ));
         }
         self.retire(now.now_ms, id, out);
         let id: Arc<str> = id.into();

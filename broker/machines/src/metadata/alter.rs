@@ -159,7 +159,7 @@ impl Controller {
                 return refuse(ErrorCode::InvalidRequest, LOGGERS_ALONE);
             }
             RESOURCE_CLIENT_METRICS => {
-                let text = "Clients' metrics are not taken here: there are no subscriptions.";
+                let text = "This broker does not support client metrics subscriptions.";
                 return refuse(ErrorCode::InvalidRequest, text);
             }
             RESOURCE_GROUP => {

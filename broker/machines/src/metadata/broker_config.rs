@@ -304,7 +304,7 @@ fn check_unknown(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), S
     }
     match configs.keys().copied().filter(is_unknown).count() {
         ..=UNKNOWN_MAX => Ok(()),
-        _ => Err(format!("There are more than {UNKNOWN_MAX} configs that no broker knows.")),
+        _ => Err(format!("There are more than {UNKNOWN_MAX} unknown broker configs.")),
     }
 }
 

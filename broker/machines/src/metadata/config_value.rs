@@ -136,7 +136,7 @@ pub fn check_size(value: &str) -> Result<(), String> {
 /// Returns a message that quotes the invalid item. Host names are not resolved, so they are
 /// invalid.
 pub fn parse_overrides(text: &str) -> Result<HashMap<IpAddr, usize>, String> {
-    let expected = "expected addresses with limits, as 127.0.0.1:200,10.0.0.7:5";
+    let expected = "expected addresses with limits, such as 127.0.0.1:200,10.0.0.7:5";
     let mut found = HashMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (address, most) = part.rsplit_once(':').ok_or(format!("{expected}, found {part:?}"))?;

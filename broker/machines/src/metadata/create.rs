@@ -107,7 +107,7 @@ impl Controller {
             return policy("Excessively large number of partitions per request.");
         }
         if self.staged.staged().partition_count() + total as usize > PARTITIONS_MAX {
-            return policy("The cluster has no room for that many partitions more.");
+            return policy("The new partitions would exceed the cluster's partition limit.");
         }
         Ok(())
     }

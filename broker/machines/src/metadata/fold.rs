@@ -122,11 +122,13 @@ impl fmt::Display for FoldError {
         match self {
             Record { offset, error } => write!(
                 f,
-                "metadata record {offset} is none that this version of Ringlog knows ({error}); a \
-                 newer version wrote it"
+                "metadata record {offset} is unknown to this version of Ringlog ({error}); a newer \
+                 version wrote it"
             ),
             Batch { offset, error } => write!(f, "metadata batch at offset {offset}: {error}"),
-            Order { offset, applied } => write!(f, "metadata record {offset} follows {applied}"),
+            Order { offset, applied } => {
+                write!(f, "metadata record {offset} is out of order: it follows record {applied}")
+            }
             NoTopic { offset, topic } => {
                 write!(f, "metadata record {offset}: no topic has the id {topic}")
             }
@@ -151,7 +153,7 @@ impl fmt::Display for FoldError {
                 )
             }
             TopicTwice { offset, topic } => {
-                write!(f, "metadata record {offset}: topic {topic} is there already")
+                write!(f, "metadata record {offset}: topic {topic} already exists")
             }
             MetadataVersion { offset, level } => write!(
                 f,
@@ -162,7 +164,7 @@ impl fmt::Display for FoldError {
             Transaction { offset } => {
                 write!(
                     f,
-                    "metadata record {offset}: a metadata transaction begins or ends out of turn"
+                    "metadata record {offset}: unexpected begin or end of a metadata transaction"
                 )
             }
         }

@@ -13,8 +13,8 @@ use crate::coordinator;
 /// The most settings that one warning lists. A single request may set thousands.
 const NAMED_MAX: usize = 10;
 
-const NO_SECURITY: &str = "has no effect: TLS and SASL are not served";
-const NO_GROUP_TYPE: &str = "has no effect: share and streams groups are not served";
+const NO_SECURITY: &str = "has no effect: TLS and SASL are not supported";
+const NO_GROUP_TYPE: &str = "has no effect: share and streams groups are not supported";
 const UNUSED: &str = "has no effect in this broker";
 const UNKNOWN: &str = "has no effect: Kafka 4.3 has no broker setting of this name";
 

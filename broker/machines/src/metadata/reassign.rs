@@ -30,7 +30,7 @@ pub fn check_move(
         return Err((ErrorCode::InvalidReplicationFactor, text));
     }
     if partition.replicas != replicas {
-        let text = "Partitions do not move: one node keeps every replica.";
+        let text = "A single node cannot reassign partitions: it holds every replica.";
         return Err((ErrorCode::InvalidReplicaAssignment, text.into()));
     }
     Ok(())

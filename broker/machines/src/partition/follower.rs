@@ -72,9 +72,14 @@ impl fmt::Display for FollowerError {
         match self {
             FollowerError::Stale => out.write_str("the replica has changed since the fetch"),
             FollowerError::Corrupt(error) => write!(out, "the leader sent a bad batch: {error}"),
-            FollowerError::NewerEpoch(epoch) => write!(out, "leader epoch {epoch} is unknown here"),
+            FollowerError::NewerEpoch(epoch) => {
+                write!(out, "a batch has leader epoch {epoch}, which this broker does not know yet")
+            }
             FollowerError::Append(error) => error.fmt(out),
-            FollowerError::StartsAt(base) => write!(out, "the first batch begins at {base}"),
+            FollowerError::StartsAt(base) => write!(
+                out,
+                "the leader's first batch begins at offset {base}, not at this log's start"
+            ),
         }
     }
 }

@@ -11,7 +11,7 @@ use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use super::*;
 
-/// A partition, its disk, and what the disk has not done yet.
+/// A partition with its simulated disk and memory.
 struct Bench {
     disk: SimDisk,
     memory: SimMemory,
@@ -55,7 +55,7 @@ impl Bench {
         self.partition.append(1000, &mut self.memory, &batch)
     }
 
-    /// The disk does all that it is asked.
+    /// Runs the log's disk operations until none are left.
     fn settle(&mut self) {
         loop {
             let mut ops = Vec::new();
@@ -91,7 +91,7 @@ fn watcher(request: u64) -> Watcher {
     Watcher { shard: 0, request: Key::from_u64(request) }
 }
 
-/// A batch of one record of producer 9 in a transaction.
+/// A transactional batch with one record from producer 9.
 fn transactional(sequence: i32) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: 9,
@@ -121,7 +121,7 @@ fn rule_33_a_transaction_begins_when_its_coordinator_knows_of_it() {
     let origin = Origin::ClientOfVersion2;
     assert!(partition.transaction_is_verified(second.header(), origin), "it is open now");
     assert!(partition.append(1, memory, &second).is_ok());
-    // It ends: what was verified is over, and with it the guard.
+    // The marker ends the transaction, which invalidates the verification guard.
     let marker =
         Marker { producer_id: 9, producer_epoch: 1, committed: true, coordinator_epoch: 0 };
     let mut out = Advanced::default();
@@ -135,7 +135,7 @@ fn rule_33_a_transaction_begins_when_its_coordinator_knows_of_it() {
     assert!(partition.append(1, memory, &parse(&third)).is_ok(), "nobody asks");
 }
 
-/// With version 2 a marker carries the epoch of the transaction after the one that it ends.
+/// In transaction version 2, a marker carries the epoch of the producer's next transaction.
 #[test]
 fn rule_35_a_late_marker_leaves_the_next_transaction_its_verification() {
     let mut bench = Bench::new(Durability::Written);
@@ -155,7 +155,7 @@ fn rule_35_a_late_marker_leaves_the_next_transaction_its_verification() {
         partition.append_verified((guard, Origin::ClientOfVersion2), 1, memory, &batch)
     };
     assert!(append(1).is_ok());
-    // Fenced: another instance has a later epoch.
+    // A marker with a later epoch comes from a newer instance, so the batch is fenced.
     assert_eq!(append(2).err(), Some(ErrorCode::InvalidProducerEpoch));
 }
 
@@ -166,13 +166,13 @@ fn rule_33_offsets_of_a_transaction_that_has_ended_meanwhile_open_no_other() {
     let guard =
         partition.begin_offsets_verification(9, 1).expect("it may").expect("nothing is open");
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Ok(()));
-    // Its coordinator says yes; before that is heard, it ends under the same epoch.
+    // The transaction ends under the same epoch before the coordinator's confirmation arrives.
     let marker =
         Marker { producer_id: 9, producer_epoch: 1, committed: false, coordinator_epoch: 0 };
     let mut out = Advanced::default();
     partition.append_marker(1, memory, &marker, 1, &mut out).expect("appended");
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Err(ErrorCode::InvalidTxnState));
-    // The next one is asked about anew, and not once it is open.
+    // The next transaction needs a new verification, but only until it is open.
     let guard =
         partition.begin_offsets_verification(9, 1).expect("it may").expect("nothing is open");
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Ok(()));
@@ -230,7 +230,7 @@ fn acknowledged_when_written_and_not_before() {
             bench.partition.read(0, Isolation::Uncommitted, 1000, true),
             Ok(ReadPlan::Memory { .. })
         ));
-        // Everyone is told once.
+        // Each waiter is answered only once.
         assert_eq!(bench.advance(), (vec![], 0));
     }
 }
@@ -251,14 +251,14 @@ fn waiters_are_told_in_the_order_of_their_offsets() {
     bench.append(1, 1).expect("appended");
     bench.partition.wait(Acks::All, 1, waiter(0));
     bench.partition.wait(Acks::All, 2, waiter(1));
-    // A duplicate of the first comes while both wait: it waits for the first's offset.
+    // A duplicate of the first batch arrives while both are pending. It waits for the same offset.
     let again = bench.append(0, 1).expect("a duplicate");
     assert_eq!((again.base_offset, again.duplicate), (0, true));
     bench.partition.wait(Acks::All, again.last_offset + 1, waiter(2));
     bench.settle();
     let none = ErrorCode::None;
     assert_eq!(bench.advance().0, [(0, none), (2, none), (1, none)]);
-    // One that comes later still is acknowledged at the next look.
+    // A waiter for an offset that is already written is acknowledged by the next `advance`.
     bench.partition.wait(Acks::Leader, 1, waiter(3));
     assert_eq!(bench.advance().0, [(3, none)]);
 }

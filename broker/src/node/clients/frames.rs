@@ -143,7 +143,7 @@ impl Clients {
     ) -> Frame {
         let prefix = match header::parse_prefix(frame) {
             Ok(prefix) => prefix,
-            Err(_) => return self.close_frame(cx, conn, "a frame too short for a header"),
+            Err(_) => return self.close_frame(cx, conn, "the request is too short for a header"),
         };
         if self.sessions.get(&conn).is_none_or(|session| session.closing) {
             return Frame::Closed;
@@ -343,7 +343,7 @@ impl Clients {
         mut reply: Option<Reply<Slice>>,
     ) {
         if reply.as_ref().is_some_and(|reply| reply.bytes.is_empty()) {
-            return self.refuse(cx, conn, "the answer is larger than a frame can be");
+            return self.refuse(cx, conn, "the response exceeds the maximum frame size");
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         let errors =
@@ -412,7 +412,7 @@ impl Clients {
             }
         }
         for conn in stuck {
-            self.refuse(cx, conn, "it reads nothing while memory is short");
+            self.refuse(cx, conn, "the client does not read its responses, and memory is low");
         }
     }
 

@@ -135,7 +135,7 @@ impl Clients {
             }
         }
         for conn in slow {
-            self.refuse(cx, conn, "it takes its time over a request while others wait");
+            self.refuse(cx, conn, "the client sends its request too slowly while others wait");
         }
     }
 }

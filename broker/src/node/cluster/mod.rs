@@ -330,7 +330,8 @@ impl Service for ControlThread {
                 (self.shards, self.next_tick) = (Some(Shards { remote, offline }), None);
                 if self.membership.loaded(is_intact, random_uuid) {
                     tracing::warn!(
-                        "records are missing: this broker gives up being an eligible leader"
+                        "records are missing from this broker's logs: its replicas have to catch \
+                         up before they may lead"
                     );
                     self.heartbeats.abort(core, None);
                 }

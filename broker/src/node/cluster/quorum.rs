@@ -90,7 +90,7 @@ impl Quorum {
         }
         if !self.link.poll(core, resolver, true) {
             if self.link.is_down() {
-                self.miss(core, "its name is not resolved, or no socket can be made", None);
+                self.miss(core, "its name cannot be resolved, or no socket can be opened", None);
             }
             return;
         }
@@ -163,7 +163,7 @@ impl Quorum {
                 self.miss(core, "it is not the leader", named);
             }
             Some(Observed::Refused(ErrorCode::UnknownLeaderEpoch)) => {
-                self.miss(core, "it answers in an older epoch than another controller did", None);
+                self.miss(core, "it reports an older epoch than another controller did", None);
             }
             Some(Observed::Refused(code)) => self.miss(core, code.name(), None),
             Some(Observed::Again) | None => {}
@@ -190,8 +190,8 @@ impl Quorum {
                     self.observer =
                         Some(Observer::new(&cluster.cluster_id, self.node_id, self.directory));
                 } else {
-                    let why = "it does not tell the cluster's id; below metadata.version 3.7, \
-                               give --cluster-id";
+                    let why = "it does not report the cluster id; below metadata.version 3.7, give \
+                        --cluster-id";
                     self.miss(core, why, None);
                 }
                 Ok(Observed::Again)

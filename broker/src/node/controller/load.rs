@@ -47,8 +47,8 @@ pub fn load_metadata(
     let (first, log_end) = (log.first_segment_offset(), log.end_offset());
     if first > end || damaged.last().is_some_and(|file| file.id.end_offset > log_end) {
         return Err(format!(
-            "{METADATA_DIR} has the offsets from {first} to {log_end}, and no intact snapshot of \
-             the others; restore it from a backup"
+            "{METADATA_DIR} has only the offsets from {first} to {log_end}, and no intact snapshot \
+             covers the rest; restore it from a backup"
         ));
     }
     if log_end < end {
@@ -114,8 +114,8 @@ pub fn open_metadata_log(
     let (log, report) = Log::open(&mut disk, METADATA_DIR, log_config, hint, METADATA_TOPIC_ID)
         .map_err(|error| match error {
             OpenError::RecordsLost { .. } => format!(
-                "{METADATA_DIR} is damaged: {error}; `ringlog log verify` names the bytes; restore \
-                 it from a backup"
+                "{METADATA_DIR} is damaged: {error}; `ringlog log verify` shows where; restore it \
+                 from a backup"
             ),
             _ => format!("{METADATA_DIR}: {error}"),
         })?;
@@ -123,8 +123,9 @@ pub fn open_metadata_log(
         tracing::warn!(
             end_offset = log.end_offset(),
             cut = ?report.cut,
-            "the metadata log was cut behind its last whole batch: a write that a crash has torn, \
-             or damage to the newest changes, whose topics are then set aside as -stray"
+            "the metadata log was truncated after its last valid batch. Either a crash interrupted \
+             a write, or the newest changes are damaged. The directories of topics that were lost \
+             this way are renamed to *-stray"
         );
     }
     Ok(log)

@@ -202,8 +202,8 @@ impl LocalController {
         }
         tracing::error!(
             why,
-            "the metadata log failed: mend the disk and restart the broker; until then topics and \
-             settings cannot change, and producer ids run out"
+            "the metadata log failed: repair the disk and restart the broker. Until then, topics \
+             and settings cannot change, and no new blocks of producer ids can be allocated"
         );
         self.machine.failed();
         let current = self.current.take().map(|origin| (origin.shard, origin.caller));

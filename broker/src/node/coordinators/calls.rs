@@ -66,7 +66,12 @@ impl Gathering {
         self.answers[entry] = answer;
         if self.room == 0 && !self.is_done() {
             let (all, unasked) = (self.answers.len(), self.subrequests.len());
-            tracing::warn!(all, unasked, "a request asks for more than an answer may have");
+            tracing::warn!(
+                all,
+                unasked,
+                "a coordinator response has reached its size limit: the remaining entries get an \
+                 error"
+            );
             self.subrequests.clear();
         }
     }

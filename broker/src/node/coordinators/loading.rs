@@ -162,11 +162,11 @@ impl Coordinators {
         let dir = cx.logs.get(slot).map(|hosted| hosted.partition.log.dir().display());
         let dir = dir.map(|dir| dir.to_string()).unwrap_or_default();
         if *unknown > 0 {
-            tracing::warn!(dir, unknown, "records of unknown types are passed over");
+            tracing::warn!(dir, unknown, "skipped coordinator records of unknown types");
         }
         if *unreadable > 0 {
             let why = why.join("; ");
-            tracing::error!(dir, unreadable, why, "unreadable records are passed over");
+            tracing::error!(dir, unreadable, why, "skipped unreadable coordinator records");
         }
     }
 

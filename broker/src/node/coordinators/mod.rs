@@ -353,7 +353,11 @@ impl Coordinators {
             }
             Err(code) => {
                 let dir = partition.log.dir().display();
-                tracing::error!(partition = %dir, ?code, "the log did not take what was decided");
+                tracing::error!(
+                    partition = %dir,
+                    ?code,
+                    "the coordinator cannot append its records to the log"
+                );
                 None
             }
         }
@@ -398,7 +402,7 @@ impl Coordinators {
     ) {
         let pending = self.callers.remove(Key::from_u64(to.0));
         let Some(PendingCaller { shard, caller, .. }) = pending else {
-            return tracing::error!(?to, "a coordinator answered somebody twice");
+            return tracing::error!(?to, "internal error: a coordinator answered a request twice");
         };
         cx.post(shard, Message::Coordinated { caller, answer });
     }

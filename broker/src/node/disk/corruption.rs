@@ -20,7 +20,7 @@ impl Corruptions {
     pub fn report(&mut self, cx: &mut Context<'_>, slot: Key, error: &ReadError) {
         let (base_offset, position, bytes, what) = match *error {
             ReadError::Corrupt { base_offset, position } => {
-                (base_offset, position, format!("{position}.."), "no whole batch begins here")
+                (base_offset, position, format!("{position}.."), "no valid batch at this position")
             }
             ReadError::BadBatch { base_offset, position, end, what } => {
                 (base_offset, position, format!("{position}..{end}"), what)

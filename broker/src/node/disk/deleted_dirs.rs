@@ -44,7 +44,12 @@ impl DeletedDirs {
         let root = data.clone();
         let sweeper = threads::background(move |dir: String| match remove_gradually(&root, &dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::error!(dir, %error, "a deleted partition stays until the next start");
+                tracing::error!(
+                    dir,
+                    %error,
+                    "the directory of a deleted partition cannot be removed; it stays until the \
+                     next start"
+                );
             }
             _ => {}
         });

@@ -298,7 +298,10 @@ impl DiskWriter {
         }
         let work = cx.disk.in_flight.remove(Key::from_u64(token));
         let Some(DiskWork::Log(LogOp { slot, id, file: segment, begun, class, .. })) = work else {
-            return tracing::error!(token, "a blocking operation ended that nobody began");
+            return tracing::error!(
+                token,
+                "internal error: an unknown blocking operation completed"
+            );
         };
         cx.shared.volume_load.leave(class);
         cx.counters.disk_ended(begun, cx.core.now(), result.as_ref().ok().map(|_| 0));
@@ -338,7 +341,11 @@ impl DiskWriter {
             && cx.lines.allow()
         {
             let dir = log.dir().display();
-            tracing::warn!(partition = %dir, %error, "no recovery point: it is tried again");
+            tracing::warn!(
+                partition = %dir,
+                %error,
+                "the recovery point cannot be advanced: retrying"
+            );
         }
         cx.logs.touch(slot);
     }

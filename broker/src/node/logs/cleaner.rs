@@ -234,7 +234,12 @@ impl LogCleaner {
             }
             Err(error) => {
                 self.uncleanable.insert(slot);
-                tracing::error!(%partition, %error, "uncleanable: not compacted until a restart");
+                tracing::error!(
+                    %partition,
+                    %error,
+                    "compaction failed: this partition is not compacted again until the broker \
+                     restarts"
+                );
             }
         }
         cx.logs.touch(slot);

@@ -390,8 +390,9 @@ impl Lifecycle {
             tracing::error!(
                 partition = %dir,
                 ?code,
-                "records that were read are lost, and the log stays closed until the controller \
-                 begins another epoch; if it has failed, restart the broker"
+                "records that were already read are lost. The partition stays offline until the \
+                 controller starts a new leader epoch. If the controller has failed, restart the \
+                 broker"
             );
         }
     }
@@ -622,7 +623,12 @@ fn open_or_replace(
     match Log::open(&mut disk, &dir, config.clone(), hint, topic.id) {
         Err(OpenError::TopicId { found, .. }) => {
             let stray = datadir::stray_dir(&topic.name, index, random_uuid());
-            tracing::warn!(dir, found, stray, "a directory of another topic is set aside");
+            tracing::warn!(
+                dir,
+                found,
+                stray,
+                "the partition's directory has another topic id: renaming it to *-stray"
+            );
             let renamed = disk.rename(dir.as_ref(), stray.as_ref());
             renamed.map_err(|error| OpenError::Disk { path: dir.clone().into(), error })?;
             Log::open(&mut disk, &dir, config, hint, topic.id)
@@ -642,16 +648,26 @@ fn log_recovery(dir: &str, report: &RecoveryReport, is_offline: bool) {
                 offset,
                 bytes,
                 ?reason,
-                "cut behind the last whole batch"
+                "recovery truncated the log after its last valid batch"
             ),
-            false => tracing::info!(partition = dir, offset, bytes, ?reason, "cut unwritten space"),
+            false => tracing::info!(
+                partition = dir,
+                offset,
+                bytes,
+                ?reason,
+                "recovery trimmed unwritten space"
+            ),
         }
     }
     if report.lost_below_recovery_point {
-        tracing::error!(partition = dir, "flushed records are gone: check the disk");
+        tracing::error!(partition = dir, "flushed records are missing: check the disk");
     }
     if !report.removed_segments.is_empty() {
         let segments = &report.removed_segments;
-        tracing::error!(partition = dir, ?segments, "removed segments behind a corrupt batch");
+        tracing::error!(
+            partition = dir,
+            ?segments,
+            "recovery removed the segments after a corrupt batch"
+        );
     }
 }

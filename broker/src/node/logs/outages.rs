@@ -92,7 +92,7 @@ impl Outages {
             && took > SLOW_OPERATION
         {
             let (operation, took_ms) = (kind.name(), took.as_millis() as u64);
-            tracing::warn!(operation, took_ms, "slow disk: look at its load, or run ringlog check");
+            tracing::warn!(operation, took_ms, "slow disk: check its load, or run `ringlog check`");
         }
         if self.partitions.is_empty() {
             return;

@@ -111,9 +111,9 @@ impl ProducerUpkeep {
         if forgotten > 0 {
             tracing::warn!(
                 forgotten,
-                "there is no memory for so many idempotent producers: the longest silent ones are \
-                 forgotten, and a batch that one of them sends again is appended twice; raise \
-                 --memory"
+                "there is not enough memory for all idempotent producers, so those idle the \
+                 longest are evicted. If an evicted producer retries a batch, it is appended \
+                 twice; raise --memory"
             );
         }
         self.due = cx.logs.keys().collect();

@@ -25,7 +25,7 @@ pub fn propose_isr(cx: &mut Context<'_>, slot: Key) {
             in_sync.filter(|id| change.followers.iter().all(|it| it.0 != *id)).collect();
         if !lagging.is_empty() && cx.lines.allow() {
             let partition = hosted.partition.log.dir().display();
-            tracing::warn!(%partition, ?lagging, "followers lag and leave the in-sync replicas");
+            tracing::warn!(%partition, ?lagging, "removing lagging followers from the ISR");
         }
         cluster.post(Control::ChangeIsr(hosted.of, change));
     }

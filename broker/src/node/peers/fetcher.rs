@@ -226,7 +226,13 @@ impl Fetcher {
         *failures = failures.saturating_add(1);
         if *failures == FAILURES_LOGGED && cx.lines.allow() {
             let (topic, leader) = (cx.world.image.topic(of.topic).map(|it| &*it.name), self.leader);
-            tracing::warn!(topic, partition = of.index, leader, %why, "cannot follow: retrying");
+            tracing::warn!(
+                topic,
+                partition = of.index,
+                leader,
+                %why,
+                "cannot replicate a partition from its leader: retrying"
+            );
         }
         let pause = backoff(*failures - 1);
         self.delay(cx, of, pause);

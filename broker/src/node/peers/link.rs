@@ -236,7 +236,7 @@ impl Link {
                 let body_at = size - body.len();
                 Ok(Some(Response { api, version, frame, body_at }))
             }
-            _ => Err(format!("it sent something else than the response to {}", api.name)),
+            _ => Err(format!("it sent something other than the response to {}", api.name)),
         }
     }
 

@@ -91,7 +91,7 @@ impl Target {
         } else if path.join(PARTITION_METADATA).exists() || !files_in(&path)?.is_empty() {
             Ok(Target::Partition(path))
         } else {
-            Err(io::Error::other("neither a data directory nor a partition's"))
+            Err(io::Error::other("not a data directory or a partition directory"))
         }
     }
 }
@@ -136,7 +136,7 @@ pub fn invalid(what: impl Display) -> io::Error {
 pub fn parse<T, E: Display>(path: &Path, parse: impl Fn(&[u8]) -> Result<T, E>) -> io::Result<T> {
     let (mut file, size) = open(path)?;
     if size > SMALL_FILE_BYTES_MAX {
-        return Err(invalid(format!("{size} bytes are too many for such a file")));
+        return Err(invalid(format!("{size} bytes is too large for this type of file")));
     }
     let mut bytes = vec![0; size as usize];
     file.read_exact(&mut bytes)?;

@@ -193,7 +193,11 @@ impl LogCheck {
     fn segment(&mut self, out: &mut Output, file: &LogFile) -> io::Result<()> {
         let (path, decoder) = (&file.path, Decoder::of(file));
         if file.offset < self.end {
-            out.damage(path, None, format!("the segment before it reaches offset {}", self.end));
+            out.damage(
+                path,
+                None,
+                format!("it overlaps the previous segment, which reaches offset {}", self.end),
+            );
         }
         self.end = file.offset;
         let mut batches = Batches::open(path)?;
@@ -251,7 +255,7 @@ impl LogCheck {
         self.end = header.next_offset().max(0);
         if first < lowest || header.next_offset() <= first {
             return Err(invalid(format!(
-                "offsets {first} to {last} where {lowest} or more is due"
+                "the batch has offsets {first} to {last}, expected {lowest} or higher"
             )));
         }
         let found = header.partition_leader_epoch;

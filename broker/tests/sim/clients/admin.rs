@@ -1,4 +1,4 @@
-//! Creates, grows and deletes topics, creates them again at once, and deletes records.
+//! An admin client that creates, grows, deletes and recreates topics, and deletes records.
 
 use ringlog_wire::api::create_partitions::{
     self, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
@@ -90,7 +90,7 @@ async fn grow(client: &mut Client, of: Partition) -> Outcome {
     Ok(())
 }
 
-/// Deletes up to half of what consumers have seen of a partition.
+/// Deletes records up to at most half of the last stable offset that consumers have seen.
 async fn delete_records(client: &mut Client, partition: Partition) -> Outcome {
     let port = client.leader(partition).await?;
     let seen = client.history().reads.get(&partition).and_then(|it| Some(it.last()?.last_stable));
@@ -99,7 +99,7 @@ async fn delete_records(client: &mut Client, partition: Partition) -> Outcome {
         vec![DeleteRecordsPartition { partition_index: partition.index, offset: before }];
     let topics = vec![DeleteRecordsTopic { name: partition.topic.into(), partitions }];
     let request = DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS };
-    // The records may be gone long before the answer comes.
+    // Record the deletion first: the records may be gone long before the response arrives.
     let deletion =
         RecordDeletion { partition, before, is_topic_certain: false, acknowledged: None };
     let index = client.history().record_deletions.len();

@@ -1,4 +1,4 @@
-//! What all clients share: connections, requests and responses, and finding the right broker.
+//! Code shared by all clients: connections, requests and responses, and routing to brokers.
 
 use std::cell::RefMut;
 use std::collections::BTreeMap;
@@ -17,10 +17,10 @@ use super::{TOPICS, Target};
 use crate::history::{History, Partition};
 use crate::node::PORT;
 
-/// Why a client did not get what it wanted.
+/// Why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Failure {
-    /// No response came: the request may have taken effect, or may still.
+    /// No response arrived. The request may have taken effect, or may take effect later.
     Connection(std::io::ErrorKind),
     Code(ErrorCode),
 }
@@ -44,13 +44,13 @@ struct Connection {
 pub struct Client {
     pub target: Rc<dyn Target>,
     pub random: Random,
-    /// After so long without a byte of a response, the connection is given up.
+    /// The client gives up on a connection after waiting this long for a byte of a response.
     pub timeout: Duration,
-    /// By port.
+    /// The open connections, by broker port.
     connections: BTreeMap<u16, Connection>,
-    /// The port of each partition's leader; empty when metadata is to be fetched.
+    /// The port of each partition's leader. Empty when the metadata must be fetched again.
     leaders: BTreeMap<Partition, u16>,
-    /// Ports, by key type and key.
+    /// The port of each known coordinator, by key type and key.
     coordinators: BTreeMap<(i8, &'static str), u16>,
 }
 
@@ -120,7 +120,7 @@ impl Client {
         response
     }
 
-    /// Has leaders and coordinators looked up again when they are needed next.
+    /// Clears the cached leaders and coordinators, so that they are looked up again.
     pub fn forget_routes(&mut self) {
         self.leaders.clear();
         self.coordinators.clear();
@@ -155,7 +155,7 @@ impl Client {
         Ok(self.leaders().await?.get(&partition).copied().unwrap_or(PORT))
     }
 
-    /// Any partition of one of `topics`.
+    /// Picks a random partition of one of `topics`.
     pub async fn pick_partition(&mut self, topics: &[&str]) -> Outcome<Partition> {
         let all = self.leaders().await?.keys().copied();
         let wanted: Vec<_> = all.filter(|it| topics.contains(&it.topic)).collect();

@@ -23,7 +23,7 @@ pub struct Consumer {
     uses_sessions: bool,
     partition_bytes_max: i32,
     pub positions: BTreeMap<Partition, i64>,
-    /// By port.
+    /// The fetch sessions, by broker port.
     sessions: BTreeMap<u16, Session>,
 }
 
@@ -58,7 +58,7 @@ impl Consumer {
         self.fetch(client, &partitions, wait_ms).await
     }
 
-    /// One fetch of partitions that have the same leader. Returns the first failure.
+    /// Sends one fetch for partitions that have the same leader. Returns the first failure.
     pub async fn fetch(
         &mut self,
         client: &mut Client,
@@ -105,7 +105,7 @@ impl Consumer {
         outcome
     }
 
-    /// The partitions whose positions the session does not know yet.
+    /// The partitions whose fetch offset has changed since it was last sent in this session.
     fn changed_topics(&mut self, session: &mut Session, of: &[Partition]) -> Vec<FetchTopic> {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
         for partition in of {
@@ -143,8 +143,8 @@ impl Consumer {
     }
 }
 
-/// The whole batches of a response. An aborted transaction reaches from its first offset to its
-/// producer's next marker.
+/// Parses the complete batches of a response. An aborted transaction extends from its first offset
+/// to its producer's next marker.
 fn parse_batches(data: &PartitionData) -> Vec<ReadBatch> {
     let mut aborted: Vec<_> = data.aborted_transactions.iter().flatten().collect();
     let (mut bytes, mut batches) = (data.records.as_deref().unwrap_or_default(), Vec::new());
@@ -168,7 +168,7 @@ fn parse_batches(data: &PartitionData) -> Vec<ReadBatch> {
     batches
 }
 
-/// The partition's earliest or latest offset, as `timestamp` says.
+/// Returns the partition's earliest or latest offset, depending on `timestamp`.
 pub async fn list_offset(client: &mut Client, of: Partition, timestamp: i64) -> Outcome<i64> {
     let port = client.leader(of).await?;
     let partitions =

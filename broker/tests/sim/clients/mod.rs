@@ -1,4 +1,5 @@
-//! Kafka clients, each a task of the simulation. They record what they see and judge nothing.
+//! Kafka clients, each running as a task of the simulation. They only record what they observe. The
+//! invariants check those records afterwards.
 
 pub mod admin;
 mod connection;
@@ -18,28 +19,28 @@ use ringlog_shard::sim::{self, Random};
 
 use crate::history::History;
 
-/// A topic that is never deleted, so that requests may name it by name.
+/// A topic that is never deleted, so that its name always identifies the same topic.
 pub const STABLE_TOPIC: &str = "stable";
-/// All topics; the others are deleted and created again.
+/// All topics. All but [`STABLE_TOPIC`] are repeatedly deleted and recreated.
 pub const TOPICS: [&str; 3] = [STABLE_TOPIC, "churn-a", "churn-b"];
-/// The transactional ids, which are also the groups that their offsets are committed for.
+/// The transactional ids. Each is also the id of the group for which its producer commits offsets.
 pub const TRANSACTIONAL_IDS: [&str; 2] = ["txn-a", "txn-b"];
 /// The group whose offsets are committed outside transactions.
 pub const PLAIN_GROUP: &str = "plain";
-/// The distance of the moments at which clients and faults act, in microseconds.
+/// The interval between beats, in microseconds. Clients and faults act shortly after a beat.
 const BEAT_MICROS: u64 = 1_300_000;
 
 /// What clients talk to: one node, or a cluster.
 pub trait Target {
     fn history(&self) -> &RefCell<History>;
 
-    /// Counts the clients of [`spawn_all`] that are still at work.
+    /// The number of clients from [`spawn_all`] that are still running.
     fn clients(&self) -> &Cell<usize>;
 
-    /// Where a new connection to `port` leads.
+    /// The address to use for a new connection to `port`.
     fn address(&self, port: u16) -> SocketAddr;
 
-    /// Until when the clients of [`spawn_all`] work, and by how much their pauses are divided.
+    /// The time at which the clients from [`spawn_all`] stop, and the divisor for their pauses.
     fn workload(&self) -> (Duration, u64);
 
     /// Whether `transaction.version` is 2.
@@ -47,17 +48,17 @@ pub trait Target {
         true
     }
 
-    /// Whether the broker at a port may have been unaware of a lost leadership since that time.
+    /// Whether the broker at the port may have been unaware of a lost leadership after that time.
     fn may_be_deposed(&self, _port: u16, _since: Duration) -> bool {
         false
     }
 
-    /// A producer has recorded acknowledgements.
+    /// Called after a producer has recorded acknowledgements in the history.
     fn acknowledged(&self) {}
 }
 
-/// Sleeps until shortly after one of the next `beats_max` beats. Because all act around the same
-/// moments, few requests are enough for many races.
+/// Sleeps until shortly after one of the next `beats_max` beats. Clients and faults all act at
+/// nearly the same moments, so a small number of requests produces many races.
 pub async fn pause(random: &mut Random, beats_max: u64) {
     let into_beat = sim::elapsed().as_micros() as u64 % BEAT_MICROS;
     let jitter_max = random.pick(&[300, 5000, 50_000]);
@@ -65,7 +66,7 @@ pub async fn pause(random: &mut Random, beats_max: u64) {
     sim::sleep(Duration::from_micros(micros - into_beat)).await;
 }
 
-/// Starts the clients that work while faults strike.
+/// Starts the clients that run while faults are injected.
 pub fn spawn_all(node: &Rc<impl Target + 'static>) {
     spawn(node, 5, admin::act);
     spawn(node, 6, offsets::act);

@@ -14,9 +14,9 @@ use ringlog_wire::api::offset_fetch::{
 use super::{Client, Failure, Outcome, PLAIN_GROUP, TOPICS, TRANSACTIONAL_IDS};
 use crate::history::{FetchedOffset, OffsetCommit, Partition};
 
-/// The first version of both requests that names topics by id (KIP-848).
+/// The first version of OffsetCommit and OffsetFetch that identifies topics by id (KIP-848).
 const VERSION_BY_ID: i16 = 10;
-/// The last one that names them by name: its answers can be judged only while no topic changes.
+/// The last version that uses topic names. Its responses can be checked only if no topic changes.
 pub const VERSION_BY_NAME: i16 = 9;
 
 pub async fn act(client: &mut Client) -> Outcome {
@@ -25,7 +25,7 @@ pub async fn act(client: &mut Client) -> Outcome {
     fetch(client, group, VERSION_BY_ID).await.and(commit(client).await)
 }
 
-/// Records a commit that is about to be sent, and returns the offset that it is to commit.
+/// Records a commit that is about to be sent, and returns the offset to commit.
 pub fn record_commit(
     client: &Client,
     group: &'static str,

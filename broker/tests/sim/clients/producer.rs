@@ -1,4 +1,4 @@
-//! A producer with several requests in flight. An idempotent one repeats what was not acknowledged.
+//! A producer with several requests in flight. If idempotent, it retries unacknowledged batches.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::node::PORT;
 
 /// The first version of Produce that names topics by id (KIP-516).
 pub const VERSION_BY_ID: i16 = 13;
-/// Batches in flight that a broker can recognise again, as Kafka's.
+/// The most batches in flight. As in Kafka, a broker detects duplicates of the last 5 batches.
 const IN_FLIGHT_MAX: u64 = 5;
 
 #[derive(Default)]
@@ -76,8 +76,8 @@ impl Producer {
         outcome
     }
 
-    /// Queues a new batch. Most are small; some span blocks, and a few are large enough to be
-    /// received straight into the log's memory.
+    /// Queues a new batch. Most batches are small, some span several disk blocks, and a few are
+    /// large enough to be received directly into log memory.
     pub fn add_batch(
         &mut self,
         client: &mut Client,

@@ -26,14 +26,14 @@ pub async fn act(client: &mut Client) -> Outcome {
     update_and_scan(client).await.map(drop)
 }
 
-/// Returns the number of records that the scan has found.
+/// Writes updates and then scans the topic. Returns the number of records that the scan found.
 pub async fn update_and_scan(client: &mut Client) -> Outcome<usize> {
     let port = leader(client).await?;
     update(client, port).await?;
     scan(client, port).await
 }
 
-/// The port of the topic's one partition. A topic that is missing is created for the next call.
+/// Returns the port of the topic's leader. If the topic is missing, creates it and fails.
 async fn leader(client: &mut Client) -> Outcome<u16> {
     let request = MetadataRequest { topics: None, ..Default::default() };
     let found: MetadataResponse = client.call(PORT, &metadata::API, 12, &request).await?;

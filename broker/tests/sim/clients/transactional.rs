@@ -29,7 +29,7 @@ const RETRIES_MAX: u32 = 5;
 
 pub struct Transactional {
     id: &'static str,
-    /// In version 2 the broker adds partitions by itself, and each transaction has its own epoch.
+    /// In version 2 the broker adds partitions implicitly, and each transaction has its own epoch.
     is_version_2: bool,
     producer: Producer,
 }
@@ -58,7 +58,7 @@ impl Transactional {
         outcome
     }
 
-    /// One transaction; it is left open if `commit` is `None`.
+    /// Runs one transaction. The transaction is left open if `commit` is `None`.
     pub async fn transact(&mut self, client: &mut Client, commit: Option<bool>) -> Outcome {
         if self.producer.identity.is_none() {
             self.is_version_2 &= client.target.has_transactions_v2();
@@ -67,7 +67,7 @@ impl Transactional {
         let transaction = client.history().transactions.len();
         client.history().transactions.push(Transaction::default());
         tracing::debug!(self.id, transaction, "begin");
-        // Version 1 can name topics only by name.
+        // Version 1 can identify topics only by name, so it uses a topic that is never recreated.
         let topics = if self.is_version_2 { &TOPICS[..] } else { &[STABLE_TOPIC] };
         for _ in 0..client.random.range(1..4) {
             let partition = client.pick_partition(topics).await?;
@@ -103,8 +103,8 @@ impl Transactional {
                     | KafkaStorageError
                     | NotEnoughReplicas,
                 )) => client.forget_routes(),
-                // In version 1 a request that arrives late could act on the next transaction, in
-                // Kafka too (KAFKA-17754). Only a new epoch makes it harmless.
+                // Version 1 must get a new epoch instead of retrying: a delayed request could
+                // affect the next transaction, as it can in Kafka (KAFKA-17754).
                 Err(Failure::Connection(_)) if self.is_version_2 => client.forget_routes(),
                 outcome => return outcome,
             }

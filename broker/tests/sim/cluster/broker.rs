@@ -1,4 +1,4 @@
-//! One broker of the cluster: its settings, and its process from `serve::join` to its end.
+//! One broker of the cluster: its settings, and the life cycle of its process.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -11,9 +11,9 @@ use ringlog_shard::sim::{self, Crash, Machine, Signal};
 
 use super::controller::{CLUSTER_ID, server};
 
-/// Relative to the root of the machine.
+/// The data directory, relative to the root of the machine's file system.
 pub const DATA_DIR: &str = "data";
-/// How often the main thread of a starting or stopping process looks at its progress.
+/// How often the main thread checks whether the process has finished starting or stopping.
 const POLL: Duration = Duration::from_millis(20);
 /// How long a stop may take under faults.
 const STOP_SPAN_MAX: Duration = Duration::from_secs(60);
@@ -23,25 +23,25 @@ pub struct Broker {
     pub machine: Machine,
     pub address: SocketAddr,
     pub is_synced: bool,
-    /// Whether it is left down when its process ends.
+    /// If set, the broker is not restarted when its process ends.
     pub is_retired: Cell<bool>,
-    /// The server, and the machine's count of crashes when it started.
+    /// The running server, and the machine's crash count at the time when the server started.
     server: RefCell<Option<(Server, u64)>>,
-    /// The disk's count of errors when the process started.
+    /// The disk's error count at the time when the process started.
     errors_at_start: Cell<u64>,
     ended: Signal,
     /// The options of the next start.
     pub flags: RefCell<Flags>,
-    /// The number of shards of each start. `None`: the seed picks one each time.
+    /// The number of shards. If `None`, each start picks a random number.
     pub shards: Option<usize>,
-    /// Whether a story runs this broker. The story then judges how its processes end.
+    /// Whether a story runs this broker. If so, the story decides which exits are acceptable.
     pub is_in_story: bool,
-    /// Why the last process has exited with an error, if it has.
+    /// The error message of the last process that exited with an error.
     pub exit_error: RefCell<Option<String>>,
 }
 
 impl Broker {
-    /// A broker that has not been started, with settings from the seed.
+    /// Creates a broker with random settings, without starting it.
     pub fn draw(id: i32, is_synced: bool, needs_cluster_id: bool) -> Broker {
         let (broker, mut random) = (Broker::new(id), sim::random());
         let settings = [
@@ -71,7 +71,7 @@ impl Broker {
         Broker { is_synced, flags: RefCell::new(flags), ..broker }
     }
 
-    /// A broker that has not been started, with the default settings, on a machine of its own.
+    /// Creates a broker with the default settings on its own machine, without starting it.
     pub fn new(id: i32) -> Broker {
         let machine = Machine::add();
         // Clients tell brokers apart by their ports.
@@ -112,12 +112,12 @@ impl Broker {
         self.machine.execute(|| action(server)).expect("the broker is up")
     }
 
-    /// Whether the disk has failed an operation of the present process.
+    /// Whether a disk operation of the current process has failed.
     pub fn had_disk_errors(&self) -> bool {
         self.machine.disk_errors() > self.errors_at_start.get()
     }
 
-    /// Starts the process whenever it has ended: within its session, or after it.
+    /// Restarts the process whenever it ends, either before or after its broker session expires.
     pub async fn supervise(&self) {
         while !self.is_retired.get() {
             self.run().await;
@@ -139,7 +139,7 @@ impl Broker {
         self.server.borrow_mut().take_if(|(_, started)| *started == process);
     }
 
-    /// Whether it is acceptable that the process ends by itself.
+    /// Whether the process may exit without being asked to.
     fn may_fail(&self) -> bool {
         self.had_disk_errors() || self.is_in_story
     }
@@ -205,7 +205,7 @@ impl Broker {
         self.machine.inspect(wipe).expect("no fault strikes");
     }
 
-    /// The process returns from its `main`.
+    /// Simulates the return from the process's `main`.
     fn exit(&self, result: Result<(), String>) {
         if let Err(why) = result {
             tracing::info!(broker = self.id, why, "the broker exits with an error");

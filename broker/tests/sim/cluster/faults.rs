@@ -1,6 +1,6 @@
-//! What goes wrong in a cluster, and what its operator does meanwhile. Each seed has only some
-//! kinds of faults, and they overlap freely, with one exception: `min.insync.replicas=2` promises
-//! to survive one broker that loses data (KIP-966), so the next one waits until that is repaired.
+//! Faults and operator actions in a cluster. Each seed enables only some kinds of faults. Faults
+//! overlap freely, with one exception: `min.insync.replicas=2` protects against data loss on only 1
+//! broker (KIP-966), so no further data is destroyed until the previous loss is repaired.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,20 +14,20 @@ use super::{Cluster, FAULTY_SPAN, replicas};
 use crate::clients::pause;
 use crate::history::Loss;
 
-/// The longest that a fault lasts, in milliseconds: more than a session and the allowed lag.
+/// The longest fault, in milliseconds. It exceeds the session timeout and the allowed replica lag.
 const SPAN_MS_MAX: u64 = 5000;
-/// How long a log may stay offline after disk errors, while other faults hold its broker up.
+/// How long a log may stay offline after disk errors, allowing for other faults on its broker.
 const REOPEN_SPAN: Duration = Duration::from_secs(15);
-/// The least time that a broker is given to notice a failed flush before it is restarted.
+/// The minimum time that a broker gets to notice a failed flush before it is restarted.
 const NOTICE_SPAN: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     Crash(Crash),
-    /// All brokers at once.
+    /// All brokers crash at the same time.
     Outage,
     Wipe,
-    /// Acknowledged bytes change on the disk, and then writes fail, which reopens logs.
+    /// Corrupts acknowledged bytes on disk, then fails writes so that the broker reopens its logs.
     BitRot,
     Restart,
     RollingRestart,
@@ -74,8 +74,8 @@ const FAULTS: [(Fault, u64); 25] = [
     (Fault::UncleanElection, 10),
 ];
 
-/// The faults of [`BIT_ROT_PERCENT`] of the clusters. Bit rot is listed twice to draw it more
-/// often: it does harm only if a write fails on the damaged log while that log leads.
+/// The faults used in [`BIT_ROT_PERCENT`] of the clusters. Bit rot is listed twice so that it is
+/// picked more often: it matters only if a write fails on the damaged log while it is the leader.
 const FAULTS_WITH_BIT_ROT: [Fault; 6] = [
     Fault::BitRot,
     Fault::BitRot,
@@ -112,7 +112,7 @@ pub async fn inject(cluster: &Rc<Cluster>) {
     cluster.brokers.iter().for_each(|broker| broker.machine.cancel_crash());
 }
 
-/// Has a fault strike around the next beat, and returns when it is over.
+/// Injects a fault shortly after the next beat, and returns when the fault is over.
 async fn strike(cluster: &Cluster, fault: Fault, random: &mut Random) {
     pause(random, 1).await;
     let broker = &cluster.brokers[random.index(cluster.brokers.len())];
@@ -126,7 +126,7 @@ async fn strike(cluster: &Cluster, fault: Fault, random: &mut Random) {
     }
     tracing::info!(broker = broker.id, ?fault, ?span, "fault");
     if let Fault::Disk(_) | Fault::BitRot = fault {
-        // This excuses failed reads, and no loss.
+        // This entry allows reads to fail, but does not allow any data loss.
         let errors = Loss {
             span: sim::elapsed()..sim::elapsed() + span + REOPEN_SPAN,
             survives: Durability::Memory,
@@ -166,7 +166,7 @@ async fn strike(cluster: &Cluster, fault: Fault, random: &mut Random) {
         Fault::Reassign => return cluster.decide(Controller::reassign),
         Fault::Upgrade => return cluster.decide(Controller::upgrade),
         Fault::UncleanElection => {
-            // The old leader may go on for a while, and all that it acknowledges is lost too.
+            // The old leader may keep running for a while, and what it acknowledges is also lost.
             let loss = Loss { span: sim::elapsed()..Duration::MAX, survives: Durability::Synced };
             cluster.history.borrow_mut().losses.push(loss);
             return cluster.decide(Controller::elect_uncleanly);
@@ -187,7 +187,8 @@ async fn roll(cluster: &Cluster) {
     }
 }
 
-/// A log whose flush has failed stays offline until a restart, which follows here.
+/// Makes flushes fail and then restarts the broker, because a log whose flush has failed stays
+/// offline until a restart.
 async fn fail_flushes(cluster: &Cluster, broker: &Broker, span: Duration, random: &mut Random) {
     let set_damaged = |process| {
         if !broker.is_synced {
@@ -209,7 +210,7 @@ async fn fail_flushes(cluster: &Cluster, broker: &Broker, span: Duration, random
     }
 }
 
-/// Cuts a broker off from some of the others, in one direction or both.
+/// Cuts the network between a broker and some other machines, in one direction or both.
 fn cut(cluster: &Cluster, broker: &Broker, span: Duration, random: &mut Random) {
     let peers = cluster.brokers.iter().filter(|it| it.id != broker.id && random.percent(60));
     let mut others: Vec<_> = peers.map(|it| it.machine.ip()).collect();

@@ -1,8 +1,8 @@
-//! A cluster under one seed: three or four production brokers, a model of Apache Kafka's
-//! controllers, and the clients and invariants of the single node, with those of [`replicas`].
+//! Simulates a cluster from one seed: 3 or 4 production brokers and a model of Apache Kafka's
+//! controllers. It uses the single node's clients and invariants, plus the checks in [`replicas`].
 //!
-//! No loss is excused, except after an unclean election. When the [`faults`] are over, every
-//! replica must get in sync, everything must work, and each broker must shut down quickly.
+//! Data loss is allowed only after an unclean election. When the [`faults`] are over, every replica
+//! must get back in sync, all operations must work, and each broker must shut down quickly.
 
 pub mod broker;
 pub mod controller;
@@ -23,11 +23,11 @@ use crate::invariants::{self, liveness};
 use broker::Broker;
 use controller::{Controller, REPLICAS, SESSION_TIMEOUT, VERSION_DESCRIBING};
 
-/// For how long clients work and faults begin.
+/// The length of the period in which clients run and new faults start.
 const FAULTY_SPAN: Duration = Duration::from_secs(20);
 /// How long the cluster may take to heal.
 const HEALING_SPAN_MAX: Duration = Duration::from_secs(40);
-/// How often a condition is looked at while it is waited for.
+/// How often a condition is checked while the test waits for it.
 const POLL: Duration = Duration::from_millis(100);
 
 pub struct Cluster {
@@ -35,9 +35,9 @@ pub struct Cluster {
     pub controller: RefCell<Controller>,
     history: RefCell<History>,
     clients: Cell<usize>,
-    /// The last process of [`Controller::damaged`] that may lose data.
+    /// The last process of broker [`Controller::damaged`] that may lose data, as a crash count.
     damaged_process: Cell<u64>,
-    /// Until when requests to the controller are delayed and overtake each other.
+    /// Until this time, requests to the controller are delayed and reordered.
     slow_until: Cell<Duration>,
     verified: RefCell<replicas::Verified>,
 }
@@ -60,7 +60,7 @@ pub async fn exercise() {
     cluster.heal().await;
     cluster.shut_down().await;
     let mut history = cluster.history.borrow_mut();
-    // A broker with old metadata may have applied it to an earlier topic of the same name.
+    // A broker with stale metadata may have applied a deletion to an older topic of the same name.
     for deletion in &mut history.record_deletions {
         deletion.is_topic_certain &= deletion.partition.topic == STABLE_TOPIC;
     }
@@ -76,7 +76,7 @@ impl Cluster {
         Cluster::new((1..=count).map(broker).collect(), controller)
     }
 
-    /// A cluster of which nothing runs yet. The brokers have the ids 1, 2, 3 and so on.
+    /// Creates a cluster without starting it. The brokers have the ids 1, 2, 3 and so on.
     pub fn new(brokers: Vec<Broker>, controller: Controller) -> Cluster {
         Cluster {
             brokers,
@@ -96,7 +96,7 @@ impl Cluster {
         &self.brokers[id as usize - 1]
     }
 
-    /// Has the active controller make and commit a decision.
+    /// Runs `decision` on the active controller and commits the resulting records.
     pub fn decide<R>(&self, decision: impl FnOnce(&mut Controller) -> R) -> R {
         let mut controller = self.controller.borrow_mut();
         let (before, result) = (controller.quorum.end_offset(), decision(&mut controller));
@@ -108,7 +108,7 @@ impl Cluster {
         result
     }
 
-    /// How long a request waits before the controller sees it, if it does.
+    /// The delay before the controller handles a request, or `None` if the controller is not slow.
     fn request_delay(&self) -> Option<Duration> {
         let left = self.slow_until.get().checked_sub(sim::elapsed())?;
         Some(left / sim::random().pick(&[1, 3, 30, 1000]))
@@ -119,13 +119,14 @@ impl Cluster {
             && self.controller.borrow().brokers.get(&broker.id).is_some_and(|it| it.is_active())
     }
 
-    /// Whether the broker may have lost data and has not had to tell the controller yet.
+    /// Whether the broker may have lost data and has not restarted and rejoined the cluster since.
     fn is_damage_unreported(&self, broker: &Broker) -> bool {
         self.controller.borrow().damaged == Some(broker.id)
             && !(broker.machine.crashes() > self.damaged_process.get() && self.serves(broker))
     }
 
-    /// Whether the cluster must survive it if this broker's process loses data. Takes note if so.
+    /// Whether the cluster is expected to survive a data loss on this broker now. If so, marks the
+    /// broker as damaged.
     fn allow_damage(&self, broker: &Broker) -> bool {
         let damaged = self.controller.borrow().damaged;
         let is_repaired =
@@ -138,7 +139,7 @@ impl Cluster {
         is_allowed
     }
 
-    /// A broker that does not serve or a partition that is not fully replicated, if there is one.
+    /// Describes a broker that is not serving or a partition that is not fully replicated, if any.
     fn defect(&self) -> Option<String> {
         if let Some(broker) = self.brokers.iter().find(|it| !self.serves(it)) {
             return Some(format!("broker {} does not serve", broker.id));
@@ -166,7 +167,7 @@ impl Cluster {
             assert!(sim::elapsed() < deadline, "replicas: {difference}");
             sim::sleep(5 * POLL).await;
         }
-        // The controlled shutdown of an Apache broker would wait for this.
+        // Wait until all brokers have applied the metadata, as Kafka's controlled shutdown would.
         let (end, began) = (self.controller.borrow().quorum.end_offset(), sim::elapsed());
         while self.controller.borrow().offset_known_to_all() < end - 1 {
             assert!(sim::elapsed() < began + SESSION_TIMEOUT, "liveness: heartbeats lag behind");
@@ -195,7 +196,7 @@ impl Target for Cluster {
         &self.clients
     }
 
-    /// The bootstrap port leads to any broker.
+    /// Returns the broker that has this port. The bootstrap port maps to a random broker.
     fn address(&self, port: u16) -> SocketAddr {
         let named = self.brokers.iter().find(|it| it.address.port() == port);
         named.unwrap_or(&self.brokers[sim::random().index(self.brokers.len())]).address

@@ -15,7 +15,7 @@ use crate::history::{History, Partition};
 /// Enough bytes for a batch's header.
 const HEADER_BYTES: usize = 61;
 
-/// The batches in a broker's directory `name` by base offset, from `from` on.
+/// Reads the batches at or after offset `from` in a broker's directory `name`, by base offset.
 pub fn read_log(broker: &Broker, name: &str, from: i64) -> BTreeMap<i64, (BatchHeader, Vec<u8>)> {
     broker.machine.inspect(|| {
         let (root, dir) = (DataDir::create("/").expect("it exists"), format!("{DATA_DIR}/{name}"));
@@ -61,7 +61,7 @@ fn last_committed(history: &History) -> BTreeMap<Partition, (i64, u32)> {
     last
 }
 
-/// Changes the first batch in the broker's active segment of each partition that clients use.
+/// Corrupts the first batch of the broker's last non-empty segment in each partition in use.
 pub fn rot(cluster: &Cluster, broker: &Broker) {
     for of in last_committed(&cluster.history.borrow()).keys() {
         broker.machine.inspect(|| {
@@ -80,15 +80,15 @@ pub fn rot(cluster: &Cluster, broker: &Broker) {
     }
 }
 
-/// DeleteRecords may have removed what is below this offset.
+/// The offset below which DeleteRecords may have removed records.
 fn deleted_before(history: &History, topic: &str, index: i32) -> i64 {
     let deletions = history.record_deletions.iter();
     let own = deletions.filter(|it| (it.partition.topic, it.partition.index) == (topic, index));
     own.map(|it| it.before).max().unwrap_or(0)
 }
 
-/// What was last found on each replica: the offset, the partition epoch and the broker's process.
-/// Its files are read again only when one of them has changed.
+/// The state in which each replica was last checked: the committed offset, the partition epoch and
+/// the broker's process. The replica's files are read again only when one of these changes.
 pub type Verified = BTreeMap<(Partition, i32), (i64, i32, u64)>;
 
 pub fn check_electable(cluster: &Cluster) {
@@ -119,7 +119,7 @@ pub fn check_electable(cluster: &Cluster) {
     }
 }
 
-/// Where two replicas of a partition differ, if any do.
+/// Describes a difference between two replicas of a partition, if there is one.
 pub fn difference(cluster: &Cluster) -> Option<String> {
     let (history, controller) = (cluster.history.borrow(), cluster.controller.borrow());
     for partition in controller.partitions() {

@@ -1,12 +1,12 @@
-//! An acknowledged batch is there, at the acknowledged offset, for every fetch that is sent later.
+//! An acknowledged batch is visible at its acknowledged offset to every fetch that is sent later.
 
 use crate::history::History;
 
 pub fn check(history: &History) {
     for (id, batch) in history.batches.iter().enumerate() {
         let Some((offset, request)) = &batch.acknowledged else { continue };
-        // A coordinator that was allowed to lose its state gives out an epoch twice, and a new
-        // batch is then taken for the retry of an old one.
+        // After an allowed loss, a coordinator may issue the same epoch twice. The broker then
+        // mistakes a new batch for a retry of an old one.
         if batch.transaction.is_some() && history.may_have_lost(request.end) {
             continue;
         }

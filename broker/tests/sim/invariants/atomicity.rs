@@ -1,11 +1,11 @@
-//! A transaction has one outcome: for its producer, in all its partitions, and for its offsets.
+//! A transaction has the same outcome for its producer, in all its partitions, and for its offsets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::history::History;
 
-/// Each transaction that is known to be committed, and the earliest time at which that was seen.
+/// The transactions that are known to be committed, each with the time when that was first seen.
 pub fn committed(history: &History) -> BTreeMap<usize, Duration> {
     let acknowledged =
         history.transactions.iter().enumerate().filter_map(|(id, it)| Some((id, it.committed?)));
@@ -20,7 +20,8 @@ pub fn committed(history: &History) -> BTreeMap<usize, Duration> {
     committed
 }
 
-/// The transactions whose batches `read_committed` consumers skipped, or delivered, and when.
+/// The transactions that `read_committed` consumers saw as aborted (or as committed, if
+/// `is_aborted` is false), each with the time of the read.
 fn read_as(history: &History, is_aborted: bool) -> impl Iterator<Item = (usize, Duration)> {
     history.all_reads().filter(|(_, read)| read.read_committed).flat_map(move |(_, read)| {
         let batches = read.batches.iter().filter(move |batch| batch.is_aborted == is_aborted);

@@ -1,4 +1,4 @@
-//! A group's fetched offset is one that it committed for this partition, and not one that a later
+//! OffsetFetch returns an offset that the group committed for this partition and that no later
 //! commit is known to have replaced. A commit without a response may take effect at any time.
 
 use super::atomicity;
@@ -27,7 +27,7 @@ pub fn check(history: &History) {
                 continue;
             }
         }
-        // Offsets go with their topic, possibly before every shard knows that it is deleted.
+        // Offsets are deleted with their topic, possibly before every shard knows of the deletion.
         if fetched.commit.is_none() && history.topics[&partition.topic_id].delete_requested {
             continue;
         }
@@ -35,8 +35,8 @@ pub fn check(history: &History) {
             is_own(commit)
                 && done_at(commit).is_some_and(|done| done <= at.start)
                 && !history.may_lose(commit.sent..at.end)
-                // A coordinator that was allowed to lose its state gives out an epoch twice, and
-                // the commit may then join the forgotten transaction, which gets no marker.
+                // After an allowed loss, a coordinator may issue the same epoch twice. The commit
+                // may then join the forgotten transaction, which never gets a marker.
                 && !(commit.transaction.is_some() && history.may_have_lost(commit.sent))
         };
         let (found, latest) = (fetched.commit, history.commits.iter().rposition(is_binding));

@@ -1,4 +1,4 @@
-//! However often they were sent, a producer's batches are in the log once and in their order.
+//! A producer's batches appear in the log once and in order, however often they were retried.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use crate::history::History;
 
 pub fn check(history: &History) {
     for (partition, reads) in &history.reads {
-        // The log as it was after the last excused loss.
+        // Use only the reads after the last allowed data loss.
         let reads =
             reads.iter().filter(|it| !history.may_lose(it.span.start..history.final_reads_from));
         let log: BTreeMap<_, _> =

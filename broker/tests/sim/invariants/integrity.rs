@@ -1,5 +1,5 @@
-//! A fetch returns consecutive batches from its offset on and below the high watermark, each just
-//! as a producer sent it to this partition: never one of an earlier topic of the same name.
+//! A fetch returns consecutive batches between the fetch offset and the high watermark. Each is
+//! exactly as a producer sent it to this partition, and none is from an older topic of that name.
 
 use crate::history::History;
 

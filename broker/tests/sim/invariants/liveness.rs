@@ -1,9 +1,9 @@
-//! Once the faults are over, the node does everything again within a bounded time, and stops
-//! cleanly. On the way all that it holds is read, for the other invariants to judge.
+//! Once the faults are over, all operations work again within a bounded time, and the node stops
+//! cleanly. This check also reads all of the node's data, for the other invariants to verify.
 //!
-//! It is restarted only after disk errors: a failed flush or a failed metadata log stays failed by
-//! design. Partitions must recover from all other disk errors without a restart, and
-//! everything must recover from a disk that was full.
+//! The node is restarted only after disk errors, because a failed flush or a failed metadata log
+//! stays failed by design. Partitions must recover from all other disk errors without a restart,
+//! and everything must recover from a full disk.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::clients::{
 use crate::history::Partition;
 use crate::node::Node;
 
-/// How long anything may take: several transaction timeouts.
+/// The time limit for each step, which is several transaction timeouts.
 const SPAN_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
@@ -33,7 +33,7 @@ pub async fn check(node: &Rc<Node>) {
     let client = &mut Client::new(node.clone());
     client.timeout = SPAN_MAX;
     if node.had_disk_errors() && node.had_disk_faults.get() {
-        // A log of durability `memory` needs the controller to be opened again.
+        // With `memory` durability, reopening a log needs the controller, which may have failed.
         if !node.had_flush_faults.get() && client.history().durability != Durability::Memory {
             eventually(client, "producing without a restart", produce_everywhere).await;
         }
@@ -44,11 +44,11 @@ pub async fn check(node: &Rc<Node>) {
     node.stop().await;
 }
 
-/// The part that a cluster has in common with a single node.
+/// The checks that apply to both a single node and a cluster.
 pub async fn check_service(client: &mut Client) {
     client.timeout = SPAN_MAX;
     eventually(client, "creating topics", admin::create_missing).await;
-    // No producer comes back for the open transactions: they must time out.
+    // No producer finishes the open transactions, so this read succeeds only once they time out.
     read_everything(client).await;
     eventually(client, "creating a topic again", admin::recreate).await;
     eventually(client, "getting a producer id", Producer::idempotent).await;
@@ -105,7 +105,7 @@ async fn produce_everywhere(client: &mut Client) -> Outcome {
     producer.flush(client, VERSION_BY_ID, None).await
 }
 
-/// A fetch that waits at the end of a log is answered when a record comes, not when it times out.
+/// Checks that a fetch waiting at the log end returns when a record arrives, before its timeout.
 async fn long_poll(client: &mut Client) -> Outcome {
     let partition = client.pick_partition(&[STABLE_TOPIC]).await?;
     let (mut consumer, end) = (Consumer::new(false), list_offset(client, partition, LATEST).await?);
@@ -124,7 +124,7 @@ async fn long_poll(client: &mut Client) -> Outcome {
 }
 
 async fn read_everything(client: &mut Client) {
-    // A coordinator that was allowed to lose a transaction cannot end it.
+    // After an allowed loss, the coordinator may have forgotten a transaction and never end it.
     let is_stable = !client.history().may_have_lost(sim::elapsed());
     let partitions = eventually(client, "metadata", partitions).await;
     for &partition in &partitions {

@@ -1,7 +1,7 @@
-//! A log loses its first records only to DeleteRecords or, when they are old enough, to retention.
-//! In particular a topic does not inherit the log start of an earlier topic of the same name. An
-//! acknowledged DeleteRecords is never undone, except in a cluster: there, as in Kafka, a replica
-//! that was down may become the leader before it has learned of it.
+//! The log start offset advances only through DeleteRecords or retention. In particular, a topic
+//! does not inherit the log start offset of an older topic with the same name. An acknowledged
+//! DeleteRecords is never undone on a single node. In a cluster, as in Kafka, a replica that was
+//! down may become the leader before it learns of the deletion.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ fn has_expired(history: &History, partition: &Partition, from: i64, read: &Read)
     let is_gone = |batch: &&SentBatch| {
         batch.acknowledged.as_ref().is_some_and(|(offset, request)| {
             let span = request.start.min(read.span.start)..request.end.max(read.span.end);
-            // As in `acknowledged`: after a loss, such a batch may be taken for an older one.
+            // As in `acknowledged`: after a loss, the broker may mistake this batch for a retry.
             let is_doubtful = batch.transaction.is_some() && history.may_have_lost(request.end);
             (from..read.log_start).contains(offset) && !history.may_lose(span) && !is_doubtful
         })

@@ -1,6 +1,6 @@
-//! What must hold, one invariant to a file. A violation panics with the name of its file.
+//! The invariants, one per file. A violation panics with a message that starts with the file name.
 //!
-//! A loss is excused only where the node's durability allows it ([`History::may_lose`]).
+//! Data loss is allowed only where the node's durability permits it ([`History::may_lose`]).
 
 mod acknowledged;
 mod atomicity;
@@ -17,7 +17,7 @@ mod topics;
 
 use crate::history::History;
 
-/// Checks all but [`liveness`], which needs the running node.
+/// Checks all invariants except [`liveness`], which needs the running node.
 pub fn check(history: &History) {
     integrity::check(history);
     topics::check(history);

@@ -1,4 +1,4 @@
-//! No producer id is given out twice, whatever crashes in between.
+//! No producer id is issued twice, even across crashes.
 
 use std::collections::BTreeSet;
 

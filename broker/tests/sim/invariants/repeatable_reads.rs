@@ -1,5 +1,5 @@
-//! What a consumer has seen stays: the high watermark never goes back, and an offset keeps its
-//! batch. Where a loss is excused, the batch that takes the offset has another leader epoch.
+//! Reads are repeatable: the high watermark never decreases, and the batch at an offset never
+//! changes. After an allowed loss, a batch that reuses an offset has a different leader epoch.
 
 use std::collections::BTreeMap;
 

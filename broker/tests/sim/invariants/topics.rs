@@ -1,4 +1,4 @@
-//! A change of topics that was acknowledged or seen in metadata lasts, under every durability.
+//! A topic change that was acknowledged or seen in metadata is never lost, at any durability.
 
 use crate::history::History;
 

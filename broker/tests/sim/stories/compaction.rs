@@ -32,7 +32,7 @@ async fn create_table(story: &Story) {
     sim::sleep(seconds(5)).await;
 }
 
-/// Writes another key for 20 s, so that segments roll and every replica runs many rounds.
+/// Writes a filler key for 20 s, so that segments roll and each cleaner runs many times.
 async fn let_the_cleaners_work(story: &Story) {
     for _ in 0..10 {
         story.produce_batch("table", &record(Some("filler"), Some("value"))).await;

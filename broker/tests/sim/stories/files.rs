@@ -1,4 +1,4 @@
-//! How stories look at a broker's data directory and change it.
+//! Helpers with which stories read and modify a broker's data directory.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ impl Story {
         });
     }
 
-    /// The records in the files of one replica, such as `orders-0`, as [`Story::consume`] has them.
+    /// The records on disk of a replica such as `orders-0`, in the notation of [`Story::consume`].
     pub fn stored(&self, id: i32, partition: &str) -> Vec<String> {
         let log = read_log(self.broker(id), partition, 0);
         log.values()

@@ -1,4 +1,4 @@
-//! What a broker says about trouble in its cluster: in `/health`, in `/ready` and in its log.
+//! How a broker reports cluster problems in `/health`, in `/ready` and in its log.
 
 use std::io;
 use std::sync::{Arc, Mutex};

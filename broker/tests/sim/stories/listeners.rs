@@ -17,7 +17,7 @@ use ringlog_wire::api::produce::{
 use super::records::{ALL, record};
 use super::{Setup, Story, seconds, tell};
 
-/// What broker `id` advertises for OUTSIDE: its id, the host and the port.
+/// The node id, host and port that broker `id` advertises for OUTSIDE.
 fn outside(id: i32) -> (i32, String, i32) {
     (id, format!("203.0.113.{id}"), 30_000 + id)
 }

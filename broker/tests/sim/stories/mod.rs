@@ -1,6 +1,6 @@
-//! Written scenarios on the simulated cluster: production brokers under the model of Kafka's
-//! controllers. A story says what happens step by step, so its meaning does not shift with the code
-//! as a seed's does. Its times are simulated, so they do not depend on the speed of this machine.
+//! Hand-written scenarios ("stories") that run production brokers in the simulated cluster. A story
+//! spells out each step, so unlike a random seed it tests the same case when the code changes. Time
+//! is simulated, so the results do not depend on the speed of this machine.
 //!
 //! Unless a story says otherwise, the brokers and controllers have Kafka's default settings: a
 //! session of 9 s, a heartbeat every 2 s, and 30 s for a follower to lag. The cluster's
@@ -47,7 +47,6 @@ const WAIT_MAX: Duration = Duration::from_secs(120);
 /// The metadata version of Apache Kafka 4.3.
 const METADATA_VERSION: i16 = 30;
 
-/// So many seconds.
 pub const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
@@ -58,7 +57,7 @@ pub struct Setup {
     pub brokers: i32,
     /// The number of shards of each broker.
     pub shards: usize,
-    /// The time that a packet needs from one broker to another and back.
+    /// The network round-trip time between two brokers.
     pub round_trip: Duration,
     /// Static settings of every broker, each as `name=value`.
     pub settings: &'static [&'static str],
@@ -104,7 +103,7 @@ pub fn tell(setup: Setup, story: impl AsyncFnOnce(Story) + 'static) {
     });
 }
 
-/// What a story can do to its cluster. Clones can be moved into tasks of their own.
+/// A story's handle to its cluster. Clones can be moved into other tasks.
 #[derive(Clone)]
 pub struct Story {
     pub cluster: Rc<Cluster>,
@@ -143,7 +142,7 @@ impl Story {
         self.broker(id).crash(Crash::Kill);
     }
 
-    /// Keeps every broker from reaching any controller for `span`.
+    /// Cuts the network between all brokers and all controllers for `span`.
     pub fn cut_off_controllers(&self, span: Duration) {
         for broker in &self.cluster.brokers {
             for controller in server::addresses() {
@@ -162,8 +161,8 @@ impl Story {
         sim::elapsed() - began
     }
 
-    /// Has the controller create a topic, without waiting for the brokers. All partitions have the
-    /// same `replicas`, and the first of them leads.
+    /// Creates a topic on the controller, without waiting for the brokers. All partitions have the
+    /// same `replicas`, with the first one as the leader.
     pub fn create_topic(
         &self,
         name: &str,
@@ -185,7 +184,7 @@ impl Story {
         *controller.topics.iter().find(|(_, it)| it.name == name).expect("the topic exists").0
     }
 
-    /// The partitions of a topic, as the controller has them now.
+    /// The controller's current state of a topic's partitions.
     pub fn partitions(&self, topic: &str) -> Vec<PartitionRecord> {
         self.cluster.controller.borrow().topics[&self.topic_id(topic)].partitions.clone()
     }
@@ -205,13 +204,13 @@ impl Story {
         self.wait_until(&what, || self.partitions(topic).iter().all(matches)).await
     }
 
-    /// Has the controller make an in-sync broker the leader of all partitions of a topic.
+    /// Makes an in-sync broker the leader of all partitions of a topic.
     pub fn elect(&self, topic: &str, leader: i32) {
         let id = self.topic_id(topic);
         self.cluster.decide(|controller| controller.move_leaders_to(id, leader));
     }
 
-    /// The value of a metric without labels, as a broker's `/metrics` has it.
+    /// The value of a metric without labels on a broker's `/metrics` page.
     pub async fn metric(&self, broker: i32, name: &str) -> u64 {
         let finish = self.broker(broker).with_server(|server| server.begin_survey());
         sim::sleep(POLL).await;

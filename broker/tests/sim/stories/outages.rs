@@ -1,5 +1,5 @@
-//! What requests get while replicas or the controllers are missing: the committed state where that
-//! is safe, and otherwise a retriable error in bounded time.
+//! Requests while replicas or controllers are unavailable. The broker returns the committed state
+//! where that is safe, and otherwise a retriable error within a bounded time.
 
 use std::fmt::Debug;
 
@@ -17,14 +17,14 @@ use ringlog_wire::message::Message;
 
 use super::{Setup, Story, seconds, tell};
 
-/// Groups or transactional ids of the coordinators' partition 0, which has replicas on brokers 1
-/// and 2.
+/// Group or transactional ids that map to coordinator partition 0, with replicas on brokers 1 and
+/// 2.
 const OLD: &str = "b";
 const NEW: &str = "d";
-/// A group or transactional id of partition 1, which has replicas on brokers 1 and 3.
+/// A group or transactional id that maps to partition 1, with replicas on brokers 1 and 3.
 const UNAFFECTED: &str = "a";
 
-/// Creates `orders` and the coordinators' topics, and has broker 1 lead all of them.
+/// Creates `orders` and the coordinators' topics, all with broker 1 as the leader.
 async fn prepare(story: &Story) {
     story.create_topic("orders", 1, &[1, 2], &[]);
     story.cluster.decide(|controller| {
@@ -183,7 +183,7 @@ fn a_new_leader_that_cannot_tell_what_is_committed_returns_no_offset() {
         prepare(&story).await;
         assert_eq!(commit(&story, OLD, 1).await, ErrorCode::None);
         sim::sleep(seconds(2)).await;
-        // Broker 2 gets the next commit, but never learns whether the client was told of it.
+        // Broker 2 replicates the next commit, but never learns whether it was acknowledged.
         let ip = |id| story.broker(id).machine.ip();
         sim::cut(ip(2), ip(1), seconds(20));
         commit(&story, OLD, 2).await;
@@ -270,8 +270,8 @@ fn clients_that_need_a_new_topic_or_a_producer_id_are_told_to_retry_without_a_co
     });
 }
 
-/// Sends a request of a forwarded API with these fields, and expects the broker to say within so
-/// many seconds that it has no controller.
+/// Sends a request that the broker forwards to the controller. Asserts that the broker reports
+/// within `$limit` seconds that it cannot reach a controller.
 macro_rules! assert_refused {
     ($story:expr, $limit:expr, $api:ident, $request:ident { $($field:ident: $value:expr),* },
      $response:ty) => {{

@@ -1,4 +1,4 @@
-//! How stories write and read records.
+//! Helpers with which stories write and read records.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::{POLL, Story, WAIT_MAX};
 /// The `acks` of a producer that waits for all in-sync replicas.
 pub const ALL: i16 = -1;
 
-/// A batch of one record, with the present time.
+/// A batch of one record, with the current time as its timestamp.
 pub fn record(key: Option<&str>, value: Option<&str>) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.push(sim::wall_ms(), key.map(str::as_bytes), value.map(str::as_bytes), &[]);
@@ -47,8 +47,8 @@ impl Story {
         }
     }
 
-    /// Writes a batch to every partition of a topic with acks=all. Like a client, it repeats what
-    /// fails. All partitions must have the same leader. Returns how long it took.
+    /// Writes a batch to every partition of a topic with acks=all, and retries failures like a
+    /// client. All partitions must have the same leader. Returns how long the write took.
     pub async fn produce_batch(&self, topic: &str, batch: &[u8]) -> Duration {
         let began = sim::elapsed();
         let mut left: Vec<i32> = (0..self.partitions(topic).len() as i32).collect();
@@ -72,8 +72,8 @@ impl Story {
         self.produce_batch(topic, &record(None, Some(value))).await
     }
 
-    /// All that a consumer gets from the leader of a topic's first partition, from `offset` on. A
-    /// record is `value`, `key=value`, or `key=` if it is a tombstone. Markers are left out.
+    /// Consumes a topic's first partition from `offset` to the high watermark. Each record is shown
+    /// as `value`, `key=value`, or `key=` for a tombstone. Transaction markers are left out.
     pub async fn consume(&self, topic: &str, mut offset: i64) -> Vec<String> {
         let (began, mut found) = (sim::elapsed(), Vec::new());
         loop {

@@ -1,4 +1,4 @@
-//! Replication at the sizes and distances of real clusters, and with followers that cannot follow.
+//! Replication with realistic partition counts and network latencies, and with failing followers.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ const DISTANT: Setup = Setup { round_trip: Duration::from_millis(80), ..Setup::D
 /// Longer than any story.
 const FOREVER: Duration = seconds(3600);
 
-/// Keeps writing to a topic with acks=all, and notes the longest time that a write has taken.
+/// Keeps writing to a topic with acks=all. The returned cell holds the highest latency so far.
 fn keep_producing(story: &Story, topic: &'static str) -> Rc<Cell<Duration>> {
     let (story, longest) = (story.clone(), Rc::new(Cell::new(Duration::ZERO)));
     let noted = longest.clone();
@@ -38,7 +38,7 @@ fn a_large_new_topic_does_not_stall_other_topics_across_80_ms() {
     tell(DISTANT, async |story| {
         ready_topic(&story, "orders", 1).await;
         let longest = keep_producing(&story, "orders");
-        // The followers then gain their partitions one after the other, for several seconds.
+        // With slow disks, the followers take several seconds to create the new partitions.
         for id in [2, 3] {
             story
                 .broker(id)
@@ -171,7 +171,7 @@ fn truncating_many_logs_takes_few_flushes_and_little_time() {
         assert!(took < seconds(2), "acks=all took {took:?}");
         story.wait_for_isr("wide", &[2, 3]).await;
 
-        // The cut is durable, although no recovery point was written for it.
+        // The truncation is durable, although no recovery point was written for it.
         story.broker(3).crash(sim::Crash::PowerLoss);
         assert!(!story.stored(3, "wide-499").contains(&"only on 1 and 3".into()));
         story.start(3).await;

@@ -1,4 +1,4 @@
-//! What a broker does with the directory and the cluster that an Apache broker leaves to it.
+//! A Ringlog broker takes over the data directory and the cluster role of an Apache Kafka broker.
 
 use ringlog_broker::http::health;
 use ringlog_shard::sim;
@@ -26,7 +26,7 @@ async fn health_of(story: &Story, id: i32) -> String {
     health::health(&survey(story, id).await).line()
 }
 
-/// Starts a stopped broker with the frequent checks and these further settings.
+/// Starts a stopped broker with frequent retention checks and these additional settings.
 async fn start_with(story: &Story, id: i32, settings: &[&str]) {
     set(story, id, settings);
     story.start(id).await;
@@ -49,7 +49,7 @@ async fn replace_by_a_new_one(story: &Story, id: i32) {
     start_with(story, id, &[]).await;
 }
 
-/// Starts a cluster whose brokers keep two weeks, with a record that is ten days old.
+/// Sets a retention of 2 weeks on these brokers, and writes a 10-day-old record to `orders`.
 async fn keep_two_weeks(story: &Story, replicas: &[i32]) {
     for &id in replicas {
         restart_with(story, id, &[TWO_WEEKS]).await;
@@ -60,7 +60,7 @@ async fn keep_two_weeks(story: &Story, replicas: &[i32]) {
     story.produce_batch("orders", &old.finish()).await;
 }
 
-/// Lets a broker lead `orders` through many retention checks, and returns what it has then.
+/// Makes a broker the leader of `orders` for many retention checks. Returns the remaining records.
 async fn kept_by(story: &Story, id: i32) -> Vec<String> {
     let replicas = story.partitions("orders").remove(0).replicas;
     story.wait_for_isr("orders", &replicas).await;
@@ -78,11 +78,11 @@ fn a_new_broker_deletes_nothing_by_a_default_that_keeps_less_than_the_others() {
         let said = health_of(&story, 2).await;
         assert!(said.contains("Broker 1 has log.retention.hours=336"), "{said}");
 
-        // The last broker that has the setting goes. Its successor learns it from broker 2.
+        // Replace the last broker that has the setting. Its replacement learns it from broker 2.
         replace_by_a_new_one(&story, 1).await;
         assert_eq!(kept_by(&story, 1).await, ["ten days old"]);
 
-        // Both remember it when nobody is left to tell them.
+        // Both brokers remember the retention across restarts, although neither has the setting.
         story.stop(1).await;
         restart_with(&story, 2, &[]).await;
         start_with(&story, 1, &[]).await;
@@ -155,7 +155,8 @@ async fn make_apache(story: &Story, id: i32) {
     story.restore_files(id, &files);
 }
 
-/// Asserts that a start fails with `words`, and changes neither the files nor the registration.
+/// Asserts that a start fails with an error that contains `words`, and that it changes neither the
+/// files nor the broker's registration.
 async fn assert_refused(story: &Story, id: i32, words: &str) {
     let registration = || story.cluster.controller.borrow().brokers[&id].record.clone();
     let (files, registered) = (story.copy_files(id), registration());
@@ -166,7 +167,7 @@ async fn assert_refused(story: &Story, id: i32, words: &str) {
     assert!(why.contains(words), "{why}");
     assert_eq!(registration(), registered);
     let now = story.copy_files(id);
-    // The reserve has no content and is not flushed, so the power loss after an exit may shrink it.
+    // The reserve file is empty space and is not flushed, so a power loss may shrink it.
     let paths = files.keys().chain(now.keys()).filter(|path| *path != "ringlog.reserve");
     let changed: Vec<_> = paths.filter(|path| files.get(*path) != now.get(*path)).collect();
     assert!(changed.is_empty(), "the start has changed {changed:?}");
@@ -180,7 +181,7 @@ fn a_takeover_needs_to_know_the_retention() {
         set(&story, 2, &[]);
         assert_refused(&story, 2, "--set log.retention.hours=").await;
 
-        // The controller records this replica in the directory, although it is not there yet.
+        // The controller assigns this replica to broker 2's directory before it exists there.
         story.create_topic("created-meanwhile", 1, &[1, 2], &[]);
         start_with(&story, 2, &[TWO_WEEKS]).await;
         assert_eq!(kept_by(&story, 2).await, ["ten days old"]);

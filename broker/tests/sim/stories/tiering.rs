@@ -11,7 +11,7 @@ const ENABLE: &str = "remote.storage.enable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 impl Story {
-    /// Has the controller change settings of a topic in one step.
+    /// Changes several settings of a topic in one metadata batch.
     pub fn configure_topic(&self, topic: &str, settings: &[(&str, &str)]) {
         let id = self.topic_id(topic);
         self.cluster.decide(|controller| {

@@ -76,7 +76,7 @@ fn a_batch_that_does_not_fit_rolls() {
     assert!(files.contains(&".log 1000144".to_owned()), "{files:?}");
 }
 
-/// A segment is written to before its directory entry is durable; no flush counts without that.
+/// A segment is written before its directory entry is durable, so its first flush must sync both.
 #[test]
 fn a_later_segments_entry_goes_with_its_first_flush() {
     let mut bench = Bench::new(config());
@@ -108,7 +108,7 @@ fn a_segment_rolls_when_its_batches_are_old() {
     assert_eq!(bases, [0, 2]);
 }
 
-/// Each keeps its producers' snapshot in memory until it is sealed.
+/// Each unsealed segment keeps a producer snapshot in memory, so their number must be bounded.
 #[test]
 fn segments_that_are_not_sealed_are_bounded() {
     let mut bench = Bench::new(config());

@@ -52,7 +52,7 @@ impl Bench {
         Some(Cleaner::new(self.log().begin_cleaning(now_ms, end)?, limits, &[0; 16]))
     }
 
-    /// Runs a round, if one is due, and returns the offset up to which it has cleaned.
+    /// Runs a cleaning round if one is due, and returns the offset up to which the log is clean.
     fn clean(&mut self, limits: Limits) -> Result<Option<i64>, CleanError> {
         let Some(mut cleaner) = self.cleaner(limits) else { return Ok(None) };
         loop {
@@ -287,7 +287,7 @@ fn opening_decides_a_swap_that_kafka_left_after_any_rename() {
         let mut cleaner = bench.cleaner(ROOMY).unwrap();
         while matches!(cleaner.step(&mut bench.disk), Ok(Progress::More)) {}
         renames[..count].iter().for_each(|[from, to]| bench.disk.rename(from, to).unwrap());
-        // Neither the policy nor a recovery point says that gaps are to be expected.
+        // Recovery must accept offset gaps without a hint from the policy or a recovery point.
         bench.open(config(), CRASHED).unwrap();
         let expected = if count < 3 { &[0, 1, 2][..] } else { &[1, 2] };
         assert_eq!(bench.offsets_left(), expected, "after {count} renames");

@@ -4,7 +4,7 @@ use ringlog_wire::batch::encode_offset_and_epoch;
 
 use super::*;
 
-/// Appends one record as a follower; returns the batch as the leader has it.
+/// Appends one record as a follower. Returns the batch as the leader stores it.
 fn replicate(bench: &mut Bench, offset: i64, epoch: i32) -> Result<Vec<u8>, AppendError> {
     let mut bytes = batch(BatchOptions::default(), 1, 10, 1000);
     encode_offset_and_epoch(bytes.first_chunk_mut().expect("a header"), offset, epoch);
@@ -78,7 +78,8 @@ fn a_follower_drops_an_epoch_in_which_it_led_and_wrote_nothing() {
     replicate(&mut bench, 1, 1).expect("the new leader has more of epoch 1");
 }
 
-/// After an unclean election. A cut at the log start would be asked for again and again.
+/// This happens after an unclean election. Truncating only to the log start offset would not remove
+/// the divergence, so the leader would ask for the truncation forever.
 #[test]
 fn a_follower_that_has_diverged_below_its_log_start_begins_anew() {
     let mut bench = Bench::new(config());

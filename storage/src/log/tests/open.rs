@@ -57,7 +57,7 @@ fn a_clean_stop_opens_without_a_scan() {
 
 #[test]
 fn five_batches_in_flight_are_recognised_after_any_reopen() {
-    // In one segment, and three to a segment.
+    // The batches are all in one segment, or three in each segment.
     for value_bytes in [100, 150_000] {
         recognises_five_batches(value_bytes);
     }
@@ -70,7 +70,7 @@ fn recognises_five_batches(value_bytes: usize) {
         bench.append_bytes(bytes, 0).expect("appended");
     }
     bench.settle();
-    // A crash, another one at once (the first recovery left a snapshot at the end), a clean stop.
+    // Reopen after a crash, a second crash (recovery left a snapshot at the end) and a clean stop.
     for hint in [CRASHED, RecoveryHint { recovery_point: 14, ..CRASHED }, CLEAN] {
         if hint.clean {
             bench.close();
@@ -217,7 +217,8 @@ fn another_topics_directory_is_refused() {
     assert!(matches!(opened, Err(OpenError::TopicId { .. })));
 }
 
-/// Without them a log that is cut back to its start would forget the producers of what is gone.
+/// Without that snapshot, truncating the log to its start would lose the producer state of the
+/// deleted segments.
 #[test]
 fn a_segment_goes_when_the_start_has_a_snapshot_of_the_producers() {
     let mut bench = Bench::new(LogConfig { segment_bytes: 16 << 10, ..config() });
@@ -257,7 +258,7 @@ fn truncation_takes_whole_batches_and_all_that_knew_of_them() {
     bench.read_all(0, 1 << 20);
 }
 
-/// What had been deleted up to there was all that a loss of power left.
+/// A power loss has left only records below the log start offset, so the log restarts there.
 #[test]
 fn a_log_that_begins_anew_at_its_start_remembers_it() {
     let mut bench = Bench::new(config());

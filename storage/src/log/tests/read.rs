@@ -147,7 +147,7 @@ fn the_first_record_by_time_is_found_hot_and_cold() {
     let mut bench = Bench::new(config());
     let mut stamps: Vec<i64> = Vec::new();
     for number in 0..700i64 {
-        // Mostly rising, with batches that come late.
+        // Timestamps mostly rise, but every seventh batch is older.
         let timestamp = if number % 7 == 3 { number * 10 - 500 } else { number * 10 }.max(0);
         let bytes = batch(BatchOptions::default(), 3, 900, timestamp);
         bench.append_bytes(&bytes, 2).expect("appended");
@@ -155,7 +155,7 @@ fn the_first_record_by_time_is_found_hot_and_cold() {
     }
     bench.settle();
     assert!(bench.log().segments_count() > 1);
-    // The end is not the high watermark, nor the beginning the log's start.
+    // Query ranges that need not begin at the log start or reach the log end.
     for upto in (2000..=2100).filter(|upto| upto % 3 == 0) {
         for from in [0, 300, 1000, upto - 12, upto - 3, upto] {
             let from = from / 3 * 3;
@@ -187,7 +187,7 @@ fn no_flipped_bit_of_a_batch_is_served_or_skipped() {
     let plan = disk_plan(&mut bench, 0);
     let sound = bench.file(&plan.path);
     let victim = bench.log().finish_read(&plan, 5, 6, 1 << 20, true, &sound).expect("sound").range;
-    // Nothing covers the leader epoch.
+    // The CRC does not cover the leader epoch, so those bits are skipped.
     for bit in (0..victim.len() * 8).filter(|bit| !LEADER_EPOCH.contains(&(bit / 8))) {
         let mut raw = sound.clone();
         raw[victim.start + bit / 8] ^= 1 << (bit % 8);

@@ -8,7 +8,7 @@ use crate::transaction::{ABORTED_PER_SEGMENT_MAX, AbortedTxn, Marker};
 use crate::{AbortedPlan, AbortedSearch};
 
 impl Bench {
-    /// A batch of one record in a transaction; its offset.
+    /// Appends a transactional batch of one record and returns its offset.
     fn write(&mut self, producer_id: i64, sequence: i32, value_bytes: usize) -> i64 {
         let options = BatchOptions { transactional: true, ..producer(producer_id, 0, sequence) };
         let bytes = batch(options, 1, value_bytes, 1000);
@@ -27,8 +27,8 @@ impl Bench {
         self.log().last_stable_offset(high_watermark)
     }
 
-    /// (producer, first, marker, last stable) of those that the reader of a range meets, and how
-    /// many files were read for it.
+    /// Returns the aborted transactions that overlap a range, and the number of index files read.
+    /// Each is `[producer id, first offset, marker offset, last stable offset]`.
     fn aborted(&mut self, from: i64, upto: i64) -> (Vec<[i64; 4]>, usize) {
         let (mut search, mut files) = (AbortedSearch::new(from, upto), 0);
         while let Some(plan) = self.log().find_aborted(&mut search).expect("it is there") {
@@ -145,7 +145,7 @@ fn a_markers_errors_are_told_and_change_nothing() {
     assert_eq!(bench.log().open_transaction(7), Some(0));
 }
 
-/// The sizes of the indexes of aborted transactions, by name.
+/// Returns the names and sizes of the `.txnindex` files.
 fn indexes(bench: &Bench) -> Vec<String> {
     bench.files().into_iter().filter(|name| name.contains("txnindex")).collect()
 }
@@ -153,7 +153,7 @@ fn indexes(bench: &Bench) -> Vec<String> {
 #[test]
 fn the_index_lies_beside_its_segment_from_the_roll_on() {
     let mut bench = Bench::new(LogConfig { segment_bytes: 16 << 10, ..config() });
-    // Three aborted transactions; a segment holds two, and the second's marker falls behind.
+    // Abort three transactions. The marker of the second one starts a new segment.
     for (id, bytes) in [(7, 4000), (8, 12_100), (9, 100)] {
         bench.write(id, 0, bytes);
         bench.end(id, false).expect("appended");
@@ -170,7 +170,7 @@ fn the_index_lies_beside_its_segment_from_the_roll_on() {
     assert_eq!(bench.aborted(0, 6), (all.clone(), 1), "that of the closed segment is read");
     assert_eq!(bench.aborted(0, 6), (all, 0), "once");
     assert_eq!(bench.aborted(0, 2), (vec![[7, 0, 1, 2]], 0));
-    // Nothing has changed: nothing is written.
+    // The indexes have not changed, so closing does not write them.
     bench.close();
     assert_eq!(indexes(&bench), [".txnindex 34", "3.txnindex 68"]);
 }
@@ -185,7 +185,7 @@ fn a_recovery_point_takes_the_index_along() {
     bench.log().checkpoint();
     bench.settle();
     assert_eq!(indexes(&bench), [".txnindex 34"]);
-    // After a crash: what is below it is in the file, what is above in the batches.
+    // After a crash, aborts below the recovery point come from the index, the rest from batches.
     bench.write(8, 0, 10);
     bench.end(8, false).expect("appended");
     bench.write(9, 0, 10);
@@ -235,7 +235,7 @@ fn an_index_that_is_none_is_made_anew_from_the_log() {
         assert_eq!(bench.disk.read_file(&first), Ok(good.clone()));
         bench.close();
     }
-    // Its last entry is good, one before is not: who needs it hears of it.
+    // The last entry is valid, but an earlier one is corrupt. The read that needs it gets an error.
     let mut bad = good.clone();
     bad[9] ^= 1;
     bad[17] = 0xff;
@@ -276,7 +276,7 @@ fn the_index_outlives_its_segment() {
         bench.settle();
     }
     bench.log().advance_log_start(3);
-    // Should the log not go, what it says was aborted is still known.
+    // The `.txnindex` is removed only after the `.log`, in case removing the `.log` fails.
     let [removal] = bench.ops().try_into().expect("one op");
     let (id, what) = removal.split_once(' ').expect("a number and an op");
     assert_eq!(what, "retire .index .timeindex .log");

@@ -1,9 +1,9 @@
-//! Group commit, allocation, flushes and sealing: state, event, exact ops.
+//! Group commit, allocation, flushes and sealing. Each test checks the exact ops after an event.
 
 use super::*;
 use crate::Durability;
 
-/// A log with one batch of one record of 5000 bytes written, so that the tail block is unfinished.
+/// A log that has written one record of 5000 bytes, so that its last block is partly filled.
 fn started(config: LogConfig) -> Bench {
     let segment_bytes = config.segment_bytes;
     let mut bench = Bench::new(config);
@@ -223,26 +223,26 @@ fn a_log_takes_new_settings_in_mid_life() {
     assert_eq!(bench.append_bytes(&large, 0), refused);
     bench.append(1, 100);
     assert_eq!(bench.log().segments_count(), 2);
-    // A stronger durability asks for the flush of what was written under the weaker one.
+    // Raising the durability flushes the data that was written under the weaker setting.
     bench.settle();
     assert_eq!((bench.log().durable_offset(), bench.log().written_offset()), (2, 2));
     bench.log().reconfigure(LogConfig { durability: Durability::Synced, ..small.clone() });
     bench.settle();
     assert_eq!((bench.log().durable_offset(), bench.log().flushed_offset()), (2, 2));
-    // A larger segment grows past its old limit.
+    // After the segment size is raised, the segment grows past its old limit.
     bench.log().reconfigure(config());
     bench.append(1, 50_000);
     bench.settle();
     assert_eq!((bench.log().segments_count(), bench.log().written_offset()), (2, 3));
     assert_eq!(bench.read_all(0, 1 << 20).len() as u64, bench.log().size_bytes());
-    // What files depend on stays as it was opened.
+    // Settings that determine the file layout keep their values from when the log was opened.
     let allocate_bytes = config().allocate_bytes * 2;
     bench.log().reconfigure(LogConfig { allocate_bytes, ..config() });
     assert_eq!(bench.log().config().allocate_bytes, config().allocate_bytes);
     bench.close();
 }
 
-/// A full disk, for the moment of a recovery point: records went on before and go on after it.
+/// The disk is full only while a checkpoint is written. Appends succeed before and after it.
 #[test]
 fn a_recovery_point_that_cannot_be_written_is_tried_with_the_next() {
     let mut bench = Bench::new(config());
@@ -256,7 +256,7 @@ fn a_recovery_point_that_cannot_be_written_is_tried_with_the_next() {
         assert_eq!((bench.log().failure().copied(), bench.log().ops_in_flight()), (None, 0));
         assert_eq!(bench.log().recovery_point(), before);
         if failing > 0 {
-            // The epochs are written once.
+            // Only the first round completes a checkpoint, so later rounds skip the epoch file.
             continue;
         }
         bench.log().checkpoint();

@@ -22,7 +22,7 @@ pub struct Content {
     pub timestamp: i64,
 }
 
-/// What the log holds from its start offset on.
+/// The log's contents from its start offset to its end.
 #[derive(Default)]
 pub struct Consumed {
     pub batches: Vec<BatchHeader>,
@@ -47,7 +47,7 @@ pub fn contents(batch: &Batch<'_>, codecs: &mut Codecs) -> Vec<(i64, Content)> {
     records.collect()
 }
 
-/// Fetches from the log's start to its end. It does not count as use of the disk.
+/// Fetches from the log's start to its end. The reads do not count as disk operations.
 pub fn consume(log: &mut Log<SimMemory>, disk: &SimDisk) -> Consumed {
     let (mut consumed, mut codecs) = (Consumed::default(), Codecs::new());
     let mut from = log.log_start_offset();

@@ -1,8 +1,8 @@
 //! The simulator of compaction: keyed records, tombstones and transactions, while the cleaner,
 //! retention and DeleteRecords run, the policy changes, and the disk fails or loses power.
 //!
-//! After every swap and every opening a [consumer] reads the whole log, and the [model] judges it.
-//! At the end the cleaner runs undisturbed and must leave exactly the latest values.
+//! After every segment swap and reopen, a [consumer] reads the whole log and the [model] checks it.
+//! At the end the cleaner runs without faults and must leave exactly the latest values.
 
 pub mod consumer;
 mod model;

@@ -59,10 +59,10 @@ impl Model {
         records
     }
 
-    /// What must hold at any time.
+    /// Checks the invariants that must hold at any time.
     pub fn check(&self, log: &Log<SimMemory>, consumed: &Consumed, now_ms: i64) {
         let config = log.config().compaction;
-        // By key, whether its latest committed record is still in the log.
+        // Maps each key to whether its latest committed record is still in the log.
         let (mut has_latest, mut found) = (BTreeMap::new(), 0);
         for (offset, content, outcome) in self.records(log.log_start_offset()) {
             let read = consumed.records.get(&offset);
@@ -104,7 +104,7 @@ impl Model {
         assert!(is_there || is_deleted, "the last batch of producer {producer} is gone");
     }
 
-    /// The offsets of the latest committed values: all that complete cleaning leaves.
+    /// Returns the offsets of the latest committed values. Only these survive a complete cleaning.
     pub fn latest_values(&self, start: i64) -> Vec<i64> {
         let mut latest = BTreeMap::new();
         for (offset, content, outcome) in self.records(start) {

@@ -21,7 +21,7 @@ pub struct World {
     pub disk: SimDisk,
     /// Whether crashes and faults are drawn from the seed.
     pub has_chaos: bool,
-    /// How the machine ends when a fault stops it.
+    /// The kind of crash that follows when a fault stops the machine.
     pub crash: Crash,
     pub swaps: u64,
     pub expirations: u64,
@@ -186,7 +186,7 @@ impl World {
         }
     }
 
-    /// Does what a node's cleaner would do next.
+    /// Performs the next step of a node's log cleaner.
     fn clean(&mut self) {
         let Some((cleaner, due)) = &mut self.round else {
             let limits = Limits {
@@ -229,7 +229,7 @@ impl World {
         self.log.end_cleaning(cleaned_to);
     }
 
-    /// Crashes and opens the log again; with chaos, the opening may crash too.
+    /// Crashes and reopens the log. If `has_chaos` is set, reopening may crash too.
     fn restart(&mut self, mut crash: Crash) {
         let flushed = self.log.flushed_offset();
         (self.round, self.hint.log_start) = (None, self.log.log_start_offset());

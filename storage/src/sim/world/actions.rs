@@ -12,13 +12,13 @@ use crate::sim::{Crash, Fault, FaultPoint, Random, SimChunk, SimMemory};
 use crate::transaction::Marker;
 use crate::{AppendError, Appended, Chunk, Disk, LogConfig, Memory};
 
-/// What a sender sends.
+/// The kind of batches that a sender sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Idempotent,
     /// Batches in transactions, which a coordinator ends.
     Transactional,
-    /// A coordinator's own records, in its clients' transactions.
+    /// Records that a coordinator writes as part of its clients' transactions.
     Coordinator,
 }
 
@@ -29,7 +29,7 @@ pub struct Sender {
     kind: Kind,
     epoch: i16,
     next: i32,
-    /// What it sent lately: (epoch, first sequence, bytes), accepted or not.
+    /// The recent batches as (epoch, first sequence, bytes), including rejected ones.
     sent: Vec<(i16, i32, Vec<u8>)>,
 }
 
@@ -101,7 +101,7 @@ impl World {
     /// Changes the settings of the open log. Later recoveries also use the new settings.
     fn reconfigure(&mut self) {
         let drawn = super::draw_config(&mut self.random, self.plan.planted);
-        // The checks rebuild indexes by one interval and one limit.
+        // The checks rebuild indexes with one interval and size limit, so these must not change.
         let LogConfig { index_interval_bytes, segment_index_bytes, .. } = self.config;
         let drawn = LogConfig { index_interval_bytes, segment_index_bytes, ..drawn };
         self.config = self.config.taking(drawn);
@@ -153,7 +153,7 @@ impl World {
     fn damage(&mut self) {
         const HELPERS: [&str; 5] =
             [".index", ".timeindex", ".txnindex", ".snapshot", "-checkpoint"];
-        // Producers of segments that are gone are nowhere but in snapshots.
+        // The producer state of deleted segments exists only in snapshots.
         let retired = self.model.retired > 0;
         let spared = |path: &PathBuf| {
             let name = path.to_string_lossy();
@@ -190,7 +190,7 @@ impl World {
         }
     }
 
-    /// A failed log is reopened, sooner or later.
+    /// Reopens a failed log after a random number of actions.
     fn recover(&mut self) -> Outcome<()> {
         let failed = self.log.as_ref().is_some_and(|log| log.is_failed());
         if failed && self.random.chance(1, 4) {
@@ -228,7 +228,7 @@ impl World {
         Ok(())
     }
 
-    /// A batch of an idempotent sender: new, sent before, or wrong. `None`: a plain one.
+    /// Draws a producer's batch: new, resent or invalid. `None` asks for a non-idempotent batch.
     fn draw_batch(&mut self) -> Option<(usize, i16, i32, Vec<u8>)> {
         if self.random.chance(1, 4) {
             return None;
@@ -249,7 +249,7 @@ impl World {
             5 => (epoch + 1, 0),
             6 => (epoch + 1, 1),
             7 if epoch > 0 => (epoch - 1, next),
-            // After a crash a client goes on from what was acknowledged to it.
+            // After a crash, a client continues from its last acknowledged batch.
             _ => match known.map(|known| (known.epoch, known.window.last())) {
                 Some((epoch, Some(newest))) => (epoch, sequence_after(newest.last, 1)),
                 Some((epoch, None)) => (epoch, 0),
@@ -326,7 +326,8 @@ impl World {
         }
     }
 
-    /// Offers a batch and compares the answer. `Some(true)`: appended, `None`: no memory or failed.
+    /// Appends a batch and compares the result with the model. Returns whether the batch was
+    /// appended, or `None` if the log has failed, has no memory, or finds the batch too large.
     fn offer(&mut self, bytes: &[u8], origin: Origin) -> Outcome<Option<bool>> {
         let (batch, _) = Batch::parse(bytes).expect("built here");
         let (header, epoch) = (*batch.header(), self.model.epoch);
@@ -413,13 +414,13 @@ impl World {
         self.log().begin_epoch(epoch);
     }
 
-    /// The broker writes its checkpoint files.
+    /// Simulates the broker writing its checkpoint files.
     fn keep_recovery_point(&mut self) {
         self.recovery_point = self.log().recovery_point();
         self.log_start = self.model.log_start;
     }
 
-    /// A damaged snapshot may be the only one that knows the producers of a segment.
+    /// Whether a snapshot is damaged. It may hold the only copy of a segment's producer state.
     pub(super) fn has_damaged_snapshot(&self) -> bool {
         self.damaged.iter().any(|path| path.to_string_lossy().ends_with(".snapshot"))
     }
@@ -437,7 +438,7 @@ impl World {
             self.model.log_start = offset;
             self.model.retired = self.model.retired.max(offset);
             if self.random.chance(1, 2) {
-                self.log_start = offset; // else it comes into the checkpoint later
+                self.log_start = offset; // otherwise a later checkpoint records it
             }
             self.log().advance_log_start(offset);
             self.take_ops();
@@ -456,7 +457,7 @@ impl World {
         if header.base_offset < self.model.log_start {
             return Ok(());
         }
-        // The checkpoint moves back first, or recovery would trust what is written later.
+        // Lower the recovery point first, or recovery would trust unflushed data written later.
         self.recovery_point = self.recovery_point.min(header.base_offset);
         self.trace(|| format!("truncate {offset} {}", header.base_offset));
         self.truncate_log(offset, header.base_offset)
@@ -469,7 +470,7 @@ fn chunk_of(memory: &mut SimMemory, bytes: usize) -> Option<SimChunk> {
     memory.take(size)
 }
 
-/// A batch that fits a segment, now and then barely.
+/// Builds a random batch that fits into a segment, sometimes only just.
 fn batch(random: &mut Random, now_ms: i64, bytes_max: u64, options: BatchOptions) -> Vec<u8> {
     let mut builder = BatchBuilder::new(options);
     let records = random.pick(&[1, 1, 1, 2, 3, 10]);

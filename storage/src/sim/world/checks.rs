@@ -16,7 +16,7 @@ use crate::{AbortedSearch, DiskPlan, IndexPlan, Log, ReadError, ReadPlan, TimePl
 const READ_STEPS_MAX: usize = 100;
 
 impl World {
-    /// The log has been opened: it holds what was promised, and nothing that was never appended.
+    /// Checks that a reopened log holds all guaranteed batches and none that was never appended.
     pub(super) fn check_opened(&mut self) -> Outcome<()> {
         let log = self.log.as_ref().expect("the log is open");
         let end = log.end_offset();
@@ -53,7 +53,7 @@ impl World {
         self.look()
     }
 
-    /// The files hold the model's batches.
+    /// Checks that the segment files hold the model's batches.
     fn check_files(&self) -> Outcome<()> {
         let bases = self.bases();
         for (at, &base) in bases.iter().enumerate() {
@@ -136,7 +136,7 @@ impl World {
         Ok(())
     }
 
-    /// Asks which aborted transactions the reader of a random range meets.
+    /// Checks the aborted transactions that the log reports for a random range.
     pub(super) fn look_up_aborted(&mut self) -> Outcome<()> {
         let (start, end) = (self.model.log_start, self.model.end());
         let from = start + self.random.below((end - start + 1) as u64) as i64;
@@ -179,7 +179,7 @@ impl World {
         epochs_match(epochs, &self.model.batches, self.model.log_start)
     }
 
-    /// Reads a random range and compares it.
+    /// Reads a random range and compares it with the model.
     pub(super) fn read(&mut self) -> Outcome<()> {
         if self.log().is_failed() {
             return Ok(()); // a flush that failed may have lost what was written
@@ -192,7 +192,7 @@ impl World {
         self.read_range(from, upto, bytes_max, min_one)
     }
 
-    /// Reads until nothing more comes, and compares with the model.
+    /// Reads a range to its end, and compares the bytes with the model.
     fn read_range(&mut self, from: i64, upto: i64, max: usize, min_one: bool) -> Outcome<()> {
         let mut next = from;
         for _ in 0..self.model.batches.len() + 1 {
@@ -271,7 +271,7 @@ impl World {
         Err(format!("{what}: no end of plans"))
     }
 
-    /// Asks for the first record at or after a time.
+    /// Checks the lookup of the first record at or after a random timestamp.
     pub(super) fn look_up_time(&mut self) -> Outcome<()> {
         if self.log().is_failed() {
             return Ok(());
@@ -326,7 +326,7 @@ impl World {
         Err(format!("{what}: no end of plans"))
     }
 
-    /// Cuts the log, and the model with it.
+    /// Truncates both the log and the model.
     pub(super) fn truncate_log(&mut self, offset: i64, base: i64) -> Outcome<()> {
         let faults = self.disk.faults_count();
         let log = self.log.as_mut().expect("the log is open");
@@ -335,7 +335,7 @@ impl World {
             if self.disk.faults_count() == faults {
                 return Err(format!("truncate to {offset}: {error:?}"));
             }
-            // The cut may or may not have happened, so records above it are no longer guaranteed.
+            // The truncation may have happened, so records above it are no longer guaranteed.
             self.model.written = self.model.written.min(base);
             self.model.flushed = self.model.flushed.min(base);
             return self.crash(self.plan.crash);
@@ -348,7 +348,7 @@ impl World {
         self.look()
     }
 
-    /// A clean stop: what is on disk is exactly what Kafka would leave.
+    /// Checks that a clean stop leaves exactly the files that Kafka would leave.
     pub(super) fn check_closed(&self) -> Outcome<()> {
         let mut expected = BTreeSet::new();
         let bases = self.bases();
@@ -385,7 +385,7 @@ impl World {
         self.check_files()
     }
 
-    /// The index of aborted transactions, where there are any.
+    /// Checks the `.txnindex` of a segment, and returns its path if the file has entries.
     fn check_closed_aborted(&self, base: i64, next: i64) -> Outcome<Option<PathBuf>> {
         let path = path(base, "txnindex");
         let is_here = |txn: &&AbortedTxn| (base..next).contains(&txn.last_offset);
@@ -424,7 +424,7 @@ impl World {
         let time = TimeIndex::decode(base, file("timeindex")?, max as usize, end);
         let time = time.map_err(|error| format!("indexes: {base:020}.timeindex: {error}"))?;
         indexes.close();
-        // Each close adds an entry; a log that goes on afterwards keeps it.
+        // Each close adds a time index entry, which stays when the log is reopened and grows.
         let mut largest = Vec::new();
         for kept in batches {
             if largest.last().is_none_or(|&(t, _)| t < kept.header.max_timestamp) {
@@ -467,7 +467,7 @@ fn state_of(entry: &ProducerEntry) -> (i16, i32, Option<i64>) {
     (entry.epoch, entry.coordinator_epoch, entry.transaction_first_offset)
 }
 
-/// What a plan's range holds.
+/// Returns the file bytes that a read plan refers to.
 fn raw<'a>(disk: &'a SimDisk, plan: &DiskPlan) -> &'a [u8] {
     let file = disk.content(&Path::new(DIR).join(&plan.path)).unwrap_or_default();
     let from = (plan.at as usize).min(file.len());
@@ -483,7 +483,7 @@ fn path(base: i64, suffix: &str) -> PathBuf {
     Path::new(DIR).join(format!("{base:020}.{suffix}"))
 }
 
-/// Every batch's epoch is what the table says of its offset; both columns increase by construction.
+/// Checks that the epoch cache returns each batch's leader epoch for that batch's offset.
 fn epochs_match(epochs: &EpochCache, batches: &[Kept], log_start: i64) -> Outcome<()> {
     let kept = batches.iter().filter(|kept| kept.header.last_offset() >= log_start);
     for Kept { header, .. } in kept {

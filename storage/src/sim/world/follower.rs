@@ -1,4 +1,4 @@
-//! The log as a follower: it is given a leader's batches, and told where it has diverged.
+//! Runs the log as a follower, which appends a leader's batches and truncates after a divergence.
 
 use ringlog_wire::batch::{Batch, encode_offset_and_epoch};
 
@@ -26,7 +26,7 @@ impl World {
         log.append_as_follower(self.now_ms, &mut self.memory, &batch)
     }
 
-    /// A new leader shares the log up to some batch. Everything after that batch has to go.
+    /// Simulates a new leader that shares only a prefix of the log. The rest must be truncated.
     pub(super) fn diverge(&mut self) -> Outcome<()> {
         self.drain()?;
         if self.log().is_failed() || self.model.batches.len() < 2 {
@@ -37,7 +37,7 @@ impl World {
         if shared.base_offset < self.model.log_start {
             return Ok(());
         }
-        // Where this log went on in a newer epoch, the leader may have more of the shared one.
+        // If this log continued in a newer epoch, the leader's shared epoch may end later.
         let epoch = shared.partition_leader_epoch;
         let more = if dropped.partition_leader_epoch > epoch { self.random.below(9) } else { 0 };
         let diverging = EpochEnd { epoch, end_offset: dropped.base_offset + more as i64 };

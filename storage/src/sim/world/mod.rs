@@ -1,4 +1,4 @@
-//! One seed's world: a disk, a log on it, a model of the log, and what happens to them.
+//! The simulation of one seed: a disk, a log on that disk, and a model of the log.
 //!
 //! Invariants checked, in addition to the log's own assertions:
 //! - The written and flushed offsets only grow between truncations.
@@ -45,19 +45,19 @@ pub struct Plan {
     pub actions: u64,
     /// Whether the actions include crashes, faults, truncations and closes.
     pub chaos: bool,
-    /// A fault decided beforehand.
+    /// A fault to inject at a fixed point.
     pub fault: Option<(FaultPoint, Fault)>,
     pub planted: Option<Planted>,
     /// The kind of crash, when the fault stops the machine.
     pub crash: Crash,
     /// The seed for the disk's random choices only.
     pub disk_seed: u64,
-    /// Prints what happens.
+    /// Whether to print a trace of the run.
     pub trace: bool,
 }
 
 impl Plan {
-    /// Everything from the seed.
+    /// Derives a whole plan from `seed`.
     pub fn random(seed: u64) -> Self {
         let actions = 80 + seed % 240;
         let crash = Crash::Process;
@@ -67,7 +67,7 @@ impl Plan {
     }
 }
 
-/// What happened, for the report.
+/// Counts the events of a run, for the report.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Figures {
     pub batches: u64,
@@ -97,7 +97,7 @@ impl Figures {
     }
 }
 
-/// See the module.
+/// The state of one simulation run.
 pub struct World {
     plan: Plan,
     random: Random,
@@ -106,7 +106,7 @@ pub struct World {
     memory: SimMemory,
     model: Model,
     log: Option<Log<SimMemory>>,
-    /// What the broker has in its checkpoint files.
+    /// The contents of the broker's checkpoint files (this field and the next two).
     recovery_point: i64,
     log_start: i64,
     clean: bool,
@@ -115,9 +115,9 @@ pub struct World {
     /// How many batches of each producer the log remembered at the last clean stop.
     remembered: BTreeMap<i64, usize>,
     now_ms: i64,
-    /// Producers whose next batches are drawn.
+    /// The simulated producers.
     senders: Vec<actions::Sender>,
-    /// Files that were damaged on purpose; a clean opening need not notice those it does not use.
+    /// Files that were damaged on purpose. After a clean stop, the log may not notice the damage.
     damaged: BTreeSet<PathBuf>,
     figures: Figures,
 }
@@ -193,7 +193,7 @@ impl World {
         self.log.as_mut().expect("the log is open")
     }
 
-    /// Opens, through faults and crashes of the opening itself, and checks what is there.
+    /// Opens the log, retrying after faults and crashes, and checks its contents.
     fn open(&mut self) -> Outcome<()> {
         let topic_id = Uuid([7; 16]);
         loop {
@@ -255,7 +255,7 @@ impl World {
         }
     }
 
-    /// Closes cleanly and checks what is left; a fault on the way makes it a crash.
+    /// Closes the log cleanly and checks its files. A fault during the close counts as a crash.
     fn close(&mut self) -> Outcome<()> {
         self.drain()?;
         self.remove_deleted_files();
@@ -288,7 +288,7 @@ impl World {
         }
     }
 
-    /// Lets the log finish what it has begun.
+    /// Runs the disk until the log has no ops left.
     fn drain(&mut self) -> Outcome<()> {
         for _ in 0..DRAIN_STEPS_MAX {
             self.take_ops();
@@ -409,5 +409,5 @@ fn draw_config(random: &mut Random, planted: Option<Planted>) -> LogConfig {
     }
 }
 
-/// The kinds of trouble that a fault may be.
+/// The kinds of disk error that a fault can inject.
 const TROUBLES: [DiskErrorKind; 2] = [DiskErrorKind::Io, DiskErrorKind::NoSpace];

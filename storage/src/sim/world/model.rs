@@ -15,7 +15,7 @@ pub struct Kept {
     pub bytes: Vec<u8>,
 }
 
-/// One batch of an idempotent producer, as sent and as placed.
+/// One batch of an idempotent producer, with its sequence numbers and offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sent {
     pub epoch: i16,
@@ -30,15 +30,15 @@ pub struct Sent {
 pub struct Known {
     pub epoch: i16,
     pub coordinator_epoch: i32,
-    /// Where its open transaction begins.
+    /// The first offset of the producer's open transaction.
     pub open: Option<i64>,
     /// The batches of the newest epoch, oldest first, five at most.
     pub window: Vec<Sent>,
-    /// How many of them, from the newest, are surely remembered: a snapshot keeps only one.
+    /// How many of the newest batches in `window` the log must remember. A snapshot keeps only one.
     pub sure: usize,
 }
 
-/// What the log has to answer to a batch.
+/// The result that the log must return for an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expected {
     Append,
@@ -47,7 +47,7 @@ pub enum Expected {
     DuplicateOrRefused(Sent),
     OutOfOrder,
     Fenced,
-    /// The coordinator that wrote it is not the newest.
+    /// The marker has a stale coordinator epoch.
     CoordinatorFenced,
     OutsideTransaction,
 }
@@ -56,7 +56,7 @@ pub enum Expected {
 #[derive(Clone, Debug, Default)]
 pub struct Producers {
     pub known: BTreeMap<i64, Known>,
-    /// In the order of their markers.
+    /// The aborted transactions, in the order of their markers.
     pub aborted: Vec<AbortedTxn>,
     /// (first offset, marker offset) of the transactions that ended since the log was opened.
     pub decided: Vec<(i64, i64)>,
@@ -66,7 +66,7 @@ pub struct Producers {
 pub struct Model {
     pub batches: Vec<Kept>,
     pub producers: Producers,
-    /// Where the log begins, and ends while it is empty.
+    /// The offset at which the log begins. It is also the end offset of an empty log.
     pub base: i64,
     pub log_start: i64,
     /// The highest log start offset ever set. Segments wholly below it may be gone.
@@ -82,7 +82,7 @@ impl Model {
         self.batches.last().map_or(self.base, next)
     }
 
-    /// The answer to a client's batch.
+    /// The expected result of appending a client's batch.
     pub fn expected(&self, header: &BatchHeader) -> Expected {
         let Some(known) = self.producers.known.get(&header.producer_id) else {
             return Expected::Append;
@@ -108,7 +108,7 @@ impl Model {
         }
     }
 
-    /// The answer to a coordinator's batch.
+    /// The expected result of appending a coordinator's batch.
     pub fn expected_of_coordinator(&self, header: &BatchHeader) -> Expected {
         match self.producers.known.get(&header.producer_id) {
             Some(known) if header.producer_epoch < known.epoch => Expected::Fenced,
@@ -119,7 +119,7 @@ impl Model {
         }
     }
 
-    /// The answer to a marker.
+    /// The expected result of appending a marker.
     pub fn expected_of_marker(&self, marker: &Marker, version: i8) -> Expected {
         let Some(known) = self.producers.known.get(&marker.producer_id) else {
             return Expected::Append;
@@ -144,7 +144,7 @@ impl Model {
         first.max(self.log_start).min(high_watermark)
     }
 
-    /// A batch was appended at the end.
+    /// Appends a batch to the model.
     pub fn append(&mut self, bytes: &[u8], leader_epoch: i32) -> &Kept {
         let end = self.end();
         let mut bytes = bytes.to_vec();
@@ -157,7 +157,7 @@ impl Model {
         self.batches.last().expect("just pushed")
     }
 
-    /// The log ends at `end` now: the state is rebuilt from what is left.
+    /// Truncates the model to `end`, and rebuilds the state from the remaining batches.
     pub fn cut(&mut self, end: i64) {
         let keep = self.batches.partition_point(|kept| kept.header.next_offset() <= end);
         self.batches.truncate(keep);
@@ -165,8 +165,8 @@ impl Model {
         self.flushed = self.flushed.min(end);
     }
 
-    /// Everything was deleted up to `start`, and what came after is lost: the log begins anew
-    /// there.
+    /// Restarts the model empty at `start`, because all earlier batches were deleted and all later
+    /// batches were lost.
     pub fn begin_anew(&mut self, start: i64) {
         self.batches.clear();
         self.base = start;
@@ -187,7 +187,7 @@ impl Model {
         }
     }
 
-    /// Offset and timestamp of the first record at or after both.
+    /// Returns the offset and timestamp of the first record at or after `timestamp` and `offset`.
     pub fn first_since(&self, timestamp: i64, offset: i64) -> Option<(i64, i64)> {
         let young = self.batches.iter().filter(|b| b.header.max_timestamp >= timestamp);
         for Kept { header, bytes } in young.filter(|b| b.header.last_offset() >= offset) {
@@ -204,19 +204,19 @@ impl Model {
         None
     }
 
-    /// Whether a batch ends here.
+    /// Whether `offset` is the log's base or the end of a batch.
     pub fn is_boundary(&self, offset: i64) -> bool {
         offset == self.base || self.batches.iter().any(|kept| kept.header.next_offset() == offset)
     }
 
-    /// The batches of the segment with this base, up to `next_base`.
+    /// The batches of the segment that starts at `base` and ends before `next_base`.
     pub fn between(&self, base: i64, next_base: i64) -> &[Kept] {
         let from = self.batches.partition_point(|kept| kept.header.base_offset < base);
         let upto = self.batches.partition_point(|kept| kept.header.base_offset < next_base);
         &self.batches[from..upto.max(from)]
     }
 
-    /// The producers below `offset`.
+    /// The producer state that results from the batches below `offset`.
     pub fn producers_at(&self, offset: i64) -> BTreeMap<i64, Known> {
         let mut producers = Producers::default();
         for kept in self.batches.iter().take_while(|kept| kept.header.base_offset < offset) {
@@ -286,7 +286,7 @@ impl Producers {
     }
 }
 
-/// The indexes that a segment of these batches has, before it is closed.
+/// Builds the indexes that a segment with these batches has before it is closed.
 pub fn rebuilt(base: i64, batches: &[Kept], interval: u64, bytes_max: u64) -> SegmentIndexes {
     let mut indexes = SegmentIndexes::new(base, bytes_max as usize);
     let mut position = 0;

@@ -1,4 +1,4 @@
-//! Retention checks, compared with what the model's batches say should expire.
+//! Runs retention, and compares the result with the segments that the model expects to expire.
 
 use super::{Outcome, World};
 
@@ -54,7 +54,7 @@ impl World {
         ends.fold(model.log_start, i64::max)
     }
 
-    /// Does what the log's owner does after `file.delete.delay.ms`.
+    /// Removes deleted segments' files, as the broker does after `file.delete.delay.ms`.
     pub(super) fn remove_deleted_files(&mut self) {
         for path in self.log().take_deleted_files() {
             self.disk.rename_all(vec![(path, None)]);

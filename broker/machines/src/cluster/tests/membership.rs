@@ -76,7 +76,7 @@ impl Broker {
         broker
     }
 
-    /// Answers a registration, and returns its incarnation and previous epoch.
+    /// Answers the pending registration. Returns the request's incarnation id and previous epoch.
     fn register(&mut self, error_code: ErrorCode) -> Result<(Uuid, i64), String> {
         let Request::Register(sent) = self.membership.request(self.now_ms, &self.image, APPLIED)
         else {

@@ -1,4 +1,4 @@
-//! Each machine against hand-made responses. `broker/tests/sim/cluster` runs them together.
+//! Tests each state machine with hand-made responses. `broker/tests/sim/cluster` combines them.
 
 mod membership;
 mod observer;
@@ -23,7 +23,7 @@ fn batch(base_offset: i64, epoch: i32, records: &[MetadataRecord]) -> Vec<u8> {
     data_batch(Stamp { base_offset, epoch, now_ms: 0 }, records)
 }
 
-/// The image of a cluster of metadata version 27 after these records.
+/// Returns the image of a cluster at metadata version 27 after applying `records`.
 fn image_of(records: &[MetadataRecord]) -> Image {
     let mut fold = Fold::new(Image::new(CLUSTER));
     let records = [&[feature("metadata.version", 27)], records].concat();

@@ -1,4 +1,4 @@
-//! Fetching the metadata log from sound, stale and broken controllers.
+//! Fetching the metadata log from healthy, stale and broken controllers.
 
 use ringlog_wire::api::describe_quorum::{self, DescribeQuorumResponse, ReplicaState, TopicData};
 use ringlog_wire::api::fetch::{
@@ -38,7 +38,7 @@ fn quorum_of(voters: &[i32], error_code: ErrorCode) -> DescribeQuorumResponse {
     DescribeQuorumResponse { topics, ..Default::default() }
 }
 
-/// It has applied offset 0.
+/// Returns an observer that has applied offset 0.
 fn observer() -> Observer {
     let mut observer = Observer::new(CLUSTER, NODE, DIRECTORY);
     assert!(!observer.is_caught_up());
@@ -133,7 +133,7 @@ fn a_bad_part_ends_the_download_of_a_snapshot() {
         download(PartitionResponse { error_code: ErrorCode::SnapshotNotFound, ..of_size(200) }),
         Ok(Observed::Again)
     );
-    assert_fails(download(of_size(i64::MAX)), "over 1 GiB");
+    assert_fails(download(of_size(i64::MAX)), "limit of 1 GiB");
     assert_fails(download(of_size(100)), "the controller's snapshot");
 }
 

@@ -1,4 +1,5 @@
-//! Admission to a cluster, the survey of its brokers, and the holds that follow from it.
+//! Admission to a cluster, the survey of the other brokers' settings, and the deletions that are
+//! suspended because of that survey.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -57,7 +58,7 @@ fn applicant() -> Applicant {
 #[test]
 fn a_missing_replica_is_refused_if_it_may_be_in_another_directory() {
     let (one, two) = (&[DIRECTORY][..], &[DIRECTORY, OTHER_DIRECTORY][..]);
-    // The registered directories, the replica's, whether it is the first start, the verdict.
+    // Columns: case, registered directories, replica's directory, is first start, is refused.
     for (case, registered, recorded, is_takeover, is_refused) in [
         ("one of two log.dirs", two, OTHER_DIRECTORY, true, true),
         ("Ringlog has run here before Kafka got a second disk", two, OTHER_DIRECTORY, false, true),
@@ -123,7 +124,8 @@ fn answered_with(configs: Vec<DescribeConfigsResourceResult>) -> Survey {
     survey
 }
 
-/// The deletions that `holds` leaves running for the topic `t`.
+/// Returns whether each kind of deletion still runs for topic `t` under `holds`: retention,
+/// compaction, and the expiration of producers, groups and transactions.
 fn running(holds: &Holds, sources: ConfigSources<'_>) -> [bool; 5] {
     let mut log: LogConfig = rules::log_config(sources, &BrokerDefaults::default(), "t");
     holds.restrain(sources, "t", &mut log);
@@ -140,7 +142,8 @@ fn running(holds: &Holds, sources: ConfigSources<'_>) -> [bool; 5] {
 fn each_default_that_keeps_less_is_held_until_it_is_set() {
     let (image, none) = (image_of(&[]), BTreeMap::new());
     let sources = ConfigSources { image: &image, statics: &none, node_id: NODE };
-    // A value that keeps more, one that does not, and the place in `running` of what is held.
+    // Columns: setting, a value that retains more data than the default, a value that does not, and
+    // the index in `running` of the deletion that is suspended.
     for (name, more, not_more, held) in [
         ("log.retention.hours", "336", "168", Some(0)),
         ("log.retention.minutes", "10081", "10080", Some(0)),

@@ -13,7 +13,7 @@ fn topic(number: u8) -> Uuid {
     Uuid([number; 16])
 }
 
-/// Members with the topics that each is subscribed to.
+/// Builds a group from its members' subscriptions and its topics' partition counts.
 fn group(members: &[(&str, &[u8])], topics: &[(u8, i32)]) -> GroupSpec {
     let mut spec = GroupSpec::default();
     for (id, subscribed) in members {
@@ -24,7 +24,7 @@ fn group(members: &[(&str, &[u8])], topics: &[(u8, i32)]) -> GroupSpec {
     spec
 }
 
-/// Keeps topics with subscribers, and finds out whether all are subscribed to the same.
+/// Adds the topics that have subscribers, and records whether all subscriptions are equal.
 fn finish(spec: &mut GroupSpec, topics: impl Iterator<Item = (Uuid, i32)>) {
     let subscribed: BTreeSet<Uuid> =
         spec.members.values().flat_map(|member| member.subscribed.clone()).collect();
@@ -57,7 +57,8 @@ fn size(partitions: &Partitions) -> usize {
     partitions.values().map(BTreeSet::len).sum()
 }
 
-/// What holds whatever the assignor: every partition once, only to subscribers, all members there.
+/// Checks the rules for every assignor: each member has an entry, and each partition is assigned
+/// exactly once, to a subscriber.
 fn check(spec: &GroupSpec, assignment: &BTreeMap<String, Partitions>) {
     assert!(spec.members.keys().eq(assignment.keys()), "every member has its entry");
     let mut seen = BTreeSet::new();
@@ -75,8 +76,7 @@ fn check(spec: &GroupSpec, assignment: &BTreeMap<String, Partitions>) {
     assert_eq!(seen.len() as i32, all, "every partition");
 }
 
-/// No subscriber of a topic could give another of its subscribers one of its partitions and be
-/// better balanced with it.
+/// Checks that moving a partition to another subscriber of its topic would not improve the balance.
 fn check_balance(spec: &GroupSpec, assignment: &BTreeMap<String, Partitions>) {
     for (topic, _) in spec.topics.iter().filter(|(_, count)| **count > 0) {
         let subscribers: Vec<&String> = spec
@@ -134,7 +134,7 @@ fn rule_75_uniform_moves_no_more_than_it_must() {
         for (id, partitions) in Assignor::Uniform.assign(&spec) {
             spec.members.get_mut(&id).expect("a member").assigned = partitions;
         }
-        // One member goes, or one more comes.
+        // One member leaves, or a new member joins.
         if random.index(2) == 0 && spec.members.len() > 1 {
             let gone = spec.members.keys().nth(random.index(spec.members.len())).cloned();
             spec.members.remove(&gone.expect("a member"));
@@ -159,7 +159,7 @@ fn rule_75_uniform_moves_no_more_than_it_must() {
 
 #[test]
 fn rule_75_uniform_evens_out_what_overlaps() {
-    // Everybody may have topic 1; only the first two topic 2.
+    // All members subscribe to topic 1, but only the first two subscribe to topic 2.
     let spec = group(&[("a", &[1, 2]), ("b", &[1, 2]), ("c", &[1])], &[(1, 6), (2, 6)]);
     assert!(!spec.homogeneous);
     let assignment = Assignor::Uniform.assign(&spec);
@@ -177,7 +177,7 @@ fn rule_75_range_gives_runs_static_members_first() {
         let expected = Partitions::from([(topic(1), run.clone()), (topic(2), run)]);
         assert_eq!(assignment[id], expected, "{id}");
     }
-    // Fewer partitions than members: the last have none.
+    // With fewer partitions than members, the last member gets none.
     let spec = group(&[("a", &[1]), ("b", &[1]), ("c", &[1])], &[(1, 2)]);
     let assignment = Assignor::Range.assign(&spec);
     let sizes: Vec<usize> = assignment.values().map(size).collect();

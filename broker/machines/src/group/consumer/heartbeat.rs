@@ -318,7 +318,10 @@ impl ConsumerGroup {
             return Ok(());
         }
         let code = ErrorCode::UnknownServerError;
-        Err(GroupError::new(code, "The change of the group is larger than a batch may be."))
+        Err(GroupError::new(
+            code,
+            "The records for this group change exceed the maximum batch size.",
+        ))
     }
 }
 

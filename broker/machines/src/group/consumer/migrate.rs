@@ -31,7 +31,7 @@ impl ConsumerGroup {
         for member in &classic.members {
             let member = upgraded(at, classic, member)?;
             if pairs(&member.assigned).any(|(topic, p)| group.owner(topic, p).is_some()) {
-                return Err(cannot_upgrade(classic, "two members have one partition."));
+                return Err(cannot_upgrade(classic, "a partition is assigned to two members."));
             }
             group.put_target(&member.id, Some(without_epochs(&member.assigned)));
             group.put_member(member);

@@ -50,7 +50,7 @@ struct Sim {
     actors: Vec<Actor>,
     names: u32,
     seen: Seen,
-    /// The group's kind and number, while it has members.
+    /// The group's kind and its generation or epoch at the last check, if it had members.
     last: Option<(&'static str, i32)>,
 }
 
@@ -197,7 +197,7 @@ impl Sim {
                     actor.owned = given(&told);
                 }
             }
-            // A group whose members have parts of several generations is not converted.
+            // A group whose members hold assignments of different generations is not upgraded.
             ErrorCode::UnknownMemberId
             | ErrorCode::FencedMemberEpoch
             | ErrorCode::GroupIdNotFound => actor.reset(),

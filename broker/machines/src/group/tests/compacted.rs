@@ -9,18 +9,18 @@ use super::*;
 /// How many ways of compacting are tried on one log.
 const SAMPLES: usize = 4;
 
-/// What a load saw of the cleaner's work, in offsets below the first open transaction.
+/// The compaction that a load observes. All offsets are below the first open transaction.
 #[derive(Debug)]
 struct Cleaning {
     /// Below this, the log is clean, and tombstones and unneeded markers have expired.
     expired: usize,
-    /// A later range that is clean: the cleaner overtook the load, which then overtook it.
+    /// A later compacted range, where the cleaner was temporarily ahead of the load.
     overtaken: Range<usize>,
-    /// The end of the cleaner's map of keys.
+    /// The offset up to which the cleaner has built its offset map.
     mapped: usize,
 }
 
-/// A record, as far as the cleaner looks at it.
+/// The parts of a record that matter to the cleaner.
 struct Keyed {
     key: Vec<u8>,
     has_value: bool,
@@ -49,7 +49,7 @@ fn cleanable(log: &[Entry]) -> Vec<Option<Keyed>> {
 }
 
 impl Cleaning {
-    /// The offsets that are left of a log that ends at `end`.
+    /// Returns the offsets that survive compaction of a log that ends at `end`.
     fn left(&self, cleanable: &[Option<Keyed>], end: usize) -> Vec<usize> {
         let records = cleanable[..self.mapped].iter().enumerate();
         let latest: BTreeMap<&[u8], usize> = records
@@ -77,7 +77,7 @@ fn load(log: &[Entry], offsets: Vec<usize>) -> impl PartialEq + std::fmt::Debug 
     let mut groups = read_at(&GroupConfig::default(), log, offsets);
     groups.loaded(0, &Topics::new());
     groups.offsets.check();
-    // A group that never had a record of its own ends with its last offset.
+    // A group without a group metadata record disappears with its last offset.
     let implied = Some(ClassicGroup::new("".into(), None).written());
     let mut classic = written(&groups);
     classic.retain(|id, group| *group != implied || groups.offsets.of_group(id).is_some());

@@ -1,4 +1,4 @@
-//! Consumer groups among a partition's groups.
+//! Consumer groups inside the coordinator of one `__consumer_offsets` partition.
 
 use ringlog_wire::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
@@ -18,10 +18,10 @@ use super::*;
 use crate::group::consumer::ConsumerGroup;
 
 const NONE: ErrorCode = ErrorCode::None;
-/// A consumer group's session, in milliseconds.
+/// The session timeout of a consumer group, in milliseconds.
 pub(super) const LONG: i64 = 45_000;
 
-/// A heartbeat of group `g` that says nothing but who it is from.
+/// A heartbeat for group `g` that carries only the member id and the epoch.
 pub(super) fn alive(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         group_id: "g".to_owned(),
@@ -41,14 +41,14 @@ pub(super) fn first(member: &str, topics: &[&str]) -> ConsumerGroupHeartbeatRequ
     }
 }
 
-/// What an answer gives, partitions of all topics.
+/// Returns the partitions that a response assigns, over all topics.
 pub(super) fn given(told: &ConsumerGroupHeartbeatResponse) -> Vec<i32> {
     let topics = told.assignment.iter().flat_map(|told| &told.topic_partitions);
     topics.flat_map(|topic| topic.partitions.iter().copied()).collect()
 }
 
 impl Bench {
-    /// As [`Bench::new`], but targets are made as often as they are asked for.
+    /// Like [`Bench::new`], but target assignments are computed without delay.
     pub fn of_consumers() -> Bench {
         let mut config = GroupConfig::default();
         config.consumer.assignment_interval_ms = 0;
@@ -89,7 +89,7 @@ impl Bench {
         self.groups.groups.get("g").map(|group| group.any().kind())
     }
 
-    /// What is here is what the log has (rule 76 of `wire/PROTOCOL.md`).
+    /// Checks that replaying the log reproduces the state (rule 76 of `wire/PROTOCOL.md`).
     pub fn check_log(&self) {
         let again = read(&self.groups.config, &self.log);
         assert_eq!(written_consumers(&again), written_consumers(&self.groups));
@@ -463,7 +463,7 @@ fn the_log_has_groups_after_their_offsets_and_ends_of_what_never_began() {
     bench.good_beat(&first("one", &["a"]));
     bench.commit(9, commit_of("one", 2, "a", 0));
     let before = written_consumers(&bench.groups);
-    // As a log that was compacted has them.
+    // Compaction can put an offset before its group, and leave tombstones of an unknown group.
     let offset = bench.log.pop().expect("the commit");
     let mut log = vec![offset];
     log.append(&mut bench.log);

@@ -140,8 +140,8 @@ fn offsets_of_deleted_topics_go_in_bounded_batches() {
     assert_eq!(bench.fetch("a", &[0], true), [(4, NONE)], "of another topic of that name");
 }
 
-/// A topic is deleted and made again, and the walk has not come to the group yet: what is
-/// committed by name since is of the new one.
+/// A topic is deleted and recreated before the cleanup of its offsets reaches the group. An offset
+/// that is committed by name in the meantime belongs to the new topic.
 #[test]
 fn what_was_committed_since_a_topic_was_deleted_is_of_another() {
     let mut bench = Bench::new();

@@ -14,7 +14,7 @@ fn rule_68_an_id_comes_before_the_first_join() {
     assert!(bench.waits(second), "the initial delay");
     bench.pass(3_000);
     assert_eq!(bench.joined(second).generation_id, 1);
-    // Before version 4 nobody asks twice.
+    // Before version 4, a new member does not need a second request to get its id.
     let third = bench.join(asks("").version(3));
     assert!(bench.waits(third));
 }
@@ -43,7 +43,7 @@ fn an_id_that_nobody_comes_back_with_holds_a_rebalance_up_for_its_session_only()
 
 #[test]
 fn rule_68_the_first_wait_is_prolonged_by_who_comes() {
-    // (when others come, when the generation begins) after the first came, in milliseconds.
+    // Columns: when other members join, and when the generation begins (ms after the first join).
     let table: &[(&[i64], i64)] = &[
         (&[], 3_000),
         (&[1], 6_000),
@@ -181,7 +181,7 @@ fn who_does_not_join_again_in_time_is_out() {
     assert_eq!(bench.heartbeat(&members[1]), ErrorCode::RebalanceInProgress);
     let mut again = None;
     for passed in 0..6 {
-        // Heartbeats alone keep nobody in.
+        // Heartbeats do not keep a member in the group if it fails to rejoin.
         bench.heartbeat(&members[0]);
         if passed == 0 {
             again = Some(bench.join(asks(&members[1].member_id)));
@@ -219,7 +219,7 @@ fn a_newcomer_whose_join_nobody_hears_of_again_goes_after_five_minutes() {
 
 #[test]
 fn who_joins_again_is_told_or_makes_a_rebalance() {
-    // (state, who: 0 leads, with another protocol) -> whether a rebalance begins
+    // Columns: state, member (0 is the leader), changes its protocol, starts a rebalance.
     let table = [
         ("CompletingRebalance", 0, false, false),
         ("CompletingRebalance", 1, false, false),

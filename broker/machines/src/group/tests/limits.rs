@@ -39,7 +39,7 @@ fn a_million_group_ids_do_not_fit_and_the_others_go_on() {
     }
     assert!(refused > 100);
     assert!(bench.groups.bytes() <= bench.groups.config.memory_bytes_for_new());
-    // The group that was there notices nothing.
+    // The existing group is not affected.
     assert_eq!(bench.heartbeat(&members[0]), ErrorCode::None);
     assert_eq!(bench.commit(8, member(commits("a", &[(0, 2)]))), [(0, ErrorCode::None)]);
     let again = bench.join(asks(&members[0].member_id));
@@ -157,7 +157,7 @@ fn long_ids_are_refused_and_none_is_given_out() {
     let long = "i".repeat(1_025);
     assert_eq!(bench.join_error(asks(&long)), ErrorCode::InvalidRequest);
     assert_eq!(bench.join_error(asks("").instance(&long)), ErrorCode::InvalidRequest);
-    // Clients with a long name are given ids that they can use.
+    // A client with a very long client id still gets a usable member id.
     let to = bench.ticket();
     let client = Client { id: "\u{e9}".repeat(16_000), host: String::new() };
     bench.step(Event::Join { to, client, version: 9, request: asks("").request });

@@ -8,14 +8,14 @@ use crate::group::consumer::MigrationPolicy;
 
 const NONE: ErrorCode = ErrorCode::None;
 
-/// Partitions of topic `a`, as members tell each other.
+/// Encodes an assignment of partitions of topic `a` in the classic consumer protocol.
 fn part(partitions: &[i32]) -> Vec<u8> {
     let partitions = partitions.to_vec();
     let assigned_partitions = vec![TopicPartition { topic: "a".to_owned(), partitions }];
     ConsumerProtocolAssignment { assigned_partitions, user_data: None }.to_bytes(0)
 }
 
-/// A classic group `g` of two members of topic `a`, the leader first, each with a part.
+/// Creates a classic group `g` of two members that share topic `a`. The leader is returned first.
 fn two(bench: &mut Bench) -> Vec<JoinGroupResponse> {
     let tickets = [bench.newcomer(), bench.newcomer()];
     bench.pass(6_000);
@@ -39,7 +39,7 @@ fn two(bench: &mut Bench) -> Vec<JoinGroupResponse> {
     told.to_vec()
 }
 
-/// A member joins again and asks for its part: its answers.
+/// Rejoins and syncs a member. Returns the JoinGroup response and the assigned partitions.
 fn again(bench: &mut Bench, id: &str) -> (JoinGroupResponse, Vec<i32>) {
     let ticket = bench.join(asks(id));
     let told = bench.joined(ticket);
@@ -51,7 +51,7 @@ fn again(bench: &mut Bench, id: &str) -> (JoinGroupResponse, Vec<i32>) {
     (told, part.assigned_partitions.into_iter().flat_map(|topic| topic.partitions).collect())
 }
 
-/// What the last records of the log are of.
+/// Returns the kinds of the last `count` entries of the log.
 fn last_kinds(bench: &Bench, count: usize) -> Vec<&'static str> {
     let kind = |entry: &Entry| match entry {
         Entry::Marker(..) => "marker",
@@ -133,7 +133,7 @@ fn a_classic_group_with_members_becomes_a_consumer_group() {
         assert_eq!(bench.heartbeat(member), ErrorCode::RebalanceInProgress);
         assert_eq!(bench.commit(8, commit_as(member)), [(0, NONE)]);
     }
-    // They join again, without waiting for each other, and give up what is too much.
+    // The members rejoin without waiting for each other, and release their excess partitions.
     let mut all = Vec::new();
     for member in &members {
         let (_, mut part) = again(&mut bench, &member.member_id);
@@ -192,7 +192,7 @@ fn a_group_that_cannot_be_converted_stays() {
         assert!(bench.waits(waits) && bench.log == log && bench.kind() == Some("Classic"));
         assert_eq!(bench.heartbeat(&members[0]), ErrorCode::RebalanceInProgress);
     }
-    // Whose members' assignments are nobody's that is known here.
+    // A group is not upgraded if its members' assignments cannot be decoded.
     let mut bench = Bench::of_consumers();
     bench.stable(2);
     assert_eq!(bench.beat(&first("new", &["a"])).error_code, ErrorCode::GroupIdNotFound);
@@ -252,7 +252,7 @@ fn without_leave_to_go_back_a_consumer_group_stays_one() {
         again(&mut bench, &member.member_id);
     }
     bench.check_log();
-    // Until nobody is left, and a classic group begins.
+    // Once all members have left, the next JoinGroup creates a classic group.
     let to = bench.ticket();
     let leaves = |member: &JoinGroupResponse| MemberIdentity {
         member_id: member.member_id.clone(),

@@ -37,12 +37,12 @@ use super::kind::Group;
 use super::records::GroupMetadataValue;
 use super::*;
 
-/// A session, in milliseconds.
+/// The session timeout, in milliseconds.
 pub(super) const SESSION: i32 = 10_000;
-/// What a rebalance may take, in milliseconds.
+/// The rebalance timeout, in milliseconds.
 pub(super) const REBALANCE: i32 = 60_000;
 
-/// Topics `a` (4 partitions), `b` (1): ids 1 and 2.
+/// Topic `a` has id 1 and 4 partitions. Topic `b` has id 2 and 1 partition.
 pub(super) struct Topics(pub BTreeMap<String, (Uuid, i32)>);
 
 impl Topics {
@@ -78,7 +78,7 @@ pub(super) fn uuid(number: u128) -> Uuid {
     Uuid(number.to_be_bytes())
 }
 
-/// What the log holds.
+/// An entry of the log: a record or a transaction marker.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Entry {
     Record(Box<GroupRecord>, Option<(i64, i16)>),
@@ -91,12 +91,12 @@ impl Entry {
     }
 }
 
-/// Reads a log.
+/// Replays a whole log.
 pub(super) fn read(config: &GroupConfig, log: &[Entry]) -> Groups {
     read_at(config, log, 0..log.len())
 }
 
-/// Reads the entries at these offsets of a log.
+/// Replays only the log entries at `offsets`.
 fn read_at(
     config: &GroupConfig,
     log: &[Entry],
@@ -114,7 +114,7 @@ fn read_at(
     groups
 }
 
-/// What the log has of the classic groups: none for those that are between two generations.
+/// Returns the durable state of each classic group, or `None` for a group that is rebalancing.
 pub(super) fn written(groups: &Groups) -> BTreeMap<String, Option<GroupMetadataValue>> {
     let tell = |group: &Group| match group {
         Group::Classic(group) => {
@@ -126,7 +126,7 @@ pub(super) fn written(groups: &Groups) -> BTreeMap<String, Option<GroupMetadataV
     groups.groups.values().filter_map(tell).collect()
 }
 
-/// All that the log has of the consumer groups, in words.
+/// Returns the durable state of each consumer group as text.
 pub(super) fn written_consumers(groups: &Groups) -> BTreeMap<String, String> {
     let tell = |group: &Group| match group {
         Group::Classic(_) => None,
@@ -135,7 +135,7 @@ pub(super) fn written_consumers(groups: &Groups) -> BTreeMap<String, String> {
     groups.groups.values().filter_map(tell).collect()
 }
 
-/// One partition's groups, alone.
+/// The group coordinator of one partition, without a broker around it.
 pub(super) struct Bench {
     pub groups: Groups,
     pub topics: Topics,
@@ -177,7 +177,7 @@ impl Bench {
         self.check();
     }
 
-    /// What holds between any two steps.
+    /// Checks the invariants that must hold between any two steps.
     pub fn check(&self) {
         self.groups.offsets.check();
         let bytes: usize = self.groups.groups.values().map(|group| group.any().bytes()).sum();
@@ -202,7 +202,7 @@ impl Bench {
         self.take(out);
     }
 
-    /// Time goes by, and what is due is done when it is.
+    /// Advances the clock by `ms`, and runs each timer at its deadline.
     pub fn pass(&mut self, ms: i64) {
         let end_ms = self.now_ms + ms;
         while let Some(due_ms) = self.groups.next_deadline_ms().filter(|due_ms| *due_ms <= end_ms) {
@@ -213,7 +213,7 @@ impl Bench {
         self.now_ms = end_ms;
     }
 
-    /// The coordinator dies, and another reads the log.
+    /// Replaces the coordinator with a new one that replays the log.
     pub fn restart(&mut self) {
         let config = self.groups.config.clone();
         self.groups = read(&config, &self.log);
@@ -273,12 +273,12 @@ impl Bench {
         }
     }
 
-    /// A member of version 3, which needs no second request.
+    /// Joins a new member with JoinGroup version 3, which needs no second request.
     pub fn newcomer(&mut self) -> Ticket {
         self.join(asks("").version(3))
     }
 
-    /// A stable group `g` of so many members: the answers to their JoinGroups, the leader first.
+    /// Creates a stable group `g` of `count` members. Returns their join responses, leader first.
     pub fn stable(&mut self, count: usize) -> Vec<JoinGroupResponse> {
         let tickets: Vec<Ticket> = (0..count).map(|_| self.newcomer()).collect();
         self.pass(6_000);
@@ -320,7 +320,7 @@ impl Bench {
         }
     }
 
-    /// Commits, and says what each partition is told.
+    /// Commits offsets and returns the error code of each partition.
     pub fn commit(&mut self, version: i16, request: OffsetCommitRequest) -> Vec<(i32, ErrorCode)> {
         let to = self.ticket();
         self.step(Event::Commit { to, version, request });
@@ -333,7 +333,7 @@ impl Bench {
         }
     }
 
-    /// What is told of partitions of a topic.
+    /// Fetches the committed offset and the error code of each of `partitions`.
     pub fn fetch(
         &mut self,
         topic: &str,
@@ -362,13 +362,13 @@ impl Bench {
     }
 }
 
-/// A JoinGroup in the making.
+/// Builds a JoinGroup request.
 pub(super) struct JoinBuilder {
     pub version: i16,
     pub request: JoinGroupRequest,
 }
 
-/// A JoinGroup of group `g` of a consumer that can `range`, in the last version.
+/// A JoinGroup for group `g` in the latest version, from a consumer that supports `range`.
 pub(super) fn asks(member_id: &str) -> JoinBuilder {
     let request = JoinGroupRequest {
         group_id: "g".to_owned(),
@@ -406,7 +406,7 @@ impl JoinBuilder {
     }
 }
 
-/// An OffsetCommit of nobody for group `g`.
+/// An OffsetCommit for group `g` from a client that is not a member.
 pub(super) fn commits(topic: &str, partitions: &[(i32, i64)]) -> OffsetCommitRequest {
     let partition = |(at, offset): &(i32, i64)| OffsetCommitRequestPartition {
         partition_index: *at,

@@ -1,5 +1,5 @@
-//! OffsetCommit, OffsetFetch, OffsetDelete, DeleteGroups, lists: rules 70, 73, 74 of
-//! `wire/PROTOCOL.md`.
+//! OffsetCommit, OffsetFetch, OffsetDelete, DeleteGroups and the listing of groups: rules 70, 73
+//! and 74 of `wire/PROTOCOL.md`.
 
 use ringlog_wire::api::describe_groups::DescribedGroup;
 use ringlog_wire::api::list_groups::ListGroupsRequest;
@@ -66,7 +66,7 @@ fn list(bench: &mut Bench, states: &[&str], types: &[&str]) -> usize {
 #[test]
 fn rule_70_who_may_not_commit_is_told_why() {
     use ErrorCode::*;
-    // (state, generation, member: 0 none, 1 a member, 2 somebody; version) -> code
+    // Columns: state, generation, member id (0 empty, 1 known, 2 unknown), version, error code.
     let table = [
         ("none", -1, 0, 8, None),
         ("none", 0, 1, 8, IllegalGeneration),
@@ -175,7 +175,7 @@ fn rule_73_version_10_names_topics_by_their_ids() {
     };
     assert_eq!(fetch(&mut bench, uuid(1)), (7, None));
     assert_eq!(fetch(&mut bench, uuid(9)), (-1, UnknownTopicId));
-    // The topic is deleted and made anew: what was committed is of the old one.
+    // The topic is deleted and recreated. The committed offset belongs to the old topic.
     bench.topics.0.insert("a".to_owned(), (uuid(3), 4));
     assert_eq!(fetch(&mut bench, uuid(3)), (-1, None));
     assert_eq!(bench.fetch("a", &[0], true), [(-1, None)], "nor does it show by name");

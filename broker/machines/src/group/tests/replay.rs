@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// The records' bytes and back, as the log has them.
+/// Encodes a record as the log stores it, and decodes it again.
 fn through_bytes(record: &GroupRecord) -> GroupRecord {
     let (mut key, mut value) = (Vec::new(), Vec::new());
     let has_value = record.encode(&mut key, &mut value);

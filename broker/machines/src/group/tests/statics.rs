@@ -23,7 +23,7 @@ fn stable() -> (Bench, Vec<JoinGroupResponse>) {
 
 #[test]
 fn rule_71_a_static_member_comes_back_without_a_rebalance() {
-    // (whose name, version) -> (skips, members told, is told to lead)
+    // Columns: instance id, version, (skips the assignment, members listed, is the leader).
     let table = [
         ("i", 9, (true, 2, true)),
         ("j", 9, (false, 0, false)),
@@ -39,7 +39,7 @@ fn rule_71_a_static_member_comes_back_without_a_rebalance() {
         let leads = told.leader == told.member_id;
         assert_eq!((told.skip_assignment, told.members.len(), leads), expected, "{name} {version}");
         assert_eq!((bench.state(), bench.log.len()), ("Stable", records + 1));
-        // Its part is what it was, and its former life is fenced.
+        // The member keeps its assignment, and its old member id is fenced.
         let old = &members[usize::from(name == "j")];
         assert_ne!(old.member_id, told.member_id);
         let part = bench.sync(&told, &[]);
@@ -48,7 +48,7 @@ fn rule_71_a_static_member_comes_back_without_a_rebalance() {
         assert_eq!(bench.heartbeat(old), ErrorCode::UnknownMemberId);
         let fenced = bench.join_error(asks(&old.member_id).instance(name));
         assert_eq!(fenced, ErrorCode::FencedInstanceId);
-        // The log knows.
+        // The new member id survives a restart.
         bench.restart();
         assert_eq!(bench.heartbeat(&told), ErrorCode::None);
     }
@@ -106,7 +106,7 @@ fn a_rebalance_goes_on_without_static_members_but_keeps_them_until_their_session
     let long = |request: &mut JoinGroupRequest| {
         (request.session_timeout_ms, request.rebalance_timeout_ms) = (60_000, 6_000);
     };
-    // Both come back with a session that outlives the rebalance.
+    // Both members return with a session timeout that is longer than the rebalance timeout.
     let tickets = ["i", "j"].map(|name| bench.join(asks("").instance(name).with(long)));
     let members_now = tickets.map(|ticket| bench.joined(ticket));
     assert!(members.iter().all(|old| members_now.iter().all(|new| new.member_id != old.member_id)));
@@ -114,7 +114,7 @@ fn a_rebalance_goes_on_without_static_members_but_keeps_them_until_their_session
     bench.pass(6_000);
     let told = bench.joined(leader);
     assert_eq!((told.generation_id, told.members.len()), (2, 2), "j keeps its place");
-    // Nobody comes back: the rebalance waits until the sessions end.
+    // Member j never sends SyncGroup, so it is removed after the rebalance timeout.
     let part = bench.sync(&told, &[]);
     bench.synced(part);
     bench.pass(5_999);

@@ -4,7 +4,7 @@
 
 use super::*;
 
-/// Two members that know their generation: the leader first.
+/// A group of two members in CompletingRebalance. The leader is returned first.
 fn completing() -> (Bench, Vec<JoinGroupResponse>) {
     let mut bench = Bench::new();
     let tickets = [bench.newcomer(), bench.newcomer()];
@@ -37,7 +37,7 @@ fn the_leaders_parts_are_everybodys() {
     assert_eq!(told.protocol_name.as_deref(), Some("range"));
     assert_eq!(bench.synced(first).assignment, b"", "who is not named has an empty part");
     assert_eq!((bench.state(), bench.log.len()), ("Stable", records + 1));
-    // In a stable group everybody can ask again.
+    // In a stable group any member can repeat its SyncGroup.
     let again = bench.sync(&members[1], &[]);
     assert_eq!(bench.synced(again).assignment, b"two");
     assert_eq!(bench.log.len(), records + 1);

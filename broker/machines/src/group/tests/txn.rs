@@ -69,7 +69,7 @@ fn rule_40_offsets_in_a_transaction_hold_when_it_commits() {
 #[test]
 fn rule_40_what_stands_later_in_the_log_holds() {
     let none = |offset: i64| (offset, ErrorCode::None);
-    // A commit outside of the transaction after the transaction's, and before the marker.
+    // A plain commit arrives between a transactional commit and that transaction's marker.
     let mut bench = Bench::new();
     commit(&mut bench, 3, request(1, &[(0, 6)]));
     commit(&mut bench, 3, request(2, &[(0, 7), (1, 7)]));

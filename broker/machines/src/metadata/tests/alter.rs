@@ -25,7 +25,7 @@ fn with_topics() -> Controller {
     controller
 }
 
-/// `retention.ms=5` sets, `-x` deletes, `x+=a` appends, `x-=a` takes out, `x=~` sets null.
+/// Parses a change: `x=5` sets, `-x` deletes, `x+=a` appends, `x-=a` subtracts, `x=~` sets null.
 fn change(text: &str) -> Change {
     if let Some(name) = text.strip_prefix('-') {
         return (name.into(), Op::Delete, None);
@@ -49,7 +49,7 @@ fn resource(kind: i8, name: &str, changes: &[&str]) -> ResourceChange {
 
 type Results = Vec<Result<(), (ErrorCode, String)>>;
 
-/// The results, and what was written.
+/// Applies the changes. Returns the results and the records that were written.
 fn alter(controller: &mut Controller, ask: &ConfigChanges) -> (Results, Vec<String>) {
     let mut commands = controller.alter_configs(NOW_MS, 1, ask);
     let log = dump(&bytes_of(&commands));
@@ -64,7 +64,7 @@ fn ask(resources: Vec<ResourceChange>) -> ConfigChanges {
     ConfigChanges { resources, ..Default::default() }
 }
 
-/// One resource changed; the records written, without offsets.
+/// Changes one resource successfully. Returns the written records without their offsets.
 fn changed(controller: &mut Controller, kind: i8, name: &str, changes: &[&str]) -> Vec<String> {
     let (results, log) = alter(controller, &ask(vec![resource(kind, name, changes)]));
     assert_eq!(results, [Ok(())], "{changes:?}");
@@ -72,7 +72,7 @@ fn changed(controller: &mut Controller, kind: i8, name: &str, changes: &[&str]) 
     records.map(|line| line.split_once(' ').expect("an offset").1.to_string()).collect()
 }
 
-/// One resource refused: nothing is written.
+/// Asserts that the change is rejected with this error and that nothing is written.
 fn refused(kind: i8, name: &str, changes: &[&str], code: ErrorCode, message: &str) {
     let request = ask(vec![resource(kind, name, changes)]);
     let (results, log) = alter(&mut with_topics(), &request);
@@ -93,7 +93,7 @@ fn rule_63_what_is_refused_for_topics() {
              alphanumerics, '.', '_' and '-'",
         ),
         ("no", &["retention.ms=1"], UnknownTopicOrPartition, "The topic 'no' does not exist."),
-        // Settings are looked at before the topic is.
+        // The settings are validated before the topic is looked up.
         ("no", &["nope=1"], InvalidConfig, "Unknown topic config name: nope"),
         ("t1", &["nope=1"], InvalidConfig, "Unknown topic config name: nope"),
         ("t1", &["=1"], InvalidConfig, "Unknown topic config name: "),
@@ -266,7 +266,7 @@ fn operations_change_what_they_name() {
     let config = |text: &str| vec![format!("v0 Config 2:t1 {text}")];
     assert_eq!(step(&["retention.ms=5"]), config("retention.ms=Some(\"5\")"));
     assert!(step(&["retention.ms=5"]).is_empty(), "nothing differs");
-    // Lists begin with Kafka's default.
+    // Appending to an unset list starts from Kafka's default value.
     assert_eq!(
         step(&["cleanup.policy+=compact"]),
         config("cleanup.policy=Some(\"delete,compact\")")
@@ -277,7 +277,7 @@ fn operations_change_what_they_name() {
     assert_eq!(step(&["-cleanup.policy"]), config("cleanup.policy=None"));
     assert!(step(&["-cleanup.policy", "-nope"]).is_empty(), "what is not there can be deleted");
     assert!(step(&[]).is_empty());
-    // Another min.insync.replicas: who was eligible is so no more.
+    // Changing min.insync.replicas clears the eligible leader replicas (ELR).
     assert_eq!(
         step(&["min.insync.replicas=2"]),
         ["v0 Config 2:t1 min.insync.replicas=Some(\"2\")", "v0 ClearElr"]
@@ -299,7 +299,7 @@ fn alter_configs_replaces_all() {
     assert_eq!(results, [Ok(())]);
     assert!(log[0].ends_with("retention.ms=None"), "{log:?}");
     assert!(log[1].ends_with("segment.ms=Some(\"7\")"), "{log:?}");
-    // The cluster's min.insync.replicas would be forgotten.
+    // This replacement would remove the cluster-level min.insync.replicas.
     let text = "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.";
     let (results, _) = alter(&mut controller, &replace(RESOURCE_BROKER, "", &["log.roll.ms=7"]));
     assert_eq!(results, [Err((ErrorCode::InvalidConfig, text.into()))]);
@@ -357,7 +357,7 @@ fn too_much_at_once_changes_nothing() {
     let (results, log) = alter(&mut controller, &ask(brokers.collect()));
     assert!(results.iter().all(|result| code(result) == Some(ErrorCode::PolicyViolation)));
     assert!(log.is_empty());
-    // A controller that has failed says so.
+    // A controller that has failed returns a storage error.
     controller.failed();
     let commands = controller.alter_configs(NOW_MS, 1, &ask(vec![resource(2, "t1", &[])]));
     let [(1, Reply::AlterConfigs(results))] = &replies(commands)[..] else { panic!() };

@@ -79,7 +79,7 @@ fn a_fresh_log_cut_after_any_batch_is_begun_again() {
         assert_eq!(image.metadata_version(), Some(30), "cut after {cut} batches");
         assert_eq!(image.cluster_config("min.insync.replicas"), Some("1"));
         assert_eq!(image.quorum.voters.len(), 1);
-        // What was folded as it was written is what a reader of the log folds.
+        // The controller's image equals the image that a reader gets by replaying the log.
         let mut fold = Fold::new(Image::new("cluster"));
         fold.apply_batches(&[log, bytes_of(&commands)].concat()).expect("the log folds");
         assert_eq!(fold.published(), &**image);
@@ -156,7 +156,7 @@ fn a_reply_waits_for_everything_staged_before_it() {
     let first = controller.create_topics(NOW_MS, 1, &create("t", 1), &mut ids(1));
     assert_eq!(end_of(&first), 15);
     assert!(replies(first).is_empty());
-    // The second finds the first, which may still be lost: it waits too, though it writes nothing.
+    // The second request writes nothing, but waits because the first is not committed yet.
     let second = controller.create_topics(NOW_MS, 2, &create("t", 1), &mut ids(2));
     assert_eq!(second, []);
     let third = controller.create_topics(NOW_MS, 3, &create("u", 1), &mut ids(2));
@@ -175,7 +175,7 @@ fn a_reply_waits_for_everything_staged_before_it() {
     let Reply::CreateTopics(second) = second else { panic!() };
     assert_eq!(second.topics[0].error_code, ErrorCode::TopicAlreadyExists);
     assert_eq!(replies(controller.committed(17)).len(), 1);
-    // Nothing is on its way: the answer is now.
+    // No record is waiting to be committed, so the reply is immediate.
     let now = controller.create_topics(NOW_MS, 4, &create("u", 1), &mut ids(3));
     assert_eq!(replies(now).len(), 1);
 }
@@ -210,7 +210,7 @@ fn a_partition_is_led_again_in_the_next_epoch() {
     let image = image_of(done);
     let epochs = [0, 1].map(|index| image.partition(topic, index).unwrap().leader_epoch);
     assert_eq!(epochs, [0, 1]);
-    // Nobody leads what is gone.
+    // For a partition that does not exist, the controller replies without writing a record.
     let gone = controller.lead_again(NOW_MS, 3, topic, 9);
     assert_eq!(gone, [Command::Reply(3, Reply::PartitionChanged)]);
 }
@@ -289,7 +289,7 @@ fn a_log_of_another_quorum_is_refused() {
     let refused = Controller::start(NOW_MS, other, settings(), fold.clone(), 2).err();
     let Some(StartError::Voters { voters, node: own }) = refused else { panic!("{refused:?}") };
     assert_eq!((voters[0].id, own.id), (1, 2));
-    // The same node at another address tells the quorum so.
+    // A node that restarts at another address records the new address for the quorum.
     let mut moved = node();
     moved.controller_endpoint.port = 9999;
     let (_, commands) = Controller::start(NOW_MS, moved, settings(), fold, 2).expect("ours");

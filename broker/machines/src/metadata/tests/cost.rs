@@ -27,7 +27,7 @@ fn commit(controller: &mut Controller, commands: &[Command]) -> Delta {
     }
 }
 
-/// Creates a topic that is in every index: its name can collide, and it sets its durability.
+/// Creates a topic that enters every index, because its name can collide and it sets a durability.
 fn create(controller: &mut Controller, number: u128, num_partitions: i32) -> Delta {
     let config = CreatableTopicConfig { name: DURABILITY.into(), value: Some("memory".into()) };
     let topic = CreatableTopic {

@@ -34,7 +34,7 @@ fn request(topics: Vec<CreatableTopic>) -> CreateTopicsRequest {
     CreateTopicsRequest { topics, ..Default::default() }
 }
 
-/// The results, and what was written.
+/// Sends the request. Returns the results and the records that were written.
 fn create(
     controller: &mut Controller,
     request: &CreateTopicsRequest,
@@ -56,7 +56,7 @@ fn with_topics() -> Controller {
     controller
 }
 
-/// One topic, refused: nothing is written.
+/// Asserts that creating `topic` fails with this error and that nothing is written.
 fn check(topic: CreatableTopic, code: ErrorCode, message: &str) {
     let (results, log) = create(&mut with_topics(), &request(vec![topic]));
     let [result] = &results[..] else { panic!("{results:?}") };
@@ -78,7 +78,7 @@ fn names() {
     check(topic("", 1, 1), InvalidTopicException, text);
     let text = "Creation of internal topic __cluster_metadata is prohibited.";
     check(topic("__cluster_metadata", 1, 1), InvalidRequest, text);
-    // An existing topic is told so whatever else is wrong.
+    // TopicAlreadyExists takes precedence over other errors.
     let existing = configured("first", &[("nope", Some("x"))]);
     check(existing, TopicAlreadyExists, "Topic 'first' already exists.");
 }

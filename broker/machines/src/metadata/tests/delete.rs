@@ -29,7 +29,7 @@ fn by_state(topics: Vec<DeleteTopicState>) -> DeleteTopicsRequest {
     DeleteTopicsRequest { topics, ..Default::default() }
 }
 
-/// Deletes and gives, topic by topic, `name code message`, and what was written.
+/// Sends the request. Returns `name code message` for each topic, and the written records.
 fn delete(
     controller: &mut Controller,
     request: &DeleteTopicsRequest,

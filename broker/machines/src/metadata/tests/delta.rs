@@ -1,4 +1,4 @@
-//! What deltas list, the order in which shards get them, and the image's indexes.
+//! The contents of deltas, the order in which shards get them, and the image's indexes.
 
 use std::sync::Arc;
 

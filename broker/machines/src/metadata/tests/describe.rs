@@ -21,7 +21,7 @@ pub(super) fn image(configs: Configs<'_>) -> Image {
     image
 }
 
-/// `value source [source:name=value;…]`, as the probe of Kafka printed it.
+/// Formats an entry as `value source [source:name=value;…]`, like the output recorded from Kafka.
 fn line(entry: &Entry) -> String {
     let synonyms = entry.synonyms.iter().map(|synonym| {
         let value = synonym.value.as_deref().unwrap_or("null");
@@ -78,12 +78,12 @@ fn rule_63_sources_and_synonyms() {
         told(&[], &[("num.partitions", "4")], false, "num.partitions"),
         "4 4 [4:num.partitions=4;5:num.partitions=1;]"
     );
-    // What holds comes from the hours, but Kafka does not say so.
+    // The value comes from log.retention.hours, but Kafka reports the default as its source.
     assert_eq!(told(&[], &[("log.retention.hours", "1")], true, "retention.ms"), "3600000 5 []");
-    // What is not known may be a secret.
+    // The value of an unknown setting is hidden, because it may be a secret.
     assert_eq!(broker(&[(B, "1", "nope", "9")], "nope"), "null 2 [2:nope=null;]");
     assert_eq!(broker(&[], "nope"), "none");
-    // Another broker's settings are not ours.
+    // Another broker's settings do not apply to this broker.
     let other = [(B, "2", "log.retention.ms", "9")];
     assert_eq!(broker(&other, "log.retention.ms"), "null 5 []");
 }
@@ -135,12 +135,12 @@ fn the_tables_of_broker_settings_are_sound() {
             assert_eq!(broker_config::check_one(setting.name, default), Ok(()));
         }
     }
-    // Two are ours.
+    // Two of the settings exist only in Ringlog.
     let all = broker_config::SETTINGS.len() - 2
         + unused_config::DYNAMIC.len()
         + unused_config::STATIC.len();
     assert_eq!(all, KAFKA_SETTINGS);
 }
 
-/// Of `KafkaConfig`, and the three rates that only `DynamicConfig` has.
+/// The number of settings in `KafkaConfig`, plus the three rates that only `DynamicConfig` has.
 const KAFKA_SETTINGS: usize = 363;

@@ -10,7 +10,7 @@ use ringlog_wire::records::{
     PartitionRecord, ProducerIdsRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
 };
 
-/// Folds records at the offsets after the last.
+/// Applies `records` at the next offsets of the log.
 fn apply(fold: &mut Fold, records: Vec<MetadataRecord>) -> Result<(), FoldError> {
     let first = fold.staged().applied.offset + 1;
     let mut at = (first..).map(|offset| Position { offset, epoch: 1 });
@@ -54,7 +54,7 @@ fn changes_of_a_partition() {
     let shrunk = shrunk.expect("it folds");
     assert_eq!((shrunk.leader, shrunk.leader_epoch, shrunk.partition_epoch), (1, 0, 1));
     assert_eq!(shrunk.isr, [1]);
-    // The same leader, named, starts an epoch; so does none.
+    // Any record that sets the leader starts a new epoch, even for the same leader or for -1.
     for leader in [1, 2, -1] {
         let elected = changed(PartitionChangeRecord { leader, ..Default::default() });
         let elected = elected.expect("it folds");

@@ -25,8 +25,8 @@ fn a_log_of_kafka_4_3_1_folds() {
     let broker = &image.brokers[&1];
     assert_eq!((broker.epoch, broker.fenced, broker.in_controlled_shutdown), (99, true, true));
     assert_eq!((image.quorum.kraft_version, image.quorum.leader), (Some(1), Some(1)));
-    // Created, stopped, started, killed and fenced, started, stopped: six elections less one on
-    // `third`.
+    // The leader changed five times: at the stop, start, kill, start and stop. Topic `third` was
+    // created after the first start, so its leader changed three times.
     let first = image.topic_named("first").expect("there");
     let partition = &first.partitions[&2];
     assert_eq!((partition.leader, partition.leader_epoch, partition.partition_epoch), (-1, 5, 6));
@@ -36,8 +36,7 @@ fn a_log_of_kafka_4_3_1_folds() {
     assert_eq!((third.leader_epoch, third.partition_epoch), (3, 4));
 }
 
-/// Every record of Kafka's is written by us as the same bytes, so every batch but its CRC's time is
-/// too.
+/// Every record that Kafka wrote is decoded, and must encode to the same bytes again.
 #[test]
 fn records_are_written_as_kafka_writes_them() {
     let mut log = LOG;
@@ -66,8 +65,7 @@ fn records_are_written_as_kafka_writes_them() {
     assert_eq!(records, 127);
 }
 
-/// We can take up the log where Kafka left it (a later issue does, once the rest of the directory
-/// is).
+/// Ringlog's controller can continue a metadata log that Kafka wrote.
 #[test]
 fn a_controller_starts_on_kafkas_log() {
     let mut fold = Fold::new(Image::new("cluster"));

@@ -34,7 +34,7 @@ fn assigned(count: i32, assignments: &[&[i32]]) -> CreatePartitionsTopic {
     }
 }
 
-/// Each topic's `name code words`, and what was written.
+/// Sends the request. Returns `name code message` for each topic, and the written records.
 fn grow(
     controller: &mut Controller,
     request: &CreatePartitionsRequest,
@@ -146,7 +146,7 @@ fn only_checked_is_not_written() {
     assert_eq!(told, ["pa NONE", "pb INVALID_PARTITIONS Topic already has 3 partition(s)."]);
     assert!(log.is_empty());
     assert_eq!(controller.staged.staged().partition_count(), 5);
-    // As many as one batch holds.
+    // Adding 10,000 partitions just fits into one batch.
     let (told, log) = grow(&mut controller, &request(vec![topic("pa", 10_002)]));
     assert_eq!((told, log.len()), (vec!["pa NONE".to_string()], 10_001));
 }

@@ -39,7 +39,7 @@ pub const fn id(number: u128) -> Uuid {
     Uuid((1u128 << 64 | number).to_be_bytes())
 }
 
-/// Ids from `id(first)` on.
+/// Returns a generator of consecutive ids that starts at `id(first)`.
 pub fn ids(first: u128) -> impl FnMut() -> Uuid {
     let mut next = first;
     move || {
@@ -75,14 +75,14 @@ pub fn settings() -> Settings {
     }
 }
 
-/// A controller on a log of those bytes, and what it asks for first.
+/// Starts a controller on `log`. Returns the controller and its first commands.
 pub fn start(log: &[u8], epoch: i32) -> (Controller, Vec<Command>) {
     let mut fold = Fold::new(Image::new("cluster"));
     fold.apply_batches(log).expect("the log folds");
     Controller::start(NOW_MS, node(), settings(), fold, epoch).expect("the log is ours")
 }
 
-/// A controller of a fresh log, all of its first records durable, and the log.
+/// Starts a controller on an empty log and commits its first records. Also returns the log.
 pub fn serving() -> (Controller, Vec<u8>) {
     let (mut controller, commands) = start(&[], 1);
     let log = bytes_of(&commands);
@@ -102,7 +102,7 @@ pub fn bytes_of(commands: &[Command]) -> Vec<u8> {
     appends(commands).flat_map(|append| append.batch.clone()).collect()
 }
 
-/// Where the log ends after those commands.
+/// Returns the log end offset after the appends in `commands`.
 pub fn end_of(commands: &[Command]) -> i64 {
     appends(commands).last().expect("something is appended").next_offset
 }
@@ -115,7 +115,7 @@ pub fn replies(commands: Vec<Command>) -> Vec<(u64, Reply)> {
     commands.into_iter().filter_map(reply).collect()
 }
 
-/// One line a record, `|` between batches: `offset version record`.
+/// Formats each record as a line `offset version record`. A line with `|` separates batches.
 pub fn dump(mut log: &[u8]) -> Vec<String> {
     let mut lines = Vec::new();
     while !log.is_empty() {

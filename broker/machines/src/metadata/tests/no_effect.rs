@@ -1,4 +1,4 @@
-//! Which changes of settings are warned about.
+//! Tests which changes of settings cause a warning.
 
 use super::describe::image;
 use crate::metadata::image::{

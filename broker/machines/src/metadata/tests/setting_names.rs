@@ -1,9 +1,9 @@
-//! Our tables of settings against the full lists of Apache Kafka 4.3.1.
+//! Compares Ringlog's tables of settings with the full lists of Apache Kafka 4.3.1.
 
 use crate::metadata::config_value::Kind;
 use crate::metadata::{broker_config, group_config, topic_config};
 
-/// Kafka's names of the types, at their numbers in DescribeConfigs.
+/// Kafka's names for the types of settings, indexed by their codes in DescribeConfigs.
 const TYPES: [&str; 10] =
     ["UNKNOWN", "BOOLEAN", "STRING", "INT", "SHORT", "LONG", "DOUBLE", "LIST", "CLASS", "PASSWORD"];
 

@@ -8,7 +8,7 @@ use crate::metadata::snapshot::{self, SnapshotId};
 use crate::metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedule, SnapshotSettings};
 use crate::metadata::{Fold, Image, Position};
 
-/// What Kafka 4.3.1 made of three topics that Ringlog had created.
+/// The snapshot that Kafka 4.3.1 wrote for three topics that Ringlog had created.
 const KAFKAS: &[u8] = include_bytes!("data/kafka-4.3.1.checkpoint");
 const ID: SnapshotId = SnapshotId { end_offset: 4712, epoch: 2 };
 
@@ -16,7 +16,8 @@ fn kafkas_image() -> Image {
     snapshot::decode("cluster", ID, KAFKAS).expect("it decodes")
 }
 
-/// The values of all records but the header, which has a time. Kafka's order is that of hash maps.
+/// Returns the record values without the header, which contains a timestamp. They are sorted
+/// because Kafka writes them in hash map order.
 fn sorted_values(mut bytes: &[u8]) -> Vec<Vec<u8>> {
     let mut values = Vec::new();
     while let Ok((batch, rest)) = Batch::parse(bytes) {

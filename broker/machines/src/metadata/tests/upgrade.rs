@@ -25,7 +25,7 @@ fn request(updates: &[(&str, i16, i8)]) -> UpdateFeaturesRequest {
     }
 }
 
-/// The answer, and what was written.
+/// Sends the request. Returns the response and the records that were written.
 fn update_as(
     controller: &mut Controller,
     version: i16,
@@ -115,7 +115,7 @@ fn all_or_nothing() {
     let features = &controller.staged.staged().features;
     assert_eq!(features.get("transaction.version"), Some(&1));
     assert_eq!(features.get("group.version"), None, "level 0 is not told");
-    // What is so already is no change.
+    // Setting a feature to its current level writes nothing.
     let (told, log) = update_as(&mut controller, 2, &request(&[("transaction.version", 1, UP)]));
     assert_eq!((told.error_code, log.len()), (ErrorCode::None, 0));
     let (again, _) = start(&bytes, 2);
@@ -145,7 +145,7 @@ fn eligible_leaders_need_their_metadata_version_and_a_setting() {
     let commands = controller.update_features(NOW_MS, 1, 2, &off);
     bytes.extend(bytes_of(&commands));
     controller.committed(end_of(&commands));
-    // A cluster of an older level, whose operator has taken the setting away.
+    // The cluster has an older metadata version, and its cluster-level setting was removed.
     let level = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 20 };
     let records = [MetadataRecord::from(level), setting("", None), setting("1", Some("2"))];
     let at = crate::metadata::batches::Stamp {

@@ -1,4 +1,4 @@
-//! A leader's rules for its in-sync replicas, and its proposals on their way to the controller.
+//! A leader's rules for its in-sync replicas, and the ISR changes that it proposes.
 
 use ringlog_wire::api::alter_partition::{AlterPartitionResponse, PartitionResult, TopicResult};
 
@@ -15,13 +15,13 @@ const OF: TopicPartition = TopicPartition { topic: Uuid([1; 16]), index: 0 };
 struct Leading {
     bench: Bench,
     metadata: PartitionImage,
-    /// The registration of whichever follower fetches.
+    /// The broker registration that is used for every fetching follower.
     broker: BrokerImage,
     now_ms: i64,
 }
 
 impl Leading {
-    /// Its log has offsets 0 to 9, which no follower has fetched.
+    /// Creates a leader whose log has offsets 0 to 9. No follower has fetched yet.
     fn new(isr: &[i32]) -> Leading {
         let mut bench = Bench::open(SimDisk::new(1), Durability::Written, 0);
         bench.partition.rules.min_isr = 2;
@@ -75,7 +75,7 @@ impl Leading {
         self.bench.partition.follower_fetched(self.now_ms, &fetch)
     }
 
-    /// Returns the proposal that the fetch leads to.
+    /// Fetches as a follower. Returns the ISR change that the leader proposes as a result.
     fn fetch(&mut self, replica_id: i32, offset: i64) -> Option<IsrChange> {
         assert_eq!(self.try_fetch(replica_id, offset, LEADER_EPOCH), Ok(None));
         self.bench.advance();

@@ -7,7 +7,7 @@ use super::*;
 const ALL: [usize; 3] = [0, 1, 2];
 const NOT_LEADER: ErrorCode = ErrorCode::NotLeaderOrFollower;
 
-/// A node's id is its index.
+/// Three replicas of one partition. A node's id is its index in `nodes`.
 struct Cluster {
     nodes: [Bench; 3],
     metadata: PartitionImage,
@@ -16,7 +16,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Node 0 leads, and all are in sync.
+    /// Node 0 leads, and all replicas are in sync.
     fn new() -> Cluster {
         let nodes = ALL.map(|_| Bench::open(SimDisk::new(1), Durability::Written, 0));
         let metadata = PartitionImage { replicas: vec![0, 1, 2], ..PartitionImage::default() };
@@ -43,7 +43,7 @@ impl Cluster {
         self.nodes[node].partition.advance(&mut self.out);
     }
 
-    /// The leader writes one record, whose value and waiter have the next number.
+    /// Appends one record on the leader. The record's value and its waiter use the next number.
     fn produce(&mut self, acks: Acks) {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.push(1000, None, Some(&self.produced.to_be_bytes()), &[]);
@@ -57,7 +57,7 @@ impl Cluster {
         self.write(leader);
     }
 
-    /// One round trip for one batch, if the node has a fetch to send. Nothing is written yet.
+    /// Fetches one batch for `node`, if it has a fetch to send. The batch is not written yet.
     fn fetch(&mut self, node: usize) {
         let Some(position) = self.nodes[node].partition.next_fetch() else { return };
         let [leader, follower] =
@@ -103,7 +103,7 @@ impl Cluster {
         self.out.acknowledged.drain(..).map(|(_, code)| code).collect()
     }
 
-    /// Lets all catch up, compares their files, and returns the numbers of the records.
+    /// Lets all replicas catch up, compares their files, and returns the records' numbers.
     fn converge(&mut self) -> Vec<u32> {
         self.catch_up(&ALL);
         let mut bytes = self.nodes[0].segment();

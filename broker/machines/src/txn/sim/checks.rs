@@ -62,7 +62,7 @@ impl World {
         assert_eq!(states(&self.replayed(last.into_values())), live, "compacted");
     }
 
-    /// The producers are gone; what they left is brought to its end.
+    /// Stops all producers, and runs until their remaining transactions have ended.
     pub(super) fn drain(&mut self) {
         self.producers.iter_mut().for_each(|producer| producer.dead = true);
         for _ in 0..200_000 {
@@ -109,7 +109,7 @@ fn key_of(record: &TransactionRecord) -> &str {
     }
 }
 
-/// What the log keeps of a machine's state.
+/// Returns the part of a coordinator's state that the log stores.
 fn states(machine: &Transactions) -> BTreeMap<String, Transaction> {
     let kept =
         |at: &Transaction| Transaction { last_producer_epoch: NO_PRODUCER_EPOCH, ..at.clone() };

@@ -1,9 +1,9 @@
-//! Random histories of producers and their coordinator; one seed decides everything.
+//! Seeded simulation of transactional producers and their coordinator.
 //!
 //! ```text
 //! producers   instances of a few transactional ids: they crash, stall, retry, lose replies
 //! world       the coordinator over a log that loses its unflushed tail, requests in any order
-//! partitions  what leaders do: verify, append, write markers by Kafka's epoch rules
+//! partitions  the partition leaders: they verify, append and write markers by Kafka's epoch rules
 //! checks      crashes, and the invariants
 //! ```
 //!
@@ -24,7 +24,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use world::{Figures, World};
 
-/// Seeds of a plain `cargo test`.
+/// The number of seeds that a plain `cargo test` runs.
 const SEEDS_DEFAULT: u64 = 300;
 
 fn number(name: &str) -> Option<u64> {

@@ -1,4 +1,4 @@
-//! The partitions that transactions write to, by Kafka's rules, in memory.
+//! An in-memory model of the partitions that transactions write to. It follows Kafka's rules.
 
 use std::collections::BTreeMap;
 
@@ -7,25 +7,25 @@ use ringlog_wire::error::ErrorCode;
 /// Topic and number of each partition.
 pub(super) const PARTITIONS: [(&str, i32); 5] =
     [("a", 0), ("a", 1), ("b", 0), ("__consumer_offsets", 3), ("gone", 0)];
-/// The one whose topic may be deleted.
+/// The index of the partition whose topic may be deleted.
 pub(super) const DELETED: usize = 4;
-/// The one that is a group's offsets.
+/// The index of the partition that stores a group's offsets.
 pub(super) const OFFSETS: usize = 3;
 
-/// A record that a producer wants written.
+/// A record that a producer wants to write.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Write {
     pub(super) partition: usize,
     pub(super) producer_id: i64,
     pub(super) producer_epoch: i16,
-    /// The transaction, counted over all producers.
+    /// The transaction's number, which is unique across all producers.
     pub(super) txn: usize,
     pub(super) second: bool,
-    /// Markers of the producer when the verification began: one since then makes it void.
+    /// The producer's marker count when verification began. A later marker voids the verification.
     pub(super) guard: usize,
 }
 
-/// What a partition knows of a producer id.
+/// A partition's state for one producer id.
 #[derive(Default)]
 struct ProducerState {
     epoch: i16,
@@ -37,12 +37,12 @@ struct ProducerState {
 #[derive(Default)]
 pub(super) struct Partition {
     producers: BTreeMap<i64, ProducerState>,
-    /// By transaction: how it was decided here; nothing yet while it is open.
+    /// Whether each transaction was committed in this partition, or `None` while it is open.
     pub(super) decided: BTreeMap<usize, Option<bool>>,
     pub(super) deleted: bool,
 }
 
-/// A marker on its way.
+/// A marker in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Marker {
     pub(super) transactional_id: String,
@@ -55,7 +55,7 @@ pub(super) struct Marker {
 }
 
 impl Partition {
-    /// True when the producer's transaction is open here, so that nobody needs to be asked.
+    /// Whether the producer's transaction is already open here, so that no verification is needed.
     pub(super) fn is_open_for(&self, write: &Write) -> bool {
         let state = self.producers.get(&write.producer_id);
         state.is_some_and(|state| state.open.is_some() && state.epoch == write.producer_epoch)

@@ -1,4 +1,4 @@
-//! Producers: instances of transactional ids, which do what Kafka's client does.
+//! Simulated producers. Each is an instance of a transactional id and behaves like Kafka's client.
 
 use ringlog_storage::sim::Random;
 use ringlog_wire::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
@@ -13,13 +13,13 @@ use super::partitions::{OFFSETS, PARTITIONS, Write};
 use crate::coordinator::Ticket;
 use crate::txn::Event;
 
-/// After how long a transaction is given up, in milliseconds.
+/// The transaction timeout, in milliseconds.
 pub(super) const TIMEOUT_MS: i32 = 400;
 
-/// What a request asks for.
+/// The kind of a producer's request.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum What {
-    /// An id and epoch; `recovers` when the producer has one and goes on with it.
+    /// InitProducerId. If `recovers` is set, the producer sends its current id and epoch.
     Init {
         recovers: bool,
     },
@@ -47,10 +47,10 @@ struct Txn {
     committed: bool,
 }
 
-/// One instance.
+/// One instance of a transactional id.
 pub(super) struct Producer {
     pub(super) id: usize,
-    /// It speaks the second transaction version.
+    /// Whether the producer uses transaction version 2.
     pub(super) second: bool,
     pub(super) waits_for: Option<Ticket>,
     pub(super) dead: bool,
@@ -80,7 +80,7 @@ impl Producer {
         }
     }
 
-    /// What it asks for next.
+    /// Chooses the producer's next request.
     pub(super) fn next(&mut self, rng: &mut Random, txns: &mut usize) -> What {
         if !self.has_identity {
             return What::Init { recovers: self.recovers };
@@ -112,7 +112,7 @@ impl Producer {
         }
     }
 
-    /// The request to the coordinator.
+    /// Builds the coordinator event for a request.
     pub(super) fn event(&self, to: Ticket, what: What) -> Event {
         let transactional_id = id_name(self.id);
         let (producer_id, producer_epoch) = (self.producer_id, self.producer_epoch);
@@ -173,7 +173,7 @@ impl Producer {
         }
     }
 
-    /// The answer has come.
+    /// Handles the response to a request.
     pub(super) fn told(
         &mut self,
         rng: &mut Random,
@@ -215,7 +215,7 @@ impl Producer {
                     (txn.at, txn.committed) = (txn.steps.len(), false);
                 }
             }
-            // Fenced, it seems; an instance may ask whether it may go on, once.
+            // The producer seems to be fenced. It may try InitProducerId once to recover.
             (_, What::Init { .. }) => self.dead = true,
             _ if rng.chance(1, 2) => (self.has_identity, self.recovers) = (false, true),
             _ => self.dead = true,

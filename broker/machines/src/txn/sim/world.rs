@@ -17,7 +17,7 @@ const IDS: usize = 3;
 const LIVE_MAX: usize = 6;
 const TICKS: usize = 2000;
 
-/// What happened.
+/// Counts the events of a simulation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Figures {
     pub(super) commits: usize,
@@ -44,7 +44,7 @@ impl Figures {
         self.waits += other.waits;
     }
 
-    /// A simulation in which something never happens proves nothing about it.
+    /// Asserts that every kind of event occurred often. Otherwise the simulation proves little.
     pub(super) fn assert_everything_happened(&self) {
         let Figures { commits, aborts, writes, fenced, .. } = self;
         assert!(*commits > 1000 && *aborts > 1000 && *writes > 1000 && *fenced > 100, "{self:?}");
@@ -60,7 +60,7 @@ pub(super) struct SentRequest {
     pub(super) what: What,
     pub(super) stepped: bool,
     pub(super) answered: bool,
-    /// Another instance had its answer before the coordinator saw this.
+    /// A newer instance was initialized before the coordinator saw this request.
     pub(super) zombie: bool,
 }
 
@@ -160,7 +160,7 @@ impl World {
     }
 
     fn begin_producer(&mut self, id: usize) {
-        // The instance before it is gone, or does not know that it should be.
+        // The previous instance either dies or keeps running as a zombie.
         if self.rng.chance(1, 2) {
             self.producers.iter_mut().filter(|old| old.id == id).for_each(|old| old.dead = true);
         }
@@ -181,8 +181,8 @@ impl World {
         if let Some(ticket) = producer.waits_for {
             if self.rng.chance(1, 6) {
                 producer.waits_for = None;
-                // The second version stands a request that comes after its retry; in the first,
-                // the closed connection must have taken it along.
+                // Transaction version 2 tolerates a request that arrives after its retry. Version 1
+                // relies on the closed connection dropping the request.
                 if !producer.second {
                     let dropped = self.requests.extract_if(.., |(to, _)| *to == ticket);
                     dropped.for_each(|(to, _)| self.asked[to.0 as usize].answered = true);
@@ -336,7 +336,7 @@ impl World {
             result = self.partitions[marker.partition].mark(&marker);
         }
         if failure {
-            // It may have been written all the same.
+            // The marker may have been written despite the timeout.
             self.figures.failed_markers += 1;
             result = ErrorCode::RequestTimedOut;
         }
@@ -375,7 +375,7 @@ impl World {
 
     fn delete_topic(&mut self) {
         self.partitions[DELETED].deleted = true;
-        // Whoever asks later learns it from the markers' results.
+        // Without this event, the coordinator learns of the deletion from the markers' results.
         if self.rng.chance(1, 2) {
             self.step(Event::TopicsDeleted { topics: vec!["gone".to_owned()] });
         }

@@ -102,7 +102,7 @@ fn rule_34_a_leader_that_came_early_waits_for_the_markers() {
     let goes_on = "t: CompleteCommit 100/6 [] v2; t: Ongoing 100/6 [b-0 b-1] v2; \
                    Verify b-0:NONE b-1:NONE";
     assert_eq!(told, goes_on);
-    // It does not wait for ever.
+    // A waiting request times out.
     fixture.end(5, (PID, 6), true);
     assert_eq!(fixture.verify((PID, 7), &[("b", 0)], true), "");
     let before_ms = fixture.now_ms;
@@ -146,8 +146,8 @@ fn rule_37_one_bad_partition_and_none_is_added() {
     assert_eq!(told, expected);
 }
 
-/// As many unknown partitions as a request may have, of a topic with the longest name: each is
-/// found at once, and the name is not copied for each.
+/// The request has the maximum number of unknown partitions and the longest topic name. Each lookup
+/// must be fast, and the name must not be copied for each partition.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "what takes minutes is told from what takes none")]
 fn rule_37_many_bad_partitions_take_no_time() {
@@ -191,7 +191,7 @@ fn rule_40_a_groups_offsets_are_a_partition_of_the_transaction() {
         (State::CompleteAbort, begins),
     ];
     check(&table, at, |fixture| fixture.add_offsets(3, (PID, 5)));
-    // They end like any other, by a marker: after a commit, an abort, a timeout.
+    // The offsets partition gets a marker like any other, after a commit, an abort or a timeout.
     let all = "[__consumer_offsets-12 a-0]";
     let mut fixture = Fixture::of(at(State::Ongoing));
     fixture.add_offsets(3, (PID, 5));

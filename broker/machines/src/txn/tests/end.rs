@@ -8,7 +8,7 @@ const FENCED: &str = "EndTxn PRODUCER_FENCED -1/-1";
 const STATE: &str = "EndTxn INVALID_TXN_STATE -1/-1";
 const WAITS: &str = "EndTxn CONCURRENT_TRANSACTIONS -1/-1";
 
-/// A table's rows for the six states.
+/// Pairs each of the six states with its expected outcome.
 fn rows(outcomes: [&str; 6]) -> Vec<(State, &str)> {
     ALL.into_iter().zip(outcomes).collect()
 }
@@ -35,13 +35,13 @@ fn rule_34_the_second_version_bumps_the_epoch_of_each_transaction() {
                    EndTxn NONE 100/6";
     let aborts = "t: PrepareAbort 100/6 [a-0] v2; markers abort t 100/6 v2 [a-0]; \
                   EndTxn NONE 100/6";
-    // An abort of nothing is done at once.
+    // An abort without an open transaction completes at once.
     let bumps = "t: PrepareAbort 100/6 [] v2; t: CompleteAbort 100/6 [] v2; EndTxn NONE 100/6";
     let commit = rows([STATE, commits, WAITS, WAITS, STATE, STATE]);
     check(&commit, second, |fixture| fixture.end(5, (PID, 5), true));
     let abort = rows([bumps, aborts, WAITS, WAITS, bumps, bumps]);
     check(&abort, second, |fixture| fixture.end(5, (PID, 5), false));
-    // Whichever version began it: the request's decides.
+    // The version of the EndTxn request decides, whichever version began the transaction.
     check(&commit, at, |fixture| fixture.end(5, (PID, 5), true));
 }
 
@@ -56,7 +56,7 @@ fn rule_34_a_retry_is_known_by_its_epoch() {
     for epoch in [3, 6] {
         check(&fenced, second, |fixture| fixture.end(5, (PID, epoch), true));
     }
-    // An end of the first version gave no epoch: this one is of the instance before.
+    // Transaction version 1 does not bump the epoch, so this epoch belongs to an older instance.
     for committed in [true, false] {
         check(&fenced, at, |fixture| fixture.end(5, (PID, 4), committed));
     }

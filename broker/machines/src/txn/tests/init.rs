@@ -89,7 +89,7 @@ fn rule_32_the_client_that_waited_gets_the_epoch_after_the_abort() {
     let done = fixture.written((PID, 6), ("a", 0), ErrorCode::None);
     assert_eq!(done, "t: CompleteAbort 100/6 [] v2");
     assert_eq!(fixture.init(5, None), "t: Empty 100/7 [] v2; InitProducerId NONE 100/7");
-    // The instance before it is fenced, whatever it does.
+    // Every request of the previous instance is fenced.
     assert_eq!(fixture.init(5, Some((PID, 5))), "InitProducerId PRODUCER_FENCED -1/-1");
     assert_eq!(fixture.end(5, (PID, 5), true), "EndTxn PRODUCER_FENCED -1/-1");
     assert_eq!(fixture.end(4, (PID, 5), true), "EndTxn PRODUCER_FENCED -1/-1");
@@ -117,10 +117,10 @@ fn rule_30_kip_360_a_producer_goes_on_after_an_error() {
     assert_eq!(fixture.init(5, Some((PID, 5))), bumped);
     assert_eq!(fixture.init(5, Some((PID, 5))), bumped, "the answer was lost");
     assert_eq!(fixture.init(5, Some((PID, 4))), fenced);
-    // Another instance: the epoch of before is of no use any more.
+    // Once another instance has initialized, the previous epoch is fenced.
     assert_eq!(fixture.init(5, None), "t: Empty 100/7 [] v0; InitProducerId NONE 100/7");
     assert_eq!(fixture.init(5, Some((PID, 6))), fenced);
-    // The id is not known: the producer gets a new one.
+    // If the transactional id is unknown, the producer gets a new producer id.
     let fresh = "t: Empty 200/0 [] v0; InitProducerId NONE 200/0";
     assert_eq!(Fixture::new().init(5, Some((PID, 5))), fresh);
 }
@@ -147,7 +147,7 @@ fn rule_30_used_up_epochs_give_a_new_id() {
         let mut fixture = Fixture::of(exhausted(State::CompleteCommit));
         assert_eq!(fixture.init(5, expected), rotated);
     }
-    // The answer with the new id was lost: the same again, as long as nobody else came.
+    // The response with the new id was lost. A retry gets that id unless another instance started.
     let mut fixture = Fixture::of(exhausted(State::Empty));
     assert_eq!(fixture.init(5, Some((PID, last))), rotated);
     let again = "t: Empty 200/0 [] v0; InitProducerId NONE 200/0";
@@ -156,11 +156,11 @@ fn rule_30_used_up_epochs_give_a_new_id() {
     let mut fixture = Fixture::of(exhausted(State::Empty));
     assert_eq!(fixture.init(5, None), rotated);
     assert_eq!(fixture.init(5, Some((PID, last))), "InitProducerId PRODUCER_FENCED -1/-1");
-    // No id at hand: nothing has changed.
+    // If no producer id is available, the request fails and changes nothing.
     let mut fixture = Fixture::of(exhausted(State::Empty));
     fixture.ids.clear();
     assert_eq!(fixture.init(5, None), "InitProducerId COORDINATOR_LOAD_IN_PROGRESS -1/-1");
-    // One epoch is left to fence the last of the others with; it is given to nobody.
+    // 32766 is the last epoch that a producer gets. 32767 is reserved for fencing that producer.
     let mut fixture = Fixture::of(Transaction { producer_epoch: i16::MAX - 2, ..at(State::Empty) });
     let max = "t: Empty 100/32766 [] v0; InitProducerId NONE 100/32766";
     assert_eq!(fixture.init(5, None), max);
@@ -176,7 +176,7 @@ fn rule_32_a_fence_at_the_last_epoch_rotates_the_id() {
     assert_eq!(fixture.init(5, None), aborts);
     let done = fixture.written((PID, i16::MAX), ("a", 0), ErrorCode::None);
     assert_eq!(done, "t: CompleteAbort 200/0 [] v2 before 100");
-    // The producer that was aborted asks late, and is told how it goes on.
+    // The aborted producer sends a late request, and receives the new id and epoch.
     assert_eq!(fixture.end(5, (PID, i16::MAX - 1), false), "EndTxn NONE 200/0");
     let goes_on = "t: Empty 200/0 [] v2; InitProducerId NONE 200/0";
     assert_eq!(fixture.init(5, Some((PID, i16::MAX - 1))), goes_on);

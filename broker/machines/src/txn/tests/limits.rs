@@ -101,7 +101,7 @@ fn records_that_cannot_be_are_refused_and_strange_ones_read_over() {
     fixture.check_replayed();
 }
 
-/// What Kafka 4.3 writes, byte by byte.
+/// The expected bytes are those that Kafka 4.3 writes.
 #[test]
 fn records_are_kafkas_bytes() {
     let ongoing = Transaction { start_ms: 2, update_ms: 3, ..second(State::Ongoing) };
@@ -122,14 +122,14 @@ fn records_are_kafkas_bytes() {
     expected.extend(b"\x02\x02a\x02\0\0\0\0\0");
     expected.extend(3i64.to_be_bytes());
     expected.extend(2i64.to_be_bytes());
-    // Tags: previous id, next id, client's version.
+    // Tagged fields: previous producer id, next producer id, client transaction version.
     expected.extend(b"\x03\x00\x08");
     expected.extend(100i64.to_be_bytes());
     expected.extend(b"\x01\x08");
     expected.extend(200i64.to_be_bytes());
     expected.extend(b"\x02\x02\0\x02");
     assert_eq!(value, expected);
-    // Before the first transaction the partitions are null; after one, a list.
+    // The partition list is null before the first transaction, and empty after a transaction.
     for (state, partitions) in [(State::Empty, 0), (State::CompleteAbort, 1)] {
         value.clear();
         record_of("t", &at(state)).encode(&mut Vec::new(), &mut value);

@@ -1,10 +1,10 @@
-//! Markers.
+//! Writing transaction markers, and handling the results.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
 
-/// A committed transaction of three partitions, its markers on their way.
+/// A committed transaction of three partitions whose markers are in flight.
 fn committed() -> Fixture {
     let mut fixture = Fixture::of(second(State::Ongoing));
     fixture.verify((PID, 5), &[("a", 1), ("b", 0)], true);
@@ -84,7 +84,7 @@ fn a_partition_whose_topic_is_gone_needs_no_marker() {
     let topics = vec!["a".to_owned(), "c".to_owned()];
     let done = fixture.step(Event::TopicsDeleted { topics });
     assert_eq!(done, "t: CompleteCommit 100/6 [] v2");
-    // No deletion was announced, so the first failure may be a shard that lags behind.
+    // No deletion was announced, so the first failure may come from a shard with stale metadata.
     let mut fixture = committed();
     fixture.written((PID, 6), ("b", 0), ErrorCode::None);
     fixture.written((PID, 6), ("a", 0), ErrorCode::None);
@@ -134,7 +134,7 @@ fn rule_35_a_restart_sends_every_marker_again() {
         let output = fixture.machine.loaded(START_MS, 7);
         assert_eq!(fixture.tell(output), expected, "{transaction:?}");
     }
-    // One without partitions is complete as soon as time goes on.
+    // A prepared transaction without partitions completes at the next run of the timer.
     let nothing = Transaction { partitions: Default::default(), ..second(State::PrepareAbort) };
     assert_eq!(Fixture::of(nothing).ring_now(), "t: CompleteAbort 100/5 [] v2");
 }

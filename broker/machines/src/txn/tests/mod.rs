@@ -44,7 +44,7 @@ const ALL: [State; 6] = [
 struct Fixture {
     machine: Transactions,
     now_ms: i64,
-    /// Producer ids at hand, the next one last.
+    /// The available producer ids. The last one is used next.
     ids: Vec<i64>,
     log: Vec<TransactionRecord>,
 }
@@ -66,13 +66,13 @@ impl Fixture {
         fixture
     }
 
-    /// Learns of an id, and that its markers are on their way.
+    /// Loads a transactional id as if from the log. Its markers, if any, are then in flight.
     fn know(&mut self, id: &str, transaction: Transaction) {
         let last_producer_epoch = transaction.last_producer_epoch;
         let record = record_of(id, &transaction);
         self.log.push(record.clone());
         self.machine.replay(record).expect("a state");
-        // Not in the log, and still to be tested.
+        // The log does not store this field, but tests need to set it.
         let entry = self.machine.entries.get_mut(id).expect("it is known");
         entry.transaction.last_producer_epoch = last_producer_epoch;
         self.machine.loaded(self.now_ms, 7);
@@ -84,7 +84,7 @@ impl Fixture {
         self.tell(output)
     }
 
-    /// Lets time go on until the next deadline, and says what happens then.
+    /// Advances the clock to the next deadline, and returns the outcome as text.
     fn ring(&mut self) -> String {
         self.now_ms = self.now_ms.max(self.machine.next_deadline_ms().expect("a deadline"));
         self.ring_now()
@@ -105,7 +105,7 @@ impl Fixture {
         told
     }
 
-    /// What the log says is what is so.
+    /// Asserts that replaying the log reproduces the coordinator's state.
     fn check_replayed(&self) {
         let mut replayed = Transactions::new(TxnConfig::default());
         for record in &self.log {
@@ -209,7 +209,7 @@ fn adding(version: i16, claim: (i64, i16), wanted: &[(&str, i32)], verify_only: 
     Event::AddPartitions { to: TICKET, version, transaction, refused: Default::default() }
 }
 
-/// "t" in a state, with epoch 5, and with partition a-0 where it can have one.
+/// The transaction of "t" in `state`, with epoch 5. It has partition a-0 if the state allows that.
 fn at(state: State) -> Transaction {
     let has_partitions = state == State::Ongoing || state.is_prepared();
     Transaction {
@@ -304,7 +304,7 @@ fn show_response(response: &Response) -> String {
     }
 }
 
-/// Checks a table: for each state, what one event comes to.
+/// Applies `event` in each state of `table`, and compares the outcome with the table's text.
 fn check(
     table: &[(State, &str)],
     of: impl Fn(State) -> Transaction,

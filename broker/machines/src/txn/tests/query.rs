@@ -91,7 +91,7 @@ fn rule_43_transactions_are_listed_by_what_is_asked_for() {
     check(Filters { producer_ids: [4, 0, 77].into(), ..none.clone() }, "t0 t4");
     check(Filters { duration_ms: Some(-1), ..none.clone() }, all);
     check(Filters { duration_ms: Some(499), ..none.clone() }, all);
-    // As Kafka has it: what has not begun is older than anything.
+    // As in Kafka, a transaction that has never begun matches every duration filter.
     check(Filters { duration_ms: Some(500), ..none.clone() }, "t0");
     let even = IdFilter(Arc::new(|id| id.ends_with(['0', '2', '4'])));
     let even = Filters { id: Some(even), producer_ids: [2, 3].into(), ..none };

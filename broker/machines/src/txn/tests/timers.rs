@@ -9,9 +9,9 @@ fn rule_42_a_transaction_that_is_not_ended_is_aborted() {
     let mut fixture = Fixture::of(second(State::Ongoing));
     let aborts = "t: PrepareAbort 100/6 [a-0] v2; markers abort t 100/6 v2 [a-0]";
     assert_eq!(fixture.ring(), aborts);
-    // At the first pass after the timeout: passes are every ten seconds.
+    // The abort happens at the first check after the timeout. Checks run every 10 seconds.
     assert_eq!(fixture.now_ms, START_MS + 70_000);
-    // Its producer may go on (second version), with the epoch that the abort has made.
+    // In transaction version 2, the producer may continue with the epoch that the abort set.
     assert_eq!(fixture.end(5, (PID, 5), true), "EndTxn CONCURRENT_TRANSACTIONS -1/-1");
     fixture.written((PID, 6), ("a", 0), ErrorCode::None);
     assert_eq!(fixture.end(5, (PID, 5), true), "EndTxn INVALID_TXN_STATE -1/-1");
@@ -43,7 +43,7 @@ fn rule_42_the_timeout_counts_from_the_first_partition() {
     fixture.now_ms += 30_000;
     fixture.add(3, (PID, 5), &[("a", 1)]);
     assert_eq!(fixture.machine.next_deadline_ms(), Some(START_MS + 100_000));
-    // At its very end it may still be committed.
+    // The transaction can still be committed just before the check that would abort it.
     fixture.now_ms = START_MS + 99_999;
     assert_eq!(fixture.ring_now(), "");
     assert!(fixture.end(4, (PID, 5), true).ends_with("EndTxn NONE -1/-1"));
@@ -75,7 +75,7 @@ fn rule_42_an_idle_id_is_forgotten() {
     const WEEK_MS: i64 = 7 * 24 * 3_600_000;
     for state in [State::Empty, State::CompleteCommit, State::CompleteAbort] {
         let mut fixture = Fixture::of(at(state));
-        // Passes are every hour.
+        // The expiry check runs every hour.
         let hour_ms = 3_600_000;
         let due_ms = (START_MS + WEEK_MS + hour_ms - 1) / hour_ms * hour_ms;
         fixture.now_ms = due_ms - 1;

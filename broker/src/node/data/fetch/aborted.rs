@@ -123,7 +123,11 @@ impl Fetches {
             Err(code) => {
                 if code == ErrorCode::KafkaStorageError && cx.lines.allow() {
                     let path = plan.path.display();
-                    tracing::error!(index = %path, %code, "no index of aborted transactions");
+                    tracing::error!(
+                        index = %path,
+                        %code,
+                        "the index of aborted transactions cannot be read"
+                    );
                 }
                 Err(code)
             }

@@ -45,7 +45,13 @@ pub(super) fn admit(
                 && cx.lines.allow()
             {
                 let (dir, end) = (partition.log.dir().display(), partition.log.end_offset());
-                tracing::error!(%dir, replica_id, offset, end, "a replica claims too much");
+                tracing::error!(
+                    %dir,
+                    replica_id,
+                    offset,
+                    end,
+                    "a follower's log diverges from the leader's within the current leader epoch"
+                );
             }
             cx.logs.touch(slot);
         }

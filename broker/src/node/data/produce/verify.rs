@@ -64,7 +64,7 @@ fn refusal_of(code: ErrorCode, version: i16) -> ProduceError {
         }
         // Clients with transaction version 2 expect this error while the previous transaction ends.
         ConcurrentTransactions if version < VERSION_2_FROM => {
-            (NotEnoughReplicas, "The transaction before is being ended.").into()
+            (NotEnoughReplicas, "The previous transaction is still being completed.").into()
         }
         ProducerFenced => (InvalidProducerEpoch, "The producer is fenced.").into(),
         TransactionAbortable if version < ABORTABLE_FROM => {
@@ -86,7 +86,7 @@ impl Produces {
         batch: Unverified,
     ) -> Result<(), ProduceError> {
         if self.verifying_bytes + batch.records.len() > VERIFYING_BYTES_MAX {
-            let why = "Too much waits for transactions' coordinators.";
+            let why = "Too many batches are waiting for transaction verification.";
             return Err((ErrorCode::NotEnoughReplicas, why).into());
         }
         self.verifying_bytes += batch.records.len();

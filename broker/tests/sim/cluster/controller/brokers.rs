@@ -18,7 +18,7 @@ use ringlog_wire::records::{
 
 use super::{CLUSTER_ID, Controller, VERSION_OF_DIRECTORIES};
 
-/// `broker.session.timeout.ms` under random faults: shorter than the longest faults.
+/// `broker.session.timeout.ms` in runs with random faults. The longest faults outlast it.
 pub const SESSION_TIMEOUT: Duration = Duration::from_millis(2500);
 
 #[derive(Default)]
@@ -26,14 +26,14 @@ pub struct Registration {
     pub record: RegisterBrokerRecord,
     record_offset: i64,
     session_end: Duration,
-    /// When it was last fenced.
+    /// When the broker was last fenced.
     pub fenced_at: Duration,
     reported_offset: i64,
-    /// What all active brokers must have applied before this one may stop.
+    /// The metadata offset that all active brokers must apply before this broker may shut down.
     shutdown_offset: Option<i64>,
-    /// The last record that took a leadership from it.
+    /// The offset of the last record that removed this broker as a partition's leader.
     pub(super) deposed_offset: i64,
-    /// When it reported to have applied that record.
+    /// When the broker first reported that it had applied the record at `deposed_offset`.
     pub informed: Option<Duration>,
 }
 
@@ -186,7 +186,7 @@ impl Controller {
         }
     }
 
-    /// Fences one broker whose session has ended.
+    /// Fences one broker whose session has expired.
     pub(super) fn expire_session(&mut self) {
         let has_expired =
             |it: &&Registration| !it.record.fenced && it.session_end <= sim::elapsed();
@@ -195,8 +195,9 @@ impl Controller {
         }
     }
 
-    /// Another controller takes over, which knows only what is in the log. The old one serves for
-    /// `span` more, and has uncommitted records that no broker can apply unnoticed.
+    /// Fails over to another controller, which knows only the state in the log. The old leader
+    /// keeps serving for `span`. Its uncommitted records delete all topics, so that the test fails
+    /// visibly if a broker applies them.
     pub fn fail_over(&mut self, span: Duration) {
         let tail: Vec<_> =
             self.topics.keys().map(|&topic_id| RemoveTopicRecord { topic_id }.into()).collect();

@@ -1,8 +1,8 @@
 //! A model of Apache Kafka's controllers, written from `broker/KRAFT.md` B, C and D6. It speaks the
-//! real protocol and writes real records, but shares no decision with the broker's code.
+//! real protocol and writes real records, but shares no decision logic with the broker's code.
 //!
-//! Absent on purpose: consensus. The three controllers share one log, in which a decision is
-//! committed at once. What a broker can see of a real quorum is imitated in [`quorum`].
+//! The model omits consensus on purpose. The 3 controllers share one log, and every decision is
+//! committed immediately. [`quorum`] imitates the effects of a real quorum that a broker can see.
 
 mod brokers;
 mod partitions;
@@ -26,13 +26,13 @@ pub const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
 pub const REPLICAS: usize = 3;
 pub const MIN_ISR: usize = 2;
 
-/// The metadata version from which a shrinking ISR keeps its leader epoch.
+/// The first metadata version in which shrinking the ISR does not bump the leader epoch.
 const VERSION_KEEPING_EPOCHS: i16 = 12;
-/// The metadata version from which controllers answer DescribeCluster.
+/// The first metadata version in which controllers answer DescribeCluster.
 pub const VERSION_DESCRIBING: i16 = 15;
-/// The metadata version from which directories are recorded.
+/// The first metadata version that records the log directory of each replica.
 const VERSION_OF_DIRECTORIES: i16 = 17;
-/// The metadata version from which there are eligible leader replicas (ELR).
+/// The first metadata version with eligible leader replicas (ELR).
 const VERSION_OF_ELR: i16 = 23;
 
 pub struct Topic {
@@ -55,12 +55,12 @@ pub struct Controller {
     pub session_timeout: Duration,
     pub brokers: BTreeMap<i32, brokers::Registration>,
     pub topics: BTreeMap<Uuid, Topic>,
-    /// The broker that may have lost data. It stands for the comparison of logs by which an
-    /// operator picks a leader when no replica is eligible, and is used for nothing else.
+    /// The broker that may have lost data. When no replica is eligible, the election avoids this
+    /// broker, as an operator would after comparing the logs.
     pub damaged: Option<i32>,
     pub quorum: quorum::Quorum,
     next_producer_id: i64,
-    /// The records of the decision that is being made.
+    /// The uncommitted records of the current decision.
     pending: Vec<MetadataRecord>,
     /// Records that the model does not interpret, but keeps in its snapshots.
     lasting: Vec<MetadataRecord>,
@@ -68,7 +68,7 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// The controllers of a new cluster, of a release that the seed picks.
+    /// Creates the controllers of a new cluster, with a random metadata version.
     pub fn draw() -> Controller {
         let mut random = sim::random();
         let is_modern = random.percent(75);
@@ -77,7 +77,7 @@ impl Controller {
         Controller::new(metadata_version, SESSION_TIMEOUT)
     }
 
-    /// The controllers of a new cluster.
+    /// Creates the controllers of a new cluster.
     pub fn new(metadata_version: i16, session_timeout: Duration) -> Controller {
         tracing::info!(metadata_version);
         let mut controller = Controller {
@@ -114,7 +114,7 @@ impl Controller {
         features
     }
 
-    /// The whole state, as a snapshot has it.
+    /// The records that make up a snapshot of the current state.
     fn all_records(&self) -> Vec<MetadataRecord> {
         let feature = |(name, feature_level): (&str, i16)| {
             FeatureLevelRecord { name: name.into(), feature_level }.into()
@@ -150,7 +150,7 @@ impl Controller {
         self.quorum.end_offset() + self.pending.len() as i64
     }
 
-    /// Adds a record to the decision that is being made.
+    /// Adds a record to the current decision.
     pub fn write(&mut self, record: impl Into<MetadataRecord>) {
         let record = record.into();
         tracing::trace!(offset = self.next_offset(), ?record);
@@ -167,7 +167,7 @@ impl Controller {
         }
     }
 
-    /// Raises the metadata version by one, unless that begins to record directories.
+    /// Raises the metadata version by 1, except from 33 or to [`VERSION_OF_DIRECTORIES`].
     pub fn upgrade(&mut self) {
         if ![VERSION_OF_DIRECTORIES - 1, 33].contains(&self.metadata_version) {
             self.metadata_version += 1;

@@ -25,7 +25,7 @@ fn has(list: &Option<Vec<i32>>, id: &i32) -> bool {
     list.as_ref().is_some_and(|it| it.contains(id))
 }
 
-/// Ends a reassignment whose new replicas are in sync.
+/// Completes the partition's reassignment if all target replicas are in sync.
 fn complete_reassignment(partition: &mut PartitionRecord) {
     let PartitionRecord { replicas, directories, isr, adding_replicas, removing_replicas, .. } =
         partition;
@@ -72,8 +72,8 @@ impl Controller {
         }
     }
 
-    /// Writes the change to `new`, with all that follows from it. The broker `unclean` has not
-    /// proven that it still has its records.
+    /// Changes a partition to `new`, updates its ELR and leader, and writes the record. `unclean`
+    /// is a broker that may have lost records, and is therefore left out of the ELR.
     fn change(&mut self, mut new: PartitionRecord, unclean: Option<i32>) -> PartitionRecord {
         let old = self.partition(new.topic_id, new.partition_id).expect("it exists");
         complete_reassignment(&mut new);
@@ -170,7 +170,7 @@ impl Controller {
         }
     }
 
-    /// Gives about half of the partitions to any member of their ISR.
+    /// Moves the leadership of about half of the partitions to a random member of their ISR.
     pub fn move_leaders(&mut self) {
         for partition in self.select(|it| it.isr.len() > 1 && sim::random().percent(50)) {
             let leader = self.random.pick(&partition.isr);
@@ -178,14 +178,14 @@ impl Controller {
         }
     }
 
-    /// Makes `leader` the leader of every partition of a topic in whose ISR it is.
+    /// Makes `leader` the leader of each partition of `topic` whose ISR contains it.
     pub fn move_leaders_to(&mut self, topic: Uuid, leader: i32) {
         for partition in self.select(|it| it.topic_id == topic && it.isr.contains(&leader)) {
             self.change(PartitionRecord { leader, ..partition }, None);
         }
     }
 
-    /// Gives the clients' partitions to replicas that are not in sync, where there are any.
+    /// Elects out-of-sync replicas as leaders for some partitions of non-internal topics.
     pub fn elect_uncleanly(&mut self) {
         for old in self.select(|it| !self.topics[&it.topic_id].name.starts_with("__")) {
             let leader = self.random.pick(&old.replicas);
@@ -205,7 +205,7 @@ impl Controller {
         }
     }
 
-    /// Begins to move one replica each of some partitions to a broker that has none.
+    /// For some partitions, starts moving one replica to a broker that is not yet a replica.
     pub fn reassign(&mut self) {
         for mut partition in self.select(|_| sim::random().percent(40)) {
             let mut brokers = self.brokers.iter();
@@ -316,7 +316,7 @@ impl Controller {
         let (at, old) = (at.ok_or(ErrorCode::NotLeaderOrFollower)?, partition.clone());
         partition.directories[at] = directory;
         if old.leader == NO_LEADER && old.directories[at] != directory {
-            // Kafka's election in this request still sees the old directory.
+            // No leader is elected: Kafka's election in this request still sees the old directory.
             partition.partition_epoch += 1;
             self.write_change(&old, &partition);
             return Ok(());

@@ -27,7 +27,7 @@ struct Batch {
     bytes: Rc<[u8]>,
 }
 
-/// The log of a controller that takes itself for the leader.
+/// The log of a controller that believes it is the leader.
 #[derive(Clone, Default)]
 struct Log {
     leader: i32,
@@ -40,7 +40,7 @@ struct Log {
 
 pub struct Quorum {
     log: Log,
-    /// The previous leader's log, and when that controller learns of its successor.
+    /// The previous leader's log, and the time at which that controller learns of its successor.
     deposed: Option<(Log, Duration)>,
     pub appended: Rc<Signal>,
 }
@@ -84,7 +84,7 @@ fn data_batch(
 }
 
 impl Log {
-    /// Adds a batch of `count` records at the high watermark, and returns its end.
+    /// Adds a batch of `count` records at the high watermark, and returns its end offset.
     fn push(&mut self, count: usize, bytes: Vec<u8>) -> i64 {
         let end_offset = self.high_watermark + count as i64;
         self.batches.push(Batch { epoch: self.epoch, end_offset, bytes: bytes.into() });
@@ -131,7 +131,7 @@ impl Quorum {
         self.appended.notify();
     }
 
-    /// Elects another leader. The old one appends `tail`, and goes on serving for `span`.
+    /// Elects another leader. The old leader appends `tail` and keeps serving for `span`.
     pub(super) fn fail_over(&mut self, tail: &[MetadataRecord], version: i16, span: Duration) {
         let mut old = self.log.clone();
         if !tail.is_empty() {
@@ -146,7 +146,7 @@ impl Quorum {
         self.appended.notify();
     }
 
-    /// Replaces the snapshot, and perhaps deletes the log up to it.
+    /// Replaces the snapshot. In half of the cases, also deletes the log up to the snapshot.
     pub(super) fn take_snapshot(&mut self, records: &[MetadataRecord], version: i16) {
         let (epoch, end_offset) = (self.log.epoch, self.end_offset());
         let parts = [
@@ -164,7 +164,7 @@ impl Quorum {
         }
     }
 
-    /// For how much longer `voter` wrongly takes itself for the leader.
+    /// How much longer `voter` wrongly believes that it is the leader.
     pub(super) fn stale_for(&self, voter: i32) -> Option<Duration> {
         let (_, until) = self.deposed.as_ref().filter(|(log, _)| log.leader == voter)?;
         until.checked_sub(sim::elapsed())
@@ -174,7 +174,7 @@ impl Quorum {
         self.stale_for(voter).and(self.deposed.as_ref()).map_or(&self.log, |(log, _)| log)
     }
 
-    /// The answer to a fetch, and whether it is worth sending before the fetch's wait is over.
+    /// Returns the response to a fetch, and whether to send it without waiting for new records.
     pub(super) fn fetch(&self, voter: i32, asked: &FetchPartition) -> (PartitionData, bool) {
         let (log, offset) = (self.log_of(voter), asked.fetch_offset);
         let is_valid =
@@ -208,7 +208,7 @@ impl Quorum {
         (data, true)
     }
 
-    /// The answer to DescribeQuorum, as far as brokers read it.
+    /// The response to DescribeQuorum, with only the fields that brokers read.
     pub(super) fn describe(&self, voter: i32) -> DescribeQuorumResponse {
         let log = self.log_of(voter);
         let error_code = log.check_leader(voter, log.epoch);

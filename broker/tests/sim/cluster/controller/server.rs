@@ -1,4 +1,4 @@
-//! The controllers' listeners: frames, API versions, and which request goes where.
+//! The controllers' listeners: framing, API versions and request dispatch.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -24,7 +24,7 @@ use crate::cluster::Cluster;
 /// Longer than any simulation.
 const FOREVER: Duration = Duration::from_secs(3600);
 
-/// The APIs, each with its newest version in Kafka 3.3 if that has it.
+/// The supported APIs, each with its highest version in Kafka 3.3 (`None` if 3.3 lacks the API).
 const APIS: [(Api, Option<i16>); 14] = [
     (api::fetch::API, Some(13)),
     (api::broker_heartbeat::API, Some(0)),
@@ -81,7 +81,7 @@ impl Request<'_> {
         M::read(self.header.version, self.body).expect("protocol: a valid request")
     }
 
-    /// The frame of a response.
+    /// Encodes the response frame for this request.
     fn reply(&self, response: impl Message) -> Vec<u8> {
         let (RequestHeader { version, correlation_id, .. }, mut out) = (self.header, Vec::new());
         let start = header::begin_response(&self.api, version, correlation_id, &mut out);
@@ -95,7 +95,7 @@ impl Request<'_> {
 struct Voter {
     cluster: Rc<Cluster>,
     id: i32,
-    /// It has the API versions of Kafka 3.3.
+    /// Whether the controller offers only the API versions of Kafka 3.3.
     is_old: bool,
 }
 
@@ -161,7 +161,7 @@ impl Voter {
                 request.reply(FetchSnapshotResponse { topics, ..Default::default() })
             }
             _ => {
-                // A deposed leader cannot commit, so it answers only when it has resigned.
+                // A deposed leader cannot commit, so it responds only after it has resigned.
                 let stale_for = controller.borrow().quorum.stale_for(self.id);
                 if let Some(delay) = stale_for.or_else(|| self.cluster.request_delay()) {
                     sim::sleep(delay).await;
@@ -201,7 +201,7 @@ impl Voter {
 
     fn decide(&self, controller: &mut Controller, request: &Request<'_>) -> Vec<u8> {
         let is_active = controller.quorum.leader() == self.id;
-        // Replies with what the active controller decides, or with only an error code.
+        // The active controller replies with its decision. The others reply with NOT_CONTROLLER.
         macro_rules! reply {
             ($decision:expr) => {{
                 let result = if is_active { $decision } else { Err(ErrorCode::NotController) };
@@ -230,7 +230,7 @@ impl Voter {
         controller: &mut Controller,
         envelope: EnvelopeRequest,
     ) -> EnvelopeResponse {
-        // DefaultPrincipalData v0: type, name, not by a token, no tagged fields.
+        // DefaultPrincipalData v0: type, name, tokenAuthenticated = false, no tagged fields.
         let anonymous = b"\0\0\x05User\x0aANONYMOUS\0\0";
         let principal = envelope.request_principal.unwrap_or_default();
         assert_eq!(principal, anonymous, "protocol: the principal of an envelope");

@@ -1,4 +1,4 @@
-//! Creating, growing and deleting topics. Requests get three replicas for each partition.
+//! Creating, growing and deleting topics. Partitions created by a request get 3 replicas.
 
 use ringlog_shard::sim;
 use ringlog_wire::api::create_partitions::{
@@ -16,8 +16,8 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::{Controller, MIN_ISR, REPLICAS, Topic};
 
 impl Controller {
-    /// Unlike Kafka's, this controller creates no partition whose only in-sync replica could be
-    /// the damaged one.
+    /// Whether enough brokers are available for a new partition. Unlike Kafka, the model never
+    /// creates a partition whose only in-sync replica could be the broker that lost data.
     fn can_place(&self) -> bool {
         self.brokers.len() >= REPLICAS
             && self.brokers.values().filter(|it| it.is_active()).count() >= MIN_ISR
@@ -32,7 +32,7 @@ impl Controller {
         }
     }
 
-    /// Adds a partition to a topic. The first of the `replicas` leads it.
+    /// Adds a partition to a topic, with the first of `replicas` as its leader.
     pub fn add_partition(&mut self, topic_id: Uuid, replicas: Vec<i32>) {
         let directory = |id| self.brokers[id].record.log_dirs.clone();
         let partition = PartitionRecord {

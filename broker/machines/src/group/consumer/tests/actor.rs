@@ -1,4 +1,4 @@
-//! The clients of the simulated histories.
+//! The clients of the consumer group simulation.
 
 use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 use ringlog_wire::consumer_protocol::{
@@ -9,7 +9,7 @@ use super::*;
 
 pub(super) type Owned = BTreeSet<(Uuid, i32)>;
 
-/// A client.
+/// A simulated client.
 #[derive(Debug, Default)]
 pub(super) struct Actor {
     pub id: String,
@@ -17,18 +17,18 @@ pub(super) struct Actor {
     pub classic: bool,
     pub topics: Vec<String>,
     pub regex: String,
-    /// 0: it has to join.
+    /// The member epoch, or 0 if the client has to join.
     pub epoch: i32,
     pub owned: Owned,
-    /// What it was told last that it has.
+    /// The last assignment that the client received.
     pub told: Owned,
-    /// Its next heartbeat says everything: an answer was lost, or it has changed its mind.
+    /// The next heartbeat carries all fields, because a response was lost or a field has changed.
     pub full: bool,
-    /// A classic member has to join again, or to fetch its assignment.
+    /// A classic member has to send JoinGroup (`rejoin`) or SyncGroup (`sync`) next.
     pub rejoin: bool,
     pub sync: bool,
     pub dead: bool,
-    /// It was fenced: a classic member that joins again may not have heard of it.
+    /// The group has fenced this member. A classic member may rejoin without knowing that.
     pub fenced: bool,
     pub silent_until_ms: i64,
 }

@@ -46,11 +46,11 @@ fn classic(member: &str, topics: &[&str], owned: &[(&str, &[i32])]) -> JoinGroup
     }
 }
 
-/// What is wrong with a join, and how it becomes so.
+/// The description of an invalid JoinGroup request, and the edit that makes it invalid.
 type Edit = (&'static str, fn(&mut JoinGroupRequest));
 
 impl Fixture {
-    /// A classic member joins; what the group says, and what it becomes.
+    /// Sends a classic JoinGroup. Returns the response, and the group's downgrade if there is one.
     fn classic(
         &mut self,
         request: &JoinGroupRequest,
@@ -75,7 +75,7 @@ impl Fixture {
         response
     }
 
-    /// What a classic member is told that it has.
+    /// Sends a SyncGroup for a classic member and returns its assignment.
     fn synced(&mut self, member: &str, epoch: i32) -> Result<Vec<TopicPartition>, ErrorCode> {
         let request = SyncGroupRequest {
             group_id: "g".to_string(),
@@ -110,7 +110,7 @@ impl Fixture {
 fn rule_75_a_classic_member_joins_syncs_and_is_asked_to_join_again() {
     let mut fixture = Fixture::new();
     fixture.good(&join("m", &["a"]));
-    // Without an id it is first given one.
+    // A member without an id is first given one.
     let (told, _) = fixture.classic(&classic("", &["a"], &[])).expect("an id");
     let id = Uuid([1; 16]).to_string();
     assert_eq!((told.error_code, &told.member_id), (ErrorCode::MemberIdRequired, &id));
@@ -123,7 +123,7 @@ fn rule_75_a_classic_member_joins_syncs_and_is_asked_to_join_again() {
     assert_eq!(fixture.classic_beat("c", 3), ErrorCode::None, "it waits for the other");
     assert_eq!(fixture.classic_beat("c", 2), ErrorCode::IllegalGeneration);
 
-    // The other member gives its partitions up: now there is something to join for.
+    // The other member releases partitions, so the classic member is asked to rejoin.
     fixture.good(&alive("m", 2));
     fixture.good(&owning("m", 2, fixture.list(&[("a", &[0, 1])])));
     assert_eq!(fixture.classic_beat("c", 3), ErrorCode::RebalanceInProgress);
@@ -132,7 +132,7 @@ fn rule_75_a_classic_member_joins_syncs_and_is_asked_to_join_again() {
     assert_eq!(fixture.classic_beat("c", 3), ErrorCode::None);
     check_owners(&fixture.group);
 
-    // It lets go of what it no longer lists when it joins.
+    // The classic member releases the partitions that its JoinGroup no longer lists.
     fixture.good(&join("n", &["a"]));
     fixture.good(&join("o", &["a"]));
     assert_eq!(fixture.synced("c", 3), Err(ErrorCode::RebalanceInProgress));
@@ -172,7 +172,7 @@ fn rule_75_classic_joins_that_do_not_fit_are_refused() {
     };
     let answer = fixture.step(|group, at, _| group.classic_leave(at, &unknown).expect("an answer"));
     assert_eq!(answer.response.members[0].error_code, ErrorCode::UnknownMemberId);
-    // A member of the new protocol is none here.
+    // A member of the consumer protocol is unknown to the classic Heartbeat API.
     assert_eq!(fixture.classic_beat("m", 2), ErrorCode::UnknownMemberId);
     fixture.config.migration_policy = MigrationPolicy::Disabled;
     let refused = fixture.classic(&classic("d", &["a"], &[])).expect_err("disabled");
@@ -189,7 +189,7 @@ fn rule_75_classic_members_that_do_not_sync_or_join_again_are_fenced() {
     assert_eq!(fixture.group.next_deadline_ms(), Some(fixture.now_ms + 20_000), "the sync");
     assert_eq!(fixture.synced("c", 3), Ok(vec![]));
     assert_eq!(fixture.group.next_deadline_ms(), Some(fixture.now_ms + 30_000), "the session");
-    // Asked to join again, it has its rebalance timeout from the first time on.
+    // The rebalance timeout starts when the member is first asked to rejoin.
     fixture.good(&alive("m", 2));
     fixture.good(&owning("m", 2, fixture.list(&[("a", &[0, 1])])));
     for _ in 0..2 {
@@ -203,7 +203,8 @@ fn rule_75_classic_members_that_do_not_sync_or_join_again_are_fenced() {
     assert_eq!(fixture.classic_beat("c", 3), ErrorCode::UnknownMemberId);
 }
 
-/// The group may not become a classic one, and nobody is left who makes a target by heartbeats.
+/// The policy forbids a downgrade, and no member is left whose ConsumerGroupHeartbeat would trigger
+/// a new target assignment.
 #[test]
 fn rule_75_classic_members_that_are_left_get_what_is_free() {
     let mut fixture = Fixture::new();
@@ -255,7 +256,7 @@ fn rule_75_a_static_member_that_comes_back_as_a_classic_one_ends_the_consumer_gr
     let assignment = ConsumerProtocolAssignment::from_bytes(&member.assignment);
     let expected = named(&[("a", &[0, 1, 2, 3])]);
     assert_eq!(assignment.expect("an assignment").assigned_partitions, expected);
-    // The log says that there is no consumer group any more.
+    // Replaying the log shows that the consumer group no longer exists.
     let left = read_back(&fixture.log);
     assert!(!left.is_recorded() && left.is_empty() && left.target().is_empty());
 }

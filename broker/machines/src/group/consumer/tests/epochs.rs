@@ -5,7 +5,7 @@
 use super::*;
 use crate::group::consumer::{GroupState, MemberState};
 
-/// What a member has by now.
+/// Returns the partitions of `topic` that are currently assigned to `member`.
 fn has(fixture: &Fixture, member: &str, topic: &str) -> Vec<i32> {
     let assigned = &fixture.group.members()[member].assigned;
     assigned.get(&fixture.topic(topic)).map(|of| of.keys().copied().collect()).unwrap_or_default()
@@ -15,20 +15,20 @@ fn has(fixture: &Fixture, member: &str, topic: &str) -> Vec<i32> {
 fn rule_75_a_partition_moves_when_its_owner_no_longer_lists_it() {
     let mut fixture = Fixture::new();
     fixture.good(&join("m", &["a"]));
-    // The second member is in the new epoch at once, and has nothing yet.
+    // The second member enters the new epoch at once, but has no partitions yet.
     let joined = fixture.good(&join("n", &["a"]));
     assert_eq!((joined.member_epoch, assigned(&joined)), (3, Vec::new()));
     assert_eq!(fixture.group.members()["n"].state, MemberState::UnreleasedPartitions);
 
-    // The first is told to keep two, in its old epoch.
+    // The first member is told to keep two partitions, and stays in its old epoch.
     let told = fixture.good(&alive("m", 2));
     assert_eq!((told.member_epoch, assigned(&told)), (2, fixture.list(&[("a", &[0, 1])])));
     assert_eq!(fixture.group.members()["m"].state, MemberState::UnrevokedPartitions);
-    // It still lists more: nothing moves.
+    // While the first member still reports all four partitions, none of them moves.
     let all = fixture.list(&[("a", &[0, 1, 2, 3])]);
     assert_eq!(fixture.good(&owning("m", 2, all)).assignment, None);
     assert_eq!(fixture.good(&alive("n", 3)).assignment, None);
-    // It lists what it keeps: it is in the new epoch, and the other has the rest.
+    // Once it reports only two, it enters the new epoch and the second member gets the rest.
     let kept = fixture.list(&[("a", &[0, 1])]);
     assert_eq!(fixture.good(&owning("m", 2, kept)).member_epoch, 3);
     let given = fixture.good(&alive("n", 3));
@@ -48,7 +48,7 @@ fn rule_75_who_leaves_makes_room() {
     assert_eq!((answer.response.member_epoch, answer.response.assignment), (-1, None));
     assert_eq!(fixture.group.state(), GroupState::Assigning);
     assert_eq!(assigned(&fixture.good(&alive("n", 3))), fixture.list(&[("a", &[0, 1, 2, 3])]));
-    // The last one leaves an empty group, which its tombstones end.
+    // The last member leaves. The empty group exists until its tombstones are written.
     fixture.good(&alive("n", -1));
     assert_eq!((fixture.group.state(), fixture.group.is_recorded()), (GroupState::Empty, true));
     let ends = fixture.group.tombstones();
@@ -64,7 +64,7 @@ fn rule_75_null_is_unchanged_and_a_new_subscription_is_an_epoch() {
     let mut request = alive("m", 2);
     request.subscribed_topic_names = Some(vec!["b".to_string()]);
     request.rack_id = Some("r".to_string());
-    // What is no longer wanted is taken away first.
+    // The partitions of the old subscription are revoked first.
     let told = fixture.good(&request);
     assert_eq!((told.member_epoch, assigned(&told)), (2, Vec::new()));
     assert_eq!(fixture.group.epoch(), 3);
@@ -72,7 +72,7 @@ fn rule_75_null_is_unchanged_and_a_new_subscription_is_an_epoch() {
     assert_eq!((told.member_epoch, assigned(&told)), (3, fixture.list(&[("b", &[0, 1])])));
     let member = &fixture.group.members()["m"];
     assert_eq!((member.rack_id.as_deref(), member.rebalance_timeout_ms), (Some("r"), 60_000));
-    // The same set again, in another order and twice, is no change.
+    // The same set of topics with a duplicate name does not count as a change.
     request.member_epoch = 3;
     request.subscribed_topic_names = Some(vec!["b".to_string(), "b".to_string()]);
     fixture.good(&request);
@@ -84,7 +84,7 @@ fn rule_75_topics_that_come_grow_and_go_are_epochs() {
     let mut fixture = Fixture::new();
     fixture.good(&join("m", &["a", "later"]));
     assert_eq!(fixture.group.epoch(), 2);
-    // A topic that nobody reads changes nothing.
+    // Creating a topic without subscribers changes nothing.
     fixture.world.create("other", 9);
     fixture.good(&alive("m", 2));
     assert_eq!(fixture.group.epoch(), 2);
@@ -102,11 +102,11 @@ fn rule_75_topics_that_come_grow_and_go_are_epochs() {
     assert!(fixture.group.members()["m"].holds(gone, 0), "until it is no longer listed");
     let owned = fixture.list(&[("a", &[0, 1, 2, 3])]);
     assert_eq!(fixture.good(&owning("m", 4, owned)).member_epoch, 5);
-    // A topic of the same name is another topic.
+    // A topic that is recreated with the same name counts as a new topic.
     fixture.world.create("later", 1);
     fixture.good(&alive("m", 5));
     assert_eq!(has(&fixture, "m", "later"), [0]);
-    // A restart looks at the topics again, and finds them as they were.
+    // After a restart the group checks its topics again and finds no change.
     fixture.group = read_back(&fixture.log);
     fixture.good(&alive("m", 6));
     assert_eq!(fixture.group.epoch(), 6);
@@ -118,7 +118,7 @@ fn rule_75_targets_are_not_made_more_often_than_the_interval() {
     fixture.config.assignment_interval_ms = 1_000;
     fixture.good(&join("m", &["a"]));
     let joined = fixture.good(&join("n", &["a"]));
-    // The group is in epoch 3, its target still in 2.
+    // The group is in epoch 3, but its target assignment is still in epoch 2.
     assert_eq!((joined.member_epoch, fixture.group.epoch()), (2, 3));
     assert_eq!(fixture.group.state(), GroupState::Assigning);
     fixture.now_ms += 999;
@@ -141,7 +141,7 @@ fn rule_75_silent_members_are_fenced() {
     assert_eq!(kinds(&fixture.timer()), ["-current", "-target", "-member", "epoch"]);
     assert_eq!(fixture.bad(&alive("m", 2)).0, ErrorCode::UnknownMemberId);
     assert_eq!(fixture.group.next_deadline_ms(), Some(fixture.now_ms + 30_000));
-    // After a restart everybody has the whole time.
+    // After a restart every member gets a full session timeout.
     fixture.group = read_back(&fixture.log);
     assert_eq!(fixture.group.next_deadline_ms(), None);
     fixture.group.loaded(fixture.now_ms, 45_000);
@@ -165,7 +165,7 @@ fn rule_75_who_gives_nothing_up_is_fenced_after_its_rebalance_timeout() {
     assert_eq!(kinds(&fixture.timer()), ["-current", "-target", "-member", "epoch"]);
     assert_eq!(fixture.bad(&owning("m", 2, all)).0, ErrorCode::UnknownMemberId);
     assert_eq!(assigned(&fixture.good(&alive("n", 3))), fixture.list(&[("a", &[0, 1, 2, 3])]));
-    // One that gives up in time is not.
+    // A member that releases its partitions in time is not fenced.
     fixture.good(&request);
     fixture.good(&alive("n", 4));
     fixture.now_ms += 5_000;

@@ -1,4 +1,4 @@
-//! The hash of a group's topics, against Kafka's own library.
+//! Compares the hash of a group's topics with the results of the library that Kafka uses.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
@@ -36,7 +36,7 @@ impl TopicsView for Racks {
     }
 }
 
-/// As hash4j 0.22, which Kafka 4.3 uses, computes them.
+/// The expected hashes were computed with hash4j 0.22, which Kafka 4.3 uses.
 #[test]
 fn rule_76_the_hash_is_kafkas() {
     let id = Uuid([1, 2, 3, 4, 5, 6, 7, 8, 17, 18, 19, 20, 21, 22, 23, 24]);

@@ -6,7 +6,7 @@ use super::*;
 use crate::group::assignor::Assignor;
 use crate::group::consumer::GroupState;
 
-/// What a heartbeat is refused for, and how it becomes so.
+/// The reason for rejecting a heartbeat, and the edit that makes the heartbeat invalid.
 type Edit = (&'static str, fn(&mut ConsumerGroupHeartbeatRequest));
 
 #[test]
@@ -64,16 +64,16 @@ fn rule_75_a_join_writes_kafkas_records_and_is_answered_in_full() {
     let expected = fixture.list(&[("a", &[0, 1, 2, 3]), ("b", &[0, 1])]);
     let response = answer.response;
     assert_eq!(assigned(&response), expected);
-    // A new group is in epoch 1; somebody who joins makes it 2.
+    // A new group starts in epoch 1, and the first join raises it to 2.
     assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (2, 5_000));
     assert_eq!(response.member_id.as_deref(), Some("m"));
     assert_eq!(fixture.group.state(), GroupState::Stable);
 
-    // Nothing new, nothing told, nothing written.
+    // If nothing has changed, the response has no assignment and no record is written.
     let written = fixture.log.len();
     assert_eq!(fixture.good(&alive("m", 2)).assignment, None);
     assert_eq!(fixture.log.len(), written);
-    // A request in full is answered in full.
+    // A heartbeat with all fields set gets the full assignment.
     let mut full = join("m", &["a", "b"]);
     full.member_epoch = 2;
     full.topic_partitions = Some(expected.clone());
@@ -102,7 +102,8 @@ fn rule_75_stale_and_unknown_members_are_told() {
     assert_eq!(fixture.bad(&alive("m", 1)), fenced(1, "smaller"));
     assert_eq!(fixture.bad(&alive("x", -1)).0, ErrorCode::UnknownMemberId);
 
-    // The epoch before is good while the member lists only what it has: its answer was lost.
+    // A response may be lost, so the previous epoch is accepted if the member reports only
+    // partitions that are assigned to it.
     fixture.good(&join("n", &["a"]));
     fixture.good(&alive("m", 2));
     let owned = fixture.list(&[("a", &[0, 1])]);

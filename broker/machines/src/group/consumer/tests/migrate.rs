@@ -1,4 +1,4 @@
-//! Classic groups become consumer groups and back.
+//! Upgrades of classic groups to consumer groups, and downgrades back.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
@@ -37,7 +37,7 @@ fn classic_group(members: Vec<ClassicMember>) -> ClassicSnapshot {
     }
 }
 
-/// Why a group stays classic, and how it becomes so.
+/// A reason why a group is not upgraded, and the edit that causes it.
 type Edit = (&'static str, fn(&mut Fixture, &mut ClassicSnapshot));
 
 impl Fixture {
@@ -62,12 +62,12 @@ fn rule_75_an_upgrade_keeps_what_members_have() {
     assert_eq!(kinds(&fixture.log), expected);
     assert_eq!((fixture.group.epoch(), fixture.group.target_epoch()), (5, 5));
     assert_eq!(fixture.group.next_deadline_ms(), Some(fixture.now_ms + 10_000));
-    // The member that brought it about joins as any other.
+    // The member that triggered the upgrade joins like any other member.
     let joined = fixture.good(&join("m", &["a"]));
     assert_eq!((joined.member_epoch, assigned(&joined)), (6, vec![]));
     check_owners(&fixture.group);
 
-    // When it has gone, the others are a classic group again.
+    // When that member leaves, the group is downgraded to a classic group again.
     let request = alive("m", -1);
     let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
     let downgrade = answer.downgrade.expect("only classic members are left");
@@ -111,7 +111,7 @@ fn rule_75_groups_that_cannot_become_consumer_groups() {
         ("the embedded consumer protocol is malformed.", |_, group| {
             group.members[0].assignment = vec![0, 1, 2];
         }),
-        ("two members have one partition.", |_, group| {
+        ("a partition is assigned to two members.", |_, group| {
             group.members[0].assignment = group.members[1].assignment.clone();
         }),
         (

@@ -24,7 +24,7 @@ use super::step::Context;
 use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig};
 use crate::coordinator::TopicsView;
 
-/// The topics of a broker that exists in tests only.
+/// The topics of a fake broker.
 #[derive(Clone, Debug, Default)]
 struct World {
     topics: BTreeMap<String, (Uuid, i32)>,
@@ -78,7 +78,7 @@ fn client() -> Client {
     Client { id: "client".to_string(), host: "/127.0.0.1".to_string() }
 }
 
-/// One group and what is around it.
+/// One group with its log, topics, settings and clock.
 struct Fixture {
     group: ConsumerGroup,
     log: Vec<GroupRecord>,
@@ -87,13 +87,13 @@ struct Fixture {
     now_ms: i64,
     ids: u8,
     steps: usize,
-    /// After how many steps the log is read back.
+    /// The log is replayed and compared with the group after this many steps.
     read_back_steps: usize,
 }
 
 impl Fixture {
-    /// A group of which nothing is known, and topics "a" with 4 partitions and "b" with 2. Targets
-    /// are made as often as they are asked for.
+    /// Creates a new group, topic "a" with 4 partitions and topic "b" with 2. The assignment
+    /// interval is 0, so target assignments are computed without delay.
     fn new() -> Fixture {
         let mut world = World::default();
         world.create("a", 4);
@@ -136,7 +136,7 @@ impl Fixture {
         answer.response
     }
 
-    /// A heartbeat that is answered without an error.
+    /// Sends a heartbeat and asserts that it succeeds.
     fn good(&mut self, request: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
         let response = self.beat(request);
         assert_eq!(response.error_message, None);
@@ -144,7 +144,7 @@ impl Fixture {
         response
     }
 
-    /// The error of a heartbeat that is refused, and that nothing came of it.
+    /// Sends a heartbeat, asserts that it is rejected without any effect, and returns the error.
     fn bad(&mut self, request: &ConsumerGroupHeartbeatRequest) -> (ErrorCode, String) {
         let before = (durable(&self.group), self.log.len());
         let response = self.beat(request);
@@ -160,7 +160,7 @@ impl Fixture {
         self.world.named(name).expect("a topic").0
     }
 
-    /// Partitions as a heartbeat tells them.
+    /// Builds a list of partitions in the form that heartbeats use.
     fn list(&self, topics: &[(&str, &[i32])]) -> Vec<TopicPartitions> {
         let one = |(name, partitions): &(&str, &[i32])| TopicPartitions {
             topic_id: self.topic(name),
@@ -170,7 +170,7 @@ impl Fixture {
     }
 }
 
-/// A heartbeat that says nothing but who it is from.
+/// A heartbeat that carries only the group id, the member id and the epoch.
 fn alive(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         group_id: "g".to_string(),
@@ -206,7 +206,7 @@ fn read_back(log: &[GroupRecord]) -> ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// What a restart keeps of a group, in words that can be compared.
+    /// Formats the state that survives a restart, so that tests can compare it.
     pub(crate) fn durable(&self) -> String {
         let owners: BTreeMap<_, _> = self.owners.iter().collect();
         format!(
@@ -226,7 +226,7 @@ fn durable(group: &ConsumerGroup) -> String {
     group.durable()
 }
 
-/// What kinds of records, in order.
+/// Returns the kind of each record, in order. A leading "-" marks a tombstone.
 fn kinds(records: &[GroupRecord]) -> Vec<&'static str> {
     let kind = |record: &GroupRecord| match record {
         GroupRecord::ConsumerGroupMetadata { value: Some(_), .. } => "epoch",
@@ -247,7 +247,7 @@ fn kinds(records: &[GroupRecord]) -> Vec<&'static str> {
     records.iter().map(kind).collect()
 }
 
-/// No two members have one partition.
+/// Asserts that no partition belongs to two members.
 fn check_owners(group: &ConsumerGroup) {
     let mut seen = BTreeSet::new();
     for member in group.members.values() {

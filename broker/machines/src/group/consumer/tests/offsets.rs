@@ -30,7 +30,7 @@ fn rule_75_commits_are_checked_against_epochs() {
         let checked = group.check_commit(member, None, epoch, transactional, version);
         assert_eq!(checked.err().map(|refusal| refusal.code), error, "{member} {epoch}");
     }
-    // The epoch before: what the member had then, it may commit.
+    // With its previous epoch, a member may commit the partitions that it already had then.
     let behind = group.check_commit("m", None, 2, false, 9).expect("to be seen by partition");
     assert_eq!(behind.partition("a", topic, 0), Ok(()));
     let refused = behind.partition("a", topic, 2).expect_err("another member's");

@@ -18,7 +18,7 @@ fn rule_75_the_broker_resolves_expressions() {
     let mut fixture = Fixture::new();
     let request = regex_join("m", "a|x.*");
     let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
-    // Until it is resolved, the expression stands for nothing, and the group stays in epoch 1.
+    // The expression matches no topic until it is resolved, so the group stays in epoch 1.
     assert_eq!(kinds(&answer.records), ["member", "current"]);
     assert_eq!((answer.response.member_epoch, assigned(&answer.response)), (1, Vec::new()));
     assert_eq!(fixture.group.next_deadline_ms(), Some(fixture.now_ms));
@@ -46,11 +46,11 @@ fn rule_75_new_topics_are_found_at_most_every_ten_seconds() {
     fixture.good(&alive("m", 1));
     assert_eq!(kinds(&fixture.timer()), ["regex", "epoch"]);
     assert_eq!(assigned(&fixture.good(&alive("m", 1))), fixture.list(&[("x1", &[0, 1])]));
-    // A topic that is deleted is a change of the hash, not of the expression.
+    // Deleting a topic changes the topic hash, but the expression is not resolved again.
     fixture.world.delete("x1");
     fixture.good(&alive("m", 2));
     assert_eq!((fixture.group.epoch(), fixture.timer()), (3, vec![]));
-    // After the refresh interval it is looked up again without a reason.
+    // After the refresh interval the expression is resolved again, even without a change.
     fixture.good(&owning("m", 2, Vec::new()));
     fixture.now_ms += 600_001;
     fixture.good(&alive("m", 3));
@@ -73,7 +73,7 @@ fn rule_75_expressions_change_and_go_with_their_last_member() {
     assert_eq!(kinds(&fixture.timer()), ["regex", "epoch"]);
     let told = fixture.good(&owning("m", 2, Vec::new()));
     assert_eq!((told.member_epoch, assigned(&told)), (3, fixture.list(&[("b", &[0, 1])])));
-    // Empty takes it back.
+    // An empty expression cancels the subscription.
     request.member_epoch = 3;
     request.subscribed_topic_regex = Some(String::new());
     fixture.good(&request);
@@ -115,7 +115,7 @@ fn rule_75_many_topics_are_resolved_in_turns() {
     assert!(fixture.group.is_subscribed_to("t1") && !fixture.group.is_subscribed_to("t2"));
 }
 
-/// After how many turns expressions are resolved, and what is written then.
+/// Runs the timer until it writes records. Returns the number of runs and the records' kinds.
 fn resolved(fixture: &mut Fixture) -> (usize, Vec<&'static str>) {
     for turn in 1.. {
         assert_eq!(fixture.group.next_deadline_ms(), Some(fixture.now_ms), "there is more to do");
@@ -127,7 +127,7 @@ fn resolved(fixture: &mut Fixture) -> (usize, Vec<&'static str>) {
     unreachable!("a turn without end")
 }
 
-/// Against long names the worst expressions take milliseconds for each.
+/// The slowest expressions take milliseconds to match one long topic name.
 #[test]
 fn rule_75_a_costly_expression_is_held_against_few_topics_in_a_turn() {
     let mut fixture = Fixture::new();
@@ -135,7 +135,7 @@ fn rule_75_a_costly_expression_is_held_against_few_topics_in_a_turn() {
         fixture.world.create(&format!("{}{number:02}", "a".repeat(247)), 1);
     }
     fixture.good(&regex_join("m", &format!(r"{}\d+", "a?".repeat(1_000))));
-    // A topic comes before the end: it is seen at the latest when all is resolved again.
+    // A topic created during resolution is found by the next resolution at the latest.
     assert_eq!(fixture.timer(), []);
     fixture.world.create("aaa1", 1);
     let (turns, _) = resolved(&mut fixture);

@@ -44,7 +44,7 @@ impl Sim {
         for _ in 0..STEPS {
             self.step();
         }
-        // Members of the classic protocol alone would be a classic group by now.
+        // Add a consumer protocol member: a group of only classic members would be downgraded.
         self.add_actor();
         let last = self.actors.len() - 1;
         self.actors[last].classic = false;
@@ -139,7 +139,7 @@ impl Sim {
         self.fixture.group.loaded(self.fixture.now_ms, session_ms);
     }
 
-    /// Something happens to a client.
+    /// Injects a fault or a change into a random client.
     fn upset(&mut self) {
         let index = self.random.below(self.actors.len() as u64) as usize;
         match self.random.below(5) {
@@ -205,7 +205,7 @@ impl Sim {
             request.topic_partitions = Some(lists(&actor.owned));
         }
         actor.full = lost;
-        // A crash may take with it what nobody was told of.
+        // A crash may lose records whose response no client has received.
         let written = self.fixture.log.len();
         let response = self.fixture.beat(&request);
         if lost {
@@ -243,7 +243,7 @@ impl Sim {
         let actor = &mut self.actors[index];
         let group = &mut self.fixture.group;
         if group.is_empty() {
-            // A classic group would begin; that is another machine's.
+            // This join would create a classic group, which this simulation does not cover.
             return actor.reset();
         }
         if actor.epoch == 0 || actor.rejoin {
@@ -287,7 +287,7 @@ impl Sim {
         }
     }
 
-    /// A client is told what it has: nobody else may own any of what is new.
+    /// Gives a client its assignment, and checks that no other client owns a newly added partition.
     fn give(&mut self, index: usize, told: Owned) {
         let group = &self.fixture.group;
         for (other, actor) in self.actors.iter().enumerate() {
@@ -316,7 +316,7 @@ impl Sim {
         for actor in living {
             let member = group.members().get(&actor.id);
             let member = member.unwrap_or_else(|| panic!("{actor:?} in {:?}", group.members()));
-            // There is none before the group's first epoch after its beginning.
+            // A new group has no target assignment until its epoch is first raised.
             let target = pairs(group.target().get(&actor.id).into_iter().flatten());
             let assigned: Owned = member
                 .assigned

@@ -1,4 +1,4 @@
-//! Static members: an instance id stays, member ids come and go.
+//! Static members, whose instance id stays the same while their member id changes.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
@@ -61,7 +61,7 @@ fn rule_75_unknown_instances_are_told() {
             (ErrorCode::UnknownMemberId, "Instance id j is unknown.".to_string())
         );
     }
-    // Leaving for good, as a static member too, makes room.
+    // A static member that leaves permanently (epoch -1) frees its place in the group.
     fixture.good(&static_alive("m", -1, "i"));
     assert!(fixture.group.is_empty());
 }
@@ -89,13 +89,13 @@ fn rule_75_a_replacement_may_want_something_else() {
     let mut request = static_join("n", "i");
     request.subscribed_topic_names = Some(vec!["b".to_string()]);
     let told = fixture.good(&request);
-    // It lists nothing, so that what it has no longer is free at once.
+    // The replacement reports no partitions, so the old assignment is released at once.
     assert_eq!((told.member_epoch, assigned(&told)), (3, fixture.list(&[("b", &[0, 1])])));
     assert_eq!(fixture.group.members().len(), 1);
 }
 
-/// A member id that was in the group takes the place of another: its target is the other's, though
-/// the assignor gives it what it had.
+/// An existing member replaces a static member and inherits its target assignment. The log must
+/// record the new target, even if the assignor gives the member the partitions that it had before.
 #[test]
 fn who_takes_the_place_of_another_is_given_its_target_in_the_log_too() {
     let mut fixture = Fixture::new();

@@ -88,8 +88,8 @@ impl World {
         }
     }
 
-    /// A member forgets everything and begins anew, or only loses its connection and asks again;
-    /// what it waited for goes unheard.
+    /// A member either restarts without any state, or loses its connection and retries. In both
+    /// cases it never receives the response that it was waiting for.
     pub(super) fn member_dies(&mut self) {
         let who = self.random.index(self.members.len());
         for wait in self.waits.values_mut() {
@@ -156,7 +156,7 @@ impl World {
         self.open.push(Open { producer_id, place, offset, at: self.log.len() });
     }
 
-    /// A marker is written; it is told once it is durable, as everything before it.
+    /// Writes a transaction marker. A commit counts as acknowledged once the whole log is durable.
     pub(super) fn end_transaction(&mut self) -> Result<(), String> {
         let (producer_id, committed) = (self.random.below(4) as i64, self.random.chance(2, 3));
         self.step(Event::EndTransaction { producer_id, producer_epoch: 0, committed });

@@ -9,21 +9,21 @@ use ringlog_wire::api::sync_group::{
     SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse,
 };
 
-/// Partitions of the topic that all groups read.
+/// The number of partitions of the topic that all groups read.
 pub const PARTITIONS: i32 = 6;
 
-/// What a member does.
+/// The state of a member.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Phase {
-    /// It is about to join.
+    /// The member is about to join.
     Out,
-    /// Its JoinGroup or SyncGroup waits.
+    /// The member waits for a JoinGroup or SyncGroup response.
     Waits,
-    /// It knows its generation.
+    /// The member knows its generation.
     Joined(Vec<SyncGroupRequestAssignment>),
-    /// It knows its part.
+    /// The member has its assignment.
     In,
-    /// Another life of it has taken over.
+    /// Another member with the same instance id has replaced this one.
     Fenced,
 }
 
@@ -44,7 +44,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// As the invariants know it: static members are themselves over all their lives.
+    /// The member's identity for the invariants. A static member keeps it across restarts.
     pub fn owner(&self) -> String {
         self.instance_id.clone().unwrap_or_else(|| self.id.clone())
     }
@@ -100,7 +100,7 @@ impl Member {
         self.phase = Phase::In;
     }
 
-    /// What a client does after an error.
+    /// Reacts to an error as a real client would.
     pub fn failed(&mut self, error: ErrorCode) {
         self.phase = Phase::Out;
         self.partitions.clear();
@@ -112,7 +112,7 @@ impl Member {
     }
 }
 
-/// By range: each member gets its share of the partitions, one after the other.
+/// Assigns each member a contiguous range of the partitions.
 fn assign(mut ids: Vec<String>) -> Vec<SyncGroupRequestAssignment> {
     ids.sort_unstable();
     let count = ids.len();

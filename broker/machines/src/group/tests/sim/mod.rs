@@ -1,5 +1,5 @@
-//! Random histories of groups: members join, die, stall and come back, producers commit in
-//! transactions, coordinators crash, and the log keeps what was durable.
+//! Seeded simulation of classic groups. Members join, die, stall and come back, and producers
+//! commit offsets in transactions. The coordinator crashes, and its log keeps the durable records.
 //!
 //! One seed decides everything. `RINGLOG_SEED=n cargo test -p ringlog-machines group::tests::sim`
 //! replays one, `RINGLOG_SEEDS=n` sets how many are run. What must hold:
@@ -7,7 +7,7 @@
 //! - *one owner*: in a generation a partition has one owner;
 //! - *generations grow*: a member never receives an assignment older than its last one, and a
 //!   heartbeat from an earlier generation is rejected;
-//! - *offsets stay*: what was acknowledged is never read as less, unless it was deleted;
+//! - *offsets stay*: a fetch never returns less than an acknowledged offset, unless it was deleted;
 //! - *one answer*: every ticket is answered once, by the coordinator or when it is unloaded;
 //! - *replay*: replaying the log, whole or compacted, reproduces the state.
 
@@ -20,7 +20,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use world::{Figures, World};
 
-/// Seeds of a plain `cargo test`.
+/// The number of seeds that a plain `cargo test` runs.
 const SEEDS_DEFAULT: u64 = 300;
 
 fn number(name: &str) -> Option<u64> {

@@ -5,26 +5,26 @@ use std::collections::BTreeMap;
 use crate::group::records::GroupRecord;
 use crate::group::tests::Entry;
 
-/// A group, and how often it was deleted before: generations begin again after that.
+/// A group id and the number of times that the group was deleted. A deletion resets generations.
 type Life = (String, usize);
 /// A group's partition.
 type Place = (String, i32);
 
-/// What was told to clients, as far as it binds the coordinator.
+/// The guarantees that the coordinator has given to clients in its responses.
 #[derive(Debug, Default)]
 pub struct Model {
-    /// Who owns a partition in a generation.
+    /// The owner of each partition in each generation.
     owners: BTreeMap<(Life, i32, i32), String>,
-    /// The last generation that somebody was told its part of.
+    /// The latest generation in which a member received its assignment.
     generations: BTreeMap<Life, i32>,
-    /// What was acknowledged as committed.
+    /// The highest acknowledged offset commit of each partition.
     acked: BTreeMap<Place, i64>,
-    /// Where in the log an offset was last deleted.
+    /// The log position of the latest tombstone for each committed offset.
     deleted: BTreeMap<Place, usize>,
 }
 
 impl Model {
-    /// Records were appended; the first of them at `at`.
+    /// Notes the offset tombstones among `entries`, which start at `at`. Returns their number.
     pub fn appended(&mut self, at: usize, entries: &[Entry]) -> usize {
         let mut count = 0;
         for (place, entry) in entries.iter().enumerate() {
@@ -39,7 +39,7 @@ impl Model {
         count
     }
 
-    /// The log was cut.
+    /// Notes that the log was truncated to `end`.
     pub fn cut(&mut self, end: usize) {
         self.deleted.retain(|_, at| *at < end);
     }
@@ -55,7 +55,7 @@ impl Model {
         (group.to_owned(), ends.count())
     }
 
-    /// A member was told its part; `log` is what was durable then.
+    /// Checks an assignment that a member received. `log` is the durable log at that time.
     pub fn part(
         &mut self,
         log: &[Entry],
@@ -82,7 +82,7 @@ impl Model {
         Ok(())
     }
 
-    /// A heartbeat was accepted.
+    /// Checks that an accepted heartbeat is not from an old generation.
     pub fn alive(&mut self, log: &[Entry], group: &str, generation: i32) -> Result<(), String> {
         match self.generations.get(&Model::life(log, group)) {
             Some(last) if generation < *last => {
@@ -92,7 +92,7 @@ impl Model {
         }
     }
 
-    /// A commit at `at` in the log was acknowledged, or its transaction was.
+    /// Notes that the commit at log position `at`, or its transaction, was acknowledged.
     pub fn acked(&mut self, at: usize, place: &Place, offset: i64) {
         if self.deleted.get(place).is_none_or(|deleted| *deleted < at) {
             let acked = self.acked.entry(place.clone()).or_insert(offset);

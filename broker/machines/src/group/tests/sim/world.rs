@@ -11,7 +11,7 @@ use crate::coordinator::Ticket;
 use crate::group::tests::{Entry, Topics, compacted, read, uuid, written};
 use crate::group::{Command, Event, GroupConfig, Groups, Output, Response};
 
-/// What happened, over all.
+/// Counts the events of a simulation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Figures {
     pub parts: u64,
@@ -39,12 +39,12 @@ impl Figures {
     }
 }
 
-/// What a ticket is for.
+/// The request that a ticket belongs to.
 #[derive(Clone, Debug)]
 pub(super) enum Wait {
     Member(usize),
     Heartbeat(usize, i32),
-    /// A heartbeat of somebody who says to be of a member's group.
+    /// A heartbeat from a client that pretends to belong to a member's group.
     Impostor(usize, i32),
     Commit((String, i32), i64, bool),
     Fetch(String),
@@ -67,7 +67,7 @@ pub struct World {
     pub(super) groups: Groups,
     pub(super) now_ms: i64,
     pub(super) log: Vec<Entry>,
-    /// Decided, and not durable yet: where its records end, and what follows then.
+    /// Steps that are not durable yet: the end of each step's records, and its pending replies.
     pub(super) flight: VecDeque<(usize, Vec<Command>)>,
     /// Where the durable part of the log ends.
     pub(super) durable: usize,
@@ -179,7 +179,7 @@ impl World {
         self.groups.offsets.check();
     }
 
-    /// Some of what was decided becomes durable, and is told.
+    /// Makes some of the pending steps durable and delivers their replies.
     pub(super) fn settle(&mut self) -> Result<(), String> {
         for _ in 0..self.random.below(self.flight.len() as u64 + 1) {
             let Some((end, commands)) = self.flight.pop_front() else { break };
@@ -254,7 +254,7 @@ impl World {
         Ok(())
     }
 
-    /// Something happens.
+    /// Performs one random action.
     fn act(&mut self) -> Result<(), String> {
         match self.random.below(100) {
             0..60 => self.member_acts(),
@@ -285,7 +285,7 @@ impl World {
         panic!("timers without end");
     }
 
-    /// The coordinator dies: of what is not durable yet, the log keeps some. Nothing of it is told.
+    /// Crashes the coordinator. Some non-durable records survive, but their replies are lost.
     pub(super) fn crash(&mut self) -> Result<(), String> {
         self.figures.crashes += 1;
         let mut left: BTreeSet<Ticket> = BTreeSet::new();
