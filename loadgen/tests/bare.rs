@@ -74,7 +74,7 @@ fn a_sink_that_goes_away_is_an_error_after_the_timeout() {
     assert!(!report.is_success(), "{}", report.text());
     let failure = report.failure.unwrap();
     // Either failure can come first, depending on whether a request was in flight.
-    let known = ["messages were not acknowledged within 1 s", "made again within 1 s"];
+    let known = ["messages were not acknowledged within 1 s", "re-established within 1 s"];
     assert!(known.iter().any(|it| failure.contains(it)), "{failure}");
     assert!(report.errors["reconnection failed"] > 0);
 }

@@ -297,9 +297,9 @@ impl<M: Send + 'static> Core<M> {
         self.ring.write(file.clone(), at, range, token);
     }
 
-    /// Writes whole blocks synchronously and returns the time taken. This blocks the shard. It is
-    /// meant for small buffered writes, which io_uring on ext4 would pass to a worker thread whose
-    /// wake-up costs more than the write.
+    /// Writes whole blocks synchronously and returns the time taken. This blocks the shard. Use it
+    /// for small buffered writes. On ext4, io_uring passes these to a worker thread, and waking
+    /// that thread costs more than the write.
     pub fn write_now(
         &mut self,
         file: &File,

@@ -161,6 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[allow(clippy::disallowed_methods, reason = "there is no other way to make an Instant")]
     fn a_request_ends_with_its_last_part_or_at_its_deadline() {
         let (start, second) = (Instant::now(), Duration::from_secs(1));
         let mut gathers = Gathers::default();

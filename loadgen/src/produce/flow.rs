@@ -289,7 +289,7 @@ impl Flow {
         messages
     }
 
-    /// Builds the frame for a slot's parts.
+    /// Builds the produce request for the batches in a slot.
     fn build(&mut self, at: usize, template: usize) {
         match self.setup.making {
             Making::Prebuilt => self.slots[at].own = None,

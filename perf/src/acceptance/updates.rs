@@ -61,7 +61,8 @@ impl Updates {
         Ok(base_offset)
     }
 
-    /// Reads and checks the whole topic. Only records below `cleaned_offset` count as superseding.
+    /// Reads and checks the whole topic. A record counts as replaced only if a newer record with
+    /// its key lies below `cleaned_offset`.
     pub fn check(
         &self,
         connection: &mut Connection,
