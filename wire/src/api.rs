@@ -1,5 +1,5 @@
-//! Kafka's APIs, one module each, and the list of the APIs that Ringlog serves. The APIs that are
-//! not in the list are requests that Ringlog sends to controllers.
+//! Kafka's APIs, one module each, and the list of the APIs that a broker serves. The APIs that
+//! are not in the list are requests to controllers.
 //!
 //! Invariant: [`API_LIST`] is what ApiVersions advertises and what a request's prefix is checked
 //! against. The two differ in one place: Produce is advertised from version 0, because librdkafka
@@ -7,6 +7,7 @@
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
+pub mod add_raft_voter;
 pub mod allocate_producer_ids;
 pub mod alter_client_quotas;
 pub mod alter_configs;
@@ -16,10 +17,12 @@ pub mod alter_replica_log_dirs;
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
 pub mod assign_replicas_to_dirs;
+pub mod begin_quorum_epoch;
 pub mod broker_heartbeat;
 pub mod broker_registration;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
+pub mod controller_registration;
 pub mod create_acls;
 pub mod create_delegation_token;
 pub mod create_partitions;
@@ -42,12 +45,14 @@ pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
 pub mod elements;
+pub mod end_quorum_epoch;
 pub mod end_txn;
 pub mod envelope;
 pub mod expire_delegation_token;
 pub mod fetch;
 pub mod fetch_snapshot;
 pub mod find_coordinator;
+pub mod found_quorum;
 pub mod heartbeat;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
@@ -65,12 +70,17 @@ pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod produce;
+pub mod quorum;
+pub mod remove_raft_voter;
 pub mod renew_delegation_token;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 pub mod sync_group;
 pub mod txn_offset_commit;
+pub mod unregister_broker;
 pub mod update_features;
+pub mod update_raft_voter;
+pub mod vote;
 pub mod write_txn_markers;
 
 mod definition;

@@ -1,6 +1,6 @@
-//! BrokerHeartbeat · key 63 · v0–1
+//! BrokerHeartbeat · key 63 · v0–2
 //!
-//! Broker to controller (KIP-631).  v1: failed directories.  Left out: v2, cordoned directories.
+//! Broker to controller (KIP-631).  v1: failed directories.  v2: cordoned directories.
 
 use super::Api;
 use crate::error::ErrorCode;
@@ -9,7 +9,7 @@ use crate::uuid::Uuid;
 
 /// The API's key and versions.
 pub const API: Api =
-    Api { key: 63, name: "BrokerHeartbeat", min: 0, max: 1, advertised_min: 0, flexible_from: 0 };
+    Api { key: 63, name: "BrokerHeartbeat", min: 0, max: 2, advertised_min: 0, flexible_from: 0 };
 
 messages! {
     /// Keeps a broker's session alive.
@@ -26,6 +26,8 @@ messages! {
         want_shut_down: bool => 0+;
         /// The ids of the broker's failed log directories.
         offline_log_dirs: Vec<Uuid> => 1+, tag 0;
+        /// The ids of the directories that take no new replicas, once the broker knows them.
+        cordoned_log_dirs: Option<Vec<Uuid>> => 2+, null 2+, tag 1;
     }
 
     /// The broker's state at the controller.

@@ -78,7 +78,7 @@ apis! {
         broker_registration::API.versions();
     broker_heartbeat_agrees: broker_heartbeat
         BrokerHeartbeatRequest BrokerHeartbeatResponse
-        broker_heartbeat::API.versions();
+        0..=1;
     alter_partition_agrees: alter_partition
         AlterPartitionRequest AlterPartitionResponse
         alter_partition::API.versions();

@@ -47,8 +47,9 @@ const BYTES: [&str; 15] = [
 ];
 
 /// Fields that the oracle lacks only in some messages, because they were added in OffsetCommit v10,
-/// OffsetFetch v10, TxnOffsetCommit v6, DeleteGroups v3 or WriteTxnMarkers v2.
-pub const NEWER: [&str; 3] = ["topic_id", "error_message", "transaction_version"];
+/// OffsetFetch v10, TxnOffsetCommit v6, DeleteGroups v3, WriteTxnMarkers v2 or BrokerHeartbeat v2.
+pub const NEWER: [&str; 4] =
+    ["cordoned_log_dirs", "topic_id", "error_message", "transaction_version"];
 
 /// The oracle's fields of FetchSnapshot v1, which Ringlog does not support.
 pub const UNSPOKEN: [&str; 2] = ["replica_directory_id", "node_endpoints"];
