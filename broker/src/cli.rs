@@ -7,6 +7,8 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
 use crate::config::Flags;
+use crate::tool::cluster::ClusterArgs;
+use crate::tool::local::LocalArgs;
 use crate::tool::log::LogArgs;
 use crate::tool::topic::TopicArgs;
 
@@ -36,6 +38,9 @@ pub struct BrokerArgs {
     /// file whose keys are the names of these flags, with Kafka's broker settings under `[kafka]`
     #[arg(long, env = "RINGLOG_CONFIG", value_name = "FILE", help_heading = "Configuration")]
     pub config: Option<PathBuf>,
+    /// Stop cleanly when the parent process ends. `ringlog local` gives this to its nodes
+    #[arg(long, hide = true)]
+    pub stop_with_parent: bool,
     /// The options that the file can give too.
     #[command(flatten)]
     pub flags: Flags,
@@ -49,6 +54,20 @@ pub enum Command {
     Check(Box<BrokerArgs>),
     /// Create, list, describe, alter and delete topics on Ringlog or any other Kafka broker
     Topic(TopicArgs),
+    /// Show the health of a cluster, balance it, or take a broker out of it
+    Cluster(ClusterArgs),
+    /// Run a cluster on this machine until you press Ctrl-C
+    Local(LocalArgs),
+    /// Make this stopped controller the only voter, after a majority of the voters is lost for
+    /// good. This command takes the same options as the broker
+    ForceQuorum {
+        /// Really do it. Without this flag, the command only shows where the metadata log ends
+        #[arg(long)]
+        yes: bool,
+        /// The options with which the controller is started.
+        #[command(flatten)]
+        node: Box<BrokerArgs>,
+    },
     /// Print or verify the files in a data directory of Ringlog or Apache Kafka
     Log(LogArgs),
     /// Print a script that lets a shell complete the commands and flags of ringlog

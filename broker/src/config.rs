@@ -23,6 +23,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ringlog_machines::datadir::User;
 use ringlog_machines::defaults::BrokerDefaults;
 use ringlog_machines::metadata::topic_config::{ConfigSources, DURABILITY};
 use ringlog_machines::rules;
@@ -33,7 +34,7 @@ pub use self::flags::{DurabilityFlag, FetchPath, Flags, Io, LogFormat};
 pub use self::listeners::{Listener, ListenerId};
 pub use self::origin::Origins;
 use self::origin::Report;
-use self::role::Role;
+use self::role::{ControllerRole, Role};
 pub use self::sources::{Network, Sources, canonical_host_name};
 
 /// The most shards that one process may run.
@@ -70,7 +71,7 @@ pub struct HttpListen {
 pub struct Config {
     /// Root of the data directory.
     pub data_dir: PathBuf,
-    /// The listeners, at least one. A [`ListenerId`] is a position in this list.
+    /// The broker's listeners, at least one. A [`ListenerId`] is a position in this list.
     pub listeners: Vec<Listener>,
     /// Kafka's node.id.
     pub node_id: i32,
@@ -80,6 +81,10 @@ pub struct Config {
     pub rack: Option<String>,
     /// The cluster that this broker joins; `None` for a single node.
     pub cluster: Option<cluster::ClusterConfig>,
+    /// Present if this node is one of that cluster's controllers.
+    pub controller: Option<cluster::ControllerConfig>,
+    /// False for a node that is only a controller. Such a node has no listeners and runs no shards.
+    pub is_broker: bool,
     /// Number of shards, 1..=[`SHARDS_MAX`].
     pub shards: usize,
     /// Cores to pin to; `None` = no pinning.
@@ -214,7 +219,89 @@ pub fn cores_of_quota(text: &str) -> Option<usize> {
     usize::try_from(quota.div_ceil(period).max(1)).ok()
 }
 
+/// The parts of the configuration that depend on the node's role.
+struct Membership {
+    listeners: Vec<Listener>,
+    cluster: Option<cluster::ClusterConfig>,
+    controller: Option<cluster::ControllerConfig>,
+    is_broker: bool,
+    defaults: BrokerDefaults,
+}
+
+impl Membership {
+    fn resolve(
+        sources: &Sources,
+        node_id: Option<i32>,
+        role: Role,
+        report: &mut Report,
+    ) -> Membership {
+        let (mut controllers, own) = match role {
+            Role::SingleNode => (None, None),
+            Role::Member(controllers) => (Some(controllers), None),
+            Role::Controller(own) => {
+                (Some(own.voters.values().chain(&own.bootstrap).cloned().collect()), Some(own))
+            }
+        };
+        let is_broker = own.as_ref().is_none_or(|own| own.is_broker);
+        let listed = own.as_ref().zip(node_id).and_then(|(own, id)| own.voters.get(&id)).cloned();
+        let by_flag = own.as_ref().filter(|own| own.is_from_flag && own.is_broker);
+        let (listeners, inter_broker) = if is_broker {
+            listeners::resolve(sources, by_flag.and(listed.as_ref()).map(|it| &*it.host), report)
+        } else {
+            listeners::check_controller_protocol(sources, report);
+            Default::default()
+        };
+        let mut defaults = settings::resolve(sources, own.is_some(), report);
+        if let Some(own) = by_flag {
+            cluster::replicate_by_default(&mut defaults, own.voters.len());
+        }
+        // Without its own address among the voters, the problem has been reported already.
+        let own = own.filter(|own| !own.is_from_flag || listed.is_some());
+        let controller =
+            own.and_then(|ControllerRole { voters, bootstrap, is_from_flag, .. }| {
+                let (listener, address, advertised) =
+                    listeners::of_controller(sources, listed.as_ref(), report)?;
+                if let Some(other) =
+                    listeners.iter().find(|it| listeners::overlap(it.address, address))
+                {
+                    let why = format!(
+                        "the controller and the broker's listener {} have the same port",
+                        other.name
+                    );
+                    report.problem(sources.origins.of("--listen"), why);
+                }
+                controllers
+                    .iter_mut()
+                    .filter(|it| !it.contains(&advertised))
+                    .for_each(|it| it.push(advertised.clone()));
+                let joins = defaults
+                    .text("controller.quorum.auto.join.enable")
+                    .eq_ignore_ascii_case("true");
+                let joins_voters = is_from_flag || joins;
+                Some(cluster::ControllerConfig {
+                    listener,
+                    address,
+                    advertised,
+                    voters,
+                    bootstrap,
+                    joins_voters,
+                })
+            });
+        let cluster = cluster::resolve(sources, controllers, inter_broker, &mut defaults, report);
+        Membership { listeners, cluster, controller, is_broker, defaults }
+    }
+}
+
 impl Config {
+    /// The kind of node that this is for its data directory.
+    pub fn user(&self) -> User {
+        match (&self.controller, &self.cluster) {
+            (Some(_), _) => User::Controller,
+            (None, Some(_)) => User::Broker,
+            (None, None) => User::SingleNode,
+        }
+    }
+
     /// Builds a configuration for a program that embeds the broker. `flags` override `weaker`,
     /// which overrides the defaults.
     ///
@@ -233,16 +320,10 @@ impl Config {
     pub fn from_sources(mut sources: Sources, machine: &Machine) -> Result<Config, String> {
         let mut report = std::mem::take(&mut sources.report);
         let node_id = role::node_id(&sources, &mut report);
-        let controllers = match role::resolve(&sources, node_id, &mut report) {
-            Role::SingleNode => None,
-            Role::Member(controllers) => Some(controllers),
-            Role::Controller => return Err(report.problems.join("\n")),
-        };
-        let (listeners, inter_broker) = listeners::resolve(&sources, &mut report);
+        let role = role::resolve(&sources, node_id, &mut report);
+        let Membership { listeners, cluster, controller, is_broker, defaults } =
+            Membership::resolve(&sources, node_id, role, &mut report);
         let (data_dir, data_dir_origin) = directory::resolve(&sources, &mut report);
-        let mut defaults = settings::resolve(&sources, &mut report);
-        let cluster =
-            cluster::resolve(&sources, controllers, inter_broker, &mut defaults, &mut report);
         let cluster_id = cluster::id(&sources, &mut report);
         let (shards, cpus) = machine.shards(&sources, &mut report);
         let has_kafka_configuration = sources.has_kafka_configuration();
@@ -271,6 +352,8 @@ impl Config {
             cluster_id,
             rack: statics.get("broker.rack").filter(|rack| !rack.is_empty()).cloned(),
             cluster,
+            controller,
+            is_broker,
             shards,
             cpus,
             durability: DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str)),

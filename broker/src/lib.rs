@@ -14,6 +14,7 @@ pub mod cli;
 mod clocks;
 pub mod config;
 pub mod connections;
+mod control;
 pub mod http;
 pub mod loggers;
 pub mod metrics;

@@ -17,9 +17,10 @@ use ringlog_broker::cli::{BrokerArgs, Cli, Command};
 use ringlog_broker::config::{
     Config, Flags, LogFormat, Machine, Network, Sources, canonical_host_name, cores_of_quota,
 };
-use ringlog_broker::tool::log;
 use ringlog_broker::tool::topic::{self, TopicArgs};
+use ringlog_broker::tool::{cluster, local, log};
 use ringlog_broker::{check, loggers, serve};
+use rustix::process::{Signal, set_parent_process_death_signal};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use tracing_subscriber::layer::SubscriberExt;
@@ -47,6 +48,11 @@ fn main() -> ExitCode {
             with_config(*args, matches, |config| Ok(check::run(&config, CLOCKS)))
         }
         Some(Command::Topic(args)) => run_topic(&args),
+        Some(Command::Cluster(args)) => cluster::run(&args),
+        Some(Command::Local(args)) => local::run(&args).map(|()| ExitCode::SUCCESS),
+        Some(Command::ForceQuorum { yes, node }) => with_config(*node, matches, |config| {
+            serve::force_quorum(config, CLOCKS, yes).map(|text| print(&text))
+        }),
         Some(Command::Log(args)) => Ok(log::run(&args)),
         Some(Command::Completions { shell }) => Ok(print_completions(shell)),
     };
@@ -78,10 +84,14 @@ fn exit_with_usage(error: &clap::Error) -> ! {
 /// Resolves the configuration and runs `action` with it. An error about an option names the flag,
 /// the variable or the line of the file that gave its value.
 fn with_config(
-    BrokerArgs { config, flags }: BrokerArgs,
+    BrokerArgs { config, stop_with_parent, flags }: BrokerArgs,
     matches: &ArgMatches,
-    action: fn(Config) -> Result<ExitCode, String>,
+    action: impl FnOnce(Config) -> Result<ExitCode, String>,
 ) -> Result<ExitCode, String> {
+    if stop_with_parent {
+        set_parent_process_death_signal(Some(Signal::TERM))
+            .map_err(|error| format!("--stop-with-parent: {error}"))?;
+    }
     let mut sources = Sources::new(network());
     if let Some(path) = config {
         sources.add_file(&path.display().to_string(), &read_config(&path)?);
@@ -175,6 +185,12 @@ fn serve_until_signal(config: Config) -> Result<ExitCode, String> {
         }
     });
     let data_dir = config.data_dir.clone();
+    if !config.is_broker {
+        let server = serve::ControllerServer::start(config, CLOCKS)
+            .map_err(|error| check::with_remedy(error, &data_dir))?;
+        let _ = started.set(server.stopper());
+        return server.wait().map(|()| ExitCode::SUCCESS);
+    }
     let server =
         serve::start(config, CLOCKS).map_err(|error| check::with_remedy(error, &data_dir))?;
     let _ = started.set(server.stopper());

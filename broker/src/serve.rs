@@ -6,6 +6,7 @@
 //! at a time → run. The stop is Kafka's (`broker/KRAFT.md` A5): logs closed, the controller's last
 //! records, checkpoints, the marker last.
 
+mod controller;
 mod inspect;
 mod join;
 mod progress;
@@ -21,9 +22,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use ringlog_machines::cluster::admission;
+use ringlog_machines::controller::{Command, Controller, Settings};
 use ringlog_machines::datadir::{self, PRODUCER_HISTORIES, PartitionEnd, Root, Step};
 use ringlog_machines::metadata::topic_config::ConfigSources;
-use ringlog_machines::metadata::{Command, Controller, Endpoint, Image, Node, Settings, placement};
+use ringlog_machines::metadata::{Endpoint, Image, Node, placement};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::Pool;
 use ringlog_shard::fs::{DataDir, Lock, Volume};
@@ -35,6 +37,7 @@ use ringlog_storage::{Log, LookBack, RecoveryHint};
 use ringlog_wire::Uuid;
 use ringlog_wire::records::PartitionChangeRecord;
 
+pub use self::controller::{ControllerServer, force_quorum};
 use self::inspect::{Contents, inspect, list, read_root};
 pub use self::join::{Joining, join};
 use self::progress::{CountingDisk, Progress};
@@ -263,14 +266,30 @@ fn take_directory(data: &DataDir, config: &Config) -> Result<(Lock, Option<Conte
 
 fn node(config: &Config, directory: Uuid) -> Node {
     let endpoints = topology::endpoints(config);
+    // A single node has no controller listener, and a controller without a broker has no other.
+    let (host, port) = endpoints.first().map(|it| (it.host.clone(), it.port)).unwrap_or_default();
     Node {
         id: config.node_id,
         directory,
         incarnation: random_uuid(),
         controller_incarnation: random_uuid(),
-        controller_endpoint: Endpoint { name: "CONTROLLER".into(), ..endpoints[0].clone() },
+        controller_endpoint: Endpoint {
+            name: "CONTROLLER".into(),
+            host,
+            port,
+            security_protocol: 0,
+        },
         endpoints,
         rack: config.rack.clone(),
+    }
+}
+
+fn controller_settings(config: &Config) -> Settings {
+    Settings {
+        num_partitions: config.defaults.num_partitions,
+        replication_factor: config.defaults.default_replication_factor,
+        delete_topic_enable: config.defaults.delete_topic_enable,
+        statics: config.statics.clone(),
     }
 }
 
@@ -301,12 +320,7 @@ fn start_controller(
     let epoch = datadir::next_epoch(root.quorum_state.as_ref(), fold.staged().applied.epoch);
     let step = datadir::quorum_state_step(config.node_id, epoch);
     carry_out(data, &step).map_err(|error| format!("quorum-state: {error}"))?;
-    let settings = Settings {
-        num_partitions: config.defaults.num_partitions,
-        replication_factor: config.defaults.default_replication_factor,
-        delete_topic_enable: config.defaults.delete_topic_enable,
-        statics: config.statics.clone(),
-    };
+    let settings = controller_settings(config);
     let node = node(config, root.directory);
     let now_ms = (clocks.wall_ms)();
     let (mut controller, commands) = Controller::start(now_ms, node, settings, fold, epoch)

@@ -23,11 +23,42 @@ pub struct OpeningProgress {
     pub bytes_read: u64,
 }
 
+/// The state of this node's controller, in a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ControllerStatus {
+    /// Whether the controller runs, and the process has no broker.
+    pub is_alone: bool,
+    /// Whether it is the active controller.
+    pub is_active: bool,
+    /// Whether it is one of the quorum's voters.
+    pub is_voter: bool,
+    /// Whether it has stopped after an error.
+    pub has_failed: bool,
+    /// The number of voters.
+    pub voters: usize,
+    /// The newest epoch of the quorum that it knows.
+    pub epoch: i32,
+    /// The node id of that epoch's leader.
+    pub leader: Option<i32>,
+    /// The offset below which the metadata log is committed.
+    pub high_watermark: i64,
+    /// The offset after the last record of its metadata log.
+    pub end_offset: i64,
+    /// The number of registered brokers that are fenced.
+    pub fenced_brokers: usize,
+    /// The number of partitions that have no leader.
+    pub offline_partitions: usize,
+    /// What is wrong, and what to do about it.
+    pub problem: Option<String>,
+}
+
 /// The state of the process at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProcessStatus {
     /// Present while a member of a cluster has no active controller.
     pub controller_outage: Option<ControllerOutage>,
+    /// Present if this node is one of a cluster's controllers.
+    pub controller: Option<ControllerStatus>,
     /// All zero until the broker begins to open its logs.
     pub opening: OpeningProgress,
 }

@@ -238,12 +238,17 @@ fn kafkas_sample_of_a_broker_asks_the_controller_and_does_not_serve_alone() {
 }
 
 #[test]
-fn kafkas_sample_of_a_controller_is_refused() {
+fn kafkas_sample_of_a_controller_runs_once_it_names_its_voters() {
     let file = "process.roles=controller\nnode.id=1\nlisteners=CONTROLLER://:$CONTROLLER
         advertised.listeners=CONTROLLER://localhost:$CONTROLLER\n";
-    let log = Place::new().refusal(&format!("{file}{SAMPLE_COMMON}"), "", &[]);
-    assert!(log.starts_with("ringlog: server.properties:1: process.roles: "), "{log}");
-    assert!(log.contains("Run this node with Apache Kafka") && log.lines().count() == 1, "{log}");
+    let (place, file) = (Place::new(), format!("{file}{SAMPLE_COMMON}"));
+    let _running = place.run(&file, "", &[]);
+    eventually("the advice", || place.log().contains("To found a new cluster, give").then_some(()));
+
+    let place = Place::new();
+    let _running =
+        place.serve(&file, "KAFKA_CONTROLLER_QUORUM_VOTERS=1@localhost:$CONTROLLER", &[]);
+    eventually("the election", || place.log().contains("is the active controller").then_some(()));
 }
 
 #[test]
@@ -251,9 +256,10 @@ fn a_start_and_a_check_report_all_problems_and_create_nothing() {
     let (place, file) = (Place::new(), "listeners=SSL://:$ONE\nlog.dirs=a,b");
     for arguments in [&[][..], &["check"]] {
         let log = place.refusal(file, "KAFKA_NUM_PARTITIONS=0 RINGLOG_LOG=a=[", arguments);
-        let places: Vec<_> = log.lines().map(|line| line.split(": ").nth(1).unwrap()).collect();
+        let mut places: Vec<_> = log.lines().map(|line| line.split(": ").nth(1).unwrap()).collect();
+        places.sort();
         let file = ["server.properties:1", "server.properties:2"];
-        assert_eq!(places, [file[0], file[1], "KAFKA_NUM_PARTITIONS", "RINGLOG_LOG"], "{log}");
+        assert_eq!(places, ["KAFKA_NUM_PARTITIONS", "RINGLOG_LOG", file[0], file[1]], "{log}");
         let log = place.refusal("", "", &[arguments, &["--data-dir", "a,b"]].concat());
         assert!(log.starts_with("ringlog: --data-dir: \"a,b\" names 2 directories"), "{log}");
     }

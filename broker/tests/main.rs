@@ -7,6 +7,7 @@ mod common;
 mod admin;
 mod caches;
 mod clock;
+mod cluster;
 mod compaction;
 mod configs;
 mod consumer_groups;

@@ -9,6 +9,7 @@ use clap::{Arg, Command, CommandFactory};
 use ringlog_broker::api::table::{Forwarding, ListenerKind, Row, TABLE};
 use ringlog_broker::cli::Cli;
 use ringlog_broker::metrics::report::{self, ProcessInfo};
+use ringlog_broker::status::ProcessStatus;
 use ringlog_machines::metadata::{
     broker_config, config_docs, group_config, no_effect, topic_config, unused_config,
 };
@@ -90,8 +91,13 @@ fn flag_row(argument: &Arg) -> [String; 4] {
 fn command_sections(command: &Command, path: &str) -> String {
     let about = command.get_long_about().or(command.get_about()).expect("a description");
     let mut out = format!("\n## `{path}`\n\n{}\n", sentence(about));
-    // `ringlog check` takes the same options as the broker, so they are not listed again.
-    let arguments: Vec<_> = command.get_arguments().filter(|_| path != "ringlog check").collect();
+    // Two commands take the same options as the broker, which are not listed again.
+    let is_repeated = |argument: &Arg| {
+        ["ringlog check", "ringlog force-quorum"].contains(&path)
+            && argument.get_help_heading().is_some()
+    };
+    let arguments: Vec<_> =
+        command.get_arguments().filter(|it| !it.is_hide_set() && !is_repeated(it)).collect();
     let mut headings = Vec::new();
     for heading in arguments.iter().map(|argument| argument.get_help_heading()) {
         if !headings.contains(&heading) {
@@ -216,7 +222,7 @@ fn metrics_of_the_process() -> String {
     (process.resident_bytes, process.virtual_bytes) = (Some(0), Some(0));
     (process.open_files, process.open_files_max) = (Some(0), Some(0));
     (process.threads, process.cpu_seconds) = (Some(0), Some(0.0));
-    let status = Default::default();
+    let status = ProcessStatus { controller: Some(Default::default()), ..Default::default() };
     report::page(&[], &ProcessInfo { process, started_seconds: 0.0, node_id: 1, status })
 }
 
@@ -263,7 +269,13 @@ fn the_page_of_apis_is_current() {
                  quotas answer only as far as a broker without these features can.\n\nA broker in \
                  a cluster forwards some requests to the controller. A single node answers all of \
                  them itself.\n";
-    let served = TABLE.iter().filter(|row| row.listeners.contains(&ListenerKind::Broker));
+    let served = TABLE.iter().filter(|row| row.is_served_by(ListenerKind::Broker));
     let table = table(["Key", "API", "Versions", "Forwarded in a cluster"], served.map(api_row));
-    check_page("apis.md", &format!("{intro}{table}"));
+    let controllers = "\n## The controller listener\n\nA controller of a cluster answers these \
+                       requests from brokers, from other controllers, and from tools that are run \
+                       with `--bootstrap-controller`.\n";
+    let served = TABLE.iter().filter(|row| row.is_served_by(ListenerKind::Controller));
+    let rows = served.map(api_row).map(|[key, name, versions, _]| [key, name, versions]);
+    let own = self::table(["Key", "API", "Versions"], rows);
+    check_page("apis.md", &format!("{intro}{table}{controllers}{own}"));
 }

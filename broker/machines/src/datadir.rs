@@ -35,7 +35,10 @@ use ringlog_wire::Uuid;
 use crate::metadata::bootstrap::Node;
 use crate::metadata::{format, ids};
 
-pub use member::member_format_steps;
+pub use member::{
+    controller_format_steps, controller_steps, founding_step, member_format_steps,
+    promised_directory,
+};
 pub use start::{
     Found, LivePartition, OwnedFiles, Placement, Root, next_epoch, open, place, quorum_state_step,
     removed_topics,
@@ -56,6 +59,8 @@ pub const FORMAT_VERSION: i32 = 1;
 /// The version of a directory whose metadata is kept by a cluster's controllers. A single node
 /// would take all of its partitions for strays, so builds without `--join` must refuse it.
 const MEMBER_FORMAT_VERSION: i32 = 2;
+/// The version of a directory that belongs to one of a cluster's controllers.
+const CONTROLLER_FORMAT_VERSION: i32 = 3;
 /// The lock file; it exists as soon as any process has inspected the directory.
 pub const LOCK: &str = ".lock";
 /// The file that holds a new cluster's feature levels.
@@ -104,6 +109,17 @@ impl Step {
     }
 }
 
+/// The kind of node that wants to use a data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum User {
+    /// A node that is a cluster of its own.
+    SingleNode,
+    /// A broker whose controllers are other nodes.
+    Broker,
+    /// One of a cluster's controllers, which may be a broker too.
+    Controller,
+}
+
 /// The classification of a usable data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -124,7 +140,7 @@ pub enum DataDirError {
     Kafka,
     /// A broker that ran with ZooKeeper formatted it.
     ZooKeeper,
-    /// It holds the metadata log of one of Apache Kafka's controllers.
+    /// It belongs to a controller, but this node is none.
     Controller,
     /// It is an Apache broker's, and nothing says for how long that broker kept records.
     UnknownRetention,
@@ -185,20 +201,20 @@ impl DataDirError {
                     .into()
             }
             DataDirError::SingleNode => "the data directory belongs to a single node, which is a \
-                cluster of its own: start without --join, or choose another --data-dir"
+                cluster of its own: start without --join, or give --voters to let it grow"
                 .into(),
             DataDirError::Kafka => {
                 "Apache Kafka wrote this data directory (it has a meta.properties \
-                and no ringlog.properties). A broker's is taken over with --join; a controller's \
-                is not supported yet: choose another --data-dir"
+                and no ringlog.properties). Take a broker's over with --join, and a controller's \
+                with --voters, or choose another --data-dir"
                     .into()
             }
             DataDirError::ZooKeeper => "the data directory belongs to a broker that ran with \
                 ZooKeeper (its meta.properties has version 0). Migrate the cluster to KRaft first"
                 .into(),
             DataDirError::Controller => "the data directory belongs to a node that is also a \
-                controller, and Ringlog can only replace its broker. Add Ringlog under a new node \
-                id, and reassign the partitions to it"
+                controller of a cluster. Start Ringlog with the controller role: with --voters, or \
+                with that node's server.properties"
                 .into(),
             DataDirError::UnknownRetention => {
                 "the data directory belongs to an Apache broker, which \
@@ -243,11 +259,13 @@ impl DataDirError {
 impl std::error::Error for DataDirError {}
 
 /// Classifies a data directory. `ours` is the content of [`RINGLOG_PROPERTIES`], if that file
-/// exists. A broker that `joins` a cluster also accepts a directory of Apache Kafka.
+/// exists. A node of a cluster also accepts a directory of Apache Kafka, and a controller accepts
+/// the directory of a single node or of a broker.
 ///
 /// # Errors
 /// The directory must not be used or modified.
-pub fn classify(entries: &[Entry], ours: Option<&[u8]>, joins: bool) -> Result<Kind, DataDirError> {
+pub fn classify(entries: &[Entry], ours: Option<&[u8]>, user: User) -> Result<Kind, DataDirError> {
+    let joins = user != User::SingleNode;
     let Some(ours) = ours else {
         if has(entries, META_PROPERTIES) {
             return if joins { Ok(Kind::Ours) } else { Err(DataDirError::Kafka) };
@@ -261,16 +279,22 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>, joins: bool) -> Result<K
         };
     };
     let keys = properties(ours);
-    let is_member = match keys.get("format.version").map(String::as_str) {
-        Some(version) if version == FORMAT_VERSION.to_string() => false,
-        Some(version) if version == MEMBER_FORMAT_VERSION.to_string() => true,
+    let owner = match keys.get("format.version").map(String::as_str) {
+        Some(version) if version == FORMAT_VERSION.to_string() => DataDirError::SingleNode,
+        Some(version) if version == MEMBER_FORMAT_VERSION.to_string() => DataDirError::Member,
+        Some(version) if version == CONTROLLER_FORMAT_VERSION.to_string() => {
+            DataDirError::Controller
+        }
         Some(version) => return Err(DataDirError::Version { found: version.to_string() }),
         None => return Err(damaged(RINGLOG_PROPERTIES, "format.version is missing".into())),
     };
     match keys.get("state").map(String::as_str) {
-        Some("ready") if is_member && !joins => Err(DataDirError::Member),
-        Some("ready") if joins && !is_member => Err(DataDirError::SingleNode),
-        Some("ready") => Ok(Kind::Ours),
+        Some("ready") => match (user, owner) {
+            (User::Controller, _)
+            | (User::SingleNode, DataDirError::SingleNode)
+            | (User::Broker, DataDirError::Member) => Ok(Kind::Ours),
+            (_, owner) => Err(owner),
+        },
         Some("formatting") => {
             let files = [RINGLOG_PROPERTIES, META_PROPERTIES, BOOTSTRAP_CHECKPOINT];
             let being_written = files.map(|file| format!("{file}{TMP_SUFFIX}"));
@@ -352,7 +376,7 @@ pub fn format_steps(now_ms: i64, node: &Node, cluster_id: &str) -> Vec<Step> {
     vec![
         Step::Replace(RINGLOG_PROPERTIES.into(), ringlog_properties(FORMAT_VERSION, "formatting")),
         Step::CreateDir(METADATA_DIR.into()),
-        Step::Replace(quorum, format::quorum_checkpoint(now_ms, node)),
+        Step::Replace(quorum, format::quorum_checkpoint(now_ms, &[node.as_voter()])),
         Step::Replace(BOOTSTRAP_CHECKPOINT.into(), format::bootstrap_checkpoint(now_ms)),
         Step::Replace(META_PROPERTIES.into(), meta.render().into_bytes()),
         Step::Replace(RINGLOG_PROPERTIES.into(), ringlog_properties(FORMAT_VERSION, "ready")),

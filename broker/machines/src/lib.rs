@@ -4,8 +4,10 @@
 //! ring. The broker's `node` module runs these machines.
 //!
 //! - [`partition`]: one partition's log, replicas, high watermark and waiters.
-//! - [`metadata`]: the image of Kafka's metadata log, and the controller that writes it.
-//! - [`cluster`]: a broker's side of a cluster whose controllers run elsewhere.
+//! - [`metadata`]: the image of Kafka's metadata log.
+//! - [`quorum`]: the KRaft protocol, which replicates that log among the controllers.
+//! - [`controller`]: the decisions that are written to that log.
+//! - [`cluster`]: a broker's side of a cluster.
 //! - [`group`], [`txn`]: the two kinds of [`coordinator`].
 //! - [`validate`], [`rules`], [`defaults`]: what a batch must satisfy, and the settings behind it.
 //! - [`fetch_session`], [`topics`], [`datadir`]: fetch sessions, where partitions are, and the
@@ -15,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 pub mod cluster;
+pub mod controller;
 pub mod coordinator;
 pub mod datadir;
 pub mod defaults;
@@ -23,6 +26,8 @@ pub mod gather;
 pub mod group;
 pub mod metadata;
 pub mod partition;
+mod planted;
+pub mod quorum;
 pub mod rules;
 pub mod slab;
 pub mod space;

@@ -2,15 +2,15 @@
 //! from v2 and v1 respectively; the versions differ in nothing else.
 //!
 //! AlterConfigs replaces all the settings of a resource, and IncrementalAlterConfigs changes some.
-//! The controller decides ([`ringlog_machines::metadata`]). The response is sent once every shard
+//! The controller decides ([`ringlog_machines::controller`]). The response is sent once every shard
 //! has applied the new settings.
 
-use ringlog_machines::metadata;
-use ringlog_machines::metadata::alter::{
+use ringlog_machines::controller::Reply;
+use ringlog_machines::controller::alter::{
     ConfigChanges, Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding,
 };
+use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_machines::metadata::image::RESOURCE_BROKER;
-use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_wire::api::alter_configs::AlterConfigsRequest;
 use ringlog_wire::api::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use ringlog_wire::error::ErrorCode;
@@ -100,7 +100,7 @@ fn pass_on(
     }
     let respond = Box::new(move |_: &World, answer| {
         let results = match answer {
-            Ok(metadata::Reply::AlterConfigs(results)) => results,
+            Ok(Reply::AlterConfigs(results)) => results,
             other => {
                 let code = error_of(other);
                 vec![Err((code, code.name().to_string())); named.len()]

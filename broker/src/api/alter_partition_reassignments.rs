@@ -6,7 +6,8 @@
 
 use std::sync::Arc;
 
-use ringlog_machines::metadata::{TopicImage, names, reassign};
+use ringlog_machines::controller::reassign;
+use ringlog_machines::metadata::{TopicImage, names};
 use ringlog_wire::api::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
@@ -78,8 +79,11 @@ fn check(
     let Some(replicas) = &asked.replicas else {
         return Err((ErrorCode::NoReassignmentInProgress, None));
     };
-    reassign::check_move(&world.image, index, partition, replicas, may_change)
-        .map_err(|(code, text)| (code, Some(text)))
+    reassign::check_move(&world.image, partition, replicas, may_change)
+        .map_err(|(code, text)| (code, Some(text)))?;
+    let text = "Partitions do not move: one node keeps every replica.";
+    let refusal = (ErrorCode::InvalidReplicaAssignment, Some(text.into()));
+    (partition.replicas == *replicas).then_some(()).ok_or(refusal)
 }
 
 #[cfg(test)]

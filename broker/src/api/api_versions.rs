@@ -5,13 +5,15 @@
 //! (rule 2). Features are the metadata log's (rule 6). Not done: v5's cluster and node check
 //! (KIP-1242).
 
-use ringlog_machines::metadata::features;
+use ringlog_machines::metadata::image::FeatureRange;
+use ringlog_machines::metadata::{Image, features};
 use ringlog_wire::api::Api;
 use ringlog_wire::api::api_versions::{
     API, ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeature, SupportedFeature,
 };
 use ringlog_wire::error::ErrorCode;
 
+use super::controller::{Answer, Call, Handled};
 use super::{Outcome, Request, World, frame_reply};
 
 /// Answers an ApiVersions request. `served` are the APIs of the listener that received it.
@@ -20,21 +22,41 @@ pub fn handle(
     request: &Request<'_>,
     served: impl Iterator<Item = &'static Api>,
 ) -> Outcome {
-    let view = match ApiVersionsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
-        Err(error) => return Outcome::malformed(request.api, error),
+    let supported = match world.config.cluster {
+        Some(_) => features::supported_as_broker(),
+        None => features::supported(),
     };
+    request.answer(|view| respond(&world.image, supported, (request, view), served))
+}
+
+/// Like [`handle`], on the controller listener.
+pub fn handle_on_controller(
+    call: &Call<'_>,
+    request: &Request<'_>,
+    served: impl Iterator<Item = &'static Api>,
+) -> Handled {
+    let view = ApiVersionsRequest::decode(request.version, request.body)?;
+    let response =
+        respond(call.node.image(), features::supported_as_controller(), (request, view), served);
+    Ok(Answer::Now(request.reply_to().answer(&response).bytes))
+}
+
+fn respond(
+    image: &Image,
+    supported: Vec<FeatureRange>,
+    (request, view): (&Request<'_>, ApiVersionsRequest),
+    served: impl Iterator<Item = &'static Api>,
+) -> ApiVersionsResponse {
     let valid = request.version < 3
         || (is_software_name(&view.client_software_name)
             && is_software_name(&view.client_software_version));
-    let response = match valid {
-        true => answer(world, request.version, served.map(range).collect()),
+    match valid {
+        true => answer(image, supported, request.version, served.map(range).collect()),
         false => ApiVersionsResponse {
             error_code: ErrorCode::InvalidRequest,
             ..ApiVersionsResponse::default()
         },
-    };
-    Outcome::Reply(request.reply_to().answer(&response))
+    }
 }
 
 /// The whole answer to a version that is not served: version 0, the code, and this API's own range.
@@ -47,20 +69,22 @@ pub fn unsupported_version(correlation_id: i32) -> Vec<u8> {
     frame_reply(&API, 0, correlation_id, |out| response.encode(0, out))
 }
 
-fn range(api: &Api) -> ApiVersion {
+/// The versions of `api` that are advertised.
+pub fn range(api: &Api) -> ApiVersion {
     ApiVersion { api_key: api.key, min_version: api.advertised_min, max_version: api.max }
 }
 
-fn answer(world: &World, version: i16, api_keys: Vec<ApiVersion>) -> ApiVersionsResponse {
-    let mut supported = match world.config.cluster {
-        Some(_) => features::supported_as_broker(),
-        None => features::supported(),
-    };
+fn answer(
+    image: &Image,
+    mut supported: Vec<FeatureRange>,
+    version: i16,
+    api_keys: Vec<ApiVersion>,
+) -> ApiVersionsResponse {
     supported.retain(|range| version >= 4 || range.min > 0);
     // The quorum's own level stands in control records.
-    let quorum = world.image.quorum.kraft_version.filter(|level| *level > 0);
+    let quorum = image.quorum.kraft_version.filter(|level| *level > 0);
     let quorum = quorum.map(|level| (features::KRAFT_VERSION, level));
-    let levels = world.image.features.iter().map(|(name, level)| (name.as_str(), *level));
+    let levels = image.features.iter().map(|(name, level)| (name.as_str(), *level));
     let finalized = levels.chain(quorum).map(|(name, level)| FinalizedFeature {
         name: name.into(),
         max_version_level: level,
@@ -78,7 +102,7 @@ fn answer(world: &World, version: i16, api_keys: Vec<ApiVersion>) -> ApiVersions
                 max_version: range.max,
             })
             .collect(),
-        finalized_features_epoch: world.image.applied.offset.max(0),
+        finalized_features_epoch: image.applied.offset.max(0),
         finalized_features: finalized.collect(),
         zk_migration_ready: false,
     }

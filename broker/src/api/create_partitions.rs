@@ -3,8 +3,8 @@
 //! The controller decides ([`ringlog_machines::metadata`]). The response is sent once every shard
 //! has opened its new partitions.
 
-use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::ControllerRequest;
+use ringlog_machines::controller::Reply;
+use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,

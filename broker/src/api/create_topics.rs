@@ -4,8 +4,8 @@
 //! The controller decides ([`ringlog_machines::metadata`]); this file carries the request there and
 //! the answer back.
 
-use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::ControllerRequest;
+use ringlog_machines::controller::Reply;
+use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 

@@ -3,8 +3,8 @@
 //! The controller decides ([`ringlog_machines::metadata`]). The response is sent once every shard
 //! has removed the topics' logs.
 
-use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::ControllerRequest;
+use ringlog_machines::controller::Reply;
+use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_wire::api::delete_topics::{
     DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };

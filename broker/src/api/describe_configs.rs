@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use ringlog_machines::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
+use ringlog_machines::controller::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
 use ringlog_machines::metadata::describe::{Entry, Wanted};
 use ringlog_machines::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_machines::metadata::names;

@@ -3,8 +3,8 @@
 //! The controller answers ([`ringlog_machines::metadata`]): it alone knows the end of the metadata
 //! log.
 
-use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::ControllerRequest;
+use ringlog_machines::controller::Reply;
+use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_wire::api::describe_quorum::{DescribeQuorumRequest, DescribeQuorumResponse};
 
 use super::outcome::error_of;

@@ -5,8 +5,8 @@
 //! groups have no coordinator yet, so they get the retriable COORDINATOR_NOT_AVAILABLE. Unknown key
 //! types are refused, as in Kafka.
 
+use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_machines::coordinator::{Kind, partition_of};
-use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use ringlog_wire::api::find_coordinator::{

@@ -91,6 +91,33 @@ pub fn refuse(to: ReplyTo, envelope: &EnvelopeRequest, failure: Failure) -> Outc
     }
 }
 
+/// On a controller, checks that a request which brokers forward is well-formed and not too large.
+///
+/// # Errors
+/// Why its connection has to be closed.
+pub fn check_size(request: &Request<'_>) -> Result<(), String> {
+    decode(request).map(drop)
+}
+
+/// The response of a controller that is not the active one to a request that brokers forward.
+///
+/// # Errors
+/// As [`check_size`].
+pub fn not_controller(request: &Request<'_>) -> Result<Vec<u8>, String> {
+    let message = Some("This node is not the active controller.".into());
+    Ok((decode(request)?.refuse)(request.reply_to(), ErrorCode::NotController, message).bytes)
+}
+
+fn decode(request: &Request<'_>) -> Result<Forwardable, String> {
+    let name = request.api.name;
+    match Forwardable::decode(request.api, request.version, request.body) {
+        Ok(it) if it.results > ELEMENTS_MAX => {
+            Err(format!("{name} has more than {ELEMENTS_MAX} entries"))
+        }
+        decoded => decoded.map_err(|error| format!("malformed {name} request: {error}")),
+    }
+}
+
 /// The principal of every client of a plain-text listener, as Kafka's `DefaultPrincipalData`:
 /// version, type, name, whether a delegation token was used, tagged fields.
 fn anonymous_principal() -> Vec<u8> {

@@ -3,7 +3,7 @@
 //!
 //! Every topic and every broker is listed, and the groups that have settings of their own.
 
-use ringlog_machines::metadata::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
+use ringlog_machines::controller::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
 use ringlog_machines::metadata::group_config;
 use ringlog_machines::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_wire::api::list_config_resources::{

@@ -10,9 +10,10 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use ringlog_machines::controller::Reply as ControlReply;
+use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::coordinator::Kind;
-use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
-use ringlog_machines::metadata::{Reply as ControlReply, TopicImage, names};
+use ringlog_machines::metadata::{TopicImage, names};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
 use ringlog_wire::api::metadata::{

@@ -20,6 +20,7 @@ pub mod client_quotas;
 mod config_results;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
+pub mod controller;
 pub mod coordinators;
 pub mod create_partitions;
 pub mod create_topics;

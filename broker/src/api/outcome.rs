@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::coordinator;
-use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::topics::Place;
 use ringlog_shard::buf::Slice;

@@ -7,6 +7,7 @@ use ringlog_wire::api::{self as wire, Api};
 
 use self::Forwarding::{AfterChecks, Always, Never};
 use self::Handler::{Fetch, Plain, Produce, Stateless};
+use super::controller::{self, Call, Handled};
 use super::{
     Outcome, Request, World, acls, add_offsets_to_txn, add_partitions_to_txn, alter_configs,
     alter_partition_reassignments, alter_replica_log_dirs, api_versions, client_quotas,
@@ -33,12 +34,21 @@ pub enum Handler {
     Stateless(fn(&Request<'_>) -> Outcome),
 }
 
+/// The code that handles the requests of an API on the controller listener.
+#[derive(Clone, Copy, Debug)]
+pub enum ControllerHandler {
+    /// A function of the request and of the controller.
+    Plain(fn(&mut Call<'_>, &Request<'_>) -> Handled),
+    /// The controller thread runs the request inside the envelope.
+    Envelope,
+}
+
 /// Kafka's two kinds of listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListenerKind {
     /// A listener for clients and other brokers.
     Broker,
-    /// A listener named in `controller.listener.names`. Ringlog does not open these yet.
+    /// The listener of a cluster's controller.
     Controller,
 }
 
@@ -58,10 +68,10 @@ pub enum Forwarding {
 pub struct Row {
     /// Its key, name and versions.
     pub api: &'static Api,
-    /// The kinds of listener that serve it.
-    pub listeners: &'static [ListenerKind],
-    /// The code that handles it, unless it is forwarded. See [`Row::handler_in`].
-    handler: Handler,
+    /// The code that handles it on a broker, unless it is forwarded. See [`Row::handler_in`].
+    handler: Option<Handler>,
+    /// The code that handles it on the controller listener.
+    pub controller: Option<ControllerHandler>,
     /// Whether it goes to the controller.
     pub forwarding: Forwarding,
     /// Whether a reply can have megabytes. A connection's next request waits for such a reply, as
@@ -72,11 +82,23 @@ pub struct Row {
     pub unsupported_version: Option<fn(i32) -> Vec<u8>>,
 }
 
-const fn row(api: &'static Api, listeners: &'static [ListenerKind], handler: Handler) -> Row {
+const fn row(api: &'static Api, handler: Handler) -> Row {
+    Row { handler: Some(handler), ..unserved(api) }
+}
+
+/// A row of an API that only controllers serve.
+const fn only_controllers(
+    api: &'static Api,
+    handle: fn(&mut Call<'_>, &Request<'_>) -> Handled,
+) -> Row {
+    unserved(api).and_controllers(handle)
+}
+
+const fn unserved(api: &'static Api) -> Row {
     Row {
         api,
-        listeners,
-        handler,
+        handler: None,
+        controller: None,
         forwarding: Never,
         has_large_reply: false,
         unsupported_version: None,
@@ -84,6 +106,32 @@ const fn row(api: &'static Api, listeners: &'static [ListenerKind], handler: Han
 }
 
 impl Row {
+    const fn and_controllers(self, handle: fn(&mut Call<'_>, &Request<'_>) -> Handled) -> Row {
+        Row { controller: Some(ControllerHandler::Plain(handle)), ..self }
+    }
+
+    /// Whether this kind of listener serves the API.
+    #[inline]
+    pub fn is_served_by(&self, listener: ListenerKind) -> bool {
+        match listener {
+            ListenerKind::Broker => self.handler.is_some(),
+            ListenerKind::Controller => self.controller.is_some(),
+        }
+    }
+
+    /// Whether a controller accepts the request inside an envelope. Apache brokers forward a few
+    /// requests that Ringlog's brokers do not serve.
+    pub fn may_be_forwarded(&self) -> bool {
+        use wire::{add_raft_voter, allocate_producer_ids, remove_raft_voter, unregister_broker};
+        let others = [
+            add_raft_voter::API,
+            remove_raft_voter::API,
+            unregister_broker::API,
+            allocate_producer_ids::API,
+        ];
+        self.forwarding != Never || others.contains(self.api)
+    }
+
     const fn forwarded(self, forwarding: Forwarding) -> Row {
         Row { forwarding, ..self }
     }
@@ -101,7 +149,7 @@ impl Row {
     pub fn handler_in(&self, world: &World) -> Handler {
         match self.forwarding {
             Always if world.config.cluster.is_some() => Stateless(forward::handle),
-            Always | AfterChecks | Never => self.handler,
+            Always | AfterChecks | Never => self.handler.expect("a broker serves this row"),
         }
     }
 
@@ -109,89 +157,109 @@ impl Row {
     /// are served even when memory is short.
     #[inline]
     pub fn waits_for_memory(&self) -> bool {
-        matches!(self.handler, Produce)
+        matches!(self.handler, Some(Produce))
     }
 }
 
-const BROKER: &[ListenerKind] = &[ListenerKind::Broker];
-const BOTH: &[ListenerKind] = &[ListenerKind::Broker, ListenerKind::Controller];
-
 /// Every API that is served, ascending by key.
 pub static TABLE: &[Row] = &[
-    row(&wire::produce::API, BROKER, Produce),
-    row(&wire::fetch::API, BOTH, Fetch).large_reply(),
-    row(&wire::list_offsets::API, BROKER, Plain(list_offsets::handle)),
-    row(&wire::metadata::API, BROKER, Plain(metadata::handle)).large_reply(),
-    row(&wire::offset_commit::API, BROKER, Plain(offset_commit::handle)),
-    row(&wire::offset_fetch::API, BROKER, Plain(offset_fetch::handle)).large_reply(),
-    row(&wire::find_coordinator::API, BROKER, Plain(find_coordinator::handle)),
-    row(&wire::join_group::API, BROKER, Plain(join_group::handle)).large_reply(),
-    row(&wire::heartbeat::API, BROKER, Plain(heartbeat::handle)),
-    row(&wire::leave_group::API, BROKER, Plain(leave_group::handle)),
-    row(&wire::sync_group::API, BROKER, Plain(sync_group::handle)),
-    row(&wire::describe_groups::API, BROKER, Plain(describe_groups::handle)).large_reply(),
-    row(&wire::list_groups::API, BROKER, Plain(list_groups::handle)).large_reply(),
-    row(&wire::sasl_handshake::API, BOTH, Stateless(sasl::handshake)),
-    row(&wire::api_versions::API, BOTH, Plain(answer_api_versions))
+    row(&wire::produce::API, Produce),
+    row(&wire::fetch::API, Fetch).and_controllers(controller::fetch).large_reply(),
+    row(&wire::list_offsets::API, Plain(list_offsets::handle)),
+    row(&wire::metadata::API, Plain(metadata::handle)).large_reply(),
+    row(&wire::offset_commit::API, Plain(offset_commit::handle)),
+    row(&wire::offset_fetch::API, Plain(offset_fetch::handle)).large_reply(),
+    row(&wire::find_coordinator::API, Plain(find_coordinator::handle)),
+    row(&wire::join_group::API, Plain(join_group::handle)).large_reply(),
+    row(&wire::heartbeat::API, Plain(heartbeat::handle)),
+    row(&wire::leave_group::API, Plain(leave_group::handle)),
+    row(&wire::sync_group::API, Plain(sync_group::handle)),
+    row(&wire::describe_groups::API, Plain(describe_groups::handle)).large_reply(),
+    row(&wire::list_groups::API, Plain(list_groups::handle)).large_reply(),
+    row(&wire::sasl_handshake::API, Stateless(sasl::handshake)),
+    row(&wire::api_versions::API, Plain(answer_api_versions))
+        .and_controllers(answer_controller_versions)
         .any_version(api_versions::unsupported_version),
-    row(&wire::create_topics::API, BOTH, Plain(create_topics::handle))
+    row(&wire::create_topics::API, Plain(create_topics::handle))
+        .and_controllers(controller::create_topics)
         .forwarded(Always)
         .large_reply(),
-    row(&wire::delete_topics::API, BOTH, Stateless(delete_topics::handle)).forwarded(Always),
-    row(&wire::delete_records::API, BROKER, Plain(delete_records::handle)),
-    row(&wire::init_producer_id::API, BROKER, Plain(init_producer_id::handle)),
-    row(&wire::offset_for_leader_epoch::API, BROKER, Plain(offset_for_leader_epoch::handle)),
-    row(&wire::add_partitions_to_txn::API, BROKER, Plain(add_partitions_to_txn::handle)),
-    row(&wire::add_offsets_to_txn::API, BROKER, Plain(add_offsets_to_txn::handle)),
-    row(&wire::end_txn::API, BROKER, Plain(end_txn::handle)),
-    row(&wire::write_txn_markers::API, BROKER, Plain(write_txn_markers::handle)),
-    row(&wire::txn_offset_commit::API, BROKER, Plain(txn_offset_commit::handle)),
-    row(&wire::describe_acls::API, BOTH, Stateless(acls::describe)),
-    row(&wire::create_acls::API, BOTH, Stateless(acls::create)),
-    row(&wire::delete_acls::API, BOTH, Stateless(acls::delete)),
-    row(&wire::describe_configs::API, BOTH, Plain(describe_configs::handle)),
-    row(&wire::alter_configs::API, BOTH, Plain(alter_configs::replace)).forwarded(AfterChecks),
-    row(&wire::alter_replica_log_dirs::API, BROKER, Plain(alter_replica_log_dirs::handle)),
-    row(&wire::describe_log_dirs::API, BROKER, Plain(describe_log_dirs::handle)).large_reply(),
-    row(&wire::sasl_authenticate::API, BOTH, Stateless(sasl::authenticate)),
-    row(&wire::create_partitions::API, BOTH, Plain(create_partitions::handle)).forwarded(Always),
-    row(&wire::create_delegation_token::API, BOTH, Stateless(delegation_tokens::create)),
-    row(&wire::renew_delegation_token::API, BOTH, Stateless(delegation_tokens::renew)),
-    row(&wire::expire_delegation_token::API, BOTH, Stateless(delegation_tokens::expire)),
-    row(&wire::describe_delegation_token::API, BOTH, Stateless(delegation_tokens::describe)),
-    row(&wire::delete_groups::API, BROKER, Plain(delete_groups::handle)),
-    row(&wire::elect_leaders::API, BOTH, Plain(elect_leaders::handle)).forwarded(Always),
-    row(&wire::incremental_alter_configs::API, BOTH, Plain(alter_configs::change))
+    row(&wire::delete_topics::API, Stateless(delete_topics::handle))
+        .and_controllers(controller::delete_topics)
+        .forwarded(Always),
+    row(&wire::delete_records::API, Plain(delete_records::handle)),
+    row(&wire::init_producer_id::API, Plain(init_producer_id::handle)),
+    row(&wire::offset_for_leader_epoch::API, Plain(offset_for_leader_epoch::handle)),
+    row(&wire::add_partitions_to_txn::API, Plain(add_partitions_to_txn::handle)),
+    row(&wire::add_offsets_to_txn::API, Plain(add_offsets_to_txn::handle)),
+    row(&wire::end_txn::API, Plain(end_txn::handle)),
+    row(&wire::write_txn_markers::API, Plain(write_txn_markers::handle)),
+    row(&wire::txn_offset_commit::API, Plain(txn_offset_commit::handle)),
+    row(&wire::describe_acls::API, Stateless(acls::describe)),
+    row(&wire::create_acls::API, Stateless(acls::create)),
+    row(&wire::delete_acls::API, Stateless(acls::delete)),
+    row(&wire::describe_configs::API, Plain(describe_configs::handle)),
+    row(&wire::alter_configs::API, Plain(alter_configs::replace))
+        .and_controllers(controller::replace_configs)
         .forwarded(AfterChecks),
-    row(
-        &wire::alter_partition_reassignments::API,
-        BOTH,
-        Plain(alter_partition_reassignments::handle),
-    )
-    .forwarded(Always),
-    row(
-        &wire::list_partition_reassignments::API,
-        BOTH,
-        Stateless(list_partition_reassignments::handle),
-    )
-    .forwarded(Always),
-    row(&wire::offset_delete::API, BROKER, Plain(offset_delete::handle)),
-    row(&wire::describe_client_quotas::API, BROKER, Stateless(client_quotas::describe)),
-    row(&wire::alter_client_quotas::API, BOTH, Plain(client_quotas::alter)),
-    row(&wire::describe_user_scram_credentials::API, BOTH, Stateless(scram_credentials::describe)),
-    row(&wire::alter_user_scram_credentials::API, BOTH, Stateless(scram_credentials::alter)),
-    row(&wire::describe_quorum::API, BOTH, Stateless(describe_quorum::handle)).forwarded(Always),
-    row(&wire::update_features::API, BOTH, Stateless(update_features::handle)).forwarded(Always),
-    row(&wire::describe_cluster::API, BOTH, Plain(describe_cluster::handle)),
-    row(&wire::describe_producers::API, BROKER, Plain(describe_producers::handle)).large_reply(),
-    row(&wire::describe_transactions::API, BROKER, Plain(describe_transactions::handle))
-        .large_reply(),
-    row(&wire::list_transactions::API, BROKER, Plain(list_transactions::handle)).large_reply(),
-    row(&wire::consumer_group_heartbeat::API, BROKER, Plain(consumer_group_heartbeat::handle)),
-    row(&wire::consumer_group_describe::API, BROKER, Plain(consumer_group_describe::handle))
-        .large_reply(),
-    row(&wire::list_config_resources::API, BROKER, Plain(list_config_resources::handle)),
-    row(&wire::describe_topic_partitions::API, BROKER, Plain(describe_topic_partitions::handle)),
+    row(&wire::alter_replica_log_dirs::API, Plain(alter_replica_log_dirs::handle)),
+    row(&wire::describe_log_dirs::API, Plain(describe_log_dirs::handle)).large_reply(),
+    row(&wire::sasl_authenticate::API, Stateless(sasl::authenticate)),
+    row(&wire::create_partitions::API, Plain(create_partitions::handle))
+        .and_controllers(controller::create_partitions)
+        .forwarded(Always),
+    row(&wire::create_delegation_token::API, Stateless(delegation_tokens::create)),
+    row(&wire::renew_delegation_token::API, Stateless(delegation_tokens::renew)),
+    row(&wire::expire_delegation_token::API, Stateless(delegation_tokens::expire)),
+    row(&wire::describe_delegation_token::API, Stateless(delegation_tokens::describe)),
+    row(&wire::delete_groups::API, Plain(delete_groups::handle)),
+    row(&wire::elect_leaders::API, Plain(elect_leaders::handle))
+        .and_controllers(controller::elect_leaders)
+        .forwarded(Always),
+    row(&wire::incremental_alter_configs::API, Plain(alter_configs::change))
+        .and_controllers(controller::change_configs)
+        .forwarded(AfterChecks),
+    row(&wire::alter_partition_reassignments::API, Plain(alter_partition_reassignments::handle))
+        .and_controllers(controller::reassign)
+        .forwarded(Always),
+    row(&wire::list_partition_reassignments::API, Stateless(list_partition_reassignments::handle))
+        .and_controllers(controller::list_moves)
+        .forwarded(Always),
+    row(&wire::offset_delete::API, Plain(offset_delete::handle)),
+    row(&wire::describe_client_quotas::API, Stateless(client_quotas::describe)),
+    row(&wire::alter_client_quotas::API, Plain(client_quotas::alter)),
+    row(&wire::describe_user_scram_credentials::API, Stateless(scram_credentials::describe)),
+    row(&wire::alter_user_scram_credentials::API, Stateless(scram_credentials::alter)),
+    only_controllers(&wire::vote::API, controller::vote),
+    only_controllers(&wire::begin_quorum_epoch::API, controller::begin_epoch),
+    only_controllers(&wire::end_quorum_epoch::API, controller::end_epoch),
+    row(&wire::describe_quorum::API, Stateless(describe_quorum::handle))
+        .and_controllers(controller::describe_quorum)
+        .forwarded(Always),
+    only_controllers(&wire::alter_partition::API, controller::alter_partition),
+    row(&wire::update_features::API, Stateless(update_features::handle))
+        .and_controllers(controller::update_features)
+        .forwarded(Always),
+    Row { controller: Some(ControllerHandler::Envelope), ..unserved(&wire::envelope::API) },
+    only_controllers(&wire::fetch_snapshot::API, controller::fetch_snapshot),
+    row(&wire::describe_cluster::API, Plain(describe_cluster::handle))
+        .and_controllers(controller::describe_cluster),
+    row(&wire::describe_producers::API, Plain(describe_producers::handle)).large_reply(),
+    only_controllers(&wire::broker_registration::API, controller::register_broker),
+    only_controllers(&wire::broker_heartbeat::API, controller::heartbeat),
+    only_controllers(&wire::unregister_broker::API, controller::unregister_broker),
+    row(&wire::describe_transactions::API, Plain(describe_transactions::handle)).large_reply(),
+    row(&wire::list_transactions::API, Plain(list_transactions::handle)).large_reply(),
+    only_controllers(&wire::allocate_producer_ids::API, controller::producer_ids),
+    row(&wire::consumer_group_heartbeat::API, Plain(consumer_group_heartbeat::handle)),
+    row(&wire::consumer_group_describe::API, Plain(consumer_group_describe::handle)).large_reply(),
+    only_controllers(&wire::controller_registration::API, controller::register_controller),
+    only_controllers(&wire::assign_replicas_to_dirs::API, controller::assign_directories),
+    row(&wire::list_config_resources::API, Plain(list_config_resources::handle)),
+    row(&wire::describe_topic_partitions::API, Plain(describe_topic_partitions::handle)),
+    only_controllers(&wire::add_raft_voter::API, controller::add_voter),
+    only_controllers(&wire::remove_raft_voter::API, controller::remove_voter),
+    only_controllers(&wire::update_raft_voter::API, controller::update_voter),
 ];
 
 /// One more than the largest key that the table has room for.
@@ -214,12 +282,19 @@ static BY_KEY: [Option<&Row>; KEYS] = {
 #[inline]
 pub fn find(listener: ListenerKind, key: i16) -> Option<&'static Row> {
     let row = (*BY_KEY.get(usize::try_from(key).ok()?)?)?;
-    row.listeners.contains(&listener).then_some(row)
+    row.is_served_by(listener).then_some(row)
+}
+
+fn served_by(listener: ListenerKind) -> impl Iterator<Item = &'static Api> {
+    TABLE.iter().filter(move |row| row.is_served_by(listener)).map(|row| row.api)
 }
 
 fn answer_api_versions(world: &World, request: &Request<'_>) -> Outcome {
-    let served = TABLE.iter().filter(|row| row.listeners.contains(&ListenerKind::Broker));
-    api_versions::handle(world, request, served.map(|row| row.api))
+    api_versions::handle(world, request, served_by(ListenerKind::Broker))
+}
+
+fn answer_controller_versions(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+    api_versions::handle_on_controller(call, request, served_by(ListenerKind::Controller))
 }
 
 #[cfg(test)]
@@ -228,7 +303,7 @@ mod tests {
 
     #[test]
     fn every_api_that_wire_lists_has_a_row_and_no_other_key_has_one() {
-        assert!(TABLE.iter().map(|row| row.api).eq(wire::API_LIST));
+        assert!(served_by(ListenerKind::Broker).eq(wire::API_LIST));
         for key in i16::MIN..=i16::MAX {
             assert_eq!(find(ListenerKind::Broker, key).map(|row| row.api), wire::find(key));
         }
@@ -238,7 +313,7 @@ mod tests {
     #[test]
     fn a_forwarded_api_is_served_by_controllers_and_can_fail_without_one() {
         for row in TABLE.iter().filter(|row| row.forwarding != Never) {
-            assert!(row.listeners.contains(&ListenerKind::Controller), "{}", row.api.name);
+            assert!(row.is_served_by(ListenerKind::Controller), "{}", row.api.name);
             // This panics for an API that has no error response.
             let _ = forward::refusals::Forwardable::decode(row.api, row.api.max, &[]);
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_machines::datadir::User;
 use ringlog_machines::metadata::Endpoint;
 
 use crate::config::{Config, Listener};
@@ -12,7 +13,7 @@ pub fn statics(config: &Config) -> BTreeMap<String, String> {
         let items = config.listeners.iter().map(|it| format!("{}://{}", it.name, address_of(it)));
         items.collect::<Vec<_>>().join(",")
     };
-    let roles = if config.cluster.is_some() { "broker" } else { "broker,controller" };
+    let roles = if config.user() == User::Broker { "broker" } else { "broker,controller" };
     let own = [
         ("advertised.listeners", list(|listener| listener.advertised.to_string())),
         ("broker.id", config.node_id.to_string()),

@@ -4,8 +4,8 @@
 //! The controller decides ([`ringlog_machines::metadata`]). The response is sent once every shard
 //! has applied the new levels, so the next ApiVersions response shows them.
 
-use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::ControllerRequest;
+use ringlog_machines::controller::Reply;
+use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_wire::api::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use super::outcome::error_of;

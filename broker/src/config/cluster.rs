@@ -1,6 +1,8 @@
-//! The configuration of a broker that joins a cluster.
+//! The configuration of a node in a cluster.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use ringlog_machines::defaults::BrokerDefaults;
@@ -32,6 +34,11 @@ pub struct Address {
 }
 
 impl Address {
+    /// The host and the port as a pair.
+    pub fn host_port(&self) -> (String, u16) {
+        (self.host.clone(), self.port)
+    }
+
     /// Reads `HOST:PORT`.
     pub(super) fn parse(text: &str) -> Option<Address> {
         let (host, port) = text.trim().rsplit_once(':')?;
@@ -72,6 +79,35 @@ pub struct ClusterConfig {
     pub selects_by_rack: bool,
 }
 
+/// The part of the configuration that only one of a cluster's controllers has.
+#[derive(Clone, Debug)]
+pub struct ControllerConfig {
+    /// The name of the controller listener.
+    pub listener: String,
+    /// The address that the controller binds.
+    pub address: SocketAddr,
+    /// The address at which the other nodes reach it.
+    pub advertised: Address,
+    /// The configured voters, by node id. Once the cluster exists, its log names the voters.
+    pub voters: BTreeMap<i32, Address>,
+    /// Further addresses at which the quorum can be found.
+    pub bootstrap: Vec<Address>,
+    /// Whether the controller asks to become a voter if it has never been one.
+    pub joins_voters: bool,
+}
+
+/// Gives a cluster of `nodes` combined nodes as many replicas as it can hold, up to 3, unless the
+/// operator has chosen otherwise. So its topics survive the loss of a node by default.
+pub(super) fn replicate_by_default(defaults: &mut BrokerDefaults, nodes: usize) {
+    let (mut set, factor) = (std::mem::take(&mut defaults.set), nodes.min(3));
+    let min_isr = if factor == 3 { 2 } else { 1 };
+    for (name, _) in REPLICA_COUNTS.iter().chain(&[("min.insync.replicas", "1")]) {
+        let count = if name.ends_with("factor") { factor } else { min_isr };
+        set.entry(name.to_string()).or_insert(count.to_string());
+    }
+    *defaults = BrokerDefaults::new(set);
+}
+
 /// Reads `--cluster-id`.
 pub(super) fn id(sources: &Sources, report: &mut Report) -> Option<String> {
     let given = sources.option("--cluster-id", sources.flags.cluster_id.as_ref())?;
@@ -96,7 +132,7 @@ pub(super) fn resolve(
     let place = |name: &str| sources.setting(name).map(|given| given.origin.place);
     let Some(controllers) = controllers else {
         for (name, _) in REPLICA_COUNTS.iter().filter(|(name, _)| defaults.number(name) > 1) {
-            let why = "this must be 1 on a single node. To join a cluster, give --join or \
+            let why = "this must be 1 on a single node. To run a cluster, give --voters, --join or \
                        process.roles=broker";
             report.problem(place(name).unwrap_or_default(), why);
         }

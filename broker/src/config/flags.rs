@@ -90,7 +90,8 @@ pub struct Flags {
     #[arg(long = "set", value_name = "KEY=VALUE", help_heading = CONFIGURATION)]
     pub set: Vec<String>,
     /// The address on which the broker accepts clients: HOST:PORT, :PORT for all addresses, or a
-    /// list of NAME://HOST:PORT as in Kafka's `listeners` [default: 127.0.0.1:9092]
+    /// list of NAME://HOST:PORT as in Kafka's `listeners` [default: 127.0.0.1:9092, or port 9092 of
+    /// this node's host in --voters]
     #[arg(long, env = "RINGLOG_LISTEN", value_name = "HOST:PORT", help_heading = NETWORK)]
     pub listen: Option<String>,
     /// The host name that the broker tells clients to connect to [default: the host of --listen]
@@ -102,6 +103,19 @@ pub struct Flags {
     /// The id of this broker, which Kafka calls node.id [default: 1]
     #[arg(long, env = "RINGLOG_NODE_ID", value_name = "ID", help_heading = CLUSTER)]
     pub node_id: Option<i32>,
+    /// Form a cluster with these controllers. Give every node the same list, including the node
+    /// itself [default: run as a single node]
+    #[arg(long, env = "RINGLOG_VOTERS", value_name = "ID@HOST:PORT,…", help_heading = CLUSTER)]
+    pub voters: Option<String>,
+    /// What this node does in its cluster: broker, controller, or broker,controller [default: both
+    /// with --voters, and broker with --join]
+    #[arg(long, env = "RINGLOG_ROLES", value_name = "ROLES", help_heading = CLUSTER)]
+    pub roles: Option<String>,
+    /// The address on which a controller accepts brokers and other controllers [default: this
+    /// node's address in --voters]
+    #[arg(long, env = "RINGLOG_CONTROLLER_LISTEN", value_name = "HOST:PORT")]
+    #[arg(help_heading = CLUSTER)]
+    pub controller_listen: Option<String>,
     /// Join the KRaft cluster that has these controllers, as a broker [default: run as a single
     /// node]
     #[arg(long, env = "RINGLOG_JOIN", value_name = "HOST:PORT,…", help_heading = CLUSTER)]
@@ -168,6 +182,9 @@ impl Flags {
             advertised_host: self.advertised_host.or(weaker.advertised_host),
             advertised_port: self.advertised_port.or(weaker.advertised_port),
             node_id: self.node_id.or(weaker.node_id),
+            voters: self.voters.or(weaker.voters),
+            roles: self.roles.or(weaker.roles),
+            controller_listen: self.controller_listen.or(weaker.controller_listen),
             join: self.join.or(weaker.join),
             cluster_id: self.cluster_id.or(weaker.cluster_id),
             shards: self.shards.or(weaker.shards),

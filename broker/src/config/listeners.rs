@@ -55,10 +55,15 @@ struct Entries {
     origin: Origin,
 }
 
-/// Returns the listeners, and the name of the one through which brokers reach each other.
-pub(super) fn resolve(sources: &Sources, report: &mut Report) -> (Vec<Listener>, String) {
+/// Returns the broker's listeners, and the name of the one through which brokers reach each other.
+/// `default_host` is this node's host in `--voters`.
+pub(super) fn resolve(
+    sources: &Sources,
+    default_host: Option<&str>,
+    report: &mut Report,
+) -> (Vec<Listener>, String) {
     let controllers = controller_names(sources);
-    let (mut bound, mut advertised) = choose(sources, report);
+    let (mut bound, mut advertised) = choose(sources, default_host, report);
     check_protocols(sources, bound.as_ref(), report);
     for entries in bound.iter_mut().chain(&mut advertised) {
         entries.items.retain(|entry| !controllers.contains(&entry.name));
@@ -90,7 +95,11 @@ pub(super) fn resolve(sources: &Sources, report: &mut Report) -> (Vec<Listener>,
 
 /// Picks the list of addresses to bind and the list of addresses to advertise. A list is `None` if
 /// it is malformed, and the second also if it is not given.
-fn choose(sources: &Sources, report: &mut Report) -> (Option<Entries>, Option<Entries>) {
+fn choose(
+    sources: &Sources,
+    default_host: Option<&str>,
+    report: &mut Report,
+) -> (Option<Entries>, Option<Entries>) {
     let name = sources.setting(INTER_BROKER).map_or(PLAINTEXT.into(), |it| it.value.to_uppercase());
     let (setting, mut advertised) = (sources.setting("listeners"), sources.setting(ADVERTISED));
     // Without `listeners`, Kafka's container image listens on the ports that are advertised.
@@ -119,7 +128,8 @@ fn choose(sources: &Sources, report: &mut Report) -> (Option<Entries>, Option<En
         (None, None, None) => {
             // Kafka's default is open to other machines. Ringlog's own default is not.
             let is_kafkas = sources.has_properties_file || advertised.is_some();
-            let value = if is_kafkas { ":9092" } else { "127.0.0.1:9092" }.to_string();
+            let host = default_host.unwrap_or(if is_kafkas { "" } else { "127.0.0.1" });
+            let value = Address { host: host.into(), port: 9092 }.to_string();
             let origin = Origin::new("the default listener", Level::Default);
             Entries::parse(Given { value, origin }, Some(&name), report)
         }
@@ -208,7 +218,7 @@ pub(super) fn look_up(address: impl ToSocketAddrs) -> Result<SocketAddr, String>
 }
 
 /// Whether two listeners would accept the same connections.
-fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
+pub(super) fn overlap(one: SocketAddr, other: SocketAddr) -> bool {
     let shares_ip =
         one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified();
     one.port() != 0 && one.port() == other.port() && shares_ip
@@ -296,6 +306,44 @@ fn inter_broker_name(sources: &Sources, bound: &Entries, report: &mut Report) ->
         report.problem(given.origin, why);
     }
     name
+}
+
+/// The name, the bound address and the advertised address of the controller listener. `listed` is
+/// this node's address among the voters.
+pub(super) fn of_controller(
+    sources: &Sources,
+    listed: Option<&Address>,
+    report: &mut Report,
+) -> Option<(String, SocketAddr, Address)> {
+    let name = controller_names(sources).into_iter().next().unwrap_or("CONTROLLER".into());
+    let find = |setting: &str| {
+        let given = sources.setting(setting)?;
+        let entry =
+            given.items().filter_map(|it| Entry::parse(it, None)).find(|it| it.name == name)?;
+        Some((entry.address, given.origin))
+    };
+    let option = sources.option("--controller-listen", sources.flags.controller_listen.as_ref());
+    let option = option.and_then(|it| Entries::parse(it, Some(&name), report));
+    let option = option.map(|mut it| (it.items.remove(0).address, it.origin));
+    let of_voters = listed.map(|address| (address.clone(), sources.origins.of("--voters")));
+    let Some((bound, origin)) = option.or_else(|| find("listeners")).or(of_voters) else {
+        let why =
+            format!("a controller needs a listener. Give this flag, or add {name} to listeners");
+        report.problem("--controller-listen", why);
+        return None;
+    };
+    let advertised = find(ADVERTISED).map(|(address, _)| address).or(listed.cloned());
+    let mut advertised = advertised.unwrap_or(bound.clone());
+    if advertised.host.is_empty() || is_wildcard(&advertised.host) {
+        advertised.host =
+            sources.flags.advertised_host.clone().unwrap_or(sources.network.host_name.clone());
+    }
+    Some((name, report.check(origin, bind_address(&bound, &sources.network))?, advertised))
+}
+
+/// Refuses the controller listener of a node without a broker if it asks for TLS or SASL.
+pub(super) fn check_controller_protocol(sources: &Sources, report: &mut Report) {
+    check_protocols(sources, None, report);
 }
 
 fn controller_names(sources: &Sources) -> Vec<String> {

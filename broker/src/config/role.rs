@@ -1,8 +1,11 @@
-//! Decides who this node is: its id, and whether it runs alone or joins a cluster. That comes from
-//! `--node-id` and `--join`, or from Kafka's `node.id`, `process.roles` and `controller.quorum.*`.
+//! Decides who this node is: its id, and its roles in a cluster. That comes from `--node-id`,
+//! `--voters`, `--join` and `--roles`, or from Kafka's
+//! `node.id`, `process.roles` and `controller.quorum.*`.
 //!
 //! Invariant: a configuration that describes a member of a larger cluster never starts a single
 //! node. Such a node would accept writes that the rest of the cluster never sees.
+
+use std::collections::BTreeMap;
 
 use super::cluster::Address;
 use super::listeners::is_own_controller;
@@ -13,18 +16,24 @@ const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 
-const NO_SHARED_QUORUM: &str = "Ringlog cannot be one of several controllers, and it does not \
-    start alone in place of a cluster's member. Run the controllers with Apache Kafka, and give \
-    Ringlog process.roles=broker and a node.id that no controller has";
-
 /// What the configuration makes of this node.
 pub(super) enum Role {
     /// It is its own controller.
     SingleNode,
     /// It joins the cluster of these controllers. After a problem the list may be incomplete.
     Member(Vec<Address>),
-    /// It is meant to be a controller only. That is a problem, and makes all others irrelevant.
-    Controller,
+    /// It is one of a cluster's controllers.
+    Controller(ControllerRole),
+}
+
+/// What a controller knows about its quorum from the configuration.
+pub(super) struct ControllerRole {
+    /// Whether the node is a broker too.
+    pub is_broker: bool,
+    pub voters: BTreeMap<i32, Address>,
+    pub bootstrap: Vec<Address>,
+    /// Whether the voters come from `--voters`, and not from Kafka's settings.
+    pub is_from_flag: bool,
 }
 
 /// One item of a list of controllers. Only voters have ids.
@@ -56,31 +65,55 @@ pub(super) fn node_id(sources: &Sources, report: &mut Report) -> Option<i32> {
 
 /// Decides the role of the node with the id `node_id`.
 pub(super) fn resolve(sources: &Sources, node_id: Option<i32>, report: &mut Report) -> Role {
-    let roles = sources.setting(ROLES);
+    let setting = sources.setting(ROLES);
+    let option = sources.option("--roles", sources.flags.roles.as_ref());
+    let option = option.filter(|it| overrides(it, setting.as_ref(), report));
+    let roles = option.clone().or(setting);
     let has = |role: &str| roles.iter().flat_map(Given::items).any(|item| item == role);
     if let Some(roles) = &roles
-        && (roles.items().any(|role| role != "broker" && role != "controller") || !has("broker"))
+        && (roles.items().any(|it| it != "broker" && it != "controller")
+            || roles.items().count() == 0)
     {
-        return refuse_roles(roles, report);
+        let why =
+            format!("expected broker, controller or broker,controller, found {:?}", roles.value);
+        report.problem(&roles.origin, why);
+        return Role::Member(Vec::new());
     }
+    let is_broker = roles.is_none() || has("broker");
     let lists = [VOTERS, BOOTSTRAP].map(|name| sources.setting(name));
-    // `--join` agrees with process.roles=broker, and competes with the rest.
-    let combined = roles.as_ref().filter(|_| has("controller"));
-    let rival = lists.iter().flatten().chain(combined).max_by_key(|given| given.origin.level);
+    // `--join` agrees with process.roles=broker and with --roles, and competes with the rest.
+    let combined = roles.as_ref().filter(|_| has("controller") && option.is_none());
+    let strongest = |also: Option<&Given>| {
+        lists.iter().flatten().chain(also).max_by_key(|it| it.origin.level).cloned()
+    };
     let join = sources.option("--join", sources.flags.join.as_ref());
-    if let Some(join) = join.filter(|join| overrides(join, rival, report)) {
-        return member(parse(&join, false, report));
+    let voters = sources.option("--voters", sources.flags.voters.as_ref());
+    let voters = voters.filter(|it| overrides(it, strongest(join.as_ref()).as_ref(), report));
+    let join =
+        join.filter(|it| voters.is_none() && overrides(it, strongest(combined).as_ref(), report));
+    let is_from_flag = voters.is_some();
+    if let Some(join) = join.as_ref().filter(|_| option.is_none() || !has("controller")) {
+        return member(parse(join, false, report));
     }
-    let [voters, bootstrap] = lists;
+    let [voters, bootstrap] = if is_from_flag || join.is_some() { [voters, join] } else { lists };
     let voters = voters.map(|given| (parse(&given, true, report), given));
     let bootstrap = bootstrap.map(|given| (parse(&given, false, report), given));
     let lists: Vec<_> = voters.into_iter().chain(bootstrap).collect();
+    if has("controller") || is_from_flag && roles.is_none() {
+        if is_broker && !is_from_flag && is_only_controller(sources, node_id, &lists) {
+            return Role::SingleNode;
+        }
+        let role = ControllerRole {
+            is_broker,
+            voters: BTreeMap::new(),
+            bootstrap: Vec::new(),
+            is_from_flag,
+        };
+        return controller(role, node_id, lists, report);
+    }
     let Some(roles) = &roles else {
         return without_roles(sources, lists.first().map(|(_, given)| given), report);
     };
-    if has("controller") {
-        return combined_node(sources, node_id, &lists, report);
-    }
     if lists.is_empty() {
         let why = format!("a broker needs its controllers. Set {BOOTSTRAP} or {VOTERS}");
         report.problem(&roles.origin, why);
@@ -97,17 +130,47 @@ pub(super) fn resolve(sources: &Sources, node_id: Option<i32>, report: &mut Repo
     member(lists.into_iter().flat_map(|(controllers, _)| controllers))
 }
 
-fn refuse_roles(roles: &Given, report: &mut Report) -> Role {
-    if roles.value == "controller" {
-        let why = "this is the configuration of a controller without a broker, and Ringlog cannot \
-                   be that. Run this node with Apache Kafka. Ringlog runs with \
-                   process.roles=broker, or as a single node with process.roles=broker,controller";
-        report.problem(&roles.origin, why);
-        return Role::Controller;
+/// Completes the role of a controller with its `lists` of controllers.
+fn controller(
+    mut role: ControllerRole,
+    node_id: Option<i32>,
+    lists: Vec<(Vec<Controller>, Given)>,
+    report: &mut Report,
+) -> Role {
+    if lists.is_empty() {
+        report.problem(
+            ROLES,
+            format!("a controller needs its quorum. Give --voters or set {BOOTSTRAP}"),
+        );
     }
-    let why = format!("expected broker or broker,controller, found {:?}", roles.value);
-    report.problem(&roles.origin, why);
-    Role::Member(Vec::new())
+    for (controllers, given) in lists {
+        let has_node = controllers.is_empty() || controllers.iter().any(|it| it.id == node_id);
+        if node_id.is_none() {
+            report.problem(
+                &given.origin,
+                "a node of a cluster needs its own id. Give --node-id or set node.id",
+            );
+        } else if role.is_from_flag && !has_node {
+            let why = "this list does not have this node's id. Add the node to the list, or give \
+                       --roles broker to make it only a broker";
+            report.problem(&given.origin, why);
+        }
+        for Controller { id, address } in controllers {
+            match id {
+                Some(id)
+                    if role.voters.iter().any(|(other, at)| (*other == id) != (*at == address)) =>
+                {
+                    report.problem(
+                        &given.origin,
+                        format!("the id or the address of {id}@{address} appears twice"),
+                    );
+                }
+                Some(id) => drop(role.voters.insert(id, address)),
+                None => role.bootstrap.push(address),
+            }
+        }
+    }
+    Role::Controller(role)
 }
 
 fn member(controllers: impl IntoIterator<Item = Controller>) -> Role {
@@ -125,7 +188,7 @@ fn without_roles(sources: &Sources, quorum: Option<&Given>, report: &mut Report)
     if let Some(quorum) = quorum {
         let why = format!(
             "{ROLES} is missing. Set it to broker to join these controllers, or to \
-             broker,controller for a single node"
+             broker,controller to be one of them"
         );
         report.problem(&quorum.origin, why);
     } else if let Some(zookeeper) = sources.setting("zookeeper.connect") {
@@ -138,13 +201,12 @@ fn without_roles(sources: &Sources, quorum: Option<&Given>, report: &mut Report)
     Role::Member(Vec::new())
 }
 
-/// A node that is both broker and controller runs alone, provided that it is the only controller.
-fn combined_node(
+/// A node that is both broker and controller runs alone if it is the only controller.
+fn is_only_controller(
     sources: &Sources,
     node_id: Option<i32>,
     lists: &[(Vec<Controller>, Given)],
-    report: &mut Report,
-) -> Role {
+) -> bool {
     // A stronger source may give a single node another id than its list of voters has.
     let was_own_id = |id: i32| {
         let mut ids = sources.settings.iter().filter(|setting| setting.name == "node.id");
@@ -154,27 +216,9 @@ fn combined_node(
         id.is_some_and(|id| id == node_id.unwrap_or(id))
             || id.is_none_or(was_own_id) && is_own_controller(sources, address)
     };
-    for (controllers, given) in lists {
-        let why = match &controllers[..] {
-            [] => continue,
-            [only] if is_this_node(only) => continue,
-            [Controller { id: Some(id), .. }] => {
-                format!("the only voter is node {id}, and this is another node. {NO_SHARED_QUORUM}")
-            }
-            [Controller { address, .. }] => format!(
-                "{address} does not match this node's controller listener, so it seems to be \
-                 another node. {NO_SHARED_QUORUM}. If it is this node, add the address to \
-                 advertised.listeners"
-            ),
-            several => format!(
-                "this node has the controller role in a quorum of {}. {NO_SHARED_QUORUM}",
-                several.len()
-            ),
-        };
-        report.problem(&given.origin, why);
-        return Role::Member(Vec::new());
-    }
-    Role::SingleNode
+    lists
+        .iter()
+        .all(|(controllers, _)| controllers.len() <= 1 && controllers.iter().all(is_this_node))
 }
 
 /// Reads a list of `HOST:PORT`, each with `ID@` in front of it if the list `needs_ids`.

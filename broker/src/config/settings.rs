@@ -9,6 +9,7 @@ use super::origin::{Report, Setting, WrittenFor};
 use super::sources::Sources;
 
 const UNKNOWN: &str = "Kafka 4.3 has no broker setting of this name";
+const NO_CONTROLLER: &str = "has no effect in this broker: it is not a controller of a cluster";
 
 /// Pairs of settings of which the first must not exceed the second.
 const LOWER_AND_UPPER: [(&str, &str); 4] = [
@@ -19,7 +20,11 @@ const LOWER_AND_UPPER: [(&str, &str); 4] = [
 ];
 
 /// Returns the settings that take effect.
-pub(super) fn resolve(sources: &Sources, report: &mut Report) -> BrokerDefaults {
+pub(super) fn resolve(
+    sources: &Sources,
+    is_controller: bool,
+    report: &mut Report,
+) -> BrokerDefaults {
     let is_last = |(at, setting): &(usize, &Setting)| {
         !sources.settings[at + 1..].iter().any(|later| later.name == setting.name)
     };
@@ -34,7 +39,8 @@ pub(super) fn resolve(sources: &Sources, report: &mut Report) -> BrokerDefaults 
             set.insert(name.clone(), given.value.clone());
             warn_of_stronger_synonym(sources, setting, report);
         }
-        if let Some(reason) = no_effect::of_broker(name) {
+        let is_idle = !is_controller && broker_config::OF_CONTROLLERS.contains(&name.as_str());
+        if let Some(reason) = no_effect::of_broker(name).or(is_idle.then_some(NO_CONTROLLER)) {
             without_effect.entry(reason).or_default().push(&given.origin.place);
         }
     }

@@ -177,16 +177,39 @@ fn a_combined_node_runs_alone_only_as_the_only_controller() {
     }
     for words in [
         format!("{VOTERS}=7@a:9093,8@b:9093,9@c:9093 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3"),
-        format!("{VOTERS}=8@localhost:9093"),
-        format!("{VOTERS}=7@kafka-6:9093 --node-id=9"),
         format!("{SERVERS}=kafka-7:9093,kafka-8:9093"),
         format!("{SERVERS}=kafka-8:9093"),
         format!("{SERVERS}=localhost:9094"),
         format!("{SERVERS}=kafka-8:9093 {VOTERS}=7@kafka-7:9093"),
     ] {
-        assert_refused(COMBINED, &words, "KAFKA_CONTROLLER_QUORUM_", "process.roles=broker");
+        let config = resolve(COMBINED, &words).unwrap();
+        assert!(config.controller.is_some() && config.cluster.is_some(), "{words}");
     }
     assert_eq!(controllers(COMBINED, "--join=c:1").as_deref(), Some("c:1"));
+}
+
+#[test]
+fn the_list_of_voters_is_enough_to_configure_a_node() {
+    const VOTERS: &str = "--voters=1@127.0.0.1:9093,2@127.0.0.2:9093,3@127.0.0.3:9093";
+    let config = resolve("", &format!("{VOTERS} --node-id=2")).unwrap();
+    assert_eq!(config.controller.unwrap().address.to_string(), "127.0.0.2:9093");
+    assert_eq!(config.listeners[0].address.to_string(), "127.0.0.2:9092");
+    assert_eq!(config.defaults.number("default.replication.factor"), 3);
+    assert_eq!(config.defaults.number("min.insync.replicas"), 2);
+
+    let config = resolve("", &format!("{VOTERS} --node-id=2 --roles=controller")).unwrap();
+    assert!(!config.is_broker && config.listeners.is_empty());
+    let config = resolve("", &format!("{VOTERS} --node-id=4 --roles=broker")).unwrap();
+    assert!(config.controller.is_none() && config.cluster.is_some());
+
+    for wrong in [
+        "--node-id=4",
+        "--node-id=2 --roles=broker",
+        "--node-id=2 --roles=voter",
+        "--node-id=2 --listen=127.0.0.2:9093",
+    ] {
+        assert_refused("", &format!("{VOTERS} {wrong}"), "--", "");
+    }
 }
 
 #[test]

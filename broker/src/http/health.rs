@@ -29,6 +29,11 @@ pub struct Survey {
 }
 
 impl Survey {
+    /// Whether the broker has not begun to serve. A process that is only a controller has none.
+    fn is_starting(&self) -> bool {
+        self.shards == 0 && !self.status.controller.as_ref().is_some_and(|it| it.is_alone)
+    }
+
     fn any_shard(&self, test: impl Fn(&Snapshot) -> bool) -> bool {
         self.snapshots.iter().any(test)
     }
@@ -45,6 +50,7 @@ type Check = fn(&Survey) -> Vec<String>;
 const HEALTH_CHECKS: &[Check] = &[
     silent_shards,
     failed_metadata_log,
+    own_controller,
     missing_controller,
     fenced,
     offline_replicas,
@@ -99,7 +105,7 @@ impl Verdict {
 
 /// Whether everything works. A long start is not a problem by itself.
 pub fn health(survey: &Survey) -> Verdict {
-    Verdict::of(survey, HEALTH_CHECKS, if survey.shards == 0 { "starting" } else { "healthy" })
+    Verdict::of(survey, HEALTH_CHECKS, if survey.is_starting() { "starting" } else { "healthy" })
 }
 
 /// Whether this process serves clients, if only with reads.
@@ -117,7 +123,7 @@ fn starting(survey: &Survey) -> Vec<String> {
         0 => "The broker is starting: it is reading the metadata.".to_string(),
         logs => format!("The broker is starting: {} of {logs} logs are open.", opening.logs_done),
     };
-    problem_if(survey.shards == 0, &text)
+    problem_if(survey.is_starting(), &text)
 }
 
 fn silent_shards(survey: &Survey) -> Vec<String> {
@@ -137,6 +143,10 @@ fn failed_metadata_log(survey: &Survey) -> Vec<String> {
         "The metadata log failed, so topics and settings cannot change. Check the disk, then \
          restart the broker.",
     )
+}
+
+fn own_controller(survey: &Survey) -> Vec<String> {
+    survey.status.controller.iter().filter_map(|it| it.problem.clone()).collect()
 }
 
 fn missing_controller(survey: &Survey) -> Vec<String> {

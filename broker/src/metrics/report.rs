@@ -15,7 +15,7 @@ use super::counters::{ApiCounters, DiskCounters, TopicCounters};
 use super::snapshot::{ControllerFigures, Figures, PartitionFigures, SpaceFigures};
 use super::text::{Kind, Text};
 use super::{DiskKindOf, Histogram, Refused, Snapshot};
-use crate::status::ProcessStatus;
+use crate::status::{ControllerStatus, ProcessStatus};
 
 /// The most topics that get their own series, in order of name. The remaining topics are summed
 /// under [`OTHER`].
@@ -56,6 +56,9 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     let controller = snapshots.iter().find_map(|snapshot| snapshot.controller);
     replicas(&mut text, &shards, controller);
     standing(&mut text, snapshots, &info.status);
+    if let Some(controller) = &info.status.controller {
+        quorum(&mut text, controller);
+    }
     cleaner(&mut text, &shards);
     loops(&mut text, &shards);
     disks(&mut text, &shards);
@@ -77,6 +80,56 @@ struct Shard<'a> {
 
 fn total(shards: &[Shard<'_>], figure: impl Fn(&Figures) -> u64) -> u64 {
     shards.iter().map(|shard| figure(shard.figures)).sum()
+}
+
+/// The figures of a node that is one of a cluster's controllers.
+fn quorum(text: &mut Text, it: &ControllerStatus) {
+    let gauges = [
+        (
+            "kafka_controller_kafkacontroller_activecontrollercount",
+            "1 if this node is the active controller.",
+            u64::from(it.is_active),
+        ),
+        (
+            "kafka_controller_kafkacontroller_fencedbrokercount",
+            "Registered brokers that are fenced.",
+            it.fenced_brokers as u64,
+        ),
+        (
+            "kafka_controller_kafkacontroller_offlinepartitionscount",
+            "Partitions that have no usable leader.",
+            it.offline_partitions as u64,
+        ),
+        (
+            "kafka_server_raft_current_epoch",
+            "The quorum's epoch. It rises with each election.",
+            it.epoch as u64,
+        ),
+        (
+            "kafka_server_raft_high_watermark",
+            "The offset below which the metadata log is committed.",
+            it.high_watermark as u64,
+        ),
+        (
+            "kafka_server_raft_log_end_offset",
+            "The offset after the last record of this node's metadata log.",
+            it.end_offset as u64,
+        ),
+        ("kafka_server_raft_number_of_voters", "The voters of the quorum.", it.voters as u64),
+        (
+            "ringlog_quorum_has_leader",
+            "1 while this controller knows the quorum's leader.",
+            u64::from(it.leader.is_some()),
+        ),
+        (
+            "ringlog_quorum_is_voting",
+            "1 while this controller is a voter and has not failed.",
+            u64::from(it.is_voter && !it.has_failed),
+        ),
+    ];
+    for (name, help, value) in gauges {
+        text.single(name, Kind::Gauge, help, value);
+    }
 }
 
 /// The broker's place in its cluster, and the progress of its start.

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_machines::cluster::holds::Holds;
+use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_machines::coordinator::{CoordinatorRequest, Kind};
 use ringlog_machines::metadata::Image;
-use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::topics::{Place, Topics};
 use ringlog_machines::txn;

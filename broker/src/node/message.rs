@@ -13,10 +13,10 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Weak};
 
 use ringlog_machines::cluster::holds::Holds;
+use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::coordinator;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::Delta;
-use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::metadata::snapshot_schedule::SnapshotFile;
 use ringlog_machines::partition::{Acks, Isolation, IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;

@@ -4,7 +4,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
+use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::partition::{Advanced, WaitsFor};
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_shard::buf::{Landing, ReadBuf, Slice};

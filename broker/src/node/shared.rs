@@ -3,8 +3,8 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
+use ringlog_machines::controller::Controller;
 use ringlog_machines::datadir::PartitionEnd;
-use ringlog_machines::metadata::Controller;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::fs::{DataDir, Volume};
 use ringlog_storage::Log;

@@ -6,7 +6,9 @@ use std::io;
 use std::path::Path;
 
 use ringlog_machines::cluster::survey::{Answers, SURVEY_FILE};
-use ringlog_machines::datadir::{self, DataDirError, Found, Kind, OwnedFiles, Root, takeover};
+use ringlog_machines::datadir::{
+    self, DataDirError, Found, Kind, OwnedFiles, Root, Step, User, takeover,
+};
 use ringlog_machines::metadata::{Image, ids, tiering};
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
@@ -23,6 +25,8 @@ pub(super) struct Contents {
     pub is_takeover: bool,
     /// What the other brokers have told in earlier runs.
     pub answers: Answers,
+    /// The steps that have to run before a controller uses the directory.
+    pub controller_steps: Vec<Step>,
 }
 
 /// Returns what the directory holds, or `None` if it has to be formatted.
@@ -33,7 +37,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
     let told = |refusal: DataDirError| refusal.to_string();
     let entries = list(data).map_err(|error| error.to_string())?;
     let ours = read(data, datadir::RINGLOG_PROPERTIES)?;
-    let kind = datadir::classify(&entries, ours.as_deref(), config.cluster.is_some());
+    let kind = datadir::classify(&entries, ours.as_deref(), config.user());
     if kind.map_err(told)? == Kind::Blank {
         return Ok(None);
     }
@@ -42,14 +46,21 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
     if let Some(given) = config.cluster_id.as_ref().filter(|it| **it != root.cluster_id) {
         return Err(format!("it belongs to cluster {}, not to {given}", root.cluster_id));
     }
-    if config.cluster.is_some() {
-        let knows_retention =
-            config.has_kafka_configuration || takeover::has_explicit_retention(&config.statics);
-        takeover::check(&entries, &root, config.node_id, knows_retention).map_err(told)?;
+    let knows_retention =
+        config.has_kafka_configuration || takeover::has_explicit_retention(&config.statics);
+    match config.user() {
+        User::Broker => takeover::check(&entries, &root, config.node_id, knows_retention),
+        User::Controller => {
+            takeover::check_combined(&entries, knows_retention || !config.is_broker)
+        }
+        User::SingleNode => Ok(()),
     }
+    .map_err(told)?;
     let answers = Answers::parse(&read(data, SURVEY_FILE)?.unwrap_or_default())
         .map_err(|why| told(DataDirError::Damaged { file: SURVEY_FILE, why }))?;
-    Ok(Some(Contents { root, found, is_takeover: takeover::is_first_start(&entries), answers }))
+    let is_takeover = takeover::is_first_start(&entries);
+    let controller_steps = datadir::controller_steps(ours.as_deref());
+    Ok(Some(Contents { root, found, is_takeover, answers, controller_steps }))
 }
 
 /// Reads the files at the root of a formatted directory.

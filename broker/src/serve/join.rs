@@ -1,5 +1,7 @@
 //! The start of a broker in a cluster: the control thread registers it and fetches the metadata,
 //! and only then is the data directory formatted or opened. One that is refused stays as it was.
+//!
+//! If the node is a controller too, its controller starts first, because the broker may need it.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
@@ -9,15 +11,17 @@ use ringlog_machines::cluster::admission::{self, Applicant};
 use ringlog_machines::cluster::membership::Membership;
 use ringlog_machines::datadir::{self, Identity, Root};
 use ringlog_machines::metadata::{Image, features, ids};
+use ringlog_shard::Handle;
 use ringlog_shard::fs::DataDir;
-use ringlog_shard::{Handle, Host, ShardConfig};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 
+use super::controller::{self, Founding, Owned, thread_config};
 use super::inspect::{Contents, read_root};
 use super::{Clocks, Server, Starting, in_dir, run_steps};
 use crate::api::topology;
 use crate::config::Config;
+use crate::control::ControllerMessage;
 use crate::node::{Cluster, Control, ControlStart, ControlThread, random_uuid};
 use crate::status::{ControllerOutage, SharedStatus};
 
@@ -33,6 +37,8 @@ pub(super) struct ControlHandle {
     thread: Option<Handle<Control>>,
     /// Behind a lock only so that threads can share a [`Server`].
     reports: Mutex<Reports>,
+    /// The controller of this process. The control thread stops it when the broker has left.
+    controller: Option<Owned<ControllerMessage>>,
 }
 
 impl ControlHandle {
@@ -46,6 +52,7 @@ impl ControlHandle {
             .take()
             .map_or(Ok(()), Handle::join)
             .map_err(|error| format!("{ENDED}: {error}"))?;
+        self.controller.take().map_or(Ok(()), Owned::join)?;
         self.reports().try_iter().try_for_each(|report| report.map(drop))
     }
 }
@@ -59,28 +66,58 @@ impl Drop for ControlHandle {
 /// A broker that waits for the controllers.
 pub struct Joining {
     /// `None` once it serves or has failed.
-    waiting: Option<(Starting, ControlHandle)>,
+    starting: Option<Starting>,
+    /// Present while this node's controller does not know its cluster.
+    founding: Option<Founding>,
+    /// Present from then on.
+    registering: Option<Registering>,
+}
+
+/// A broker whose control thread runs.
+struct Registering {
+    control: ControlHandle,
     /// `None` for a blank directory.
     root: Option<Root>,
     directory: Uuid,
     cluster: Arc<Cluster>,
 }
 
-/// Takes the data directory and begins to contact the controllers of `--join`.
+/// Takes the data directory and begins to contact the controllers.
 ///
 /// # Errors
 /// One sentence: what is in the way, and what to do about it.
 pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
     let (starting, contents) = Starting::new(config, clocks)?;
-    let (control, cluster, directory) = start_control(
-        &starting.config,
-        &starting.data,
-        contents.as_ref(),
-        &starting.status,
-        false,
-    )?;
-    let root = contents.map(|it| it.root);
-    Ok(Joining { waiting: Some((starting, control)), root, directory, cluster })
+    let (founding, registering) = match (&starting.config.controller, contents) {
+        (Some(own), None) => (Some(Founding::begin(&starting, own)?), None),
+        (_, contents) => (None, Some(Registering::begin(&starting, contents)?)),
+    };
+    Ok(Joining { starting: Some(starting), founding, registering })
+}
+
+impl Registering {
+    fn begin(starting: &Starting, contents: Option<Contents>) -> Result<Registering, String> {
+        let Starting { config, data, status, .. } = starting;
+        let own = config.controller.as_ref().zip(contents.as_ref());
+        let own =
+            own.map(|(own, contents)| controller::run(starting, own, contents)).transpose()?;
+        let (control, cluster, directory) =
+            start_control(config, data, contents.as_ref(), status, (false, own))?;
+        Ok(Registering { control, root: contents.map(|it| it.root), directory, cluster })
+    }
+
+    fn open_directory(&mut self, starting: &Starting, image: &Image) -> Result<Root, String> {
+        let (data, node_id) = (&starting.data, starting.config.node_id);
+        let Some(root) = self.root.take() else {
+            let identity =
+                Identity { cluster_id: image.cluster_id.to_string(), directory: self.directory };
+            run_steps(data, &datadir::member_format_steps(node_id, identity))?;
+            tracing::info!(cluster_id = &*image.cluster_id, "formatted a new data directory");
+            return read_root(data, &starting.config);
+        };
+        run_steps(data, &root.steps)?;
+        Ok(root)
+    }
 }
 
 /// Fetches the cluster's metadata and decides whether the broker may join, without registering it.
@@ -94,7 +131,7 @@ pub(super) fn rehearse(
     contents: Option<&Contents>,
 ) -> Result<Vec<String>, String> {
     let status = Arc::<SharedStatus>::default();
-    let (mut control, ..) = start_control(config, data, contents, &status, true)?;
+    let (mut control, ..) = start_control(config, data, contents, &status, (true, None))?;
     loop {
         match control.reports().recv_timeout(REHEARSAL_WAIT) {
             Ok(image) => return Ok(admission::warnings(&image?, config.node_id)),
@@ -117,7 +154,7 @@ fn start_control(
     data: &DataDir,
     contents: Option<&Contents>,
     status: &Arc<SharedStatus>,
-    is_rehearsal: bool,
+    (is_rehearsal, controller): (bool, Option<Owned<ControllerMessage>>),
 ) -> Result<(ControlHandle, Arc<Cluster>, Uuid), String> {
     let settings = config.cluster.clone().ok_or("--join: it is missing")?;
     let root = contents.map(|it| &it.root);
@@ -153,6 +190,8 @@ fn start_control(
         applicant: Some(Arc::new(applicant)),
         is_rehearsal,
         answers: contents.map(|it| it.answers.clone()).unwrap_or_default(),
+        stop_controller: controller.as_ref().map(Owned::stopper),
+        is_controller: config.controller.is_some(),
         reports: report,
     };
     let make = move |_| {
@@ -160,26 +199,15 @@ fn start_control(
     };
     let thread = ringlog_shard::run(thread_config(), make).map_err(|error| error.to_string())?;
     cluster.attach(thread.remote());
-    let control = ControlHandle { thread: Some(thread), reports: Mutex::new(reports) };
+    let control = ControlHandle { thread: Some(thread), reports: Mutex::new(reports), controller };
     Ok((control, cluster, directory))
 }
 
-/// The control thread has five connections and no logs, and never spins.
-fn thread_config() -> ShardConfig {
-    ShardConfig {
-        host: Host::Bare,
-        spin: Duration::ZERO,
-        memory: 4 << 20,
-        receive_buffers: 4,
-        receive_small_buffers: 16,
-        ring_entries: 64,
-        registered_bytes_max: 0,
-        ..ShardConfig::default()
-    }
-}
-
 fn registration(config: &Config, directory: Uuid) -> BrokerRegistrationRequest {
-    let features = features::supported_as_broker().into_iter().map(|range| Feature {
+    // An operator who has chosen an interval for heartbeats gets that interval.
+    let is_fast = !config.statics.contains_key("broker.heartbeat.interval.ms");
+    let ranges = features::supported_as_broker().into_iter();
+    let features = ranges.chain(is_fast.then(features::fast_heartbeats)).map(|range| Feature {
         name: range.name,
         min_supported_version: range.min,
         max_supported_version: range.max,
@@ -207,8 +235,7 @@ impl Joining {
     /// # Errors
     /// Why the broker cannot be a member of the cluster, or cannot use its directory.
     pub fn wait(mut self) -> Result<Server, String> {
-        let image = self.waiting.as_mut().ok_or(ENDED)?.1.reports().recv().map_err(|_| ENDED)??;
-        self.serve(&image)
+        self.advance(true)?.ok_or(ENDED.into())
     }
 
     /// Like [`Joining::wait`], but returns `None` instead of waiting.
@@ -216,29 +243,25 @@ impl Joining {
     /// # Errors
     /// As [`Joining::wait`].
     pub fn poll(&mut self) -> Result<Option<Server>, String> {
-        match self.waiting.as_mut().ok_or(ENDED)?.1.reports().try_recv() {
-            Err(TryRecvError::Empty) => Ok(None),
-            report => self.serve(&report.map_err(|_| ENDED)??).map(Some),
+        self.advance(false)
+    }
+
+    fn advance(&mut self, may_block: bool) -> Result<Option<Server>, String> {
+        let starting = self.starting.as_ref().ok_or(ENDED)?;
+        if let Some(founding) = &mut self.founding {
+            let Some(contents) = founding.finish(starting, may_block)? else { return Ok(None) };
+            self.founding = None;
+            self.registering = Some(Registering::begin(starting, Some(contents))?);
         }
-    }
-
-    fn serve(&mut self, image: &Arc<Image>) -> Result<Server, String> {
-        let (starting, control) = self.waiting.take().ok_or(ENDED)?;
-        let root = self.open_directory(&starting, image).map_err(in_dir(&starting.config))?;
-        let server = starting.serve(root, image, None, Some(Arc::clone(&self.cluster)))?;
-        Ok(Server { control: Some(control), ..server })
-    }
-
-    fn open_directory(&mut self, starting: &Starting, image: &Image) -> Result<Root, String> {
-        let (data, node_id) = (&starting.data, starting.config.node_id);
-        let Some(root) = self.root.take() else {
-            let identity =
-                Identity { cluster_id: image.cluster_id.to_string(), directory: self.directory };
-            run_steps(data, &datadir::member_format_steps(node_id, identity))?;
-            tracing::info!(cluster_id = &*image.cluster_id, "formatted a new data directory");
-            return read_root(data, &starting.config);
+        let reports = self.registering.as_mut().ok_or(ENDED)?.control.reports();
+        let image = match reports.try_recv() {
+            Err(TryRecvError::Empty) if may_block => reports.recv().map_err(|_| ENDED)??,
+            Err(TryRecvError::Empty) => return Ok(None),
+            report => report.map_err(|_| ENDED)??,
         };
-        run_steps(data, &root.steps)?;
-        Ok(root)
+        let (starting, mut it) = self.starting.take().zip(self.registering.take()).ok_or(ENDED)?;
+        let root = it.open_directory(&starting, &image).map_err(in_dir(&starting.config))?;
+        let server = starting.serve(root, &image, None, Some(it.cluster))?;
+        Ok(Some(Server { control: Some(it.control), ..server }))
     }
 }

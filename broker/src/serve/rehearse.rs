@@ -39,8 +39,17 @@ fn run_checks(config: &Config, clocks: Clocks, rehearsal: &mut Rehearsal) -> Res
     }
     let contents = inspect(&data, config).map_err(in_dir(config))?;
     rehearsal.warnings.extend(contents.iter().flat_map(|it| it.root.warnings.clone()));
+    if let Some((own, contents)) = config.controller.as_ref().zip(contents.as_ref()) {
+        let loaded =
+            super::controller::load(config, own, &data, &contents.root).map_err(in_dir(config))?;
+        let warning =
+            |name| format!("{METADATA_DIR}/{name} is damaged, and a start would replace it");
+        rehearsal.warnings.extend(loaded.repairs.damaged.iter().map(warning));
+    }
     if config.cluster.is_some() {
-        rehearsal.warnings.extend(join::rehearse(config, &data, contents.as_ref())?);
+        if config.is_broker {
+            rehearsal.warnings.extend(join::rehearse(config, &data, contents.as_ref())?);
+        }
     } else if let Some(contents) = contents.filter(|_| rehearsal.refusals.is_empty()) {
         let warnings = start_controller_on_copy(config, &data, &contents.root, clocks);
         rehearsal.warnings.extend(warnings.map_err(in_dir(config))?);

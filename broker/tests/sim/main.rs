@@ -26,17 +26,23 @@
 //! The tests named `cluster…` do the same with replicated brokers (`cluster`), and take their count
 //! of seeds from `RINGLOG_CLUSTER_SEEDS`.
 //!
-//! The tests in `stories` use the same cluster without randomness: each is one written scenario.
+//! The tests named `quorum…` replace the model of Kafka's controllers with Ringlog's own
+//! (`quorum`), and take their count of seeds from `RINGLOG_QUORUM_SEEDS`.
+//!
+//! The tests in `stories` and `failover` use those two kinds of cluster without randomness: each is
+//! one written scenario.
 //!
 //! The broker stays deterministic as long as it takes time, randomness, files and threads from the
 //! shard crate, and never acts in the iteration order of a `std` hash map.
 
 mod clients;
 mod cluster;
+mod failover;
 mod faults;
 mod history;
 mod invariants;
 mod node;
+mod quorum;
 mod stories;
 
 use std::ops::Range;
@@ -79,6 +85,13 @@ const CLUSTER: Scenario = Scenario {
     bugs: Bug::OF_CLUSTERS,
     test: "clusters",
     seeds: ("RINGLOG_CLUSTER_SEEDS", 20),
+};
+
+const QUORUM: Scenario = Scenario {
+    main: || Box::pin(quorum::exercise()),
+    bugs: &[],
+    test: "quorums",
+    seeds: ("RINGLOG_QUORUM_SEEDS", 20),
 };
 
 /// Runs one seed. The error is the message of a violated invariant or of any other panic.
@@ -211,4 +224,14 @@ fn cluster_gives_the_same_trace_twice() {
 #[ignore = "takes hundreds of seeds; CI runs it"]
 fn cluster_reveals_planted_bugs() {
     find_planted_bugs(&CLUSTER);
+}
+
+#[test]
+fn quorums_violate_no_invariant() {
+    check_invariants(&QUORUM);
+}
+
+#[test]
+fn quorum_gives_the_same_trace_twice() {
+    check_determinism(&QUORUM);
 }

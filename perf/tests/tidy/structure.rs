@@ -14,9 +14,13 @@ const FIELDS_MAX: usize = 20;
 /// `machines`, which is a crate of its own and cannot use them.
 const LAYERS: &[(&str, &[&str])] = &[
     ("check", &["serve", "config", "clocks"]),
-    ("serve", &["planted", "http", "node", "api", "connections", "config", "status", "clocks"]),
+    (
+        "serve",
+        &["control", "planted", "http", "node", "api", "connections", "config", "status", "clocks"],
+    ),
     ("cli", &["tool", "config"]),
-    ("tool", &[]),
+    ("tool", &["config"]),
+    ("control", &["node", "api", "config", "status"]),
     ("http", &["node", "metrics", "config", "offline", "status", "clocks"]),
     ("node", &["api", "connections", "metrics", "config", "offline", "status", "planted"]),
     ("api", &["planted", "loggers", "config", "offline"]),

@@ -24,6 +24,9 @@ use crate::metadata::{BrokerImage, Image, features};
 /// change.
 const HURRIED_INTERVAL_MS: i64 = 25;
 
+/// The interval between heartbeats, in milliseconds, under [`features::FAST_HEARTBEATS`].
+const FAST_INTERVAL_MS: i64 = 250;
+
 /// The pause after a refused request, in milliseconds.
 const RETRY_MS: i64 = 250;
 
@@ -133,9 +136,17 @@ impl Membership {
         self.sent_ms
             + match (self.was_refused, is_settled) {
                 (true, _) => RETRY_MS,
+                (false, true) if self.is_fast(image) => FAST_INTERVAL_MS,
                 (false, true) => self.interval_ms,
                 (false, false) => HURRIED_INTERVAL_MS,
             }
+    }
+
+    /// Whether a controller may expect frequent heartbeats. During a shutdown none does.
+    fn is_fast(&self, image: &Image) -> bool {
+        self.phase != Phase::ShuttingDown
+            && self.registration.features.iter().any(|it| it.name == features::FAST_HEARTBEATS)
+            && image.controllers.values().any(|it| features::has_fast_heartbeats(&it.features))
     }
 
     /// Makes the request that is due. One is in flight at a time.
@@ -158,7 +169,7 @@ impl Membership {
             current_metadata_offset: applied,
             want_fence: self.phase < Phase::Running,
             want_shut_down: self.asked_shutdown,
-            offline_log_dirs: Vec::new(),
+            ..BrokerHeartbeatRequest::default()
         })
     }
 

@@ -14,22 +14,21 @@ use ringlog_wire::api::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, PartitionAsked, TopicAsked,
 };
 use ringlog_wire::api::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
-use ringlog_wire::api::fetch_snapshot::{
-    FetchSnapshotRequest, FetchSnapshotResponse, PartitionRequest, SnapshotId, TopicRequest,
-};
+use ringlog_wire::api::fetch_snapshot::{FetchSnapshotRequest, FetchSnapshotResponse};
 use ringlog_wire::batch::{Batch, BatchError};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::metadata::batches::BATCH_BYTES_MAX;
+use crate::metadata::download::{Download, Progress};
 use crate::metadata::names::{METADATA_TOPIC, METADATA_TOPIC_ID};
+use crate::metadata::snapshot::SnapshotId;
 use crate::metadata::{Delta, Fold, Image, Position, snapshot};
 
 /// How many milliseconds the leader may hold a fetch that finds no new records. Kafka's brokers use
 /// the same value.
 const FETCH_WAIT_MS: i32 = 500;
 
-/// The most bytes of a snapshot, or of uncommitted batches, that are held in memory. The metadata
-/// of 1 million partitions takes about 1/10 of this.
+/// The most bytes of uncommitted batches that are held in memory.
 const HELD_BYTES_MAX: usize = 1 << 30;
 
 /// The result of handling a controller's response.
@@ -59,6 +58,8 @@ enum IdCheck {
     AskingLeader,
     /// The broker may use its id.
     Passed,
+    /// The broker's own process is the controller with this id. Its fetches stay anonymous.
+    Shared,
 }
 
 /// The metadata log as far as this broker has fetched it.
@@ -73,7 +74,7 @@ pub struct Observer {
     high_watermark: i64,
     /// Batches above the high watermark, each with the position of its last record.
     uncommitted: VecDeque<(Position, Vec<u8>)>,
-    download: Option<(SnapshotId, Vec<u8>)>,
+    download: Option<Download>,
 }
 
 impl Observer {
@@ -91,11 +92,16 @@ impl Observer {
         }
     }
 
+    /// For a broker that is also a controller, and so shares its id with one.
+    pub fn beside_controller(self) -> Observer {
+        Observer { id_check: IdCheck::Shared, ..self }
+    }
+
     /// Whether the image has everything that the leader last reported as committed, and the
     /// broker may use its id.
     pub fn is_caught_up(&self) -> bool {
         let image = self.fold.published();
-        self.id_check == IdCheck::Passed
+        [IdCheck::Passed, IdCheck::Shared].contains(&self.id_check)
             && image.metadata_version().is_some()
             && (0..=image.applied.offset + 1).contains(&self.high_watermark)
     }
@@ -146,7 +152,10 @@ impl Observer {
     }
 
     fn check_id(&self, controllers: impl IntoIterator<Item = i32>) -> Result<(), String> {
-        match controllers.into_iter().find(|id| *id == self.node_id) {
+        match controllers
+            .into_iter()
+            .find(|id| *id == self.node_id && self.id_check != IdCheck::Shared)
+        {
             Some(id) => Err(format!(
                 "node id {id} belongs to a controller: give this broker an id that no controller \
                  and no other broker has (--node-id)"
@@ -178,19 +187,7 @@ impl Observer {
 
     /// The request for the next part of the snapshot that is being downloaded, if one is.
     pub fn snapshot_request(&self) -> Option<FetchSnapshotRequest> {
-        let (id, bytes) = self.download.as_ref()?;
-        let partitions = vec![PartitionRequest {
-            partition: 0,
-            current_leader_epoch: self.epoch,
-            snapshot_id: id.clone(),
-            position: bytes.len() as i64,
-        }];
-        Some(FetchSnapshotRequest {
-            cluster_id: Some(self.cluster_id()),
-            replica_id: self.replica_id(),
-            max_bytes: BATCH_BYTES_MAX as i32,
-            topics: vec![TopicRequest { name: METADATA_TOPIC.into(), partitions }],
-        })
+        Some(self.download.as_ref()?.request(self.cluster_id(), self.replica_id(), self.epoch))
     }
 
     /// Takes the response to [`Observer::fetch_request`].
@@ -234,7 +231,7 @@ impl Observer {
             if end_offset <= self.fold.staged().applied.offset + 1 {
                 return self.diverged();
             }
-            self.download = Some((SnapshotId { end_offset, epoch }, Vec::new()));
+            self.download = Some(Download::new(SnapshotId { end_offset, epoch }));
             return Ok(Observed::Leader(None));
         }
         if self.append(data.records.as_deref().unwrap_or_default()).is_none() {
@@ -291,26 +288,18 @@ impl Observer {
         &mut self,
         response: &FetchSnapshotResponse,
     ) -> Result<Observed, String> {
-        let part = response.topics.first().and_then(|topic| topic.partitions.first());
-        let (Some((id, mut bytes)), Some(part)) = (self.download.take(), part) else {
-            return Ok(Observed::Refused(response.error_code));
+        let Some(download) = self.download.take() else { return Ok(Observed::Again) };
+        let (id, bytes) = match download.received(response)? {
+            Progress::Failed(code) if response.topics.is_empty() => {
+                return Ok(Observed::Refused(code));
+            }
+            Progress::Failed(_) => return Ok(Observed::Again),
+            Progress::More(download) => {
+                self.download = Some(download);
+                return Ok(Observed::Leader(None));
+            }
+            Progress::Whole(id, bytes) => (id, bytes),
         };
-        let continues = part.snapshot_id == id && part.position == bytes.len() as i64;
-        if !part.error_code.is_none() || !continues || part.unaligned_records.is_empty() {
-            return Ok(Observed::Again);
-        }
-        if part.size > HELD_BYTES_MAX as i64 {
-            return Err(format!(
-                "the metadata snapshot has {} bytes, more than the limit of 1 GiB",
-                part.size
-            ));
-        }
-        bytes.extend(&part.unaligned_records);
-        if (bytes.len() as i64) < part.size {
-            self.download = Some((id, bytes));
-            return Ok(Observed::Leader(None));
-        }
-        let id = snapshot::SnapshotId { end_offset: id.end_offset, epoch: id.epoch };
         let snapshot = snapshot::decode(&self.cluster_id(), id, &bytes)
             .map_err(|error| format!("the controller's snapshot: {error}"))?;
         self.uncommitted.clear();

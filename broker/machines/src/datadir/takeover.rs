@@ -37,6 +37,15 @@ pub fn check(
     if is_apache && !knows_retention { Err(DataDirError::UnknownRetention) } else { Ok(()) }
 }
 
+/// Like [`check`], for a broker that is also a controller.
+///
+/// # Errors
+/// When Ringlog's defaults could delete records that the Apache broker kept.
+pub fn check_combined(entries: &[Entry], knows_retention: bool) -> Result<(), DataDirError> {
+    let is_known = knows_retention || has(entries, RINGLOG_PROPERTIES);
+    is_known.then_some(()).ok_or(DataDirError::UnknownRetention)
+}
+
 /// Whether the static settings say for how long records are kept.
 pub fn has_explicit_retention(statics: &BTreeMap<String, String>) -> bool {
     broker_config::synonyms_of("log.retention.ms").iter().any(|name| statics.contains_key(*name))

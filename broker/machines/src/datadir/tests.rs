@@ -84,7 +84,7 @@ impl Dir {
     }
 
     fn classify(&self) -> Result<Kind, DataDirError> {
-        classify(&self.entries(), self.file(RINGLOG_PROPERTIES).as_deref(), false)
+        classify(&self.entries(), self.file(RINGLOG_PROPERTIES).as_deref(), User::SingleNode)
     }
 }
 
@@ -114,8 +114,8 @@ fn our_own_words_are_read_strictly() {
     };
     assert_eq!(with("#x\nformat.version=1\nstate=ready\n"), Ok(Kind::Ours));
     assert_eq!(with("format.version=2\nstate=ready\n"), Err(DataDirError::Member));
-    let found = "3".to_string();
-    assert_eq!(with("format.version=3\nstate=ready\n"), Err(DataDirError::Version { found }));
+    let found = "4".to_string();
+    assert_eq!(with("format.version=4\nstate=ready\n"), Err(DataDirError::Version { found }));
     for text in ["", "state=ready", "format.version=1", "format.version=1\nstate=odd"] {
         assert!(matches!(with(text), Err(DataDirError::Damaged { .. })), "{text}");
     }

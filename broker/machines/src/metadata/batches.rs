@@ -2,11 +2,13 @@
 //!
 //! Invariants: batches are uncompressed, have no producer and use CreateTime.
 //! `partition_leader_epoch` is the raft epoch. Control records never share a batch with other
-//! records. Every record is written in the version that metadata.version 4.3-IV0 requires, except
+//! records. Every record is written in the version that the metadata version requires, except
 //! that BrokerRegistrationChange uses the lowest version that can hold its fields.
 
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
-use ringlog_wire::records::{ControlRecord, MetadataRecord};
+use ringlog_wire::records::{ControlRecord, MetadataRecord, PartitionRecord};
+
+use super::features::{CORDONS_FROM, DIRECTORIES_FROM, ELR_FROM, METADATA_VERSION_LEVEL};
 
 /// The maximum size in bytes of a batch in the metadata log, which is what a Kafka node accepts.
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
@@ -24,23 +26,38 @@ pub struct Stamp {
     pub now_ms: i64,
 }
 
-/// The version in which a record is written.
-pub fn version_of(record: &MetadataRecord) -> i16 {
-    match record {
-        MetadataRecord::RegisterBroker(_) => 4,
-        MetadataRecord::Partition(_) | MetadataRecord::PartitionChange(_) => 2,
-        MetadataRecord::BrokerRegistrationChange(_) => record.version_lowest(),
-        _ => 0,
-    }
+/// The version in which a record is written at this metadata version (`broker/KRAFT.md` B6).
+pub(super) fn version_of(record: &MetadataRecord, metadata_version: i16) -> i16 {
+    let steps: &[i16] = match record {
+        MetadataRecord::RegisterBroker(_) => &[0, 8, DIRECTORIES_FROM, CORDONS_FROM],
+        MetadataRecord::Partition(_) | MetadataRecord::PartitionChange(_) => {
+            &[DIRECTORIES_FROM, ELR_FROM]
+        }
+        MetadataRecord::BrokerRegistrationChange(_) => return record.version_lowest(),
+        _ => &[],
+    };
+    steps.partition_point(|from| *from <= metadata_version) as i16
 }
 
-/// One batch of metadata records.
+/// One batch of metadata records, at the metadata version of a new cluster.
 pub fn data_batch(stamp: Stamp, records: &[MetadataRecord]) -> Vec<u8> {
+    data_batch_at(METADATA_VERSION_LEVEL, stamp, records)
+}
+
+/// One batch of metadata records, at the given metadata version.
+pub fn data_batch_at(metadata_version: i16, stamp: Stamp, records: &[MetadataRecord]) -> Vec<u8> {
     let mut batch = builder(stamp, false);
     let mut value = Vec::new();
     for record in records {
         value.clear();
-        record.encode_value(version_of(record), &mut value);
+        match (record, version_of(record, metadata_version)) {
+            // The image has a placeholder for each replica's directory, but version 0 has no field.
+            (MetadataRecord::Partition(record), 0) => {
+                let record = PartitionRecord { directories: Vec::new(), ..record.clone() };
+                MetadataRecord::Partition(record).encode_value(0, &mut value);
+            }
+            (record, version) => record.encode_value(version, &mut value),
+        }
         batch.push(stamp.now_ms, None, Some(&value), &[]);
     }
     finish(batch)

@@ -1,7 +1,7 @@
-//! The records that a single node writes when it starts and stops. They follow `broker/KRAFT.md` B3
-//! and the log that Kafka 4.3.1 writes.
+//! The records that begin a cluster and an epoch, and those that a single node writes when it
+//! starts and stops. They follow `broker/KRAFT.md` B3 and the log that Kafka 4.3.1 writes.
 //!
-//! The first start writes LeaderChange, KRaftVersion and Voters, then the bootstrap transaction,
+//! A single node's first start writes LeaderChange, KRaftVersion, Voters, the bootstrap records,
 //! RegisterController and RegisterBroker (fenced), and finally unfences the broker. A later start
 //! writes LeaderChange, RegisterController and RegisterBroker, unfences the broker and makes it the
 //! leader of its partitions again. A clean stop leaves every partition without a leader and fences
@@ -15,21 +15,22 @@
 
 use ringlog_wire::Uuid;
 use ringlog_wire::records::control::{
-    KRaftVersionFeature, KRaftVersionRecord, LeaderChangeMessage, LeaderChangeVoter, Voter,
-    VoterEndpoint, VotersRecord,
+    KRaftVersionRecord, LeaderChangeMessage, LeaderChangeVoter, VotersRecord,
 };
 use ringlog_wire::records::{
-    BeginTransactionRecord, BrokerEndpoint, BrokerFeature, BrokerRegistrationChangeRecord,
-    ConfigRecord, ControlRecord, ControllerEndpoint, ControllerFeature, EndTransactionRecord,
-    FeatureLevelRecord, MetadataRecord, PartitionChangeRecord, RegisterBrokerRecord,
-    RegisterControllerRecord,
+    BeginTransactionRecord, BrokerRegistrationChangeRecord, ConfigRecord, ControlRecord,
+    EndTransactionRecord, FeatureLevelRecord, MetadataRecord, PartitionChangeRecord,
 };
 
 use super::features;
-use super::image::{Endpoint, Image, NO_LEADER, PartitionImage, RESOURCE_BROKER};
+use super::image::{
+    BrokerImage, ControllerImage, Endpoint, FeatureRange, Image, NO_LEADER, PartitionImage,
+    RESOURCE_BROKER, Voter,
+};
 use super::topic_config::MIN_INSYNC_REPLICAS;
 
-pub(super) const KRAFT_VERSION_MAX: i16 = 1;
+/// The `kraft.version` under which the log names the voters.
+pub const KRAFT_VERSION_MAX: i16 = 1;
 
 /// The identity of this node and of its current process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,13 +51,31 @@ pub struct Node {
     pub rack: Option<String>,
 }
 
+impl Node {
+    /// This node as a voter.
+    pub fn as_voter(&self) -> Voter {
+        let Endpoint { name, host, port, .. } = &self.controller_endpoint;
+        voter(self.id, self.directory, name, (host.clone(), *port))
+    }
+}
+
+/// A Ringlog voter with one listener.
+pub fn voter(id: i32, directory: Uuid, listener: &str, (host, port): (String, u16)) -> Voter {
+    let endpoints = vec![(listener.to_string(), host, port)];
+    Voter { id, directory, endpoints, kraft_versions: 0..=KRAFT_VERSION_MAX }
+}
+
 /// The first record of an epoch.
-pub fn leader_change(node: &Node) -> ControlRecord {
-    let voter = || LeaderChangeVoter { voter_id: node.id, ..Default::default() };
+pub fn leader_change(
+    leader_id: i32,
+    voters: &[i32],
+    granting: impl Iterator<Item = i32>,
+) -> ControlRecord {
+    let voter = |voter_id| LeaderChangeVoter { voter_id, ..Default::default() };
     ControlRecord::LeaderChange(LeaderChangeMessage {
-        leader_id: node.id,
-        voters: vec![voter()],
-        granting_voters: vec![voter()],
+        leader_id,
+        voters: voters.iter().copied().map(voter).collect(),
+        granting_voters: granting.map(voter).collect(),
         ..Default::default()
     })
 }
@@ -69,24 +88,10 @@ pub fn kraft_version() -> ControlRecord {
     })
 }
 
-/// The record that lists this node as the only voter.
-pub fn voters(node: &Node) -> ControlRecord {
-    ControlRecord::KRaftVoters(VotersRecord {
-        voters: vec![Voter {
-            voter_id: node.id,
-            voter_directory_id: node.directory,
-            endpoints: vec![VoterEndpoint {
-                name: node.controller_endpoint.name.clone(),
-                host: node.controller_endpoint.host.clone(),
-                port: node.controller_endpoint.port,
-            }],
-            kraft_version_feature: KRaftVersionFeature {
-                min_supported_version: 0,
-                max_supported_version: KRAFT_VERSION_MAX,
-            },
-        }],
-        ..Default::default()
-    })
+/// The record that lists the voters.
+pub fn voters(voters: &[Voter]) -> ControlRecord {
+    let voters = voters.iter().map(Into::into).collect();
+    ControlRecord::KRaftVoters(VotersRecord { voters, ..Default::default() })
 }
 
 /// The features of a fresh cluster.
@@ -96,68 +101,60 @@ pub fn feature_levels() -> impl Iterator<Item = MetadataRecord> {
     })
 }
 
-/// The bootstrap transaction. It sets the feature levels and the cluster's `min.insync.replicas`,
-/// which must be in the log for eligible leader replicas to work.
-pub fn bootstrap_transaction(min_insync_replicas: &str) -> Vec<MetadataRecord> {
-    let begin = BeginTransactionRecord { name: Some("Bootstrap records".into()) };
-    let config = ConfigRecord {
-        resource_type: RESOURCE_BROKER,
-        resource_name: String::new(),
-        name: MIN_INSYNC_REPLICAS.into(),
-        value: Some(min_insync_replicas.into()),
+/// The first metadata records of a cluster: its `initial` records, which begin with the feature
+/// levels. Eligible leader replicas also need the cluster's `min.insync.replicas` in the log.
+pub fn bootstrap_transaction(
+    mut initial: Vec<MetadataRecord>,
+    min_insync_replicas: &str,
+) -> Vec<MetadataRecord> {
+    let level = |name: &str| {
+        initial.iter().find_map(|record| match record {
+            MetadataRecord::FeatureLevel(it) if it.name == name => Some(it.feature_level),
+            _ => None,
+        })
     };
-    let mut records = vec![MetadataRecord::BeginTransaction(begin)];
-    records.extend(feature_levels());
-    records.push(MetadataRecord::Config(config));
-    records.push(MetadataRecord::EndTransaction(EndTransactionRecord::default()));
-    records
+    let has_transactions = level(features::METADATA_VERSION) >= Some(features::TRANSACTIONS_FROM);
+    if level(features::ELR_VERSION) > Some(0) {
+        initial.push(MetadataRecord::Config(ConfigRecord {
+            resource_type: RESOURCE_BROKER,
+            resource_name: String::new(),
+            name: MIN_INSYNC_REPLICAS.into(),
+            value: Some(min_insync_replicas.into()),
+        }));
+    }
+    if has_transactions {
+        let begin = BeginTransactionRecord { name: Some("Bootstrap records".into()) };
+        initial.insert(0, MetadataRecord::BeginTransaction(begin));
+        initial.push(MetadataRecord::EndTransaction(EndTransactionRecord::default()));
+    }
+    initial
 }
 
-/// The controller's registration.
-pub fn register_controller(node: &Node) -> MetadataRecord {
-    let endpoint = &node.controller_endpoint;
-    let features = features::supported().into_iter().map(|range| ControllerFeature {
-        name: range.name,
-        min_supported_version: range.min,
-        max_supported_version: range.max,
-    });
-    MetadataRecord::RegisterController(RegisterControllerRecord {
-        controller_id: node.id,
-        incarnation_id: node.controller_incarnation,
-        end_points: vec![ControllerEndpoint {
-            name: endpoint.name.clone(),
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-            security_protocol: endpoint.security_protocol,
-        }],
-        features: features.collect(),
-        ..Default::default()
+/// The registration of this node's controller, which supports `features`.
+pub fn register_controller(node: &Node, features: Vec<FeatureRange>) -> MetadataRecord {
+    super::snapshot::controller(&ControllerImage {
+        id: node.id,
+        incarnation: node.controller_incarnation,
+        endpoints: vec![node.controller_endpoint.clone()],
+        features,
+        zk_migration_ready: false,
     })
 }
 
 /// The broker's registration, fenced. Its epoch is the offset at which it is about to be written.
 pub fn register_broker(node: &Node, broker_epoch: i64) -> MetadataRecord {
-    let endpoint = |endpoint: &Endpoint| BrokerEndpoint {
-        name: endpoint.name.clone(),
-        host: endpoint.host.clone(),
-        port: endpoint.port,
-        security_protocol: endpoint.security_protocol,
-    };
-    let features = features::supported().into_iter().map(|range| BrokerFeature {
-        name: range.name,
-        min_supported_version: range.min,
-        max_supported_version: range.max,
-    });
-    MetadataRecord::RegisterBroker(RegisterBrokerRecord {
-        broker_id: node.id,
-        incarnation_id: node.incarnation,
-        broker_epoch,
-        end_points: node.endpoints.iter().map(endpoint).collect(),
-        features: features.collect(),
+    super::snapshot::broker(&BrokerImage {
+        id: node.id,
+        epoch: broker_epoch,
+        incarnation: node.incarnation,
+        endpoints: node.endpoints.clone(),
+        features: features::supported(),
         rack: node.rack.clone(),
         fenced: true,
-        log_dirs: vec![node.directory],
-        ..Default::default()
+        in_controlled_shutdown: false,
+        directories: vec![node.directory],
+        cordoned_directories: None,
+        is_migrating_zk_broker: false,
     })
 }
 

@@ -64,15 +64,27 @@ macro_rules! settings {
 
 use Kind::*;
 
+/// The settings that have an effect only on a controller of a cluster.
+pub const OF_CONTROLLERS: [&str; 6] = [
+    "auto.leader.rebalance.enable",
+    "broker.session.timeout.ms",
+    "controller.quorum.auto.join.enable",
+    "controller.quorum.election.timeout.ms",
+    "controller.quorum.fetch.timeout.ms",
+    "leader.imbalance.check.interval.seconds",
+];
+
 /// Every broker setting that Ringlog uses, ascending by name.
 #[rustfmt::skip]
 pub const SETTINGS: &[BrokerSetting] = settings! {
     "advertised.listeners", List, NONE, Static;
     "authorizer.class.name", Word(NOTHING), "", Static;
     "auto.create.topics.enable", Boolean, "true", Static;
+    "auto.leader.rebalance.enable", Boolean, "true", Static;
     "broker.heartbeat.interval.ms", Int(1, INT_MAX), "2000", Static;
     "broker.id", Int(-1, INT_MAX), "-1", Static;
     "broker.rack", Text, NONE, Static;
+    "broker.session.timeout.ms", Int(1, INT_MAX), "9000", Static;
     "compression.gzip.level", GzipLevel, "-1", Dynamic;
     "compression.lz4.level", Int(1, 17), "9", Dynamic;
     "compression.type", Word(CODECS), "producer", Dynamic;
@@ -80,7 +92,10 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "connections.max.idle.ms", Long(-1, LONG_MAX), "600000", Static;
     "controlled.shutdown.enable", Boolean, "true", Static;
     "controller.listener.names", List, NONE, Static;
+    "controller.quorum.auto.join.enable", Boolean, "false", Static;
     "controller.quorum.bootstrap.servers", List, "", Static;
+    "controller.quorum.election.timeout.ms", Int(10, INT_MAX), "1000", Static;
+    "controller.quorum.fetch.timeout.ms", Int(100, INT_MAX), "2000", Static;
     "controller.quorum.voters", List, "", Static;
     "default.replication.factor", Int(1, 32_767), "1", Static;
     "delete.topic.enable", Boolean, "true", Static;
@@ -103,6 +118,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "group.max.size", Int(1, INT_MAX), "2147483647", Static;
     "group.min.session.timeout.ms", Int(i32::MIN, INT_MAX), "6000", Static;
     "inter.broker.listener.name", Text, NONE, Static;
+    "leader.imbalance.check.interval.seconds", Long(1, LONG_MAX), "300", Static;
     "listener.security.protocol.map",
         Text,
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", Static;

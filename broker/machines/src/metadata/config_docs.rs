@@ -117,22 +117,35 @@ const BROKERS: &[(&str, &str)] = &[
      "Kafka's authorizer. Ringlog has no authorization and refuses to start unless this is empty."),
     ("auto.create.topics.enable",
      "Whether the broker creates a missing topic when a client asks for its metadata."),
+    ("auto.leader.rebalance.enable",
+     "Whether the active controller gives each partition back to its preferred leader."),
     ("broker.heartbeat.interval.ms",
-     "How often a broker in a cluster sends a heartbeat to the controller, in milliseconds."),
+     "How often a broker in a cluster sends a heartbeat to the controller, in milliseconds. \
+      Ringlog sends them more often to a controller that is also a Ringlog."),
     ("broker.id", "The older name of node.id."),
     ("broker.rack",
      "The rack of this broker. The controller spreads the replicas of a partition over different \
       racks."),
+    ("broker.session.timeout.ms",
+     "How long the active controller waits for a heartbeat before it fences a broker, in \
+      milliseconds. Unless you set this, a Ringlog broker is fenced after two seconds."),
     ("connections.max.idle.ms",
      "The broker closes a connection that has been idle for this many milliseconds. The value -1 \
       means never."),
     ("controlled.shutdown.enable",
      "Whether a Kafka broker hands over its leaderships before it stops. Ringlog always does so."),
     ("controller.listener.names",
-     "The names of the listeners that belong to controllers. Ringlog does not open these \
-      listeners."),
+     "The names of the listeners that belong to controllers. A controller of a cluster opens the \
+      first one."),
+    ("controller.quorum.auto.join.enable",
+     "Whether a controller that is not a voter asks to become one. --voters enables this."),
     ("controller.quorum.bootstrap.servers",
      "The addresses at which the broker looks for the cluster's controllers."),
+    ("controller.quorum.election.timeout.ms",
+     "How long a candidate waits for votes before it tries again, in milliseconds."),
+    ("controller.quorum.fetch.timeout.ms",
+     "How long a controller waits for a silent leader before it starts an election, in \
+      milliseconds."),
     ("controller.quorum.voters", "The ids and addresses of the cluster's controllers."),
     ("default.replication.factor",
      "The number of replicas of a topic that is created without a replication factor."),
@@ -180,6 +193,8 @@ const BROKERS: &[(&str, &str)] = &[
      "The shortest session timeout that a member of a classic group may ask for, in milliseconds."),
     ("inter.broker.listener.name",
      "The listener through which the brokers of a cluster reach each other."),
+    ("leader.imbalance.check.interval.seconds",
+     "How often the active controller gives partitions back to their preferred leaders."),
     ("listener.security.protocol.map",
      "The security protocol of each listener. Ringlog serves only PLAINTEXT."),
     ("listeners",
@@ -249,7 +264,8 @@ const BROKERS: &[(&str, &str)] = &[
     ("offsets.topic.segment.bytes",
      "The segment size with which __consumer_offsets is created, in bytes."),
     ("process.roles",
-     "With broker, Ringlog joins a cluster. With broker,controller, it runs as a single node."),
+     "Whether the node is a broker, a controller or both. A node with both roles runs as a single \
+      node if no other controller is configured."),
     ("producer.id.expiration.ms",
      "How long a partition remembers the sequence numbers of an idle producer, in milliseconds."),
     ("replica.fetch.max.bytes",

@@ -26,6 +26,39 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// The feature that enables the consumer group protocol (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
 
+/// The first metadata version with metadata transactions (3.6-IV1).
+pub const TRANSACTIONS_FROM: i16 = 13;
+/// The first metadata version in which controllers register (3.7-IV0).
+pub const CONTROLLERS_FROM: i16 = 15;
+/// The first metadata version whose records name log directories (3.7-IV2).
+pub const DIRECTORIES_FROM: i16 = 17;
+/// The first metadata version whose records can hold eligible leader replicas (4.0-IV1).
+pub const ELR_FROM: i16 = 23;
+/// The first metadata version with cordoned log directories (4.3-IV0).
+pub const CORDONS_FROM: i16 = 30;
+
+/// A feature that is never enabled, and only marks a registration. A broker that has it sends a
+/// heartbeat every 250 ms while any controller has it. Such a controller fences it after 2 s.
+pub const FAST_HEARTBEATS: &str = "ringlog.fast.heartbeats";
+
+/// The range with which a node registers [`FAST_HEARTBEATS`].
+pub fn fast_heartbeats() -> FeatureRange {
+    FeatureRange { name: FAST_HEARTBEATS.into(), min: 0, max: 1 }
+}
+
+/// Whether a registration has [`FAST_HEARTBEATS`].
+pub fn has_fast_heartbeats(features: &[FeatureRange]) -> bool {
+    features.iter().any(|range| range.name == FAST_HEARTBEATS)
+}
+
+/// The feature ranges of a controller in a quorum. It only stores the levels of share groups and
+/// streams groups, so it can serve Apache brokers that use them.
+pub fn supported_as_controller() -> Vec<FeatureRange> {
+    let stored = ["share.version", "streams.version"];
+    let stored = stored.map(|name| FeatureRange { name: name.into(), min: 0, max: 1 });
+    supported().into_iter().chain(stored).collect()
+}
+
 /// Levels of a fresh cluster, in the order Kafka writes them.
 pub const FRESH: &[(&str, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_LEVEL),

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use ringlog_wire::batch::{Batch, BatchError};
 use ringlog_wire::records::MetadataRecord;
-use ringlog_wire::records::control::{self, ControlRecord};
+use ringlog_wire::records::control::ControlRecord;
 use ringlog_wire::{DecodeError, Uuid};
 
 use super::delta::{ChangedKeys, Delta};
@@ -281,7 +281,7 @@ impl Fold {
                     quorum.kraft_version = Some(message.kraft_version);
                 }
                 ControlRecord::KRaftVoters(message) => {
-                    quorum.voters = message.voters.iter().map(voter).collect();
+                    quorum.voters = message.voters.iter().map(Voter::from).collect();
                 }
                 ControlRecord::SnapshotHeader(_) | ControlRecord::SnapshotFooter(_) => {}
                 // Producers' transactions never write to this log, so their markers are ignored.
@@ -335,12 +335,4 @@ impl Fold {
         self.image.applied = at;
         Ok(())
     }
-}
-
-fn voter(voter: &control::Voter) -> Voter {
-    let endpoints = voter.endpoints.iter();
-    let endpoints = endpoints.map(|end| (end.name.clone(), end.host.clone(), end.port)).collect();
-    let levels = &voter.kraft_version_feature;
-    let kraft_versions = levels.min_supported_version..=levels.max_supported_version;
-    Voter { id: voter.voter_id, directory: voter.voter_directory_id, endpoints, kraft_versions }
 }

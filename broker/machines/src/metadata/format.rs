@@ -14,7 +14,8 @@ use ringlog_wire::records::control::{SnapshotFooterRecord, SnapshotHeaderRecord}
 use ringlog_wire::records::{ControlRecord, MetadataRecord};
 
 use super::batches::{Stamp, control_batch, data_batch};
-use super::bootstrap::{self, Node};
+use super::bootstrap;
+use super::image::Voter;
 
 /// The epoch of snapshots from before the first leader.
 const EPOCH: i32 = 0;
@@ -30,9 +31,9 @@ pub fn bootstrap_checkpoint(now_ms: i64) -> Vec<u8> {
 }
 
 /// The metadata log's first snapshot, which lists the voters.
-pub fn quorum_checkpoint(now_ms: i64, node: &Node) -> Vec<u8> {
+pub fn quorum_checkpoint(now_ms: i64, voters: &[Voter]) -> Vec<u8> {
     let at = |base_offset| Stamp { base_offset, epoch: EPOCH, now_ms };
-    let quorum = [header(now_ms), bootstrap::kraft_version(), bootstrap::voters(node)];
+    let quorum = [header(now_ms), bootstrap::kraft_version(), bootstrap::voters(voters)];
     let mut bytes = control_batch(at(0), &quorum);
     bytes.extend(control_batch(at(quorum.len() as i64), &[footer()]));
     bytes

@@ -8,6 +8,11 @@ const RESERVED_IDS: u128 = 100;
 /// about 1 time in 64, when the id begins with a dash.
 const DRAWS_MAX: usize = 64;
 
+/// Whether Kafka gives this id a special meaning.
+pub fn is_reserved(id: &Uuid) -> bool {
+    u128::from_be_bytes(id.0) < RESERVED_IDS
+}
+
 /// A random id that Kafka does not reserve, that does not begin with a dash like a command-line
 /// flag, and that is not `taken`.
 ///
@@ -16,8 +21,7 @@ const DRAWS_MAX: usize = 64;
 pub fn draw(source: &mut dyn FnMut() -> Uuid, taken: impl Fn(&Uuid) -> bool) -> Uuid {
     for _ in 0..DRAWS_MAX {
         let id = source();
-        let reserved = u128::from_be_bytes(id.0) < RESERVED_IDS;
-        if !reserved && !id.to_string().starts_with('-') && !taken(&id) {
+        if !is_reserved(&id) && !id.to_string().starts_with('-') && !taken(&id) {
             return id;
         }
     }

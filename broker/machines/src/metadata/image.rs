@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
+use ringlog_wire::records::control::{self, KRaftVersionFeature, VoterEndpoint};
 
 use super::broker_config;
 use super::map::PersistentMap;
@@ -70,12 +71,12 @@ pub struct Image {
     pub security: SecurityImage,
     /// The quorum, from control records.
     pub quorum: QuorumImage,
-    pub(super) indexes: Indexes,
+    pub(crate) indexes: Indexes,
 }
 
 /// Data derived from an image, updated with each record so that no request scans all topics.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Indexes {
+pub(crate) struct Indexes {
     /// The total number of partitions of all topics.
     pub partition_count: usize,
     /// The number of groups that have configs.
@@ -184,6 +185,11 @@ pub struct BrokerImage {
 }
 
 impl BrokerImage {
+    /// Whether the broker may lead partitions and join their in-sync replicas.
+    pub fn is_active(&self) -> bool {
+        !self.fenced && !self.in_controlled_shutdown
+    }
+
     /// The endpoint of its listener with this name.
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|endpoint| endpoint.name == listener)
@@ -217,6 +223,34 @@ pub struct Voter {
     pub endpoints: Vec<(String, String, u16)>,
     /// The levels of `kraft.version` that the voter supports.
     pub kraft_versions: RangeInclusive<i16>,
+}
+
+impl From<&control::Voter> for Voter {
+    fn from(voter: &control::Voter) -> Voter {
+        let endpoints = voter.endpoints.iter();
+        let endpoints =
+            endpoints.map(|end| (end.name.clone(), end.host.clone(), end.port)).collect();
+        let levels = &voter.kraft_version_feature;
+        let kraft_versions = levels.min_supported_version..=levels.max_supported_version;
+        Voter { id: voter.voter_id, directory: voter.voter_directory_id, endpoints, kraft_versions }
+    }
+}
+
+impl From<&Voter> for control::Voter {
+    fn from(voter: &Voter) -> control::Voter {
+        let endpoints = voter.endpoints.iter().cloned();
+        control::Voter {
+            voter_id: voter.id,
+            voter_directory_id: voter.directory,
+            endpoints: endpoints
+                .map(|(name, host, port)| VoterEndpoint { name, host, port })
+                .collect(),
+            kraft_version_feature: KRaftVersionFeature {
+                min_supported_version: *voter.kraft_versions.start(),
+                max_supported_version: *voter.kraft_versions.end(),
+            },
+        }
+    }
 }
 
 /// The state of the quorum according to the log's control records.
@@ -276,7 +310,7 @@ impl Image {
     }
 
     /// A topic whose name equals `name` if `.` and `_` count as the same character.
-    pub(super) fn colliding_topic(&self, name: &str) -> Option<&str> {
+    pub(crate) fn colliding_topic(&self, name: &str) -> Option<&str> {
         let key = names::collision_key(name)?;
         let from = (key.clone(), Arc::from(""));
         let ((found, topic), ()) = self.indexes.collision_keys.range(from..).next()?;
@@ -324,6 +358,11 @@ impl Image {
 
     fn config(&self, kind: i8, resource: &str, name: &str) -> Option<&str> {
         self.configs_of(kind, resource)?.get(name).map(String::as_str)
+    }
+
+    /// The metadata version whose record versions a writer must use.
+    pub fn written_version(&self) -> i16 {
+        self.metadata_version().unwrap_or(super::features::METADATA_VERSION_LEVEL)
     }
 
     /// The finalised metadata version's level.

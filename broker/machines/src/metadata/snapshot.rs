@@ -13,20 +13,19 @@ use std::fmt;
 
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::{Batch, BatchError};
-use ringlog_wire::records::control::{
-    self, KRaftVersionFeature, KRaftVersionRecord, VoterEndpoint, VotersRecord,
-};
+use ringlog_wire::records::control::KRaftVersionRecord;
 use ringlog_wire::records::{
     BrokerEndpoint, BrokerFeature, ConfigRecord, ControlRecord, ControllerEndpoint,
     ControllerFeature, FeatureLevelRecord, MetadataRecord, PartitionRecord, ProducerIdsRecord,
     RegisterBrokerRecord, RegisterControllerRecord, TopicRecord,
 };
 
-use super::batches::{Stamp, control_batch, data_batch};
+use super::batches::{Stamp, control_batch, data_batch_at};
+use super::bootstrap;
 use super::features::METADATA_VERSION;
 use super::fold::{Fold, FoldError};
 use super::format::{footer, header};
-use super::image::{BrokerImage, ControllerImage, Image, PartitionImage, Position, Voter};
+use super::image::{BrokerImage, ControllerImage, Image, PartitionImage, Position};
 
 /// The most records in one batch of a snapshot. Even with 3 strings of 32 KiB in each record, a
 /// batch stays within Kafka's limit of 8 MiB.
@@ -87,12 +86,11 @@ impl std::error::Error for SnapshotError {}
 pub fn encode(image: &Image, last_record_ms: i64) -> Vec<u8> {
     let mut first = vec![header(last_record_ms)];
     if let Some(kraft_version @ 1..) = image.quorum.kraft_version {
-        let voters = image.quorum.voters.iter().map(voter).collect();
         first.push(ControlRecord::KRaftVersion(KRaftVersionRecord {
             kraft_version,
             ..Default::default()
         }));
-        first.push(ControlRecord::KRaftVoters(VotersRecord { voters, ..Default::default() }));
+        first.push(bootstrap::voters(&image.quorum.voters));
     }
     let mut stamp = Stamp { base_offset: 0, epoch: image.applied.epoch, now_ms: last_record_ms };
     let mut bytes = control_batch(stamp, &first);
@@ -100,7 +98,7 @@ pub fn encode(image: &Image, last_record_ms: i64) -> Vec<u8> {
     let mut records = records(image).peekable();
     while records.peek().is_some() {
         let batch: Vec<_> = records.by_ref().take(BATCH_RECORDS).collect();
-        bytes.extend(data_batch(stamp, &batch));
+        bytes.extend(data_batch_at(image.written_version(), stamp, &batch));
         stamp.base_offset += batch.len() as i64;
     }
     bytes.extend(control_batch(stamp, &[footer()]));
@@ -192,7 +190,8 @@ fn partition(topic_id: Uuid, partition_id: i32, partition: &PartitionImage) -> M
     })
 }
 
-fn broker(broker: &BrokerImage) -> MetadataRecord {
+/// The record that registers `broker`.
+pub fn broker(broker: &BrokerImage) -> MetadataRecord {
     let endpoints = broker.endpoints.iter().map(|endpoint| BrokerEndpoint {
         name: endpoint.name.clone(),
         host: endpoint.host.clone(),
@@ -219,7 +218,8 @@ fn broker(broker: &BrokerImage) -> MetadataRecord {
     })
 }
 
-fn controller(controller: &ControllerImage) -> MetadataRecord {
+/// The record that registers `controller`.
+pub fn controller(controller: &ControllerImage) -> MetadataRecord {
     let endpoints = controller.endpoints.iter().map(|endpoint| ControllerEndpoint {
         name: endpoint.name.clone(),
         host: endpoint.host.clone(),
@@ -238,17 +238,4 @@ fn controller(controller: &ControllerImage) -> MetadataRecord {
         end_points: endpoints.collect(),
         features: features.collect(),
     })
-}
-
-fn voter(voter: &Voter) -> control::Voter {
-    let endpoints = voter.endpoints.iter().cloned();
-    control::Voter {
-        voter_id: voter.id,
-        voter_directory_id: voter.directory,
-        endpoints: endpoints.map(|(name, host, port)| VoterEndpoint { name, host, port }).collect(),
-        kraft_version_feature: KRaftVersionFeature {
-            min_supported_version: *voter.kraft_versions.start(),
-            max_supported_version: *voter.kraft_versions.end(),
-        },
-    }
 }

@@ -91,6 +91,13 @@ impl SnapshotSchedule {
         has_expired.then(|| self.files.pop_front()).flatten().map(|file| file.id)
     }
 
+    /// Notes that a snapshot from the leader has replaced the log. Returns the older snapshots.
+    pub fn replace_all(&mut self, file: SnapshotFile) -> Vec<SnapshotId> {
+        self.new_bytes = 0;
+        let older = std::mem::replace(&mut self.files, [file].into()).into_iter();
+        older.map(|old| old.id).filter(|id| *id != file.id).collect()
+    }
+
     /// The offset below which the log may be deleted.
     pub fn log_start_offset(&self) -> i64 {
         self.files.front().map_or(0, |oldest| oldest.id.end_offset)

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ringlog_machines::cluster::throttle::Throttle;
-use ringlog_machines::metadata::request::ControllerRequest;
+use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_machines::partition::{IsrChange, TopicPartition};
 use ringlog_shard::{Remote, ShardId};
 use ringlog_wire::api::envelope::EnvelopeRequest;

@@ -20,7 +20,7 @@ use ringlog_machines::cluster::admission::{self, Applicant};
 use ringlog_machines::cluster::directories::Directories;
 use ringlog_machines::cluster::membership::{Membership, Phase, Request};
 use ringlog_machines::cluster::survey::Answers;
-use ringlog_machines::metadata::request::ControllerRequest;
+use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_machines::metadata::{Delta, DeltaQueue, Image};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::ReadBuf;
@@ -70,6 +70,10 @@ pub struct ControlStart {
     pub is_rehearsal: bool,
     /// What other brokers have told about their settings in earlier runs.
     pub answers: Answers,
+    /// Stops the controller of this process, if it has one. It is called when the broker has left.
+    pub stop_controller: Option<Arc<dyn Fn() + Send + Sync>>,
+    /// Whether a controller has this broker's node id, because the node has both roles.
+    pub is_controller: bool,
     /// Gets the image by which the logs are to be opened, and why the broker has to stop.
     pub reports: Sender<Result<Arc<Image>, String>>,
 }
@@ -118,7 +122,13 @@ impl ControlThread {
         let controllers = start.cluster.settings.controllers.clone();
         let (cluster_id, status) = (start.cluster_id.as_deref(), Arc::clone(&start.status));
         ControlThread {
-            quorum: Quorum::new(controllers, cluster_id, node_id, directory, status),
+            quorum: Quorum::new(
+                controllers,
+                cluster_id,
+                (node_id, directory),
+                start.is_controller,
+                status,
+            ),
             surveyor: Surveyor::new(node_id, start.data.clone(), start.answers.clone()),
             start,
             membership,
@@ -270,7 +280,10 @@ impl ControlThread {
 
     /// Whether the broker is to stop now.
     fn is_over(&self, now: Instant) -> bool {
-        let is_late = self.stop_at.is_some_and(|at| at <= now);
+        // When a whole cluster is stopped, the last nodes have no quorum left to ask.
+        let is_last =
+            || self.start.is_controller && self.start.status.lock().controller_outage.is_some();
+        let is_late = self.stop_at.is_some_and(|at| at <= now || is_last());
         if is_late {
             tracing::warn!(
                 "the controller has not moved this broker's partitions: stopping anyway"
@@ -382,6 +395,7 @@ impl Service for ControlThread {
                     .into_iter()
                     .for_each(|why| drop(self.start.reports.send(Err(why))));
                 self.shards.iter().for_each(|shards| shards.broadcast(|| Message::Stop));
+                self.start.stop_controller.iter().for_each(|stop| stop());
                 core.stop();
             }
             return;

@@ -22,6 +22,10 @@ use crate::status::{ControllerOutage, SharedStatus};
 /// Kafka's `controller.quorum.fetch.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// For how long a controller that has not answered is left out. The other controllers may still
+/// name it as the leader, and each attempt would cost another timeout.
+const AVOIDED_FOR: Duration = Duration::from_secs(2);
+
 /// When the lack of an active controller is first reported, and how often it is logged after that.
 const FIRST_WARNING_AFTER: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -31,8 +35,10 @@ pub struct Quorum {
     pub link: Link,
     /// The controllers given with `--join`, plus any others that were later found to be the leader.
     controllers: Vec<Address>,
-    node_id: i32,
-    directory: Uuid,
+    /// This broker's node id and directory id.
+    identity: (i32, Uuid),
+    /// Whether this node is a controller too.
+    is_controller: bool,
     /// `None` until the cluster's id is known.
     observer: Option<Observer>,
     /// The controller that last answered as the leader.
@@ -40,8 +46,15 @@ pub struct Quorum {
     /// How many controllers have been tried since the active controller was last found.
     misses: usize,
     next_try: Option<Instant>,
+    /// A controller that has just failed to answer, and until when it is not tried again.
+    silent: Option<(Address, Instant)>,
     next_warning: Option<Instant>,
     status: Arc<SharedStatus>,
+}
+
+fn observer(cluster_id: &str, (node_id, directory): (i32, Uuid), is_controller: bool) -> Observer {
+    let observer = Observer::new(cluster_id, node_id, directory);
+    if is_controller { observer.beside_controller() } else { observer }
 }
 
 impl Quorum {
@@ -49,16 +62,17 @@ impl Quorum {
     pub fn new(
         controllers: Vec<Address>,
         cluster_id: Option<&str>,
-        node_id: i32,
-        directory: Uuid,
+        identity: (i32, Uuid),
+        is_controller: bool,
         status: Arc<SharedStatus>,
     ) -> Quorum {
         Quorum {
-            link: Link::new("metadata", node_id),
+            link: Link::new("metadata", identity.0),
             controllers,
-            node_id,
-            directory,
-            observer: cluster_id.map(|id| Observer::new(id, node_id, directory)),
+            identity,
+            is_controller,
+            silent: None,
+            observer: cluster_id.map(|id| observer(id, identity, is_controller)),
             active: None,
             misses: 0,
             next_try: None,
@@ -83,8 +97,11 @@ impl Quorum {
         if self.next_try.is_some() {
             return;
         }
+        self.silent.take_if(|(_, until)| *until <= core.now());
         if self.link.address().is_none() {
-            let next = &self.controllers[self.misses % self.controllers.len()];
+            let count = self.controllers.len();
+            self.misses += usize::from(self.is_silent(&self.controllers[self.misses % count]));
+            let next = &self.controllers[self.misses % count];
             self.link.set_address(core, Some(next.clone()));
             self.link.attempt = self.misses / self.controllers.len();
         }
@@ -115,6 +132,10 @@ impl Quorum {
             Some(request) => self.link.send(core, &fetch_snapshot::API, TIMEOUT, |_| request),
             None => self.link.send(core, &fetch::API, TIMEOUT, |it| observer.fetch_request(it)),
         }
+    }
+
+    fn is_silent(&self, address: &Address) -> bool {
+        self.silent.as_ref().is_some_and(|(silent, _)| silent == address)
     }
 
     /// Abandons the current controller and tries `next`, or else the next controller in the list.
@@ -158,8 +179,8 @@ impl Quorum {
                 return Ok(delta);
             }
             Some(Observed::Redirect(host, port)) => {
-                let named =
-                    Some(Address { host, port }).filter(|it| Some(it) != self.link.address());
+                let named = Some(Address { host, port })
+                    .filter(|it| Some(it) != self.link.address() && !self.is_silent(it));
                 self.miss(core, "it is not the leader", named);
             }
             Some(Observed::Refused(ErrorCode::UnknownLeaderEpoch)) => {
@@ -188,7 +209,7 @@ impl Quorum {
                 let cluster: DescribeClusterResponse = self.link.decode(core, response)?;
                 if cluster.error_code.is_none() {
                     self.observer =
-                        Some(Observer::new(&cluster.cluster_id, self.node_id, self.directory));
+                        Some(observer(&cluster.cluster_id, self.identity, self.is_controller));
                 } else {
                     let why = "it does not report the cluster id; below metadata.version 3.7, give \
                         --cluster-id";
@@ -201,7 +222,11 @@ impl Quorum {
 
     /// The connection has ended.
     pub fn closed(&mut self, core: &mut ControlCore, why: CloseReason) {
+        let has_timed_out = matches!(why, CloseReason::Local);
         if let Some(why) = self.link.closed(core.now(), why) {
+            if has_timed_out && self.controllers.len() > 1 {
+                self.silent = self.link.address().map(|it| (it.clone(), core.now() + AVOIDED_FOR));
+            }
             self.miss(core, &why, None);
         }
     }

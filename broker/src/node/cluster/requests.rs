@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ringlog_machines::cluster::isr_changes::IsrChanges;
-use ringlog_machines::metadata::{ProducerIds, Reply, placement};
+use ringlog_machines::controller::{ProducerIds, Reply};
+use ringlog_machines::metadata::placement;
 use ringlog_shard::{Remote, ShardId};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::allocate_producer_ids::{

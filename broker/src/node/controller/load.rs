@@ -131,7 +131,8 @@ pub fn open_metadata_log(
     Ok(log)
 }
 
-fn snapshot_settings(config: &Config) -> SnapshotSettings {
+/// When the metadata log gets snapshots, and for how long they are kept.
+pub fn snapshot_settings(config: &Config) -> SnapshotSettings {
     let number = |name| config.defaults.number(name);
     SnapshotSettings {
         bytes_between: number("metadata.log.max.record.bytes.between.snapshots") as u64,

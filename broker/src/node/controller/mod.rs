@@ -14,12 +14,11 @@ mod snapshots;
 
 use std::sync::Arc;
 
+use ringlog_machines::controller::request::ControllerRequest;
+use ringlog_machines::controller::{Append, Command, Controller, Reply};
 use ringlog_machines::metadata::names::METADATA_TOPIC_ID;
-use ringlog_machines::metadata::request::ControllerRequest;
 use ringlog_machines::metadata::snapshot_schedule::SnapshotSchedule;
-use ringlog_machines::metadata::{
-    Append, Command, Controller, Delta, DeltaQueue, Image, PartitionImage, Reply, names,
-};
+use ringlog_machines::metadata::{Delta, DeltaQueue, Image, PartitionImage, names};
 use ringlog_machines::partition::{Advanced, Partition, TopicName, TopicPartition};
 use ringlog_machines::rules::TopicRules;
 use ringlog_machines::slab::Key;

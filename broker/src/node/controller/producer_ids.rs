@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use ringlog_machines::metadata::Reply;
-use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
+use ringlog_machines::controller::Reply;
+use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_wire::ErrorCode;
 
 use crate::api::ReplyTo;

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use ringlog_machines::metadata::request::ControllerRequest;
+use ringlog_machines::controller::request::ControllerRequest;
 
 use crate::node::message::ControllerCaller;
 

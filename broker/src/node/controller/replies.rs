@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use ringlog_machines::metadata::Reply;
+use ringlog_machines::controller::Reply;
 
 use super::queue::{BYTES_MAX, REQUESTS_MAX};
 use crate::node::message::ControllerCaller;

@@ -8,9 +8,9 @@ mod tiered;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::datadir;
 use ringlog_machines::datadir::PartitionEnd;
-use ringlog_machines::metadata::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::partition::{Advanced, Leader, Partition, Role, TopicName, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;

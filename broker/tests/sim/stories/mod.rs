@@ -17,7 +17,7 @@ mod files;
 mod health;
 mod listeners;
 mod outages;
-mod records;
+pub mod records;
 mod replication;
 mod restarts;
 mod switching;

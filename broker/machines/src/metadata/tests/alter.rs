@@ -4,7 +4,7 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
-use crate::metadata::alter::{Change, ConfigChanges, Op, ResourceChange};
+use crate::controller::alter::{Change, ConfigChanges, Op, ResourceChange};
 use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};

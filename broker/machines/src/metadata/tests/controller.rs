@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::controller::command::{ProducerIds, StartError};
+use crate::controller::machine::WAITING_MAX;
 use crate::metadata::Delta;
-use crate::metadata::command::{ProducerIds, StartError};
-use crate::metadata::controller::WAITING_MAX;
 use crate::metadata::image::NO_LEADER;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};

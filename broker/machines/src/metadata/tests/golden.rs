@@ -55,7 +55,7 @@ fn records_are_written_as_kafka_writes_them() {
                 control.encode_value(&mut again);
             } else {
                 let (record, version) = MetadataRecord::decode_value(value).expect("known");
-                assert_eq!(version, crate::metadata::batches::version_of(&record));
+                assert_eq!(version, crate::metadata::batches::version_of(&record, 30));
                 record.encode_value(version, &mut again);
             }
             assert_eq!(again, value);

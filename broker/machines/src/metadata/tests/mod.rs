@@ -24,10 +24,10 @@ use ringlog_wire::batch::Batch;
 use ringlog_wire::records::{ControlRecord, MetadataRecord};
 
 use super::bootstrap::Node;
-use super::command::{Append, Command, Reply, Settings};
-use super::controller::Controller;
 use super::fold::Fold;
 use super::image::{Endpoint, Image};
+use crate::controller::Controller;
+use crate::controller::command::{Append, Command, Reply, Settings};
 
 /// The wall clock of every test.
 pub const NOW_MS: i64 = 1_800_000_000_000;

@@ -10,7 +10,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::alter::ConfigChanges;
 use super::command::{Command, Reply};
-use super::controller::Controller;
+use super::machine::Controller;
 use crate::partition::TopicPartition;
 
 /// A request from a shard to the controller.

@@ -10,11 +10,10 @@ use ringlog_wire::api::delete_topics::DeleteTopicsResponse;
 use ringlog_wire::api::describe_quorum::DescribeQuorumResponse;
 use ringlog_wire::api::update_features::UpdateFeaturesResponse;
 
-use super::delta::Delta;
-use super::image::Voter;
+use crate::metadata::Delta;
+use crate::metadata::image::Voter;
 
-/// The error code and message with which a change is rejected.
-pub type MetadataError = (ErrorCode, String);
+pub use crate::metadata::MetadataError;
 
 /// What the broker's configuration says about topics.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,8 +18,8 @@ use ringlog_wire::api::create_topics::CreatableReplicaAssignment;
 use ringlog_wire::records::MetadataRecord;
 
 use super::command::{Command, MetadataError, Reply};
-use super::controller::Controller;
 use super::create::{self, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX};
+use super::machine::Controller;
 
 impl Controller {
     /// Adds partitions to topics. The reply carries `token`.
@@ -82,9 +82,13 @@ impl Controller {
             let text = "Excessively large number of partitions per request.";
             return Err((ErrorCode::PolicyViolation, Some(text.into())));
         }
-        let factor = present.partitions.values().next().map_or(1, |one| one.replicas.len());
+        let factor = present
+            .partitions
+            .values()
+            .next()
+            .map_or(1, |one| one.replicas.len() - one.adding.len());
         let replicas = match &topic.assignments {
-            None => self.place_replicas(factor as i16, added),
+            None => self.place_replicas(factor as i16, added, records.len()),
             Some(assignments) => self.assigned_after(first, factor, assignments),
         };
         let replicas = replicas.map_err(|(code, text)| (code, Some(text)))?;

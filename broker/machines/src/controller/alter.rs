@@ -9,16 +9,17 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use ringlog_wire::ErrorCode;
-use ringlog_wire::records::{ClearElrRecord, ConfigRecord, MetadataRecord};
+use ringlog_wire::records::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord};
 
 pub use super::command::MetadataError;
 use super::command::{Command, Reply};
-use super::config_value::{list_items, trim};
-use super::controller::Controller;
 use super::create::too_large;
-use super::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
-use super::topic_config::MIN_INSYNC_REPLICAS;
-use super::{broker_config, features, group_config, names, topic_config};
+use super::machine::Controller;
+use crate::metadata::TopicImage;
+use crate::metadata::config_value::{list_items, trim};
+use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use crate::metadata::topic_config::MIN_INSYNC_REPLICAS;
+use crate::metadata::{broker_config, features, group_config, names, topic_config};
 
 /// The resource type of a broker's log levels.
 pub const RESOURCE_BROKER_LOGGER: i8 = 8;
@@ -118,7 +119,7 @@ impl Controller {
         }
         records.extend(self.clear_elr_for(&records));
         if changes.validate_only {
-            if records.len() > super::batches::BATCH_RECORDS_MAX {
+            if records.len() > crate::metadata::batches::BATCH_RECORDS_MAX {
                 results = refuse_all(changes, &too_large());
             }
         } else if !records.is_empty() && self.append_atomic(now_ms, records, &mut out).is_err() {
@@ -273,7 +274,7 @@ impl Controller {
         refuse(ErrorCode::InvalidConfig, text)
     }
 
-    fn has_elr(&self) -> bool {
+    pub(super) fn has_elr(&self) -> bool {
         self.staged.staged().features.contains_key(features::ELR_VERSION)
     }
 
@@ -296,8 +297,16 @@ impl Controller {
                 }
             }
         }
-        let record = |topic_name| MetadataRecord::ClearElr(ClearElrRecord { topic_name });
-        topics.into_iter().map(record).collect()
+        let image = self.staged.staged();
+        let mut cleared = Vec::new();
+        for topic_name in topics {
+            let named = image.topic_named(&topic_name).into_iter().map(|it| &**it);
+            let all = image.topics.values().take_while(|_| topic_name.is_empty()).map(|it| &**it);
+            let restored: Vec<_> = named.chain(all).flat_map(restore_elr).collect();
+            cleared.push(MetadataRecord::ClearElr(ClearElrRecord { topic_name }));
+            cleared.extend(restored);
+        }
+        cleared
     }
 }
 
@@ -487,6 +496,20 @@ mod tests {
         let text = words.join(",");
         assert_eq!(changed_list(&[], true, &text), text);
         assert_eq!(changed_list(&words, false, &text), "");
-        assert_eq!(super::super::config_value::Kind::List.normal(&text), text);
+        assert_eq!(crate::metadata::config_value::Kind::List.normal(&text), text);
     }
+}
+
+/// The records that give the partitions without an ISR their eligible leaders back. Nothing can be
+/// committed there, so these replicas are still complete, and no other replica could be elected.
+fn restore_elr(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> {
+    topic.partitions.iter().filter(|(_, it)| it.isr.is_empty()).map(|(index, partition)| {
+        MetadataRecord::PartitionChange(PartitionChangeRecord {
+            partition_id: *index,
+            topic_id: topic.id,
+            eligible_leader_replicas: Some(partition.elr.clone()),
+            last_known_elr: Some(partition.last_known_elr.clone()),
+            ..Default::default()
+        })
+    })
 }

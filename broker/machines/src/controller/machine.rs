@@ -1,4 +1,7 @@
-//! The controller of a single-voter quorum: turns requests into metadata records and replies.
+//! The state of the active controller, and how it writes records.
+//!
+//! In a cluster, [`super::ControllerNode`] replicates the records and its caller holds the replies
+//! back. A single node has no quorum, so there the controller does both itself.
 //!
 //! Invariants:
 //! - `staged` is the image after every appended record, and `durable` the image after every record
@@ -16,12 +19,14 @@ use ringlog_wire::records::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::batches::{self, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Stamp};
-use super::bootstrap::{self, Node};
 use super::command::{Append, Command, ProducerIds, Reply, Settings, StartError};
-use super::fold::Fold;
-use super::image::{Image, Position, Voter};
-use super::topic_config::MIN_INSYNC_REPLICAS;
+use super::sessions::Sessions;
+use crate::metadata::batches::{self, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Stamp};
+use crate::metadata::bootstrap::{self, Node};
+use crate::metadata::features;
+use crate::metadata::fold::Fold;
+use crate::metadata::image::{BrokerImage, FeatureRange, Image, Position};
+use crate::metadata::topic_config::MIN_INSYNC_REPLICAS;
 
 /// The most replies that may wait for their records to commit. Further requests are rejected.
 pub const WAITING_MAX: usize = 4096;
@@ -54,12 +59,14 @@ enum State {
     Failed,
 }
 
-/// A single node's controller, which validates metadata changes and writes the metadata log.
+/// The active controller, which validates metadata changes and writes the metadata log.
 pub struct Controller {
     pub(super) node: Node,
-    pub(super) settings: Settings,
-    pub(super) staged: Fold,
-    durable: Fold,
+    pub(crate) settings: Settings,
+    pub(crate) staged: Fold,
+    /// The committed metadata, which only a single node's controller tracks and publishes.
+    durable: Option<Fold>,
+    pub(super) sessions: Sessions,
     durable_end: i64,
     next_offset: i64,
     epoch: i32,
@@ -73,9 +80,9 @@ pub struct Controller {
 pub(super) struct TooLarge;
 
 impl Controller {
-    /// Starts the controller on a log that `fold` has replayed to its end (`fold` is empty for a
-    /// new log). `epoch` must be a raft epoch that no record and no vote has used. The caller must
-    /// store it durably in `quorum-state` before it executes the returned commands.
+    /// Starts a single node's controller on a log that `fold` has replayed to its end (`fold` is
+    /// empty for a new log). `epoch` must be a raft epoch that no record and no vote has used. The
+    /// caller must store it durably in `quorum-state` before it executes the returned commands.
     ///
     /// # Errors
     /// Fails if the log belongs to another quorum, or has an unsupported `kraft.version` or
@@ -88,13 +95,21 @@ impl Controller {
         epoch: i32,
     ) -> Result<(Controller, Vec<Command>), StartError> {
         check_quorum(&node, fold.staged())?;
-        let applied = fold.staged().applied;
-        assert!(epoch > applied.epoch, "a start is a new epoch");
-        let next_offset = applied.offset + 1;
-        let mut controller = Controller {
+        assert!(epoch > fold.staged().applied.epoch, "a start is a new epoch");
+        let durable = Some(fold.clone().with_deltas());
+        let mut controller = Controller { durable, ..Controller::new(node, settings, fold, epoch) };
+        let commands = controller.begin(now_ms);
+        Ok((controller, commands))
+    }
+
+    /// A controller that continues the log after the records in `fold`, which are all committed.
+    pub(super) fn new(node: Node, settings: Settings, fold: Fold, epoch: i32) -> Controller {
+        let next_offset = fold.staged().applied.offset + 1;
+        Controller {
             node,
             settings,
-            durable: fold.clone().with_deltas(),
+            durable: None,
+            sessions: Sessions::default(),
             staged: fold,
             durable_end: next_offset,
             next_offset,
@@ -103,21 +118,30 @@ impl Controller {
             pending: VecDeque::new(),
             waiting: VecDeque::new(),
             state: State::Serving,
-        };
-        let commands = controller.begin(now_ms);
-        Ok((controller, commands))
+        }
     }
 
-    fn begin(&mut self, now_ms: i64) -> Vec<Command> {
-        let mut out = Vec::new();
-        let mut control = vec![bootstrap::leader_change(&self.node)];
-        let quorum = &self.staged.staged().quorum;
-        if quorum.kraft_version.is_none() {
-            control.extend([bootstrap::kraft_version(), bootstrap::voters(&self.node)]);
-        } else if quorum.voters != [own_voter(&self.node)] {
-            control.push(bootstrap::voters(&self.node));
+    /// The metadata on which the controller decides. It includes uncommitted records.
+    pub fn image(&self) -> &Image {
+        self.staged.staged()
+    }
+
+    /// The feature levels that this controller supports.
+    pub(super) fn supported_features(&self) -> Vec<FeatureRange> {
+        match self.durable {
+            Some(_) => features::supported(),
+            None => features::supported_as_controller(),
         }
-        self.append_control(now_ms, control, &mut out);
+    }
+
+    /// Aborts a metadata transaction that the previous controller left open. In a new cluster, it
+    /// writes the `initial` records.
+    pub(super) fn prepare_log(
+        &mut self,
+        now_ms: i64,
+        initial: Vec<MetadataRecord>,
+        out: &mut Vec<Command>,
+    ) {
         let min_insync = self.settings.statics.get(MIN_INSYNC_REPLICAS);
         let min_insync = min_insync.map_or("1", String::as_str).trim();
         let mut records = Vec::new();
@@ -126,12 +150,24 @@ impl Controller {
             records.push(MetadataRecord::AbortTransaction(AbortTransactionRecord { reason }));
         }
         if self.staged.published().metadata_version().is_none() {
-            records.extend(bootstrap::bootstrap_transaction(min_insync));
+            records.extend(bootstrap::bootstrap_transaction(initial, min_insync));
         }
-        if !records.is_empty() {
-            self.append_split(now_ms, records, &mut out);
+        self.append_split(now_ms, records, out);
+    }
+
+    fn begin(&mut self, now_ms: i64) -> Vec<Command> {
+        let mut out = Vec::new();
+        let (id, voters) = (self.node.id, [self.node.as_voter()]);
+        let mut control = vec![bootstrap::leader_change(id, &[id], [id].into_iter())];
+        let quorum = &self.staged.staged().quorum;
+        if quorum.kraft_version.is_none() {
+            control.extend([bootstrap::kraft_version(), bootstrap::voters(&voters)]);
+        } else if quorum.voters != voters {
+            control.push(bootstrap::voters(&voters));
         }
-        let controller = bootstrap::register_controller(&self.node);
+        self.append_control(now_ms, control, &mut out);
+        self.prepare_log(now_ms, bootstrap::feature_levels().collect(), &mut out);
+        let controller = bootstrap::register_controller(&self.node, features::supported());
         self.append_split(now_ms, vec![controller], &mut out);
         self.broker_epoch = self.next_offset;
         let broker = bootstrap::register_broker(&self.node, self.broker_epoch);
@@ -163,9 +199,9 @@ impl Controller {
 
     /// True once this node's registration is durable and unfenced: shards may serve.
     pub fn is_serving(&self) -> bool {
-        let brokers = &self.durable.published().brokers;
-        brokers
-            .get(&self.node.id)
+        let durable = self.durable.as_ref();
+        durable
+            .and_then(|fold| fold.published().brokers.get(&self.node.id))
             .is_some_and(|broker| broker.epoch == self.broker_epoch && !broker.fenced)
     }
 
@@ -173,11 +209,13 @@ impl Controller {
     pub fn committed(&mut self, end: i64) -> Vec<Command> {
         assert!(end <= self.next_offset, "the log is ahead of its only writer");
         self.durable_end = self.durable_end.max(end);
-        while let Some(pending) = pop_if(&mut self.pending, |next| next.next_offset <= end) {
-            apply(&mut self.durable, pending.at, &pending.records);
-        }
         let mut out = Vec::new();
-        out.extend(self.durable.take_delta().map(Command::Publish));
+        if let Some(durable) = &mut self.durable {
+            while let Some(pending) = pop_if(&mut self.pending, |next| next.next_offset <= end) {
+                apply(durable, pending.at, &pending.records);
+            }
+            out.extend(durable.take_delta().map(Command::Publish));
+        }
         while let Some(next) = pop_if(&mut self.waiting, |next| next.below <= end) {
             out.push(Command::Reply(next.token, next.reply));
         }
@@ -229,20 +267,38 @@ impl Controller {
             };
             return vec![Command::Reply(token, Reply::ProducerIds(Err(code)))];
         }
-        let first = self.staged.staged().next_producer_id;
-        let Some(next_producer_id) = first.checked_add(PRODUCER_IDS_BLOCK) else {
-            let code = ErrorCode::UnknownServerError;
-            return vec![Command::Reply(token, Reply::ProducerIds(Err(code)))];
-        };
-        let record = ProducerIdsRecord {
-            broker_id: self.node.id,
-            broker_epoch: self.broker_epoch,
-            next_producer_id,
-        };
-        self.append_split(now_ms, vec![MetadataRecord::ProducerIds(record)], &mut out);
-        let ids = ProducerIds { first, count: PRODUCER_IDS_BLOCK };
-        self.reply(token, Reply::ProducerIds(Ok(ids)), &mut out);
+        let ids = self.producer_ids(now_ms, self.node.id, self.broker_epoch, &mut out);
+        self.reply(token, Reply::ProducerIds(ids), &mut out);
         out
+    }
+
+    /// Allocates a block of producer ids to a registered broker.
+    ///
+    /// # Errors
+    /// STALE_BROKER_EPOCH, or UNKNOWN_SERVER_ERROR if all ids are used up.
+    pub fn producer_ids(
+        &mut self,
+        now_ms: i64,
+        broker_id: i32,
+        broker_epoch: i64,
+        out: &mut Vec<Command>,
+    ) -> Result<ProducerIds, ErrorCode> {
+        self.registration(broker_id, broker_epoch)?;
+        let first = self.image().next_producer_id;
+        let next_producer_id =
+            first.checked_add(PRODUCER_IDS_BLOCK).ok_or(ErrorCode::UnknownServerError)?;
+        let record = ProducerIdsRecord { broker_id, broker_epoch, next_producer_id };
+        self.append_split(now_ms, vec![MetadataRecord::ProducerIds(record)], out);
+        Ok(ProducerIds { first, count: PRODUCER_IDS_BLOCK })
+    }
+
+    /// The broker's registration, if it has this broker epoch.
+    pub(super) fn registration(&self, id: i32, epoch: i64) -> Result<&BrokerImage, ErrorCode> {
+        self.image()
+            .brokers
+            .get(&id)
+            .filter(|it| it.epoch == epoch)
+            .ok_or(ErrorCode::StaleBrokerEpoch)
     }
 
     /// Starts a new leader epoch for a partition whose log lost records, so that consumers who read
@@ -292,26 +348,40 @@ impl Controller {
         }
     }
 
-    /// Replies as soon as all staged records are durable.
+    /// On a single node, replies as soon as all staged records are durable. Otherwise replies now.
     pub(super) fn reply(&mut self, token: u64, reply: Reply, out: &mut Vec<Command>) {
-        if self.durable_end == self.next_offset {
+        if self.durable.is_none() || self.durable_end == self.next_offset {
             out.push(Command::Reply(token, reply));
         } else {
             self.waiting.push_back(Waiting { below: self.next_offset, token, reply });
         }
     }
 
-    fn append_control(&mut self, now_ms: i64, records: Vec<ControlRecord>, out: &mut Vec<Command>) {
+    pub(super) fn append_control(
+        &mut self,
+        now_ms: i64,
+        records: Vec<ControlRecord>,
+        out: &mut Vec<Command>,
+    ) {
         let at = self.stamp(now_ms);
         let batch = batches::control_batch(at, &records);
         self.stage(at, records.len(), Records::Control(records), batch, out);
     }
 
     /// Appends records that need not be atomic together, in as many batches as it takes.
-    fn append_split(&mut self, now_ms: i64, records: Vec<MetadataRecord>, out: &mut Vec<Command>) {
-        for part in records.chunks(BATCH_RECORDS_MAX) {
-            let fits = self.append_atomic(now_ms, part.to_vec(), out).is_ok();
-            assert!(fits, "a node's own records are small");
+    pub(super) fn append_split(
+        &mut self,
+        now_ms: i64,
+        mut records: Vec<MetadataRecord>,
+        out: &mut Vec<Command>,
+    ) {
+        while !records.is_empty() {
+            let mut count = records.len().min(BATCH_RECORDS_MAX);
+            while self.append_atomic(now_ms, records[..count].to_vec(), out).is_err() {
+                assert!(count > 1, "the size of a single record was checked");
+                count /= 2;
+            }
+            records.drain(..count);
         }
     }
 
@@ -326,7 +396,7 @@ impl Controller {
             return Err(TooLarge);
         }
         let at = self.stamp(now_ms);
-        let batch = batches::data_batch(at, &records);
+        let batch = batches::data_batch_at(self.image().written_version(), at, &records);
         if batch.len() > BATCH_BYTES_MAX {
             return Err(TooLarge);
         }
@@ -350,7 +420,9 @@ impl Controller {
         let next_offset = at.base_offset + count as i64;
         assert!(self.staged.staged().applied.offset + 1 == next_offset, "every record is folded");
         self.next_offset = next_offset;
-        self.pending.push_back(Pending { at, next_offset, records });
+        if self.durable.is_some() {
+            self.pending.push_back(Pending { at, next_offset, records });
+        }
         out.push(Command::Append(Append {
             base_offset: at.base_offset,
             next_offset,
@@ -382,20 +454,9 @@ fn apply(fold: &mut Fold, at: Stamp, records: &Records) {
     }
 }
 
-fn own_voter(node: &Node) -> Voter {
-    let endpoint = &node.controller_endpoint;
-    let endpoints = vec![(endpoint.name.clone(), endpoint.host.clone(), endpoint.port)];
-    Voter {
-        id: node.id,
-        directory: node.directory,
-        endpoints,
-        kraft_versions: 0..=bootstrap::KRAFT_VERSION_MAX,
-    }
-}
-
 fn check_quorum(node: &Node, image: &Image) -> Result<(), StartError> {
     if let Some(level) =
-        image.metadata_version().filter(|it| *it > super::features::METADATA_VERSION_LEVEL)
+        image.metadata_version().filter(|it| *it > features::METADATA_VERSION_LEVEL)
     {
         return Err(StartError::MetadataVersion(level));
     }
@@ -405,7 +466,7 @@ fn check_quorum(node: &Node, image: &Image) -> Result<(), StartError> {
         Some(1) => {}
         version => return Err(StartError::KraftVersion(version.unwrap_or(0))),
     }
-    let own = own_voter(node);
+    let own = node.as_voter();
     match quorum.voters.as_slice() {
         [voter] if (voter.id, voter.directory) == (own.id, own.directory) => Ok(()),
         voters => Err(StartError::Voters { voters: voters.to_vec(), node: own }),

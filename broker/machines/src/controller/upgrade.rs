@@ -3,8 +3,7 @@
 //!
 //! Invariants: all updates of a request are applied, or none. Only supported levels are written, so
 //! the broker can always start on its own log. `metadata.version` is never lowered (Kafka refuses
-//! that too wherever records would be lost). `kraft.version` never changes, because this build
-//! needs level 1.
+//! that too wherever records would be lost). `kraft.version` never changes.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +14,10 @@ use ringlog_wire::api::update_features::{
 use ringlog_wire::records::{ConfigRecord, FeatureLevelRecord, MetadataRecord};
 
 use super::command::{Command, Reply};
-use super::controller::Controller;
-use super::features::{ELR_VERSION, KRAFT_VERSION, METADATA_VERSION, SUPPORTED};
-use super::image::{Image, RESOURCE_BROKER};
-use super::topic_config::MIN_INSYNC_REPLICAS;
-
-/// The lowest `metadata.version` whose records can hold eligible leader replicas (4.0-IV1).
-const ELR_METADATA_VERSION: i16 = 23;
+use super::machine::Controller;
+use crate::metadata::features::{ELR_FROM, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION};
+use crate::metadata::image::{FeatureRange, Image, RESOURCE_BROKER};
+use crate::metadata::topic_config::MIN_INSYNC_REPLICAS;
 
 /// The kind of level change that a request allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,8 +54,13 @@ impl Controller {
                 let done = request.validate_only
                     || records.is_empty()
                     || self.append_atomic(now_ms, records, &mut out).is_ok();
-                assert!(done, "there are fewer features than records in a batch");
-                updated(version, request)
+                match done {
+                    true => updated(version, request),
+                    false => refused(
+                        ErrorCode::PolicyViolation,
+                        "The update changes too many settings.".into(),
+                    ),
+                }
             }
         };
         self.reply(token, Reply::UpdateFeatures(response), &mut out);
@@ -96,16 +97,17 @@ impl Controller {
                 let why = "The controller does not support the given upgrade type.";
                 invalid(feature, level, why)?;
             }
-            check_level(self.node.id, feature, level)?;
+            check_level(self.node.id, &self.supported_features(), feature, level)?;
+            check_nodes(image, feature, level)?;
             check_direction(feature, current, level, direction)?;
             let metadata_version = match updates.get(METADATA_VERSION) {
                 Some((level, _)) => *level,
                 None => level_of(image, METADATA_VERSION),
             };
-            if feature == ELR_VERSION && level > 0 && metadata_version < ELR_METADATA_VERSION {
+            if feature == ELR_VERSION && level > 0 && metadata_version < ELR_FROM {
                 return Err(format!(
                     "{feature} could not be set to {level} because it depends on \
-                     {METADATA_VERSION} level {ELR_METADATA_VERSION}"
+                     {METADATA_VERSION} level {ELR_FROM}"
                 ));
             }
             if level == current {
@@ -156,13 +158,32 @@ fn invalid(feature: &str, level: i16, why: &str) -> Result<(), String> {
     Err(format!("Invalid update version {level} for feature {feature}. {why}"))
 }
 
-fn check_level(node_id: i32, feature: &str, level: i16) -> Result<(), String> {
+/// Every registered node must support the level, even one that is fenced or gone.
+fn check_nodes(image: &Image, feature: &str, level: i16) -> Result<(), String> {
+    let brokers = image.brokers.values().map(|it| ("Broker", it.id, &it.features));
+    let controllers = image.controllers.values().map(|it| ("Controller", it.id, &it.features));
+    for (kind, id, ranges) in brokers.chain(controllers) {
+        let range = ranges.iter().find(|range| range.name == feature);
+        let (min, max) = range.map_or((0, 0), |range| (range.min, range.max));
+        if !(min..=max).contains(&level) {
+            invalid(feature, level, &format!("{kind} {id} only supports versions {min}-{max}"))?;
+        }
+    }
+    Ok(())
+}
+
+fn check_level(
+    node_id: i32,
+    supported: &[FeatureRange],
+    feature: &str,
+    level: i16,
+) -> Result<(), String> {
     if level < 0 {
         return invalid(feature, level, "A feature version cannot be less than 0.");
     }
-    match SUPPORTED.iter().find(|(name, _, _)| *name == feature) {
-        Some((_, min, max)) if (*min..=*max).contains(&level) => Ok(()),
-        Some((_, min, max)) => {
+    match supported.iter().find(|range| range.name == feature) {
+        Some(FeatureRange { min, max, .. }) if (*min..=*max).contains(&level) => Ok(()),
+        Some(FeatureRange { min, max, .. }) => {
             let why = format!("Local controller {node_id} only supports versions {min}-{max}");
             invalid(feature, level, &why)
         }
@@ -182,6 +203,9 @@ fn check_direction(
 ) -> Result<(), String> {
     if level > current && direction != Direction::Up {
         return invalid(feature, level, "Can't downgrade to a newer version.");
+    }
+    if level > current && feature == KRAFT_VERSION {
+        return invalid(feature, level, "A Ringlog controller cannot make static voters dynamic.");
     }
     if level >= current {
         return Ok(());

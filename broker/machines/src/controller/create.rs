@@ -16,11 +16,12 @@ use ringlog_wire::records::{
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::command::{Command, MetadataError, Reply};
-use super::controller::Controller;
-use super::ids;
-use super::image::{Image, RESOURCE_TOPIC};
-use super::names::{self, METADATA_TOPIC};
-use super::topic_config::{self, ConfigSources, MIN_INSYNC_REPLICAS};
+use super::machine::Controller;
+use super::{elections, placement};
+use crate::metadata::ids;
+use crate::metadata::image::{Image, RESOURCE_TOPIC};
+use crate::metadata::names::{self, METADATA_TOPIC};
+use crate::metadata::topic_config::{self, ConfigSources, MIN_INSYNC_REPLICAS};
 
 /// The most partitions that one request may create.
 pub const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
@@ -53,12 +54,13 @@ impl Controller {
             return out;
         }
         let mut records = Vec::new();
-        let mut topics = Vec::new();
+        let (mut topics, mut planned_count) = (Vec::new(), 0);
         for (topic, once) in distinct_topics(request) {
-            let planned = once.and_then(|()| self.plan(topic, ids));
+            let planned = once.and_then(|()| self.plan(topic, planned_count, ids));
             topics.push(match planned {
                 Err(refusal) => refused_topic(&topic.name, &refusal),
                 Ok(plan) => {
+                    planned_count += plan.partitions.len();
                     let result = self.describe(&topic.name, &plan);
                     self.records_of(&topic.name, plan, &mut records);
                     result
@@ -68,7 +70,7 @@ impl Controller {
         let mut response = CreateTopicsResponse { throttle_time_ms: 0, topics };
         if request.validate_only {
             // Like Kafka's controller, check the batch size even when only validating.
-            if records.len() > super::batches::BATCH_RECORDS_MAX {
+            if records.len() > crate::metadata::batches::BATCH_RECORDS_MAX {
                 response = refuse_all(request, &too_large());
             }
         } else if !records.is_empty() && self.append_atomic(now_ms, records, &mut out).is_err() {
@@ -87,7 +89,7 @@ impl Controller {
     }
 
     /// The sources of the settings that a topic does not set itself.
-    pub(super) fn config_sources(&self) -> ConfigSources<'_> {
+    pub(crate) fn config_sources(&self) -> ConfigSources<'_> {
         ConfigSources {
             image: self.staged.staged(),
             statics: &self.settings.statics,
@@ -115,18 +117,26 @@ impl Controller {
     fn plan(
         &self,
         topic: &CreatableTopic,
+        planned: usize,
         ids: &mut dyn FnMut() -> Uuid,
     ) -> Result<Plan, MetadataError> {
         let image = self.staged.staged();
         check_name(image, &topic.name)?;
         let configs = check_configs(self.config_sources(), topic)?;
-        let partitions =
-            if topic.assignments.is_empty() { self.place(topic)? } else { assigned(image, topic)? };
+        let partitions = if topic.assignments.is_empty() {
+            self.place(topic, planned)?
+        } else {
+            assigned(image, topic)?
+        };
         Ok(Plan { topic: ids::draw(ids, |id| image.topics.contains_key(id)), configs, partitions })
     }
 
     /// Assigns replicas to a topic without a manual assignment.
-    fn place(&self, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, MetadataError> {
+    fn place(
+        &self,
+        topic: &CreatableTopic,
+        planned: usize,
+    ) -> Result<Vec<Vec<i32>>, MetadataError> {
         let factor = topic.replication_factor;
         if factor == 0 || factor < -1 {
             let text = "Replication factor must be larger than 0, or -1 to use the default value.";
@@ -140,24 +150,19 @@ impl Controller {
         let factor = if factor == -1 { self.settings.replication_factor } else { factor };
         let partitions = if partitions == -1 { self.settings.num_partitions } else { partitions };
         assert!(partitions > 0, "num.partitions was checked at start");
-        self.place_replicas(factor, partitions as usize)
+        self.place_replicas(factor, partitions as usize, planned)
     }
 
-    /// Assigns replicas to `count` partitions, all on this node.
+    /// Assigns `factor` replicas to each of `count` partitions. `planned` partitions of the same
+    /// request were placed before them.
     pub(super) fn place_replicas(
         &self,
         factor: i16,
         count: usize,
+        planned: usize,
     ) -> Result<Vec<Vec<i32>>, MetadataError> {
-        if factor > 1 {
-            let text = format!(
-                "Unable to replicate the partition {factor} time(s): The target replication \
-                 factor of {factor} cannot be reached because only 1 broker(s) are \
-                 registered or some brokers have all their log directories cordoned."
-            );
-            return Err((ErrorCode::InvalidReplicationFactor, text));
-        }
-        Ok(vec![vec![self.node.id]; count])
+        let image = self.staged.staged();
+        placement::place(image, factor as usize, image.partition_count() + planned, count)
     }
 
     fn describe(&self, name: &str, plan: &Plan) -> CreatableTopicResult {
@@ -188,7 +193,7 @@ impl Controller {
     fn records_of(&self, name: &str, plan: Plan, out: &mut Vec<MetadataRecord>) {
         let topic_id = plan.topic;
         out.push(MetadataRecord::Topic(TopicRecord { name: name.to_string(), topic_id }));
-        let clears_elr = plan.configs.contains_key(MIN_INSYNC_REPLICAS);
+        let clears_elr = self.has_elr() && plan.configs.contains_key(MIN_INSYNC_REPLICAS);
         for (key, value) in plan.configs {
             out.push(MetadataRecord::Config(ConfigRecord {
                 resource_type: RESOURCE_TOPIC,
@@ -205,21 +210,27 @@ impl Controller {
         }
     }
 
-    /// A new partition, led by the first of its replicas.
+    /// A new partition, whose active replicas are in sync. The first of them leads.
     pub(super) fn partition_record(
         &self,
         topic_id: Uuid,
         partition_id: i32,
         replicas: Vec<i32>,
     ) -> MetadataRecord {
+        let image = self.staged.staged();
+        let isr: Vec<i32> =
+            replicas.iter().copied().filter(|id| image.brokers[id].is_active()).collect();
         MetadataRecord::Partition(PartitionRecord {
             partition_id,
             topic_id,
-            isr: replicas.clone(),
-            leader: replicas[0],
+            leader: isr[0],
+            isr,
             leader_epoch: 0,
             partition_epoch: 0,
-            directories: vec![self.node.directory; replicas.len()],
+            directories: replicas
+                .iter()
+                .map(|id| elections::default_directory(image, *id))
+                .collect(),
             replicas,
             ..Default::default()
         })
@@ -316,12 +327,9 @@ pub(super) fn check_replicas(
     assignment: &CreatableReplicaAssignment,
     factor: Option<usize>,
 ) -> Result<(), MetadataError> {
-    check_assignment(image, assignment, factor)
+    check_assignment(image, &assignment.broker_ids, factor)
         .map_err(|text| (ErrorCode::InvalidReplicaAssignment, text))?;
-    let active = |id: &i32| {
-        let broker = image.brokers.get(id);
-        broker.is_some_and(|broker| !broker.fenced && !broker.in_controlled_shutdown)
-    };
+    let active = |id: &i32| image.brokers[id].is_active();
     if assignment.broker_ids.iter().any(active) {
         return Ok(());
     }
@@ -333,13 +341,13 @@ pub(super) fn check_replicas(
     Err((ErrorCode::InvalidReplicaAssignment, text))
 }
 
-fn check_assignment(
+pub(super) fn check_assignment(
     image: &Image,
-    assignment: &CreatableReplicaAssignment,
+    replicas: &[i32],
     factor: Option<usize>,
 ) -> Result<(), String> {
     const HEAD: &str = "The manual partition assignment includes";
-    let mut brokers = assignment.broker_ids.clone();
+    let mut brokers = replicas.to_vec();
     brokers.sort_unstable();
     let count = brokers.len();
     if count == 0 {

@@ -9,7 +9,7 @@ use ringlog_wire::records::{MetadataRecord, RemoveTopicRecord};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::command::{Command, MetadataError, Reply};
-use super::controller::Controller;
+use super::machine::Controller;
 
 /// How a request identifies a topic.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,4 @@
-//! DescribeQuorum for a single voter. As in Kafka, a request must name the metadata partition and
+//! DescribeQuorum. As in Kafka, a request must name the metadata partition and
 //! nothing else.
 
 use ringlog_wire::ErrorCode;
@@ -8,28 +8,21 @@ use ringlog_wire::api::describe_quorum::{
 };
 
 use super::command::{Command, Reply};
-use super::controller::Controller;
-use super::names::METADATA_TOPIC;
+use super::machine::Controller;
+use crate::metadata::image::Voter;
+use crate::metadata::names::METADATA_TOPIC;
 
 impl Controller {
-    /// Describes the quorum. The reply carries `token`.
+    /// Describes the quorum of a single node. The reply carries `token`.
     pub fn describe_quorum(
         &mut self,
         now_ms: i64,
         token: u64,
         request: &DescribeQuorumRequest,
     ) -> Vec<Command> {
-        let response = match asks_for_the_quorum(request) {
-            true => self.quorum(now_ms),
-            false => unknown(request),
-        };
-        vec![Command::Reply(token, Reply::DescribeQuorum(response))]
-    }
-
-    fn quorum(&self, now_ms: i64) -> DescribeQuorumResponse {
         let voters = &self.staged.staged().quorum.voters;
-        // The leader is always caught up with its own log.
-        let replica = |voter: &super::image::Voter| ReplicaState {
+        // A single node is always caught up with its own log.
+        let replica = |voter: &Voter| ReplicaState {
             replica_id: voter.id,
             replica_directory_id: voter.directory,
             log_end_offset: self.next_offset(),
@@ -43,22 +36,31 @@ impl Controller {
             current_voters: voters.iter().map(replica).collect(),
             ..PartitionData::default()
         };
-        let listener = |(name, host, port): &(String, String, u16)| Listener {
-            name: name.clone(),
-            host: host.clone(),
-            port: *port,
-        };
-        let nodes = voters.iter().map(|voter| Node {
-            node_id: voter.id,
-            listeners: voter.endpoints.iter().map(listener).collect(),
-        });
-        let topic = TopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] };
-        DescribeQuorumResponse {
-            topics: vec![topic],
-            nodes: nodes.collect(),
-            ..DescribeQuorumResponse::default()
-        }
+        let response = response(request, partition, voters);
+        vec![Command::Reply(token, Reply::DescribeQuorum(response))]
     }
+}
+
+/// The response that describes the quorum as `partition`, with the addresses of its `voters`.
+pub(super) fn response(
+    request: &DescribeQuorumRequest,
+    partition: PartitionData,
+    voters: &[Voter],
+) -> DescribeQuorumResponse {
+    if !asks_for_the_quorum(request) {
+        return unknown(request);
+    }
+    let listener = |(name, host, port): &(String, String, u16)| Listener {
+        name: name.clone(),
+        host: host.clone(),
+        port: *port,
+    };
+    let nodes = voters.iter().map(|voter| Node {
+        node_id: voter.id,
+        listeners: voter.endpoints.iter().map(listener).collect(),
+    });
+    let topic = TopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] };
+    DescribeQuorumResponse { topics: vec![topic], nodes: nodes.collect(), ..Default::default() }
 }
 
 fn asks_for_the_quorum(request: &DescribeQuorumRequest) -> bool {

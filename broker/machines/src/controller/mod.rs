@@ -1,0 +1,42 @@
+//! The controller: it decides every change of the cluster's metadata, and writes the change as
+//! records to the metadata log (`broker/KRAFT.md` B and C).
+//!
+//! [`Controller`] is the active controller. Its methods are spread over this folder by subject:
+//!
+//! | subject | files |
+//! |--|--|
+//! | brokers: registration, heartbeats, fencing | `brokers`, `sessions` |
+//! | partitions: leaders, in-sync replicas, moves | `elections`, `leaders`, `reassign` |
+//! | topics | `create`, `grow`, `delete`, `placement` |
+//! | settings and features | `alter`, `upgrade` |
+//!
+//! [`ControllerNode`] is one of a cluster's controllers. It runs a [`Controller`] while its
+//! [`Quorum`](crate::quorum::Quorum) leads.
+//!
+//! Invariants:
+//! - Everything here is pure. Time and random ids are arguments, and actions are returned.
+//! - A request is answered only after the records that its answer depends on are committed.
+
+pub mod alter;
+mod brokers;
+pub mod command;
+mod create;
+mod delete;
+mod describe_quorum;
+mod elections;
+mod grow;
+mod leaders;
+pub mod machine;
+mod node;
+mod placement;
+pub mod reassign;
+pub mod request;
+mod sessions;
+#[cfg(test)]
+mod tests;
+mod upgrade;
+
+pub use command::{Append, Command, ProducerIds, Reply, Settings, StartError};
+pub use machine::Controller;
+pub use node::{ControllerNode, NodeStart, OwnRequest};
+pub use sessions::Notice;

@@ -1,0 +1,277 @@
+//! One of a cluster's controllers: a member of the quorum that replays the committed log, and that
+//! becomes the active controller when the quorum makes it the leader.
+//!
+//! Invariant: the active controller decides on records that are not committed yet. So its caller
+//! holds each response back until [`ControllerNode::is_committed`], and drops the response if the
+//! controller is no longer active in the same epoch.
+
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::add_raft_voter::AddRaftVoterRequest;
+use ringlog_wire::api::broker_registration::{Feature, Listener};
+use ringlog_wire::api::controller_registration::ControllerRegistrationRequest;
+use ringlog_wire::api::describe_quorum::{
+    DescribeQuorumRequest, DescribeQuorumResponse, PartitionData,
+};
+use ringlog_wire::api::update_raft_voter::UpdateRaftVoterRequest;
+use ringlog_wire::records::MetadataRecord;
+use ringlog_wire::records::control::KRaftVersionFeature;
+
+use super::brokers::CHECK_INTERVAL_MS;
+use super::command::{Command, Settings};
+use super::describe_quorum;
+use super::machine::Controller;
+use super::sessions::Notice;
+use crate::metadata::features::{self, CONTROLLERS_FROM, METADATA_VERSION_LEVEL};
+use crate::metadata::{Endpoint, Fold, Image, MetadataError, Node, Position, bootstrap};
+use crate::quorum::{Quorum, VoterChange};
+
+/// What a controller starts with, apart from its quorum.
+#[derive(Clone, Debug)]
+pub struct NodeStart {
+    /// The node's ids and its controller listener.
+    pub node: Node,
+    /// The defaults for topics, and the static settings.
+    pub settings: Settings,
+    /// The image of the snapshot that the quorum's log continues.
+    pub image: Image,
+    /// The records with which a new cluster begins.
+    pub initial: Vec<MetadataRecord>,
+    /// Whether the node asks to become a voter if it has never been one.
+    pub joins_voters: bool,
+}
+
+/// A request in which a controller tells the active controller about itself.
+#[derive(Clone, Debug, PartialEq)]
+pub enum OwnRequest {
+    /// The metadata lacks this process's registration.
+    Register(ControllerRegistrationRequest),
+    /// The node should be a voter.
+    Join(AddRaftVoterRequest),
+    /// The log has an old address for this voter.
+    Update(UpdateRaftVoterRequest),
+}
+
+/// A controller of a cluster.
+pub struct ControllerNode {
+    /// Its part in the quorum. Call [`ControllerNode::advance`] after using it.
+    pub quorum: Quorum,
+    node: Node,
+    settings: Settings,
+    initial: Vec<MetadataRecord>,
+    joins_voters: bool,
+    committed: Fold,
+    active: Option<Controller>,
+}
+
+impl ControllerNode {
+    /// A controller that is not active yet.
+    pub fn new(quorum: Quorum, start: NodeStart) -> ControllerNode {
+        let NodeStart { node, settings, image, initial, joins_voters } = start;
+        let committed = Fold::new(image);
+        ControllerNode { quorum, node, settings, initial, joins_voters, committed, active: None }
+    }
+
+    /// The committed metadata, as far as this node knows it.
+    pub fn image(&self) -> &Image {
+        self.committed.published()
+    }
+
+    /// The active controller, if this node is it.
+    pub fn active(&self) -> Option<&Controller> {
+        self.active
+            .as_ref()
+            .filter(|it| self.quorum.is_leader() && it.epoch() == self.quorum.epoch())
+    }
+
+    /// Fires timers, replays newly committed records, and activates or deactivates the controller.
+    ///
+    /// # Errors
+    /// This build cannot replay or continue the log. The node must not go on.
+    pub fn advance(&mut self, now_ms: i64) -> Result<(), String> {
+        self.quorum.poll(now_ms);
+        if self.active().is_none() {
+            self.active = None;
+        }
+        if let Some(image) = self.quorum.take_installed() {
+            self.committed = Fold::new(image);
+        }
+        let (next, end) =
+            (self.committed.staged().applied.offset + 1, self.quorum.high_watermark());
+        for entry in self.quorum.log().entries_from(next).take_while(|it| it.last.offset < end) {
+            self.committed.apply_batches(&entry.bytes).map_err(|error| error.to_string())?;
+        }
+        if self.active.is_none() && self.quorum.is_established() {
+            self.activate(now_ms)?;
+        }
+        self.decide(now_ms, |controller, out| {
+            controller.committed(end);
+            if now_ms >= controller.sessions.checked_ms + CHECK_INTERVAL_MS {
+                controller.check_sessions(now_ms, out);
+                controller.rebalance(now_ms, out);
+            }
+        });
+        Ok(())
+    }
+
+    fn activate(&mut self, now_ms: i64) -> Result<(), String> {
+        let (node, settings, epoch) =
+            (self.node.clone(), self.settings.clone(), self.quorum.epoch());
+        self.active = Some(Controller::new(node, settings, self.committed.clone(), epoch));
+        let (initial, last_contact) = (self.initial.clone(), self.quorum.last_contact());
+        let registration = self.registration();
+        let activated = self.decide(now_ms, |controller, out| {
+            controller.prepare_log(now_ms, initial, out);
+            let level = controller.image().written_version();
+            if level > METADATA_VERSION_LEVEL {
+                out.clear();
+                return Err(super::StartError::MetadataVersion(level).to_string());
+            }
+            // This fails only at a metadata version in which controllers do not register.
+            let _ = controller.register_controller(now_ms, registration, out);
+            controller.inherit_sessions(now_ms, last_contact);
+            // The previous controller may have written only a part of a large change.
+            controller.settle(now_ms, out);
+            Ok(())
+        });
+        activated.expect("the controller has just become active")
+    }
+
+    /// When [`ControllerNode::advance`] has something to do, or a request becomes due.
+    pub fn deadlines_ms(&self) -> impl Iterator<Item = i64> {
+        let check_ms = self.active().map(|it| it.sessions.checked_ms + CHECK_INTERVAL_MS);
+        self.quorum.deadlines_ms().chain(check_ms)
+    }
+
+    /// Runs `decision` on the active controller, and appends its records to the log. Returns `None`
+    /// if this node is not the active controller.
+    pub fn decide<R>(
+        &mut self,
+        now_ms: i64,
+        decision: impl FnOnce(&mut Controller, &mut Vec<Command>) -> R,
+    ) -> Option<R> {
+        self.active()?;
+        let mut out = Vec::new();
+        let result = decision(self.active.as_mut()?, &mut out);
+        for command in out {
+            if let Command::Append(append) = command {
+                self.quorum.append(now_ms, &append.batch);
+            }
+        }
+        Some(result)
+    }
+
+    /// Whether the log is committed up to `last`, which this node wrote as the leader. Returns
+    /// `None` if it has lost the leadership, so that the outcome is unknown.
+    pub fn is_committed(&self, last: Position) -> Option<bool> {
+        let is_committed = self.quorum.high_watermark() > last.offset;
+        (self.quorum.epoch() == last.epoch && (is_committed || self.quorum.is_leader()))
+            .then_some(is_committed)
+    }
+
+    /// What the active controller wants logged.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        self.active.as_mut().map(|it| std::mem::take(&mut it.sessions.notices)).unwrap_or_default()
+    }
+
+    /// Adds, removes or updates a voter.
+    ///
+    /// # Errors
+    /// See [`Quorum::plan_voters`].
+    pub fn change_voters(&mut self, now_ms: i64, change: VoterChange) -> Result<(), MetadataError> {
+        let voters = self.quorum.plan_voters(now_ms, change)?;
+        let records =
+            Vec::from_iter((voters != self.quorum.voters()).then(|| bootstrap::voters(&voters)));
+        let appended = self.decide(now_ms, |controller, out| {
+            records.into_iter().for_each(|it| controller.append_control(now_ms, vec![it], out));
+        });
+        appended.ok_or((ErrorCode::RequestTimedOut, "The controller is not active yet.".into()))
+    }
+
+    /// Answers a DescribeQuorum request.
+    pub fn describe_quorum(
+        &self,
+        now_ms: i64,
+        request: &DescribeQuorumRequest,
+    ) -> DescribeQuorumResponse {
+        let partition = match self.quorum.replica_states(now_ms) {
+            Some([current_voters, observers]) => PartitionData {
+                leader_id: self.node.id,
+                leader_epoch: self.quorum.epoch(),
+                high_watermark: self.quorum.reported_high_watermark(),
+                current_voters,
+                observers,
+                ..PartitionData::default()
+            },
+            None => {
+                PartitionData { error_code: ErrorCode::NotLeaderOrFollower, ..Default::default() }
+            }
+        };
+        describe_quorum::response(request, partition, self.quorum.voters())
+    }
+
+    fn registration(&self) -> ControllerRegistrationRequest {
+        let Endpoint { name, host, port, security_protocol } =
+            self.node.controller_endpoint.clone();
+        let ranges =
+            features::supported_as_controller().into_iter().chain([features::fast_heartbeats()]);
+        let features = ranges.map(|range| Feature {
+            name: range.name,
+            min_supported_version: range.min,
+            max_supported_version: range.max,
+        });
+        ControllerRegistrationRequest {
+            controller_id: self.node.id,
+            incarnation_id: self.node.controller_incarnation,
+            zk_migration_ready: false,
+            listeners: vec![Listener { name, host, port, security_protocol }],
+            features: features.collect(),
+        }
+    }
+
+    /// What this node has to tell the active controller, if anything. The caller repeats the
+    /// request from time to time until the log shows its effect.
+    pub fn own_request(&self) -> Option<OwnRequest> {
+        let (quorum, own) = (&self.quorum, self.node.as_voter());
+        let image = self.active().map_or(self.image(), Controller::image);
+        if !quorum.has_live_leader() || image.metadata_version().is_none() {
+            return None;
+        }
+        let (cluster_id, listeners) =
+            (Some(image.cluster_id.to_string()), vec![quorum.own_listener()]);
+        let (voter_id, voter_directory_id) = (own.id, own.directory);
+        let listed = quorum.voters().iter().find(|it| it.is(own.key()));
+        if quorum.is_dynamic() && self.joins_voters && !quorum.was_ever_voter() {
+            let (timeout_ms, ack_when_committed) = (quorum.config().fetch_timeout_ms as i32, true);
+            return Some(OwnRequest::Join(AddRaftVoterRequest {
+                cluster_id,
+                timeout_ms,
+                voter_id,
+                voter_directory_id,
+                listeners,
+                ack_when_committed,
+            }));
+        }
+        if quorum.is_dynamic() && listed.is_some_and(|it| it.endpoints != own.endpoints) {
+            return Some(OwnRequest::Update(UpdateRaftVoterRequest {
+                cluster_id,
+                current_leader_epoch: quorum.epoch(),
+                voter_id,
+                voter_directory_id,
+                listeners,
+                k_raft_version_feature: KRaftVersionFeature {
+                    min_supported_version: 0,
+                    max_supported_version: bootstrap::KRAFT_VERSION_MAX,
+                },
+            }));
+        }
+        // A second process with a voter's id must not keep replacing that voter's registration.
+        let is_impostor = listed.is_none() && quorum.voters().iter().any(|it| it.id == own.id);
+        let is_registered = image
+            .controllers
+            .get(&own.id)
+            .is_some_and(|it| it.incarnation == self.node.controller_incarnation);
+        let must_register =
+            !is_registered && !is_impostor && image.written_version() >= CONTROLLERS_FROM;
+        must_register.then(|| OwnRequest::Register(self.registration()))
+    }
+}

@@ -1,0 +1,45 @@
+//! What the active controller remembers about brokers outside the log. A new controller begins with
+//! a fresh session for every broker that is not fenced.
+
+use std::collections::BTreeMap;
+
+/// Something that the operator should read in the controller's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// The controller has fenced this broker, for this reason.
+    Fenced(i32, &'static str),
+    /// This many partitions got a leader that may lack committed records.
+    UncleanElections(usize),
+    /// This many partitions went back to their preferred leaders.
+    Rebalanced(usize),
+}
+
+/// A broker that has been heard from recently.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Session {
+    /// When its last heartbeat arrived.
+    pub heard_ms: i64,
+    /// The last metadata offset that it has applied.
+    pub metadata_offset: i64,
+    /// The offset that all active brokers must apply before this broker may end its shutdown.
+    pub shutdown_offset: Option<i64>,
+    /// The broker's last heartbeat is answered when the records below this offset are committed. It
+    /// cannot send another one before then.
+    pub waits_below: i64,
+}
+
+impl Session {
+    pub fn new(heard_ms: i64) -> Session {
+        Session { heard_ms, metadata_offset: -1, shutdown_offset: None, waits_below: 0 }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Sessions {
+    pub by_broker: BTreeMap<i32, Session>,
+    /// When the sessions were last checked.
+    pub checked_ms: i64,
+    /// When partitions were last returned to their preferred leaders.
+    pub rebalanced_ms: i64,
+    pub notices: Vec<Notice>,
+}

@@ -1,0 +1,47 @@
+//! Makes one surviving controller the only voter, after a majority of the voters is lost for good.
+//!
+//! This breaks the quorum's guarantee on purpose: the survivor may lack committed records. So the
+//! epochs and the producer ids jump over everything that those records can have used.
+
+use ringlog_wire::records::{MetadataRecord, ProducerIdsRecord};
+
+use super::{DiskOp, DiskWork, Election, Entry, Stored};
+use crate::metadata::batches::{Stamp, control_batch, data_batch_at};
+use crate::metadata::image::Voter;
+use crate::metadata::{Fold, Image, bootstrap};
+
+const EPOCHS_SKIPPED: i32 = 1000;
+const PRODUCER_IDS_SKIPPED: i64 = 10_000_000;
+
+/// The writes after which `survivor` is the only voter of the `stored` log. `snapshot` is the image
+/// that this log continues, and `now_ms` is the wall-clock time.
+///
+/// # Errors
+/// The log cannot be replayed, or it does not even have the cluster's first records.
+pub fn sole_voter(
+    now_ms: i64,
+    stored: &Stored,
+    snapshot: Image,
+    survivor: Voter,
+) -> Result<DiskWork, String> {
+    let (mut fold, last) = (Fold::new(snapshot), stored.log.last());
+    for entry in stored.log.entries_from(0) {
+        fold.apply_batches(&entry.bytes).map_err(|error| error.to_string())?;
+    }
+    let image = fold.staged();
+    let level = image.metadata_version().ok_or("its metadata log is empty")?;
+    let known = stored.election.map_or(last.epoch, |it| it.epoch.max(last.epoch));
+    let epoch = known.saturating_add(EPOCHS_SKIPPED);
+    let next_producer_id = image.next_producer_id.saturating_add(PRODUCER_IDS_SKIPPED);
+    let ids = ProducerIdsRecord { broker_id: survivor.id, broker_epoch: -1, next_producer_id };
+    let stamp = |after| Stamp { base_offset: last.offset + after, epoch, now_ms };
+    // The voters come last. If the write is interrupted, the command can simply be repeated.
+    let batches = [
+        data_batch_at(level, stamp(1), &[MetadataRecord::ProducerIds(ids)]),
+        control_batch(stamp(2), &[bootstrap::kraft_version(), bootstrap::voters(&[survivor])]),
+    ];
+    let entries = batches.map(|it| Entry::parse(&it).expect("the batch was just encoded"));
+    let (flushed, election) = (entries[1].last, Election { epoch, ..Election::default() });
+    let ops = [DiskOp::Store(election)].into_iter().chain(entries.map(DiskOp::Append)).collect();
+    Ok(DiskWork { ops, flushed })
+}

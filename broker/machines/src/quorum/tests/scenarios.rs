@@ -1,0 +1,201 @@
+//! Written scenarios, among them the quorum's corner cases of `broker/KRAFT.md` E8.
+
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::vote::{Ballot, BallotTopic, VoteRequest};
+
+use super::node::FETCH_TIMEOUT_MS;
+use super::world::World;
+use crate::metadata::names::METADATA_TOPIC;
+use crate::metadata::tests::id;
+use crate::quorum::{ReplicaKey, VoterChange};
+
+/// A quorum of `count` voters that has committed a record. Returns it with its leader and the
+/// other voters.
+fn quorum_of(count: i32) -> (World, i32, Vec<i32>) {
+    let mut world = World::new(1, count, count as usize);
+    world.commit_one();
+    world.run(1000);
+    let leader = world.leader().unwrap();
+    (world, leader, (1..=count).filter(|id| *id != leader).collect())
+}
+
+#[test]
+fn a_killed_leader_is_replaced_without_a_timeout() {
+    let (mut world, leader, others) = quorum_of(3);
+    world.kill(leader);
+    // The kernel closes the connections of a killed process, and then refuses new ones.
+    for id in others {
+        let now_ms = world.now_ms;
+        world.node(id).process.as_mut().unwrap().quorum.fetch_failed(now_ms, true);
+    }
+    assert!(world.commit_one() < 300);
+}
+
+#[test]
+fn a_leader_that_stops_hands_over_at_once() {
+    let (mut world, leader, _) = quorum_of(3);
+    let now_ms = world.now_ms;
+    world.node(leader).process.as_mut().unwrap().quorum.stop(now_ms);
+    assert!(world.commit_one() < 300);
+    assert_ne!(world.leader(), Some(leader));
+}
+
+/// KAFKA-10527.
+#[test]
+fn a_restarted_leader_never_leads_its_old_epoch() {
+    let (mut world, leader, _) = quorum_of(1);
+    let epoch = world.quorum(leader).epoch();
+    world.kill(leader);
+    world.start(leader);
+    world.commit_one();
+    assert_eq!(world.quorum(leader).epoch(), epoch + 1);
+}
+
+/// KAFKA-15489 and KAFKA-10706.
+#[test]
+fn a_leader_that_is_cut_off_resigns_and_loses_its_uncommitted_records() {
+    let (mut world, leader, _) = quorum_of(3);
+    world.isolate(leader, 6000);
+    let lost = world.append(leader).unwrap();
+    let took_ms = world.run_until(6000, "it resigns", |it| !it.quorum(leader).is_leader());
+    assert!(took_ms <= FETCH_TIMEOUT_MS * 3 / 2);
+    world.commit_one();
+    world.run(8000);
+    assert!(!world.is_committed(lost) && !world.quorum(leader).log().has(lost));
+    assert_eq!(
+        world.quorum(leader).log().last(),
+        world.quorum(world.leader().unwrap()).log().last()
+    );
+}
+
+/// KIP-996 and KAFKA-17641.
+#[test]
+fn a_minority_that_keeps_asking_for_votes_disturbs_nobody() {
+    let (mut world, leader, others) = quorum_of(5);
+    let epoch = world.quorum(leader).epoch();
+    for id in &others[..2] {
+        world.cuts.extend([(leader, *id), (*id, leader)].map(|it| (it, world.now_ms + 30_000)));
+    }
+    world.run(40_000);
+    assert!(world.running().all(|it| it.epoch() == epoch && it.has_live_leader()));
+}
+
+#[test]
+fn slow_disks_cause_no_election() {
+    let (mut world, leader, _) = quorum_of(3);
+    let epoch = world.quorum(leader).epoch();
+    world.nodes.iter_mut().for_each(|node| node.disk_ms = 10_000);
+    assert!(world.commit_one() >= 10_000);
+    assert!(world.running().all(|it| it.epoch() == epoch));
+}
+
+/// KAFKA-12181.
+#[test]
+fn a_voter_with_a_wiped_disk_does_not_vote_as_its_old_self() {
+    let (mut world, leader, others) = quorum_of(3);
+    world.kill(others[0]);
+    world.commit_one();
+    world.kill(leader);
+    world.wipe(others[1]);
+    others.iter().for_each(|id| world.start(*id));
+    world.run(20_000);
+    assert_eq!(world.leader(), None, "only the old leader has the last committed record");
+
+    world.start(leader);
+    world.commit_one();
+    let replacement = VoterChange::Replace(world.node(others[1]).as_voter());
+    assert_eq!(world.change(leader, replacement.clone()), Err(ErrorCode::DuplicateVoter));
+    world.run_until(10_000, "the new disk votes", |it| {
+        let _ = it.change(leader, replacement.clone());
+        it.quorum(others[1]).is_voter()
+    });
+}
+
+#[test]
+fn a_voter_with_a_damaged_log_does_not_help_elect_a_shorter_one() {
+    let (mut world, leader, others) = quorum_of(3);
+    world.kill(others[0]);
+    let end_offset = world.quorum(leader).log().end_offset();
+    world.commit_one();
+    world.kill(leader);
+    world.damage(others[1], end_offset);
+    others.iter().for_each(|id| world.start(*id));
+    world.run(20_000);
+    assert_eq!(world.leader(), None);
+    world.start(leader);
+    world.commit_one();
+    world.run(1000);
+    assert!(!world.quorum(others[1]).has_lost_records());
+}
+
+/// KAFKA-16526.
+#[test]
+fn a_voter_remembers_across_a_restart_to_which_directory_it_gave_its_vote() {
+    let (mut world, leader, others) = quorum_of(3);
+    let (voter, rival) = (world.node(others[0]).key, world.node(others[1]).key);
+    let epoch = world.quorum(leader).epoch() + 1;
+    (1..=3).for_each(|id| world.isolate(id, 60_000));
+    assert!(ask(&mut world, voter, rival, epoch));
+    world.run(100);
+    world.kill(voter.id);
+    world.start(voter.id);
+    assert!(!ask(&mut world, voter, ReplicaKey { directory: id(99), ..rival }, epoch));
+    assert!(ask(&mut world, voter, rival, epoch));
+}
+
+/// Whether `voter` gives its vote to a candidate with a longer log.
+fn ask(world: &mut World, voter: ReplicaKey, candidate: ReplicaKey, epoch: i32) -> bool {
+    let partitions = vec![Ballot {
+        replica_epoch: epoch,
+        replica_id: candidate.id,
+        replica_directory_id: candidate.directory,
+        voter_directory_id: voter.directory,
+        last_offset_epoch: epoch - 1,
+        last_offset: 1000,
+        ..Ballot::default()
+    }];
+    let topics = vec![BallotTopic { topic_name: METADATA_TOPIC.into(), partitions }];
+    let (request, now_ms) =
+        (VoteRequest { cluster_id: None, voter_id: voter.id, topics }, world.now_ms);
+    let response = world.node(voter.id).process.as_mut().unwrap().quorum.vote(now_ms, &request);
+    response.topics[0].partitions[0].vote_granted
+}
+
+#[test]
+fn one_request_cannot_use_up_all_epochs() {
+    let (mut world, leader, others) = quorum_of(3);
+    let (voter, rival) = (world.node(leader).key, world.node(others[0]).key);
+    assert!(!ask(&mut world, voter, rival, i32::MAX));
+    world.kill(leader);
+    world.commit_one();
+}
+
+/// KAFKA-17608 and KAFKA-19850.
+#[test]
+fn a_leader_removes_itself_and_resigns() {
+    let (mut world, leader, _) = quorum_of(3);
+    let key = world.node(leader).key;
+    world.change(leader, VoterChange::Remove(key)).unwrap();
+    assert_eq!(world.change(leader, VoterChange::Remove(key)), Err(ErrorCode::RequestTimedOut));
+    world.run_until(1000, "another node leads", |it| it.leader().is_some_and(|id| id != leader));
+    world.commit_one();
+    assert!(!world.quorum(leader).is_voter() && world.quorum(leader).was_ever_voter());
+}
+
+#[test]
+fn a_new_voter_catches_up_from_a_snapshot() {
+    let mut world = World::new(1, 2, 1);
+    world.kill(2);
+    for _ in 0..3 {
+        world.commit_one();
+        world.run(100);
+        world.node(1).snapshot();
+    }
+    let voter = VoterChange::Add(world.node(2).as_voter());
+    assert_eq!(world.change(1, voter.clone()), Err(ErrorCode::RequestTimedOut));
+    world.start(2);
+    world.run(1000);
+    assert!(world.quorum(2).log().start().offset > 0);
+    world.change(1, voter).unwrap();
+    world.commit_one();
+}

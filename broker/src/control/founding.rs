@@ -1,0 +1,198 @@
+//! The thread that runs in place of the controller while the data directory is empty. It asks the
+//! other controllers, answers their questions, and ends when [`founding::decide`] has a verdict.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use std::time::{Duration, Instant};
+
+use ringlog_machines::quorum::HostPort;
+use ringlog_machines::quorum::founding::{self, Peer, Verdict};
+use ringlog_shard::buf::ReadBuf;
+use ringlog_shard::{CloseReason, ConnId, Core, Service, ShardId};
+use ringlog_wire::Uuid;
+use ringlog_wire::api::api_versions::{self, ApiVersionsResponse};
+use ringlog_wire::api::describe_cluster::{
+    self, DescribeClusterRequest, DescribeClusterResponse, ENDPOINTS_CONTROLLERS,
+};
+use ringlog_wire::api::found_quorum::{self, FoundQuorumRequest, FoundQuorumResponse};
+use ringlog_wire::api::{Api, vote};
+
+use super::inbound::{Inbound, Parsed};
+use crate::api;
+use crate::config::Config;
+use crate::config::cluster::{Address, ControllerConfig};
+use crate::node::{Link, Resolver};
+use crate::status::{ControllerStatus, SharedStatus};
+
+/// How often each controller is asked.
+const INTERVAL: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// When the wait is first logged, and how often after that.
+const FIRST_WARNING_AFTER: Duration = Duration::from_secs(2);
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+
+static SERVED: [&Api; 2] = [&api_versions::API, &found_quorum::API];
+
+/// The state of the thread.
+pub struct FoundingThread {
+    own: FoundQuorumResponse,
+    listener: String,
+    voters: BTreeMap<i32, HostPort>,
+    links: BTreeMap<HostPort, Link>,
+    answers: BTreeMap<HostPort, Peer>,
+    inbound: Inbound,
+    resolver: Resolver,
+    status: Arc<SharedStatus>,
+    warns_at: Option<Instant>,
+    verdicts: Sender<Verdict>,
+}
+
+impl FoundingThread {
+    /// A thread for the node whose data directory will get the id `directory_id`. It sends one
+    /// verdict, which is not [`Verdict::Wait`].
+    pub fn new(
+        config: &Config,
+        controller: &ControllerConfig,
+        directory_id: Uuid,
+        status: Arc<SharedStatus>,
+        verdicts: Sender<Verdict>,
+    ) -> FoundingThread {
+        let listed: Vec<_> =
+            controller.voters.iter().map(|(id, at)| format!("{id}@{at}")).collect();
+        let (node_id, cluster_id) = (config.node_id, config.cluster_id.clone());
+        let is_own = |it: &Address| {
+            *it == controller.advertised || Some(it) == controller.voters.get(&node_id)
+        };
+        let others =
+            controller.voters.values().chain(&controller.bootstrap).filter(|it| !is_own(it));
+        FoundingThread {
+            own: FoundQuorumResponse {
+                node_id,
+                directory_id,
+                voters: listed.join(","),
+                cluster_id,
+            },
+            listener: controller.listener.clone(),
+            voters: controller.voters.iter().map(|(id, at)| (*id, at.host_port())).collect(),
+            links: others.map(|at| (at.host_port(), Link::new("founding", node_id))).collect(),
+            answers: BTreeMap::new(),
+            inbound: Inbound::default(),
+            resolver: Resolver::default(),
+            status,
+            warns_at: None,
+            verdicts,
+        }
+    }
+
+    fn answer_requests(&mut self, core: &mut Core<()>) {
+        for frame in self.inbound.take_frames(core) {
+            let response = match frame.parse(|key| SERVED.into_iter().find(|api| api.key == key)) {
+                Ok(Parsed::Answered(response)) => response,
+                Ok(Parsed::Request(it)) if *it.api == found_quorum::API => {
+                    it.reply_to().answer(&self.own).bytes
+                }
+                Ok(Parsed::Request(it)) => {
+                    let api_keys = SERVED.map(api::api_versions::range).into();
+                    it.reply_to()
+                        .answer(&ApiVersionsResponse { api_keys, ..Default::default() })
+                        .bytes
+                }
+                Err(why) => {
+                    self.inbound.refuse(core, frame.conn, &why);
+                    continue;
+                }
+            };
+            self.inbound.respond(core, frame.conn, &response);
+        }
+    }
+
+    fn ask(&mut self, core: &mut Core<()>) {
+        for ((host, port), link) in &mut self.links {
+            link.set_address(core, Some(Address { host: host.clone(), port: *port }));
+            if !link.poll(core, &self.resolver, true) {
+                continue;
+            }
+            if link.version(&found_quorum::API).is_some() {
+                let node_id = self.own.node_id;
+                link.send(core, &found_quorum::API, TIMEOUT, |_| FoundQuorumRequest { node_id });
+            } else if link.version(&vote::API).is_some() {
+                let request = DescribeClusterRequest {
+                    endpoint_type: ENDPOINTS_CONTROLLERS,
+                    ..Default::default()
+                };
+                link.send(core, &describe_cluster::API, TIMEOUT, |_| request);
+            } else {
+                link.abort(core, Some("it is not a controller".into()));
+            }
+            link.pause(core.now() + INTERVAL);
+        }
+    }
+
+    fn report_wait(&mut self, now: Instant, why: &str) {
+        let problem = format!("This node belongs to no cluster yet: {why}.");
+        if *self.warns_at.get_or_insert(now + FIRST_WARNING_AFTER) <= now {
+            self.warns_at = Some(now + WARNING_INTERVAL);
+            tracing::warn!("{problem}");
+        }
+        let status = ControllerStatus { problem: Some(problem), ..ControllerStatus::default() };
+        self.status.lock().controller = Some(status);
+    }
+}
+
+impl Service for FoundingThread {
+    type Message = ();
+
+    fn start(&mut self, _: &mut Core<()>) {}
+
+    fn accepted(&mut self, _: &mut Core<()>, conn: ConnId, _: usize, peer: SocketAddr) -> bool {
+        self.inbound.accept(conn, peer)
+    }
+
+    fn received(&mut self, core: &mut Core<()>, conn: ConnId, bytes: &[u8]) {
+        self.inbound.received(core, conn, bytes);
+        for (address, link) in self.links.iter_mut().filter(|(_, link)| link.owns(conn)) {
+            let Some(response) = link.received(core, bytes) else { continue };
+            let member = |it: DescribeClusterResponse| {
+                Peer::Member(it.error_code.is_none().then_some(it.cluster_id))
+            };
+            let answer = match *response.api {
+                found_quorum::API => link.decode(core, &response).map(Peer::Empty),
+                _ => link.decode(core, &response).map(member),
+            };
+            self.answers.extend(answer.map(|answer| (address.clone(), answer)));
+        }
+    }
+
+    fn drained(&mut self, _: &mut Core<()>, _: ConnId) {}
+
+    fn closed(&mut self, core: &mut Core<()>, conn: ConnId, why: CloseReason) {
+        self.inbound.forget(conn);
+        for (address, link) in self.links.iter_mut().filter(|(_, link)| link.owns(conn)) {
+            link.closed(core.now(), why);
+            self.answers.remove(address);
+        }
+    }
+
+    fn disk_done(&mut self, _: &mut Core<()>, _: u64, _: io::Result<u32>, _: Option<ReadBuf>) {}
+
+    fn message(&mut self, _: &mut Core<()>, _: ShardId, (): ()) {}
+
+    fn timer(&mut self, _: &mut Core<()>) {}
+
+    fn turn_end(&mut self, core: &mut Core<()>) {
+        self.answer_requests(core);
+        self.ask(core);
+        match founding::decide(&self.own, &self.listener, &self.voters, &self.answers) {
+            Verdict::Wait(why) => self.report_wait(core.now(), &why),
+            verdict => {
+                // If nobody listens any more, the start has been given up.
+                let _ = self.verdicts.send(verdict);
+                core.stop();
+            }
+        }
+        core.wake_at(Some(core.now() + INTERVAL));
+    }
+}

@@ -1,0 +1,112 @@
+//! Finds out whether the process of a broker has ended, so that it need not be waited for.
+//!
+//! A broker becomes a suspect when its heartbeat connection closes, or when another process claims
+//! its id. If its machine then refuses a connection on each of its listeners, it is fenced at once.
+//! A wrong verdict costs a failover, but never data.
+
+use std::collections::BTreeMap;
+
+use ringlog_machines::controller::ControllerNode;
+use ringlog_shard::ConnId;
+
+use super::ControllerCore;
+use crate::config::cluster::Address;
+use crate::node::Resolver;
+
+/// The pause between two attempts. The kernel may keep the port of a killed process open for a
+/// moment after it has closed the process's connections.
+const RETRY_MS: i64 = 20;
+/// After this many attempts, the broker's session timeout decides.
+const ATTEMPTS_MAX: usize = 50;
+
+struct Probe {
+    broker_epoch: i64,
+    addresses: Vec<Address>,
+    /// How many of the addresses have refused in a row.
+    refused: usize,
+    attempts: usize,
+    conn: Option<ConnId>,
+    due_ms: i64,
+}
+
+#[derive(Default)]
+pub struct Probes {
+    by_broker: BTreeMap<i32, Probe>,
+}
+
+impl Probes {
+    /// Begins to probe a broker, if it has a session at this controller.
+    pub fn suspect(&mut self, node: &ControllerNode, broker: Option<i32>) {
+        let Some(broker) = node.active().zip(broker).and_then(|(it, id)| it.live_broker(id)) else {
+            return;
+        };
+        let addresses =
+            broker.endpoints.iter().map(|it| Address { host: it.host.clone(), port: it.port });
+        let (broker_epoch, addresses) = (broker.epoch, addresses.collect());
+        let probe =
+            Probe { broker_epoch, addresses, refused: 0, attempts: 0, conn: None, due_ms: 0 };
+        self.by_broker.entry(broker.id).or_insert(probe);
+    }
+
+    /// A broker has sent a heartbeat, so it is alive.
+    pub fn acquit(&mut self, broker: Option<i32>) {
+        if let Some(probe) = broker.and_then(|id| self.by_broker.get_mut(&id)) {
+            probe.attempts = ATTEMPTS_MAX;
+        }
+    }
+
+    pub fn deadline_ms(&self, now_ms: i64) -> Option<i64> {
+        self.by_broker.values().map(|probe| probe.due_ms).filter(|at| *at > now_ms).min()
+    }
+
+    /// Ends the probes that are no longer needed, and starts the attempts that are due.
+    pub fn poll(&mut self, core: &mut ControllerCore, resolver: &Resolver, node: &ControllerNode) {
+        self.by_broker.retain(|id, probe| {
+            let address = probe.addresses.get(probe.refused).filter(|_| probe.is_needed(node, *id));
+            let Some(address) = address else {
+                probe.conn.into_iter().for_each(|conn| core.abort(conn));
+                return false;
+            };
+            if probe.conn.is_none() && probe.due_ms <= core.steady_ms() {
+                probe.conn = resolver.resolve(address, 0).and_then(|to| core.connect(to).ok());
+                (probe.attempts, probe.due_ms) = (probe.attempts + 1, core.steady_ms() + RETRY_MS);
+            }
+            true
+        });
+    }
+
+    fn owner(&mut self, conn: ConnId) -> Option<(i32, &mut Probe)> {
+        self.by_broker.iter_mut().find(|(_, it)| it.conn == Some(conn)).map(|(id, it)| (*id, it))
+    }
+
+    /// A connection was established. If it is a probe, it has done its job.
+    pub fn connected(&mut self, core: &mut ControllerCore, conn: ConnId) {
+        if self.owner(conn).is_some() {
+            core.abort(conn);
+        }
+    }
+
+    /// A connection has ended.
+    pub fn closed(
+        &mut self,
+        now_ms: i64,
+        node: &mut ControllerNode,
+        conn: ConnId,
+        is_refused: bool,
+    ) {
+        let Some((id, probe)) = self.owner(conn) else { return };
+        probe.conn = None;
+        (probe.refused, probe.due_ms) =
+            if is_refused { (probe.refused + 1, 0) } else { (0, probe.due_ms) };
+        if probe.refused == probe.addresses.len() && probe.is_needed(node, id) {
+            node.decide(now_ms, |it, out| it.end_session(now_ms, id, "its process has ended", out));
+        }
+    }
+}
+
+impl Probe {
+    fn is_needed(&self, node: &ControllerNode, id: i32) -> bool {
+        let broker = node.active().and_then(|controller| controller.live_broker(id));
+        self.attempts < ATTEMPTS_MAX && broker.is_some_and(|it| it.epoch == self.broker_epoch)
+    }
+}

@@ -1,0 +1,178 @@
+//! Runs the requests of the controller listener, and holds each response back until it may be sent.
+
+use ringlog_machines::controller::ControllerNode;
+use ringlog_machines::metadata::Position;
+use ringlog_shard::ConnId;
+use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};
+use ringlog_wire::api::fetch::{self, FetchRequest};
+use ringlog_wire::message::Message;
+use ringlog_wire::{ErrorCode, frame};
+use rustc_hash::FxHashMap;
+
+use super::ControllerCore;
+use super::inbound::{Frame, Inbound, Parsed};
+use super::probes::Probes;
+use crate::api::controller::{Answer, Call};
+use crate::api::table::{self, ControllerHandler, Forwarding, ListenerKind, Row};
+use crate::api::{ReplyTo, Request, forward};
+use crate::node::random_uuid;
+
+/// The longest time that a fetch of the metadata log is held, in milliseconds.
+const FETCH_WAIT_MS_MAX: i64 = 30_000;
+
+/// The largest Fetch request. A real one names a single partition, and is kept while it waits.
+const FETCH_BYTES_MAX: usize = 4096;
+
+/// What a request in progress waits for.
+enum Waiting {
+    /// This response is sent as soon as the quorum may send.
+    Ready(Vec<u8>),
+    /// This response is sent when the log is committed up to this record.
+    Commit(Position, Vec<u8>),
+    /// This fetch is answered when there is news, or at this time.
+    Fetch(ReplyTo, Box<FetchRequest>, i64),
+}
+
+#[derive(Default)]
+pub struct Requests {
+    pub inbound: Inbound,
+    waiting: FxHashMap<ConnId, Waiting>,
+    /// The broker whose heartbeats arrive on each connection.
+    heartbeats: FxHashMap<ConnId, i32>,
+}
+
+fn row_of(key: i16) -> Option<&'static Row> {
+    table::find(ListenerKind::Controller, key)
+}
+
+impl Requests {
+    /// Runs the requests that have arrived.
+    pub fn serve(
+        &mut self,
+        core: &mut ControllerCore,
+        node: &mut ControllerNode,
+        probes: &mut Probes,
+    ) {
+        let now_ms = core.steady_ms();
+        for frame in self.inbound.take_frames(core) {
+            let waiting = frame.parse(|key| row_of(key).map(|row| row.api)).and_then(|parsed| {
+                let request = match parsed {
+                    Parsed::Request(request) => request,
+                    Parsed::Answered(response) => return Ok(Waiting::Ready(response)),
+                };
+                let mut call = Call::new(node, now_ms, random_uuid);
+                let answer = run(&mut call, &request)?;
+                let Call { alive, suspect, .. } = call;
+                self.heartbeats.extend(alive.map(|broker| (frame.conn, broker)));
+                probes.acquit(alive);
+                probes.suspect(node, suspect);
+                Ok(match answer {
+                    Answer::Now(response) => Waiting::Ready(response),
+                    Answer::WhenCommitted(response) => {
+                        Waiting::Commit(node.quorum.log().last(), response)
+                    }
+                    Answer::NotActive => Waiting::Ready(forward::not_controller(&request)?),
+                    Answer::Fetch(fetch) => {
+                        let until_ms = now_ms + i64::from(fetch.max_wait_ms).min(FETCH_WAIT_MS_MAX);
+                        Waiting::Fetch(request.reply_to(), fetch, until_ms)
+                    }
+                })
+            });
+            match waiting {
+                Ok(waiting) => drop(self.waiting.insert(frame.conn, waiting)),
+                Err(why) => self.inbound.refuse(core, frame.conn, &why),
+            }
+        }
+    }
+
+    /// Sends the responses that may be sent now.
+    pub fn release(&mut self, core: &mut ControllerCore, node: &ControllerNode) {
+        if !node.quorum.may_send() {
+            return;
+        }
+        self.waiting.retain(|conn, waiting| {
+            match waiting {
+                Waiting::Ready(response) => self.inbound.respond(core, *conn, response),
+                Waiting::Commit(last, response) => match node.is_committed(*last) {
+                    Some(true) => self.inbound.respond(core, *conn, response),
+                    Some(false) => return true,
+                    // The outcome is unknown. The sender repeats its request at the next leader.
+                    None => core.abort(*conn),
+                },
+                Waiting::Fetch(to, request, until_ms) => {
+                    let may_wait = core.steady_ms() < *until_ms;
+                    let Some(response) = node.quorum.answer_fetch(request, may_wait) else {
+                        return true;
+                    };
+                    self.inbound.respond(core, *conn, &to.answer(&response).bytes);
+                }
+            }
+            false
+        });
+    }
+
+    /// The times at which held fetches have to be answered.
+    pub fn deadlines_ms(&self, now_ms: i64) -> impl Iterator<Item = i64> {
+        self.waiting.values().filter_map(move |waiting| match waiting {
+            Waiting::Fetch(.., until_ms) if *until_ms > now_ms => Some(*until_ms),
+            _ => None,
+        })
+    }
+
+    /// A connection has ended. Returns the broker whose heartbeats it carried.
+    pub fn closed(&mut self, conn: ConnId) -> Option<i32> {
+        self.inbound.forget(conn);
+        self.waiting.remove(&conn);
+        self.heartbeats.remove(&conn)
+    }
+
+    pub fn close_all(&mut self, core: &mut ControllerCore) {
+        self.inbound.close_all(core);
+        self.waiting.clear();
+    }
+}
+
+/// Runs one request. The error says why its connection has to be closed.
+fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
+    let malformed = |error| format!("malformed {} request: {error}", request.api.name);
+    let row = row_of(request.api.key).expect("the request's header was checked");
+    if row.forwarding != Forwarding::Never {
+        forward::check_size(request)?;
+    } else if *request.api == fetch::API && request.body.len() > FETCH_BYTES_MAX {
+        return Err(format!("a Fetch request has more than {FETCH_BYTES_MAX} bytes"));
+    }
+    match row.controller.expect("a controller serves this row") {
+        ControllerHandler::Plain(handle) => handle(call, request).map_err(malformed),
+        ControllerHandler::Envelope => {
+            let envelope =
+                EnvelopeRequest::read(request.version, request.body).map_err(malformed)?;
+            let frame =
+                Frame { conn: request.conn, peer: request.peer, bytes: envelope.request_data };
+            Ok(unwrap(call, request.reply_to(), &frame))
+        }
+    }
+}
+
+/// Runs the request in an envelope, and wraps its response (`broker/KRAFT.md` F4).
+fn unwrap(call: &mut Call<'_>, to: ReplyTo, inner: &Frame) -> Answer {
+    let refuse = |error_code| {
+        Answer::Now(to.answer(&EnvelopeResponse { response_data: None, error_code }).bytes)
+    };
+    let wrap = |response: Vec<u8>| {
+        let response_data = response.get(frame::SIZE_BYTES..).map(<[u8]>::to_vec);
+        to.answer(&EnvelopeResponse { response_data, error_code: ErrorCode::None }).bytes
+    };
+    if call.node.active().is_none() {
+        return refuse(ErrorCode::NotController);
+    }
+    let forwardable = |key| row_of(key).filter(|row| row.may_be_forwarded()).map(|row| row.api);
+    let Ok(Parsed::Request(request)) = inner.parse(forwardable) else {
+        return refuse(ErrorCode::UnsupportedVersion);
+    };
+    match run(call, &request) {
+        Ok(Answer::Now(response)) => Answer::Now(wrap(response)),
+        Ok(Answer::WhenCommitted(response)) => Answer::WhenCommitted(wrap(response)),
+        Ok(Answer::NotActive) => refuse(ErrorCode::NotController),
+        Ok(Answer::Fetch(_)) | Err(_) => refuse(ErrorCode::InvalidRequest),
+    }
+}

@@ -1,0 +1,398 @@
+//! Carries out a plan: it sets a throttle, starts the moves, shows their progress, and removes the
+//! throttle again. The controller does the moving, so the moves go on if this command is killed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use clap::Args;
+use ringlog_machines::metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_machines::metadata::topic_config::MIN_INSYNC_REPLICAS;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::alter_partition_reassignments::{
+    self as alter, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    ReassignablePartition, ReassignableTopic,
+};
+use ringlog_wire::api::elect_leaders::{
+    self, ELECTION_UNCLEAN, ElectLeadersRequest, ElectLeadersResponse,
+};
+use ringlog_wire::api::incremental_alter_configs::{
+    self, AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+};
+use ringlog_wire::api::list_partition_reassignments::{
+    self as list, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+};
+use ringlog_wire::api::quorum::StatusResponse;
+use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
+use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use super::plan::Plan;
+use super::view::{Partition, Quorum, View, address_of, check, say};
+use crate::config::parse_bytes;
+use crate::tool::client::Client;
+use crate::tool::table;
+
+/// How many moves of a plan are listed.
+const SHOWN_MAX: usize = 20;
+/// The replicas that the internal topics should have, as in Kafka's defaults.
+const INTERNAL_REPLICAS: usize = 3;
+const TRANSACTION_LOG: &str = "__transaction_state";
+/// For how many polls a broker may lag behind the controller after the moves have ended.
+const CATCH_UP_POLLS: u32 = 40;
+const POLL: Duration = Duration::from_millis(250);
+const BAR_WIDTH: usize = 30;
+
+/// The options of the commands that move partitions.
+#[derive(Args, Clone, Debug)]
+pub struct MoveArgs {
+    /// Carry the plan out without asking
+    #[arg(long)]
+    yes: bool,
+    /// The bytes per second that each broker may send, and may receive, for the moves
+    #[arg(long, value_name = "SIZE", default_value = "50M")]
+    throttle: String,
+}
+
+/// Partitions by topic and index, each with its target replicas, or `None` to cancel its move.
+type Targets = BTreeMap<(String, i32), Option<Vec<i32>>>;
+
+/// Reads the cluster, which must not be moving partitions.
+fn read_at_rest(client: &mut Client) -> Result<View, String> {
+    match in_progress(client)?.len() {
+        0 => View::read(client),
+        count => Err(format!(
+            "{count} partitions are being moved. Wait for them, or run `ringlog cluster cancel`"
+        )),
+    }
+}
+
+fn racks(view: &View) -> BTreeMap<i32, Option<String>> {
+    view.running().map(|broker| (broker.broker_id, broker.rack.clone())).collect()
+}
+
+pub fn balance(
+    bootstrap: &str,
+    factor: Option<usize>,
+    min_isr: Option<u16>,
+    args: &MoveArgs,
+) -> Result<(), String> {
+    let view = read_at_rest(&mut Client::connect(bootstrap)?)?;
+    if let Some(id) = view.brokers.iter().find(|it| it.is_fenced).map(|it| it.broker_id) {
+        return Err(format!(
+            "broker {id} is not running. Start it, or run `ringlog cluster decommission {id}`"
+        ));
+    }
+    let factor = factor.unwrap_or(0);
+    if factor > view.brokers.len() {
+        return Err(format!(
+            "--replication-factor: the cluster has only {} brokers",
+            view.brokers.len()
+        ));
+    }
+    let mut plan = Plan::new(&view.partitions, racks(&view));
+    plan.replicate(|it| if it.is_internal { factor.max(INTERNAL_REPLICAS) } else { factor });
+    plan.spread_replicas();
+    plan.spread_leaders();
+    if carry_out(bootstrap, &view, plan.into_moves(), args)? {
+        let everything = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
+        let elected: ElectLeadersResponse =
+            Client::connect(bootstrap)?.call(&elect_leaders::API, &everything)?;
+        check(elected.error_code, &None)?;
+        min_isr.map_or(Ok(()), |count| set_min_isr(bootstrap, &view, count))?;
+        say("The cluster is balanced.");
+    }
+    Ok(())
+}
+
+/// Sets the cluster's default, and the value that the transaction log has of its own.
+fn set_min_isr(bootstrap: &str, view: &View, count: u16) -> Result<(), String> {
+    let resource = |resource_type, name: &str| AlterConfigsResource {
+        resource_type,
+        resource_name: name.into(),
+        configs: vec![change(MIN_INSYNC_REPLICAS.into(), Some(count.to_string()))],
+    };
+    let log = view.partitions.iter().find(|it| it.topic == TRANSACTION_LOG);
+    let log = log.map(|it| resource(RESOURCE_TOPIC, &it.topic));
+    configure(bootstrap, log.into_iter().chain([resource(RESOURCE_BROKER, "")]).collect())
+}
+
+/// Sets a setting, or deletes it if there is no value.
+fn change(name: String, value: Option<String>) -> AlterableConfig {
+    const SET: i8 = 0;
+    const DELETE: i8 = 1;
+    AlterableConfig { name, config_operation: if value.is_some() { SET } else { DELETE }, value }
+}
+
+/// Changes settings through the broker at `address`. A topic that is gone is no error.
+fn configure(address: &str, resources: Vec<AlterConfigsResource>) -> Result<(), String> {
+    let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+    let response: IncrementalAlterConfigsResponse =
+        Client::connect(address)?.call(&incremental_alter_configs::API, &request)?;
+    let mut results =
+        response.responses.iter().filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition);
+    results.try_for_each(|it| check(it.error_code, &it.error_message))
+}
+
+pub fn decommission(bootstrap: &str, id: i32, args: &MoveArgs) -> Result<(), String> {
+    let view = read_at_rest(&mut Client::connect(bootstrap)?)?;
+    let broker = view.brokers.iter().find(|it| it.broker_id == id);
+    let is_voter = |it: Quorum| it.state.current_voters.iter().any(|it| it.replica_id == id);
+    if broker.is_none() && !is_voter(Quorum::read(&mut Client::connect(bootstrap)?)?) {
+        return Err(format!("the cluster has no node {id}"));
+    }
+    if let Some(lost) = view.partitions.iter().find(|it| it.leader < 0 && it.replicas.contains(&id))
+    {
+        return Err(format!(
+            "{} has no leader, so it cannot be copied. Start its brokers first",
+            lost.name()
+        ));
+    }
+    let mut others = racks(&view);
+    others.remove(&id);
+    let mut plan = Plan::new(&view.partitions, others);
+    plan.evacuate(id)?;
+    if !carry_out(bootstrap, &view, plan.into_moves(), args)? {
+        return Ok(());
+    }
+    let is_gone = |view: &View| view.partitions.iter().all(|it| !it.replicas.contains(&id));
+    if await_view(bootstrap, is_gone)?.running().any(|it| it.broker_id == id) {
+        say(&format!(
+            "Broker {id} has no replicas. Stop it, and run this command again to remove it."
+        ));
+    } else if is_confirmed(&format!("Remove node {id} from the cluster?"), args.yes) {
+        remove(bootstrap, id)?;
+        say(&format!(
+            "Node {id} is removed. Take it out of --voters on the other nodes, if it is listed \
+             there."
+        ));
+    }
+    Ok(())
+}
+
+/// Removes a stopped node from the voters and from the brokers.
+fn remove(bootstrap: &str, id: i32) -> Result<(), String> {
+    let quorum = Quorum::read(&mut Client::connect(bootstrap)?)?;
+    let address =
+        quorum.address(quorum.state.leader_id).ok_or("the active controller has no address")?;
+    let mut controller = Client::connect(&address)?;
+    if let Some(voter) = quorum.state.current_voters.iter().find(|it| it.replica_id == id) {
+        let request = RemoveRaftVoterRequest {
+            cluster_id: None,
+            voter_id: id,
+            voter_directory_id: voter.replica_directory_id,
+        };
+        let status: StatusResponse = controller.call(&remove_raft_voter::API, &request)?;
+        check(status.error_code, &status.error_message)?;
+    }
+    let status: StatusResponse =
+        controller.call(&unregister_broker::API, &UnregisterBrokerRequest { broker_id: id })?;
+    match status.error_code {
+        ErrorCode::BrokerIdNotRegistered => Ok(()),
+        code => check(code, &status.error_message),
+    }
+}
+
+/// Waits until a broker shows the result of the moves that have just ended.
+fn await_view(bootstrap: &str, is_done: impl Fn(&View) -> bool) -> Result<View, String> {
+    for _ in 0..CATCH_UP_POLLS {
+        match View::read(&mut Client::connect(bootstrap)?)? {
+            view if is_done(&view) => return Ok(view),
+            _ => std::thread::sleep(POLL),
+        }
+    }
+    Err("the partitions are not where the plan wants them. Somebody has cancelled a move or \
+         changed a topic in the meantime. Run the command again"
+        .into())
+}
+
+pub fn cancel(bootstrap: &str) -> Result<(), String> {
+    let mut client = Client::connect(bootstrap)?;
+    let (view, moving) = (View::read(&mut client)?, in_progress(&mut client)?);
+    reassign(&mut client, moving.iter().map(|it| (it.clone(), None)).collect())?;
+    set_throttle(bootstrap, &view, view.partitions.iter(), None)?;
+    say(&format!("The moves of {} partitions are cancelled. Finished moves stay.", moving.len()));
+    Ok(())
+}
+
+pub fn force_leaders(bootstrap: &str, is_yes: bool) -> Result<(), String> {
+    let view = View::read(&mut Client::connect(bootstrap)?)?;
+    let offline = view.partitions.iter().filter(|it| it.leader < 0).count();
+    say(&format!("{offline} partitions have no leader."));
+    if offline == 0 || !is_confirmed("Elect replicas that may lack records?", is_yes) {
+        return Ok(());
+    }
+    let request = ElectLeadersRequest {
+        election_type: ELECTION_UNCLEAN,
+        topic_partitions: None,
+        ..Default::default()
+    };
+    let response: ElectLeadersResponse =
+        Client::connect(bootstrap)?.call(&elect_leaders::API, &request)?;
+    check(response.error_code, &None)?;
+    let results = response.replica_election_results.iter().flat_map(|it| &it.partition_result);
+    let elected = results.filter(|it| it.error_code.is_none()).count();
+    say(&format!("{elected} of them have a leader now."));
+    match offline.saturating_sub(elected) {
+        0 => Ok(()),
+        left => Err(format!("{left} partitions have no running replica")),
+    }
+}
+
+/// Asks the user, unless `--yes` was given. Without a terminal, the answer is no.
+fn is_confirmed(question: &str, is_yes: bool) -> bool {
+    let (input, mut answer) = (std::io::stdin(), String::new());
+    if !is_yes && input.is_terminal() {
+        eprint!("{question} [y/N] ");
+        let _ = input.read_line(&mut answer);
+    }
+    let is_confirmed = is_yes || answer.trim().eq_ignore_ascii_case("y");
+    if !is_confirmed {
+        say("Nothing was changed. With --yes, the command does not ask.");
+    }
+    is_confirmed
+}
+
+/// Shows the moves, and makes them if the user agrees. Returns whether they are done.
+fn carry_out(
+    bootstrap: &str,
+    view: &View,
+    moves: Vec<(&Partition, Vec<i32>)>,
+    args: &MoveArgs,
+) -> Result<bool, String> {
+    let rate = parse_bytes(&args.throttle).map_err(|why| format!("--throttle: {why}"))?;
+    if moves.is_empty() {
+        return Ok(true);
+    }
+    let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    let rows =
+        moves.iter().take(SHOWN_MAX).map(|(it, to)| vec![it.name(), list(&it.replicas), list(to)]);
+    let copies =
+        moves.iter().flat_map(|(it, to)| to.iter().filter(|id| !it.replicas.contains(id))).count();
+    say(&format!(
+        "{}The plan changes {} partitions and copies {copies} replicas, at up to {} per second \
+         for each broker.",
+        table::render(&["PARTITION", "FROM", "TO"], &rows.collect::<Vec<_>>()),
+        moves.len(),
+        args.throttle
+    ));
+    if moves.iter().any(|(it, _)| it.replicas.len() == 1) {
+        say(
+            "While a partition with one replica is copied, it refuses writes with acks=all unless \
+             its min.insync.replicas is 1.",
+        );
+    }
+    if !is_confirmed("Carry it out?", args.yes) {
+        return Ok(false);
+    }
+    let interrupted = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register(signal, Arc::clone(&interrupted))
+            .map_err(|it| it.to_string())?;
+    }
+    let partitions = || moves.iter().map(|(partition, _)| *partition);
+    set_throttle(bootstrap, view, partitions(), Some(rate))?;
+    let targets = moves.iter().map(|(it, to)| ((it.topic.clone(), it.index), Some(to.clone())));
+    let started = reassign(&mut Client::connect(bootstrap)?, targets.collect());
+    if let Err(why) = started.and_then(|()| watch(bootstrap, moves.len(), &interrupted)) {
+        cancel(bootstrap)?;
+        return Err(why);
+    }
+    set_throttle(bootstrap, view, partitions(), None)?;
+    await_view(bootstrap, |now| {
+        let now: BTreeMap<_, _> =
+            now.partitions.iter().map(|it| (it.name(), &it.replicas)).collect();
+        moves.iter().all(|(it, to)| now.get(&it.name()).is_none_or(|replicas| *replicas == to))
+    })
+    .map(|_| true)
+}
+
+/// Shows a progress bar until no move is left. A broker that is away for a while does not end it.
+fn watch(bootstrap: &str, total: usize, interrupted: &AtomicBool) -> Result<(), String> {
+    let (end, mut shown) = (if std::io::stderr().is_terminal() { '\r' } else { '\n' }, None);
+    while !interrupted.load(Ordering::Relaxed) {
+        if let Ok(moving) = Client::connect(bootstrap).and_then(|mut it| in_progress(&mut it)) {
+            let done = total.saturating_sub(moving.len());
+            if shown.replace(done) != Some(done) {
+                let (bar, end) =
+                    ("#".repeat(BAR_WIDTH * done / total), if done == total { '\n' } else { end });
+                eprint!(
+                    "[{bar:<BAR_WIDTH$}] {done} of {total} partitions; Ctrl-C cancels the rest{end}"
+                );
+            }
+            if moving.is_empty() {
+                return Ok(());
+            }
+        }
+        std::thread::sleep(POLL);
+    }
+    Err("the command was interrupted".into())
+}
+
+fn in_progress(client: &mut Client) -> Result<Vec<(String, i32)>, String> {
+    let listed: ListPartitionReassignmentsResponse =
+        client.call(&list::API, &ListPartitionReassignmentsRequest::default())?;
+    check(listed.error_code, &listed.error_message)?;
+    let of_topic = |topic: list::OngoingTopicReassignment| {
+        topic.partitions.into_iter().map(move |it| (topic.name.clone(), it.partition_index))
+    };
+    Ok(listed.topics.into_iter().flat_map(of_topic).collect())
+}
+
+fn reassign(client: &mut Client, targets: Targets) -> Result<(), String> {
+    let mut by_topic = BTreeMap::<String, Vec<_>>::new();
+    for ((topic, partition_index), replicas) in targets {
+        by_topic
+            .entry(topic)
+            .or_default()
+            .push(ReassignablePartition { partition_index, replicas });
+    }
+    let topics =
+        by_topic.into_iter().map(|(name, partitions)| ReassignableTopic { name, partitions });
+    let request =
+        AlterPartitionReassignmentsRequest { topics: topics.collect(), ..Default::default() };
+    let response: AlterPartitionReassignmentsResponse = client.call(&alter::API, &request)?;
+    check(response.error_code, &response.error_message)?;
+    // A move may end just before it is cancelled.
+    let results = response.responses.iter().flat_map(|topic| &topic.partitions);
+    let mut results = results.filter(|it| it.error_code != ErrorCode::NoReassignmentInProgress);
+    results.try_for_each(|it| check(it.error_code, &it.error_message))
+}
+
+/// Throttles the replicas of the partitions' topics that are not in sync, on all running brokers.
+/// Without a `rate`, it removes the throttle.
+fn set_throttle<'a>(
+    bootstrap: &str,
+    view: &View,
+    partitions: impl Iterator<Item = &'a Partition>,
+    rate: Option<u64>,
+) -> Result<(), String> {
+    let resource = |resource_type, resource_name: String, setting: &str, value: Option<String>| {
+        let config =
+            |side| change(format!("{side}.replication.throttled.{setting}"), value.clone());
+        AlterConfigsResource {
+            resource_type,
+            resource_name,
+            configs: ["leader", "follower"].map(config).into(),
+        }
+    };
+    let topics: BTreeSet<&String> = partitions.map(|it| &it.topic).collect();
+    let topics = topics
+        .into_iter()
+        .map(|it| resource(RESOURCE_TOPIC, it.clone(), "replicas", rate.map(|_| "*".into())));
+    // Only a broker itself accepts a change of its own settings.
+    let brokers = view.running().map(|it| {
+        let own = resource(
+            RESOURCE_BROKER,
+            it.broker_id.to_string(),
+            "rate",
+            rate.map(|it| it.to_string()),
+        );
+        (address_of(it), vec![own])
+    });
+    let mut all = [(bootstrap.to_string(), topics.collect())].into_iter().chain(brokers);
+    all.try_for_each(|(address, resources)| configure(&address, resources))
+}

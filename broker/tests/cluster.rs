@@ -1,0 +1,276 @@
+//! Runs clusters of `ringlog` processes through the procedures of `docs/controllers.md`. Random
+//! faults and the speed of a failover are tested in the simulation (`sim`).
+#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::process::{Child, Command};
+
+use ringlog_broker::api::table::{ListenerKind, TABLE};
+use ringlog_wire::header::RequestHeader;
+use serde_json::Value;
+
+use crate::common::client::Topic;
+use crate::common::records::{batch, values};
+use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports};
+
+const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
+const NODES_MAX: u16 = 4;
+const PARTITIONS: i32 = 3;
+
+/// Up to four nodes, which are killed when this is dropped.
+struct Cluster {
+    running: BTreeMap<u16, Child>,
+    dir: Dir,
+    first_port: u16,
+    /// The session of brokers. It is long, so that a slow machine gets no healthy node fenced.
+    session_ms: u32,
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        (1..=NODES_MAX).for_each(|id| self.kill(id));
+        if std::thread::panicking() {
+            (1..=NODES_MAX).for_each(|id| eprintln!("node {id}:\n{}", self.log(id)));
+        }
+    }
+}
+
+impl Cluster {
+    fn new() -> Cluster {
+        let (dir, first_port) = (Dir::fresh(), free_ports(2 * NODES_MAX as usize).port());
+        fs::create_dir_all(dir.path()).unwrap();
+        Cluster { running: BTreeMap::new(), dir, first_port, session_ms: 60_000 }
+    }
+
+    fn of_three() -> Cluster {
+        let mut cluster = Cluster::new();
+        (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
+        cluster.await_healthy(3);
+        cluster
+    }
+
+    fn address(&self, id: u16) -> SocketAddr {
+        ([127, 0, 0, 1], self.first_port + id - 1).into()
+    }
+
+    fn controller_address(&self, id: u16) -> SocketAddr {
+        self.address(id + NODES_MAX)
+    }
+
+    fn data(&self, id: u16) -> PathBuf {
+        self.dir.path().join(id.to_string())
+    }
+
+    fn log(&self, id: u16) -> String {
+        fs::read_to_string(self.data(id).with_extension("log")).unwrap_or_default()
+    }
+
+    /// `ringlog` with these first words and a node's options. Without voters, it is a single node.
+    fn command(&self, words: &str, id: u16, voters: &[u16]) -> Command {
+        let mut command = Command::new(RINGLOG);
+        let flags = format!(
+            "{words} --node-id {id} --listen {} --http-listen none --shards {} --cpus none \
+             --memory 128M --spin-micros 0",
+            self.address(id),
+            1 + id % 2
+        );
+        command.args(flags.split_whitespace()).arg("--data-dir").arg(self.data(id));
+        let listed: Vec<_> =
+            voters.iter().map(|id| format!("{id}@{}", self.controller_address(*id))).collect();
+        if !listed.is_empty() {
+            command.args(["--voters", &listed.join(",")]);
+            command.arg(format!("--set=broker.session.timeout.ms={}", self.session_ms));
+        }
+        command
+    }
+
+    fn start(&mut self, id: u16, voters: &[u16]) {
+        let log = fs::File::create(self.data(id).with_extension("log")).unwrap();
+        self.running.insert(id, self.command("", id, voters).stderr(log).spawn().unwrap());
+    }
+
+    fn kill(&mut self, id: u16) {
+        if let Some(mut child) = self.running.remove(&id) {
+            let _ = child.kill().and_then(|()| child.wait());
+            // The kernel closes an io_uring's sockets some time after its process has ended.
+            let is_open = |address| TcpStream::connect(address).is_ok();
+            eventually("the end", || {
+                (![self.address(id), self.controller_address(id)].into_iter().any(is_open))
+                    .then_some(())
+            });
+        }
+    }
+
+    /// Runs `ringlog cluster …`. Returns whether it has succeeded, and what it has printed.
+    fn tool(&self, words: &str) -> (bool, String) {
+        let all: Vec<_> = self.running.keys().map(|id| self.address(*id).to_string()).collect();
+        let mut command = Command::new(RINGLOG);
+        command.arg("cluster").args(words.split(' ')).args(["--bootstrap-server", &all.join(",")]);
+        let output = command.output().unwrap();
+        (
+            output.status.success(),
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+        )
+    }
+
+    #[track_caller]
+    fn expect(&self, words: &str, expected: &str) {
+        let (is_success, text) = self.tool(words);
+        assert!(is_success && text.contains(expected), "{words}: {text}");
+    }
+
+    fn await_status(&self, what: &str, check: impl Fn(&Value) -> bool) {
+        eventually(what, || {
+            serde_json::from_str(&self.tool("status --json").1).ok().filter(&check).map(drop)
+        });
+    }
+
+    /// Waits until the cluster is healthy, with this many brokers and as many voters.
+    fn await_healthy(&self, nodes: usize) {
+        self.expect(
+            &format!("status --brokers {nodes} --wait {}", TIMEOUT.as_secs()),
+            "is healthy",
+        );
+        self.await_status("a whole quorum", |it| {
+            it["is_healthy"] == true
+                && it["quorum"]["voters"].as_array().is_some_and(|all| all.len() == nodes)
+        });
+    }
+
+    /// Tries `attempt` for each partition on every node, until it has succeeded on one.
+    fn on_leaders(&self, what: &str, attempt: impl Fn(&mut Client, i32) -> Option<()>) {
+        for index in 0..PARTITIONS {
+            let on = |id: &u16| attempt(&mut Client::connect(self.address(*id)), index);
+            eventually(what, || self.running.keys().find_map(on));
+        }
+    }
+
+    fn write(&self, topic: &Topic, value: &str) {
+        self.on_leaders("a write", |client, index| {
+            client
+                .produce(topic, index, batch(&[value.as_bytes()]))
+                .error_code
+                .is_none()
+                .then_some(())
+        });
+    }
+
+    fn assert_holds(&self, topic: &Topic, expected: &[&str]) {
+        self.on_leaders("reading all records", |client, index| {
+            let mut found = values(&client.fetch(topic, index, 0).records?);
+            // A write whose first attempt has failed may be there twice.
+            found.dedup();
+            found.iter().eq(expected.iter().map(|it| it.as_bytes())).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_single_node_grows_to_three_and_is_then_replaced_by_a_fourth() {
+    let mut cluster = Cluster::new();
+    cluster.start(1, &[]);
+    cluster.await_healthy(1);
+    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    cluster.write(&topic, "alone");
+    cluster.kill(1);
+
+    (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
+    cluster.await_healthy(3);
+    cluster.expect("balance --replication-factor 3", "Nothing was changed");
+    cluster.expect("balance --replication-factor 3 --min-insync-replicas 2 --yes", "is balanced");
+    cluster.write(&topic, "three");
+    cluster.kill(1);
+    cluster.write(&topic, "two");
+    let (is_healthy, text) = cluster.tool("status");
+    assert!(!is_healthy && text.contains("ringlog cluster decommission 1"), "{text}");
+    assert!(cluster.tool("decommission 1 --yes").1.contains("Add a broker first"));
+
+    cluster.start(4, &[2, 3, 4]);
+    cluster.await_status("the fourth node", |it| {
+        it["brokers"][3]["is_fenced"] == false && it["quorum"]["voters"][3].is_object()
+    });
+    cluster.expect("decommission 1 --yes", "Node 1 is removed");
+    cluster.await_healthy(3);
+    cluster.kill(2);
+    cluster.write(&topic, "four");
+    cluster.assert_holds(&topic, &["alone", "three", "two", "four"]);
+
+    // A voter that has forgotten its votes must not take part.
+    let metadata_dir = cluster.data(2).join("__cluster_metadata-0");
+    fs::remove_file(metadata_dir.join("quorum-state")).unwrap();
+    for _ in 0..2 {
+        let output = cluster.command("", 2, &[2, 3, 4]).output().unwrap();
+        assert!(String::from_utf8(output.stderr).unwrap().contains("could vote twice"));
+        let _ = fs::remove_dir_all(&metadata_dir);
+    }
+}
+
+#[test]
+fn one_survivor_brings_the_cluster_back_after_the_majority_is_lost() {
+    let mut cluster = Cluster::of_three();
+    let topic = Client::connect(cluster.address(3)).create("orders", PARTITIONS);
+    cluster.write(&topic, "before");
+    cluster.await_healthy(3);
+    let force = |cluster: &Cluster, words| {
+        let output = cluster.command(words, 3, &[1, 2, 3]).output().unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    assert!(force(&cluster, "force-quorum --yes").contains("another broker has it locked"));
+    (1..=3).for_each(|id| cluster.kill(id));
+    [1, 2].into_iter().for_each(|id| fs::remove_dir_all(cluster.data(id)).unwrap());
+
+    assert!(force(&cluster, "force-quorum").contains("Nothing was changed"));
+    assert!(force(&cluster, "force-quorum --yes").contains("It is now the only voter"));
+    cluster.session_ms = 3000;
+    cluster.start(3, &[1, 2, 3]);
+    cluster.await_status("the fencing of the lost nodes", |it| {
+        (0..3).all(|at| it["brokers"][at]["is_fenced"] == (at < 2))
+    });
+    cluster.expect("force-leaders --yes", "");
+    [1, 2].into_iter().for_each(|id| cluster.start(id, &[1, 2, 3]));
+    cluster.await_healthy(3);
+    cluster.kill(3);
+    cluster.write(&topic, "after");
+    cluster.assert_holds(&topic, &["before", "after"]);
+}
+
+#[test]
+fn nodes_with_different_voters_say_so_and_found_no_cluster() {
+    let mut cluster = Cluster::new();
+    cluster.start(1, &[1, 2]);
+    cluster.start(2, &[1, 2, 3]);
+    eventually("the advice", || {
+        cluster.log(1).contains("Give all nodes the same list").then_some(())
+    });
+    assert!(!cluster.data(1).join("meta.properties").exists());
+}
+
+#[test]
+fn garbage_on_the_controller_listener_harms_nobody() {
+    let mut cluster = Cluster::new();
+    cluster.start(1, &[1]);
+    cluster.await_healthy(1);
+    let mut random = fastrand::Rng::with_seed(1);
+    for api in TABLE.iter().filter(|it| it.is_served_by(ListenerKind::Controller)).map(|it| it.api)
+    {
+        for _ in 0..40 {
+            let (version, mut frame) = (random.i16(api.min..=api.max), vec![0; 4]);
+            let header =
+                RequestHeader { key: api.key, version, correlation_id: 1, client_id: None };
+            header.encode(api.is_flexible(version), &mut frame);
+            frame.extend(
+                (0..random.usize(..80)).map(|_| [0, 0, 0, 1, 2, 0x7f, 0xff][random.usize(..7)]),
+            );
+            let size = frame.len() as u32 - 4;
+            frame[..4].copy_from_slice(&size.to_be_bytes());
+            TcpStream::connect(cluster.controller_address(1)).unwrap().write_all(&frame).unwrap();
+        }
+    }
+    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    cluster.write(&topic, "still there");
+    assert!(cluster.log(1).lines().count() < 100, "the lines about bad requests are limited");
+}

@@ -1,0 +1,223 @@
+//! Written scenarios on a simulated cluster of Ringlog's own controllers, with default settings.
+//! Their times are simulated, so they do not depend on the speed of this machine.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use ringlog_shard::sim::{self, Crash};
+use ringlog_wire::api::create_topics::{
+    self, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
+};
+use ringlog_wire::api::produce::{
+    self, PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
+};
+
+use crate::clients::Client;
+use crate::cluster::broker::Broker;
+use crate::quorum::{Nodes, flip_metadata};
+use crate::stories::records::record;
+use crate::stories::seconds;
+
+const POLL: Duration = Duration::from_millis(10);
+
+struct Story {
+    cluster: Rc<Nodes>,
+}
+
+/// Starts 3 nodes that are `round_trip` apart, creates a topic of which each leads one partition,
+/// and runs `story`.
+fn tell(round_trip: Duration, story: impl AsyncFnOnce(Story) + 'static) {
+    crate::show_log_lines();
+    sim::run(crate::number_from("RINGLOG_SEED").unwrap_or(0), async move {
+        sim::set_network(Duration::from_micros(100), 4 << 20);
+        let node = |id| {
+            let mut node = Broker::new(id);
+            (node.shards, node.is_in_story) = (Some(2), true);
+            node.machine.set_speed(Duration::from_micros(500), Duration::from_micros(20));
+            node
+        };
+        let it = Story { cluster: Nodes::of((1..=3).map(node).collect()) };
+        for (one, other) in [(1, 2), (1, 3), (2, 3)] {
+            sim::set_distance(it.node(one).machine.ip(), it.node(other).machine.ip(), round_trip);
+        }
+        (1..=3).for_each(|id| it.start(id));
+        it.cluster.heal().await;
+        let topic = CreatableTopic {
+            name: "t".into(),
+            num_partitions: 3,
+            replication_factor: -1,
+            ..Default::default()
+        };
+        let request =
+            CreateTopicsRequest { topics: vec![topic], timeout_ms: 5000, ..Default::default() };
+        let created: CreateTopicsResponse =
+            it.client().call(0, &create_topics::API, 7, &request).await.unwrap();
+        assert_eq!(created.topics[0].replication_factor, 3);
+        it.write_everywhere(1).await;
+        sim::sleep(seconds(3)).await;
+        story(it).await;
+    });
+}
+
+impl Story {
+    fn node(&self, id: i32) -> &Broker {
+        &self.cluster.nodes[id as usize - 1]
+    }
+
+    fn client(&self) -> Client {
+        Client::new(self.cluster.clone())
+    }
+
+    fn start(&self, id: i32) {
+        let cluster = self.cluster.clone();
+        sim::spawn(async move { cluster.nodes[id as usize - 1].run().await });
+    }
+
+    /// The active controller and its epoch, according to node `via`.
+    async fn controller(&self, via: i32) -> (i32, i32) {
+        let quorum =
+            Nodes::quorum(&mut self.client(), self.node(via)).await.expect("there is a quorum");
+        (quorum.leader_id, quorum.leader_epoch)
+    }
+
+    /// Writes to each partition with acks=all, at the leader that node `via` names. Returns how
+    /// long it took until all writes had succeeded.
+    async fn write_everywhere(&self, via: i32) -> Duration {
+        let began = sim::elapsed();
+        for index in 0..3 {
+            while self.try_write(via, index).await.is_none() {
+                assert!(sim::elapsed() < began + seconds(30), "partition {index} takes no writes");
+                sim::sleep(POLL).await;
+            }
+        }
+        sim::elapsed() - began
+    }
+
+    async fn try_write(&self, via: i32, index: i32) -> Option<()> {
+        let client = &mut self.client();
+        client.timeout = Duration::from_millis(250);
+        let metadata = Nodes::metadata(client, self.node(via)).await?;
+        let leader = metadata.topics.first()?.partitions[index as usize].leader_id;
+        let port = self.cluster.nodes.iter().find(|it| it.id == leader)?.address.port();
+        let partition_data =
+            vec![PartitionProduceData { index, records: Some(record(None, Some("v"))) }];
+        let topic_data =
+            vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+        let request =
+            ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 1000, topic_data };
+        let response: ProduceResponse =
+            client.call(port, &produce::API, 11, &request).await.ok()?;
+        response.responses[0].partition_responses[0].error_code.is_none().then_some(())
+    }
+
+    /// The active controller if `is_active`, and otherwise another node. Also returns a third node.
+    async fn victim(&self, is_active: bool) -> (i32, i32) {
+        let victim = (self.controller(1).await.0 - i32::from(is_active)) % 3 + 1;
+        (victim, victim % 3 + 1)
+    }
+}
+
+#[test]
+fn writes_go_on_within_half_a_second_of_a_kill_and_the_node_returns_at_once() {
+    for is_active in [false, true] {
+        tell(Duration::ZERO, async move |story| {
+            let (victim, via) = story.victim(is_active).await;
+            story.node(victim).crash(Crash::Kill);
+            let took = story.write_everywhere(via).await;
+            assert!(took < Duration::from_millis(500), "{took:?}");
+
+            let began = sim::elapsed();
+            story.start(victim);
+            story.cluster.heal().await;
+            assert!(sim::elapsed() < began + seconds(2), "{:?}", sim::elapsed() - began);
+        });
+    }
+}
+
+#[test]
+fn writes_go_on_within_three_seconds_of_a_pause() {
+    for is_active in [false, true] {
+        tell(Duration::ZERO, async move |story| {
+            let (victim, via) = story.victim(is_active).await;
+            story.node(victim).machine.pause(seconds(10));
+            let took = story.write_everywhere(via).await;
+            assert!(took < seconds(3), "{took:?}");
+            let controller = story.controller(via).await;
+            story.cluster.heal().await;
+            assert_eq!(story.controller(via).await, controller, "its return disturbs nobody");
+        });
+    }
+}
+
+#[test]
+fn a_cluster_with_80_ms_between_its_nodes_fails_over_too() {
+    tell(Duration::from_millis(80), async |story| {
+        let (victim, via) = story.victim(true).await;
+        story.node(victim).crash(Crash::Kill);
+        let took = story.write_everywhere(via).await;
+        assert!(took < seconds(3), "{took:?}");
+    });
+}
+
+#[test]
+fn stalled_disks_fence_nobody_and_cause_no_election() {
+    tell(Duration::ZERO, async |story| {
+        let controller = story.controller(1).await;
+        story.cluster.nodes.iter().for_each(|node| node.machine.stall_disk(seconds(15)));
+        // This request makes all controllers wait for their disks.
+        let topics = vec![CreatableTopic {
+            name: "u".into(),
+            num_partitions: 1,
+            replication_factor: 3,
+            ..Default::default()
+        }];
+        let mut client = story.client();
+        client.send(
+            0,
+            &create_topics::API,
+            7,
+            &CreateTopicsRequest { topics, timeout_ms: 25_000, ..Default::default() },
+        );
+        sim::sleep(seconds(20)).await;
+        assert_eq!(story.controller(1).await, controller);
+        let metadata = Nodes::metadata(&mut story.client(), story.node(1)).await.unwrap();
+        assert_eq!(metadata.topics.len(), 2);
+        assert!(metadata.topics[0].partitions.iter().all(|it| it.leader_epoch == 0));
+    });
+}
+
+#[test]
+fn two_wiped_nodes_found_no_new_cluster() {
+    tell(Duration::ZERO, async |story| {
+        story.node(3).crash(Crash::Kill);
+        for id in [1, 2] {
+            story.node(id).wipe();
+            story.start(id);
+        }
+        sim::sleep(seconds(20)).await;
+        story.start(3);
+        sim::sleep(seconds(20)).await;
+        assert!(story.cluster.nodes.iter().all(|node| !node.is_up()), "the majority is lost");
+    });
+}
+
+#[test]
+fn a_wiped_or_damaged_voter_is_repaired_without_an_election() {
+    tell(Duration::ZERO, async |story| {
+        let (victim, via) = story.victim(false).await;
+        let controller = story.controller(via).await;
+        for is_wiped in [false, true] {
+            story.node(victim).crash(Crash::Kill);
+            if is_wiped {
+                story.node(victim).wipe()
+            } else {
+                flip_metadata(story.node(victim), ".log")
+            }
+            story.start(victim);
+            sim::sleep(seconds(1)).await;
+            story.cluster.heal().await;
+            story.write_everywhere(victim).await;
+        }
+        assert_eq!(story.controller(via).await, controller);
+    });
+}
