@@ -2,6 +2,7 @@
 
 usage: exactly_once.py create   --bootstrap HOST:PORT --topic NAME:PARTITIONS ...
        exactly_once.py produce  --bootstrap HOST:PORT --topic NAME --file FILE --rate LINES_A_SECOND
+       exactly_once.py tick     --bootstrap HOST:PORT --topic NAME
        exactly_once.py follow   --bootstrap HOST:PORT --topic NAME
        exactly_once.py read     --bootstrap HOST:PORT --topic NAME
        exactly_once.py transfer --bootstrap HOST:PORT --source NAME --target NAME --group NAME
@@ -10,7 +11,9 @@ usage: exactly_once.py create   --bootstrap HOST:PORT --topic NAME:PARTITIONS ..
 `produce` sends lines (key, tab, value) once each until the end of the file or SIGTERM, and then
 says how many. `follow` prints what is committed as it comes, `read` up to where it ends now:
 partition, offset, key, value. `transfer` is what Transfers.java is, on librdkafka, which speaks the
-first version of transactions. `follow` and `transfer` run until they are killed.
+first version of transactions. `tick` writes to partitions 0 to 2 every 10 ms with the library's
+default timeouts, and prints each record's partition, and when it was sent and acknowledged.
+`follow`, `tick` and `transfer` run until they are killed.
 """
 
 import argparse
@@ -81,6 +84,22 @@ def produce(options):
     if failures or left:
         raise RuntimeError(f"{left} lines are not acknowledged; {failures[:1]}")
     print(sent, flush=True)
+
+
+def tick(options):
+    producer = Producer({"bootstrap.servers": options.bootstrap, "enable.idempotence": True})
+
+    def delivered(error, message):
+        if error is not None:
+            raise KafkaException(error)
+        print(message.partition(), message.timestamp()[1], int(time.time() * 1000), flush=True)
+
+    while True:
+        for partition in range(3):
+            producer.produce(options.topic[0], b"tick", partition=partition, on_delivery=delivered)
+        until = time.monotonic() + 0.01
+        while time.monotonic() < until:
+            producer.poll(0.005)
 
 
 def read(options, is_endless):
@@ -224,7 +243,8 @@ class Transfers:
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("program", choices=["create", "produce", "follow", "read", "transfer"])
+    programs = ["create", "produce", "tick", "follow", "read", "transfer"]
+    parser.add_argument("program", choices=programs)
     parser.add_argument("--bootstrap", required=True)
     parser.add_argument("--topic", nargs="+")
     parser.add_argument("--file")
@@ -238,6 +258,8 @@ def main():
             create(options)
         case "produce":
             produce(options)
+        case "tick":
+            tick(options)
         case "transfer":
             transfers = Transfers(options)
             while True:

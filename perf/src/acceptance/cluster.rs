@@ -1,5 +1,5 @@
-//! `cargo perf cluster`: runs Ringlog and Apache brokers as processes in one KRaft cluster, with
-//! Apache Kafka's controllers.
+//! `cargo perf cluster`: runs Ringlog and Apache brokers as processes in one KRaft cluster.
+//! `--quorum` chooses whose controllers it has.
 //!
 //! Every experiment ends by waiting for full ISRs and comparing the `.log` bytes of all replicas.
 //! Use `--brokers kafka,kafka,kafka` to validate an experiment itself against Apache Kafka.
@@ -9,9 +9,11 @@ mod bad_input;
 mod bench;
 mod chaos;
 mod clients;
+mod failover;
 mod harness;
 mod history;
 mod migrate;
+mod replace;
 mod replicas;
 mod sandbox;
 mod stalls;
@@ -40,6 +42,12 @@ pub enum Experiment {
     Clients(clients::Arguments),
     /// Replace three Apache brokers by Ringlogs under load, and back
     Migrate,
+    /// Replace three combined Apache nodes by Ringlogs under load, on their directories, and back
+    Replace(replace::Arguments),
+    /// How soon writes go on after a leader is killed or paused
+    Failover(failover::Arguments),
+    /// Time, memory and CPU for creating many partitions, failing over and restarting
+    Scale(failover::ScaleArguments),
     /// Kills, pauses, network faults and slow disks under load (needs root, iproute2 and nftables)
     Chaos(chaos::Arguments),
     /// Messages a second and CPU per GB of three Ringlogs and three Apache brokers
@@ -59,6 +67,9 @@ pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
         Experiment::Up(topology) => return up(place, topology),
         Experiment::Clients(it) => ("clients", clients::run(place, it, &mut promises)),
         Experiment::Migrate => ("migrate", migrate::run(place, &mut promises)),
+        Experiment::Replace(it) => ("replace", replace::run(place, it, &mut promises)),
+        Experiment::Failover(it) => ("failover", failover::run(place, it, &mut promises)),
+        Experiment::Scale(it) => ("scale", failover::scale(place, it, &mut promises)),
         Experiment::Chaos(it) => ("chaos", chaos::run(place, it, &mut promises)),
         Experiment::Bench(it) => ("bench", bench::run(place, it, &mut promises)),
         Experiment::Stalls(it) => ("stalls", stalls::run(place, it, &mut promises)),

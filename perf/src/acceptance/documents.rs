@@ -22,16 +22,17 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::Failure;
-use crate::kafka::Kafka;
 use crate::place::Place;
 use crate::process::{self, TemporaryFolder};
 
 const PAGES: [&str; 2] = ["README.md", "broker/docs/getting-started.md"];
 /// The commands that run in the foreground until Ctrl-C.
-const SERVERS: [&str; 2] = ["cargo run --release", "ringlog"];
-/// Kafka's scripts that the pages use, with their classes. Maven Central has only the jar files.
-const KAFKA_SCRIPTS: [(&str, &str); 2] =
-    [("kafka-storage.sh", "kafka.tools.StorageTool"), ("kafka-server-start.sh", "kafka.Kafka")];
+const SERVERS: [&str; 4] = [
+    "cargo run --release",
+    "ringlog",
+    "target/release/ringlog local --nodes 3",
+    "ringlog local --nodes 3",
+];
 /// The shell prints this line after each block.
 const BLOCK_DONE: &str = "-- the block is done --";
 /// How long one block may take. This only ends a run that hangs; a block can include a full build.
@@ -151,23 +152,9 @@ impl Drop for Terminal {
     }
 }
 
-fn write_script(folder: &Path, name: &str, body: &str) -> Result<(), Failure> {
-    let path = folder.join("bin").join(name);
-    fs::write(&path, format!("#!/bin/bash\n{body}\n"))?;
-    Ok(fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?)
-}
-
 /// Fills `folder` with `clone`, where the commands run, and `bin`, which comes first on the `PATH`.
 fn prepare(place: &Place, folder: &Path) -> Result<(), Failure> {
     fs::create_dir(folder.join("bin"))?;
-    let class_path = Kafka::fetch(place)?.class_path();
-    for (name, class) in KAFKA_SCRIPTS {
-        write_script(
-            folder,
-            name,
-            &format!("exec java -Xmx512m -cp '{class_path}' {class} \"$@\""),
-        )?;
-    }
     let clone = folder.join("clone");
     if !place.is_built() {
         let mut git = Command::new("git");
@@ -175,7 +162,9 @@ fn prepare(place: &Place, folder: &Path) -> Result<(), Failure> {
     }
     fs::create_dir_all(clone.join("target"))?;
     std::os::unix::fs::symlink(place.binaries(), clone.join("target/release"))?;
-    write_script(folder, "cargo", "[[ $1 != run ]] || exec target/release/ringlog")
+    let cargo = folder.join("bin/cargo");
+    fs::write(&cargo, "#!/bin/bash\n[[ $1 != run ]] || exec target/release/ringlog\n")?;
+    Ok(fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755))?)
 }
 
 /// Follows both pages.
@@ -204,7 +193,9 @@ pub fn run(place: &Place) -> Result<(), Failure> {
             }
         }
         // Each page begins without data.
-        fs::remove_dir_all(folder.join("clone/ringlog-data"))?;
+        for data in ["ringlog-data", "ringlog-local"] {
+            fs::remove_dir_all(folder.join("clone").join(data))?;
+        }
     }
     println!("All commands did what the pages say.");
     Ok(())

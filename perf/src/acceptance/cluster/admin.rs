@@ -27,7 +27,7 @@ pub fn run(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Fai
     topic_life(cluster, promises)?;
     nearest_replica(cluster, promises)?;
     quorum_and_features(cluster, promises)?;
-    join_by_snapshot(cluster, promises)
+    if cluster.quorum().is_combined() { Ok(()) } else { join_by_snapshot(cluster, promises) }
 }
 
 /// Writes this many records to each of a topic's first three partitions.
@@ -176,7 +176,7 @@ fn quorum_and_features(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Re
     promises.exactly(
         "observers of the metadata quorum",
         quorum.matches("Observer").count() as u64,
-        3,
+        if cluster.quorum().is_combined() { 0 } else { 3 },
     );
     if cluster.ids().iter().any(|id| cluster.kind(*id) == Kind::Ringlog) {
         let outcome = cluster.tool(tools::FEATURES, "upgrade --feature share.version=1");

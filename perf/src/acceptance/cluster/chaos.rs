@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use fastrand::Rng;
 
-use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Topology};
+use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Quorum, Topology};
 use super::replicas;
 use super::sandbox::{self, host};
 use super::workload::{ClientErrors, PROTOCOLS, Workload};
@@ -21,8 +21,10 @@ use crate::kafka::Kafka;
 use crate::place::Place;
 use crate::table::Spread;
 
-/// Faster failure detection than the default, so that a fault of 10 s is detected.
-const SETTINGS: [&str; 2] = ["broker.heartbeat.interval.ms=1000", "replica.lag.time.max.ms=5000"];
+/// Faster failure detection than the default, so that a fault of 10 s is detected. Ringlog's own
+/// controllers need only the first of these settings.
+const LAG_TIME: &str = "replica.lag.time.max.ms=5000";
+const HEARTBEAT_INTERVAL: &str = "broker.heartbeat.interval.ms=1000";
 const SESSION_TIMEOUT: &str = "broker.session.timeout.ms=6000";
 const FAULT_MS_MIN: u64 = 8000;
 const FAULT_MS_MAX: u64 = 12_000;
@@ -100,6 +102,9 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     promises.part = "Apache Kafka";
     let mut topology = arguments.topology.clone();
     topology.brokers.fill(Kind::Kafka);
+    if topology.quorum == Quorum::Ringlog {
+        topology.quorum = Quorum::Apache;
+    }
     let steps = schedule(arguments).take(ours.values().map(Vec::len).sum());
     let theirs = play(place, &topology, steps, promises)?;
 
@@ -141,8 +146,11 @@ fn play(
     promises: &mut Promises,
 ) -> Result<Stalls, Failure> {
     let options = Options {
-        settings: SETTINGS.into(),
-        apache_settings: vec![SESSION_TIMEOUT],
+        settings: match topology.quorum {
+            Quorum::Apache => vec![LAG_TIME, HEARTBEAT_INTERVAL],
+            _ => vec![LAG_TIME],
+        },
+        apache_settings: vec![HEARTBEAT_INTERVAL, SESSION_TIMEOUT],
         is_sandboxed: true,
         ..Options::default()
     };
@@ -197,6 +205,10 @@ fn inject(cluster: &mut Cluster<'_>, step: &Step) -> Result<(), Failure> {
             let next = victim % cluster.ids().len() as u8 + 1;
             drop_packets(&[format!("{from} ip daddr {}", host(next))])
         }
+        Fault::ControllerCut if cluster.quorum().is_combined() => drop_packets(&[format!(
+            "{from} tcp dport {}",
+            cluster.controller_address(victim).port()
+        )]),
         Fault::ControllerCut => {
             let (first, last) = (host(FIRST_CONTROLLER), host(FIRST_CONTROLLER + 9));
             drop_packets(&[format!("{from} ip daddr {first}-{last}")])

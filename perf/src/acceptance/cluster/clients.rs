@@ -38,7 +38,7 @@ pub struct Arguments {
         default_value = "confluent-kafka,kafkajs,franz-go,java,kafka-cli"
     )]
     client: Vec<String>,
-    /// Only these checks of the matrix, or families of checks
+    /// Run only these checks or families of checks
     #[arg(long, value_delimiter = ',')]
     check: Vec<String>,
 }

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use ringlog_wire::Uuid;
 use serde_json::{Value, json};
 
 use super::sandbox::{self, Sandbox};
@@ -24,6 +25,8 @@ use crate::process::{self, Plan, Server, TemporaryFolder};
 /// The node id of the first controller.
 pub const FIRST_CONTROLLER: u8 = 101;
 const PORT: u16 = 9092;
+/// The port of a controller that shares its process with a broker.
+const COMBINED_PORT: u16 = 9093;
 const HTTP_PORT: u16 = 9644;
 /// How long any awaited condition may take, on a machine that is busy with other runs.
 const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -38,12 +41,13 @@ const SETTINGS: [&str; 5] = [
     "offsets.topic.num.partitions=3",
     "transaction.state.log.num.partitions=3",
 ];
-/// Settings of Apache nodes. Leaders move only when an experiment moves them, and metadata
-/// snapshots come early.
-const APACHE_SETTINGS: [&str; 6] = [
+/// Settings of controllers. Leaders move only when an experiment moves them, and metadata snapshots
+/// come early.
+const CONTROLLER_SETTINGS: [&str; 2] =
+    ["auto.leader.rebalance.enable=false", "metadata.log.max.record.bytes.between.snapshots=5000"];
+/// Settings of Apache nodes.
+const APACHE_SETTINGS: [&str; 4] = [
     "controller.listener.names=CONTROLLER",
-    "auto.leader.rebalance.enable=false",
-    "metadata.log.max.record.bytes.between.snapshots=10000",
     "log.cleaner.dedupe.buffer.size=4194304",
     "controller.quorum.fetch.timeout.ms=6000",
     "initial.broker.registration.timeout.ms=120000",
@@ -61,10 +65,33 @@ pub enum Kind {
     Kafka,
 }
 
+/// Where the controllers run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Quorum {
+    /// In Apache Kafka processes of their own
+    Apache,
+    /// In Ringlog processes of their own
+    Ringlog,
+    /// In the processes of the brokers. The metadata log names the voters (kraft.version 1)
+    Combined,
+    /// In the processes of the brokers. The configuration names the voters (kraft.version 0)
+    CombinedStatic,
+}
+
+impl Quorum {
+    /// Whether each broker is also a controller.
+    pub fn is_combined(self) -> bool {
+        matches!(self, Quorum::Combined | Quorum::CombinedStatic)
+    }
+}
+
 /// The nodes that a cluster starts with.
 #[derive(Clone, clap::Args)]
 pub struct Topology {
-    /// Number of Apache controllers
+    /// Where the controllers run
+    #[arg(long, default_value = "apache")]
+    pub quorum: Quorum,
+    /// The number of controllers, if they have processes of their own
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub controllers: u8,
     /// The brokers, with ids from 1; topics have three replicas
@@ -73,9 +100,9 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// These brokers and one controller.
+    /// These brokers and one Apache controller.
     pub fn of(brokers: &[Kind]) -> Self {
-        Self { controllers: 1, brokers: brokers.to_vec() }
+        Self { quorum: Quorum::Apache, controllers: 1, brokers: brokers.to_vec() }
     }
 }
 
@@ -113,6 +140,7 @@ pub struct Cluster<'a> {
     tools: Tools,
     sandbox: Option<Sandbox>,
     folder: TemporaryFolder,
+    quorum: Quorum,
     controller_ids: Vec<u8>,
     options: Options,
     /// The number of tool calls so far, used to pick the bootstrap broker round-robin.
@@ -132,30 +160,45 @@ impl<'a> Cluster<'a> {
         let kafka = Kafka::fetch(place)?;
         let loadgen = Loadgen::new(place.build(&["ringlog", "ringlog-loadgen"])?, None);
         let folder = TemporaryFolder::new(&std::path::absolute(place.work())?, "cluster")?;
+        let controller_ids = match topology.quorum.is_combined() {
+            true => (1..).take(topology.brokers.len()),
+            false => (FIRST_CONTROLLER..).take(topology.controllers.into()),
+        };
         let mut cluster = Self {
             brokers: BTreeMap::new(),
             controllers: Vec::new(),
             tools: Tools::start(place, &kafka, folder.path())?,
             sandbox: options.is_sandboxed.then(Sandbox::new).transpose()?,
             folder,
-            controller_ids: (FIRST_CONTROLLER..).take(topology.controllers.into()).collect(),
+            quorum: topology.quorum,
+            controller_ids: controller_ids.collect(),
             options,
             tool_calls: 0,
             place,
             kafka,
             loadgen,
         };
-        for id in cluster.controller_ids.clone() {
+        for id in cluster.controller_ids.clone().into_iter().filter(|id| *id >= FIRST_CONTROLLER) {
             if let Some(sandbox) = &cluster.sandbox {
                 sandbox.add_controller(id)?;
             }
-            let command = cluster.apache_command(id)?;
+            let command = match topology.quorum {
+                Quorum::Ringlog => cluster.ringlog_command(id),
+                _ => cluster.apache_command(id)?,
+            };
             cluster.controllers.push(cluster.spawn(id, command)?);
         }
+        // Apache controllers need formatted directories, and so do the Ringlogs that vote with
+        // them.
+        let is_formatted = topology.quorum == Quorum::CombinedStatic
+            || topology.quorum == Quorum::Combined && topology.brokers.contains(&Kind::Kafka);
         for (id, kind) in (1..).zip(&topology.brokers) {
             let disk = cluster.disk(id);
             if let Some(sandbox) = &mut cluster.sandbox {
                 sandbox.add_broker(id, &disk)?;
+            }
+            if is_formatted {
+                cluster.apache_command(id)?;
             }
             cluster.spawn_broker(id, *kind)?;
         }
@@ -189,18 +232,30 @@ impl<'a> Cluster<'a> {
         Server::spawn(Plan { name, command, cpus: "", address: self.address(id), log })
     }
 
-    /// The command line of a Ringlog broker. Even ids get two shards, except in benchmarks.
+    /// The command line of a Ringlog node. Even ids get two shards, except in benchmarks.
     pub fn ringlog_command(&self, id: u8) -> Vec<String> {
         let address = self.address(id);
         let (shards, memory) =
             if self.options.is_benchmark { (1, "2G") } else { (2 - id % 2, "512M") };
-        let mut flags = format!(
-            "--node-id {id} --join {} --listen {address} --http-listen {}:{HTTP_PORT} \
-             --shards {shards} --memory {memory} --cpus none --spin-micros 0",
-            self.controller_addresses(),
-            address.ip()
-        );
-        if self.options.release.is_some() {
+        let mut flags = format!("--node-id {id} --http-listen {}:{HTTP_PORT}", address.ip());
+        if self.controller_ids.contains(&id) {
+            flags += &format!(
+                " --voters {} --controller-listen {}",
+                self.voters(),
+                self.controller_address(id)
+            );
+            flags.extend(CONTROLLER_SETTINGS.map(|it| format!(" --set {it}")));
+        } else {
+            flags += &format!(" --join {}", self.controller_addresses());
+        }
+        flags += &match id < FIRST_CONTROLLER {
+            true => format!(
+                " --listen {address} --shards {shards} --memory {memory} --cpus none \
+                 --spin-micros 0"
+            ),
+            false => " --roles controller".into(),
+        };
+        if self.options.release.is_some() || self.quorum != Quorum::Apache {
             flags += &format!(" --cluster-id {CLUSTER_ID}");
         }
         let mut command = vec![self.place.binaries().join("ringlog").display().to_string()];
@@ -219,32 +274,56 @@ impl<'a> Cluster<'a> {
     /// command.
     fn apache_command(&mut self, id: u8) -> Result<Vec<String>, Failure> {
         let is_broker = id < FIRST_CONTROLLER;
-        let (role, listener) =
-            if is_broker { ("broker", "PLAINTEXT") } else { ("controller", "CONTROLLER") };
-        let voters = self.controller_ids.iter().map(|id| format!("{id}@{}", self.address(*id)));
+        let (mut roles, mut listeners) = (Vec::new(), Vec::new());
+        if is_broker {
+            roles.push("broker");
+            listeners.push(format!("PLAINTEXT://{}", self.address(id)));
+        }
+        if self.controller_ids.contains(&id) {
+            roles.push("controller");
+            listeners.push(format!("CONTROLLER://{}", self.controller_address(id)));
+        }
+        let is_dynamic = matches!(self.quorum, Quorum::Ringlog | Quorum::Combined);
         let mut log_dirs = vec![self.data(id)];
         if is_broker && self.options.has_two_log_dirs {
             log_dirs.push(self.disk(id).join("second"));
         }
         let mut settings = self.settings(id);
         settings.extend([
-            format!("process.roles={role}"),
+            format!("process.roles={}", roles.join(",")),
             format!("node.id={id}"),
-            format!("listeners={listener}://{}", self.address(id)),
-            format!("controller.quorum.voters={}", comma_separated(voters)),
+            format!("listeners={}", listeners.join(",")),
+            match is_dynamic {
+                true => {
+                    format!("controller.quorum.bootstrap.servers={}", self.controller_addresses())
+                }
+                false => format!("controller.quorum.voters={}", self.voters()),
+            },
             format!("log.dirs={}", comma_separated(log_dirs.iter().map(|it| it.display()))),
         ]);
         settings.extend(
-            APACHE_SETTINGS.iter().chain(&self.options.apache_settings).map(ToString::to_string),
+            APACHE_SETTINGS
+                .iter()
+                .chain(&CONTROLLER_SETTINGS)
+                .chain(&self.options.apache_settings)
+                .map(ToString::to_string),
         );
         let name = format!("node-{id}.properties");
         let file = self.folder().join(&name);
         process::write_file(&file, settings.join("\n").as_bytes())?;
         if !self.data(id).join("meta.properties").exists() {
-            let features = match self.options.release {
+            let mut features = match self.options.release {
                 Some(release) => format!("--release-version {release}"),
                 None => "--feature share.version=0 --feature streams.version=0".into(),
             };
+            if is_dynamic && self.controller_ids.contains(&id) {
+                let voter =
+                    |id: &u8| format!("{id}@{}:{}", self.controller_address(*id), Uuid([*id; 16]));
+                features += &format!(
+                    " --initial-controllers {}",
+                    comma_separated(self.controller_ids.iter().map(voter))
+                );
+            }
             self.tools
                 .call(tools::STORAGE, &format!("format -t {CLUSTER_ID} -c {name} {features}"))?;
         }
@@ -357,7 +436,23 @@ impl Cluster<'_> {
 
     /// The value of `--join`.
     pub fn controller_addresses(&self) -> String {
-        comma_separated(self.controller_ids.iter().map(|id| self.address(*id)))
+        comma_separated(self.controller_ids.iter().map(|id| self.controller_address(*id)))
+    }
+
+    /// Where a node listens as a controller.
+    pub fn controller_address(&self, id: u8) -> SocketAddr {
+        (self.address(id).ip(), if self.quorum.is_combined() { COMBINED_PORT } else { PORT }).into()
+    }
+
+    /// The value of `--voters`.
+    fn voters(&self) -> String {
+        let voter = |id: &u8| format!("{id}@{}", self.controller_address(*id));
+        comma_separated(self.controller_ids.iter().map(voter))
+    }
+
+    /// Where the controllers run.
+    pub fn quorum(&self) -> Quorum {
+        self.quorum
     }
 
     /// The folder of all files of this run; the tools' working directory.
@@ -387,6 +482,32 @@ impl Cluster<'_> {
         self.tool_calls += 1;
         let address = self.address(self.ids()[self.tool_calls % self.brokers.len()]);
         self.tools.call(class, &format!("--bootstrap-server {address} {arguments}"))
+    }
+
+    /// Calls one of [`tools`] against the controllers. `command` comes first, as some tools demand.
+    pub fn controller_tool(
+        &mut self,
+        class: &str,
+        command: &str,
+        arguments: &str,
+    ) -> Result<String, Failure> {
+        let line =
+            format!("{command} --bootstrap-controller {} {arguments}", self.controller_addresses());
+        self.tools.call(class, line.trim())
+    }
+
+    /// The active controller and its epoch, once every voter has caught up with it.
+    pub fn await_quorum(&mut self) -> Result<(u8, u32), Failure> {
+        let mut found = (0, 0);
+        self.wait_until("all voters have caught up", |cluster| {
+            let text = cluster.tool(tools::QUORUM, "describe --status")?;
+            let field = |name: &str| {
+                text.lines().find_map(|it| it.strip_prefix(name)).map_or("", str::trim)
+            };
+            found = (field("LeaderId:").parse()?, field("LeaderEpoch:").parse()?);
+            require(field("MaxFollowerLag:") == "0", text.as_str())
+        })?;
+        Ok(found)
     }
 
     /// Whether a Ringlog broker answers `/ready` with 200.
