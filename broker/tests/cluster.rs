@@ -239,6 +239,20 @@ fn one_survivor_brings_the_cluster_back_after_the_majority_is_lost() {
 }
 
 #[test]
+fn a_cluster_is_healthy_again_only_when_a_new_disk_has_its_vote() {
+    let mut cluster = Cluster::of_three();
+    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    cluster.write(&topic, "before");
+    cluster.kill(3);
+    fs::remove_dir_all(cluster.data(3)).unwrap();
+    cluster.start(3, &[1, 2, 3]);
+    cluster.expect(&format!("status --wait {}", TIMEOUT.as_secs()), "is healthy");
+    cluster.kill(1);
+    cluster.write(&topic, "after");
+    cluster.assert_holds(&topic, &["before", "after"]);
+}
+
+#[test]
 fn nodes_with_different_voters_say_so_and_found_no_cluster() {
     let mut cluster = Cluster::new();
     cluster.start(1, &[1, 2]);

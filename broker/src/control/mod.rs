@@ -206,18 +206,27 @@ impl ControllerThread {
     fn problem(&self, now_ms: i64) -> Option<String> {
         let quorum = &self.node.quorum;
         let lost = quorum.has_lost_records().then(|| {
-            "This controller's metadata log was damaged. It fetches the missing records from the \
-             leader, and cannot lead until then. Check the disk."
+            "This controller's metadata log was damaged. It cannot lead until it has fetched the \
+             missing records from a leader. Check the disk. If a majority of the controllers says \
+             this, see `ringlog force-quorum`."
                 .to_string()
         });
         let leaderless = (now_ms - self.led_ms > LEADERLESS_MS_MAX).then(|| {
-            let voters = &self.logged.2;
-            format!(
-                "This controller has no contact with a leader. Check that a majority of the voters \
-                 {voters:?} is running, and that they can reach each other."
-            )
+            "This controller has no contact with a leader. Check that a majority of the voters is \
+             running, and that they can reach each other."
+                .to_string()
         });
-        self.failure.clone().or(lost).or(leaderless).or_else(|| self.peers.refusal.clone())
+        let voteless = (!quorum.is_voter() && quorum.has_live_leader()).then(|| {
+            "This controller is not a voter. That is normal for some seconds after its first \
+             start. If it was removed, stop it, or let it join again with an empty data directory."
+                .to_string()
+        });
+        self.failure
+            .clone()
+            .or(lost)
+            .or(leaderless)
+            .or_else(|| self.peers.refusal.clone())
+            .or(voteless)
     }
 
     fn publish_status(&mut self, now_ms: i64) {

@@ -195,7 +195,9 @@ impl Observer {
     /// # Errors
     /// Why the broker cannot be a member of this cluster, for the operator.
     pub fn fetched(&mut self, response: &FetchResponse) -> Result<Observed, String> {
-        if response.error_code == ErrorCode::InconsistentClusterId {
+        // Once the right cluster is known to exist, a stranger among its addresses is only skipped.
+        let knows_cluster = self.epoch > 0 || self.id_check == IdCheck::Shared;
+        if response.error_code == ErrorCode::InconsistentClusterId && !knows_cluster {
             return Err(format!(
                 "the controllers do not belong to cluster {}, as this broker does: check --join, \
                  --cluster-id and --data-dir",

@@ -5,7 +5,6 @@
 //! holds each response back until [`ControllerNode::is_committed`], and drops the response if the
 //! controller is no longer active in the same epoch.
 
-use ringlog_wire::ErrorCode;
 use ringlog_wire::api::add_raft_voter::AddRaftVoterRequest;
 use ringlog_wire::api::broker_registration::{Feature, Listener};
 use ringlog_wire::api::controller_registration::ControllerRegistrationRequest;
@@ -15,6 +14,7 @@ use ringlog_wire::api::describe_quorum::{
 use ringlog_wire::api::update_raft_voter::UpdateRaftVoterRequest;
 use ringlog_wire::records::MetadataRecord;
 use ringlog_wire::records::control::KRaftVersionFeature;
+use ringlog_wire::{ErrorCode, Uuid};
 
 use super::brokers::CHECK_INTERVAL_MS;
 use super::command::{Command, Settings};
@@ -206,7 +206,15 @@ impl ControllerNode {
                 PartitionData { error_code: ErrorCode::NotLeaderOrFollower, ..Default::default() }
             }
         };
-        describe_quorum::response(request, partition, self.quorum.voters())
+        // The addresses of controllers without a vote let a tool tell them from brokers.
+        let mut nodes = self.quorum.voters().to_vec();
+        for id in partition.observers.iter().map(|it| it.replica_id) {
+            let endpoint = self.image().controllers.get(&id).and_then(|it| it.endpoints.first());
+            if let Some(it) = endpoint.filter(|_| nodes.iter().all(|node| node.id != id)) {
+                nodes.push(bootstrap::voter(id, Uuid::ZERO, &it.name, (it.host.clone(), it.port)));
+            }
+        }
+        describe_quorum::response(request, partition, &nodes)
     }
 
     fn registration(&self) -> ControllerRegistrationRequest {
@@ -240,7 +248,7 @@ impl ControllerNode {
             (Some(image.cluster_id.to_string()), vec![quorum.own_listener()]);
         let (voter_id, voter_directory_id) = (own.id, own.directory);
         let listed = quorum.voters().iter().find(|it| it.is(own.key()));
-        if quorum.is_dynamic() && self.joins_voters && !quorum.was_ever_voter() {
+        if quorum.is_dynamic() && self.joins_voters && !quorum.is_or_was_voter() {
             let (timeout_ms, ack_when_committed) = (quorum.config().fetch_timeout_ms as i32, true);
             return Some(OwnRequest::Join(AddRaftVoterRequest {
                 cluster_id,

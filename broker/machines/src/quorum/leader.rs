@@ -325,9 +325,10 @@ impl Quorum {
         Some([voters.collect(), observers.map(|(key, it)| state(*key, Some(*it))).collect()])
     }
 
-    /// Whether this node has been a voter at any point of the log that it knows.
-    pub fn was_ever_voter(&self) -> bool {
-        self.is_voter() || self.voters.ever_had(self.config.me)
+    /// Whether this node is a voter, or was one until it was removed. That is not so if another
+    /// directory has taken its place.
+    pub fn is_or_was_voter(&self) -> bool {
+        self.is_voter() || self.voters.was_last(self.config.me)
     }
 
     /// Whether the log names the voters, so that they can change (`kraft.version` 1).
@@ -387,7 +388,17 @@ impl Quorum {
                 let text = "The new voter must be running, and must have caught up with the log.";
                 return refuse(ErrorCode::RequestTimedOut, text);
             }
-            (VoterChange::Remove(_), Some(at), true) if voters.len() > 1 => drop(voters.remove(at)),
+            (VoterChange::Remove(_), Some(at), true) if voters.len() > 1 => {
+                voters.remove(at);
+                let is_running = |it: &&Voter| {
+                    it.is(self.config.me) || leader.heard_ms(it) > now_ms - timeout_ms
+                };
+                if voters.iter().filter(is_running).count() <= voters.len() / 2 {
+                    let text = "Too few of the other voters are running. Without this voter, the \
+                                quorum would have no majority.";
+                    return refuse(ErrorCode::InvalidRequest, text);
+                }
+            }
             (VoterChange::Update(voter), Some(at), true) => voters[at] = voter,
             (VoterChange::Remove(_) | VoterChange::Update(_), ..) => {
                 let text = "No voter has this node id and directory id, or it is the last voter.";

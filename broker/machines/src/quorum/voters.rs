@@ -90,8 +90,9 @@ impl VoterHistory {
         self.sets.last().is_some_and(|(offset, _)| *offset < 0)
     }
 
-    /// Whether any known set contains `replica`.
-    pub fn ever_had(&self, replica: ReplicaKey) -> bool {
-        self.sets.iter().flat_map(|(_, voters)| voters).any(|voter| voter.is(replica))
+    /// Whether `replica` is the last known voter with its node id.
+    pub fn was_last(&self, replica: ReplicaKey) -> bool {
+        let mut all = self.sets.iter().flat_map(|(_, voters)| voters);
+        all.rfind(|voter| voter.id == replica.id).is_some_and(|voter| voter.is(replica))
     }
 }

@@ -179,6 +179,12 @@ fn remove(bootstrap: &str, id: i32) -> Result<(), String> {
     let address =
         quorum.address(quorum.state.leader_id).ok_or("the active controller has no address")?;
     let mut controller = Client::connect(&address)?;
+    let status: StatusResponse =
+        controller.call(&unregister_broker::API, &UnregisterBrokerRequest { broker_id: id })?;
+    if status.error_code != ErrorCode::BrokerIdNotRegistered {
+        check(status.error_code, &status.error_message)?;
+    }
+    // This comes last, because the active controller resigns if it is the one that is removed.
     if let Some(voter) = quorum.state.current_voters.iter().find(|it| it.replica_id == id) {
         let request = RemoveRaftVoterRequest {
             cluster_id: None,
@@ -188,12 +194,7 @@ fn remove(bootstrap: &str, id: i32) -> Result<(), String> {
         let status: StatusResponse = controller.call(&remove_raft_voter::API, &request)?;
         check(status.error_code, &status.error_message)?;
     }
-    let status: StatusResponse =
-        controller.call(&unregister_broker::API, &UnregisterBrokerRequest { broker_id: id })?;
-    match status.error_code {
-        ErrorCode::BrokerIdNotRegistered => Ok(()),
-        code => check(code, &status.error_message),
-    }
+    Ok(())
 }
 
 /// Waits until a broker shows the result of the moves that have just ended.

@@ -48,32 +48,62 @@ fn is_under_replicated(partition: &&Partition) -> bool {
 }
 
 impl Quorum {
-    /// Whether a voter has fetched recently, by the leader's clock.
-    fn is_heard(&self, voter: &ReplicaState) -> bool {
-        let now_ms = self.state.current_voters.iter().map(|it| it.last_fetch_timestamp).max();
-        voter.last_fetch_timestamp >= now_ms.unwrap_or(0) - SILENT_MS
+    /// The leader's clock, in milliseconds since 1970.
+    fn now_ms(&self) -> i64 {
+        self.state.current_voters.iter().map(|it| it.last_fetch_timestamp).max().unwrap_or(0)
+    }
+
+    /// Whether a replica has fetched recently.
+    fn is_heard(&self, replica: &ReplicaState) -> bool {
+        replica.last_fetch_timestamp >= self.now_ms() - SILENT_MS
+    }
+
+    /// Reads the quorum until each voter has fetched again or counts as unreachable. Otherwise a
+    /// voter that has just died would look healthy.
+    fn read_confirmed(client: &mut Client) -> Result<Quorum, String> {
+        let mut quorum = Quorum::read(client)?;
+        let began_ms = quorum.now_ms();
+        for _ in 0..=SILENT_MS as u128 / POLL.as_millis() {
+            let is_unconfirmed =
+                |it: &ReplicaState| quorum.is_heard(it) && it.last_fetch_timestamp < began_ms;
+            if !quorum.state.current_voters.iter().any(is_unconfirmed) {
+                break;
+            }
+            std::thread::sleep(POLL);
+            quorum = Quorum::read(client)?;
+        }
+        quorum.state.current_voters.sort_by_key(|it| it.replica_id);
+        Ok(quorum)
+    }
+
+    fn problems(&self) -> impl Iterator<Item = String> {
+        let silent = self.state.current_voters.iter().filter(|it| !self.is_heard(it));
+        let silent = silent.map(|it| {
+            format!("Controller {} does not answer. Start it, or look at its log.", it.replica_id)
+        });
+        let running = self.state.observers.iter().filter(|it| self.is_heard(it));
+        let voteless = running.filter(|it| self.address(it.replica_id).is_some()).map(|it| {
+            let id = it.replica_id;
+            format!(
+                "A controller with id {id} runs without a vote. If that lasts, see its /health."
+            )
+        });
+        silent.chain(voteless)
     }
 }
 
 impl Status {
     fn read(bootstrap: &str, brokers_min: usize) -> Result<Status, String> {
         let mut client = Client::connect(bootstrap)?;
-        let (view, mut problems) = (View::read(&mut client)?, Vec::new());
-        let quorum = Quorum::read(&mut client).map_err(|why| {
-            problems.push(format!(
-                "There is no active controller, so the rest of this report may be out of date \
-                 ({why})"
-            ));
-        });
-        for quorum in quorum.iter() {
-            let silent = quorum.state.current_voters.iter().filter(|it| !quorum.is_heard(it));
-            problems.extend(silent.map(|it| {
-                format!(
-                    "Controller {} does not answer. Start it, or look at its log.",
-                    it.replica_id
-                )
-            }));
-        }
+        let quorum = Quorum::read_confirmed(&mut client);
+        let view = View::read(&mut client)?;
+        let mut problems = match &quorum {
+            Ok(quorum) => quorum.problems().collect(),
+            Err(why) => vec![format!(
+                "There is no active controller, so the rest of this report may be out of date. The \
+                 broker says: {why}"
+            )],
+        };
         problems.extend(view.brokers.iter().filter(|it| it.is_fenced).map(|it| {
             let id = it.broker_id;
             format!(
@@ -88,6 +118,9 @@ impl Status {
             ));
         }
         problems.extend(shortage(view.partitions.iter().filter(is_offline), "have no leader"));
+        problems.extend(view.partitions.iter().any(|it| is_offline(&it)).then(|| {
+            "If the stopped brokers are gone for good, run `ringlog cluster force-leaders`.".into()
+        }));
         let lacking = view.partitions.iter().filter(is_under_replicated);
         problems.extend(shortage(lacking, "have replicas that are not in sync"));
         Ok(Status { view, quorum: quorum.ok(), problems })

@@ -103,7 +103,10 @@ fn a_stale_epoch_a_gap_and_a_damaged_batch_change_nothing() {
 fn another_cluster_and_an_unknown_metadata_version_are_fatal() {
     let refusal =
         FetchResponse { error_code: ErrorCode::InconsistentClusterId, ..Default::default() };
-    assert_fails(observer().fetched(&refusal), "do not belong to cluster the-cluster");
+    let mut new = Observer::new("the-cluster", 1, ringlog_wire::Uuid::ZERO);
+    assert_fails(new.fetched(&refusal), "do not belong to cluster the-cluster");
+    let skipped = Observed::Refused(ErrorCode::InconsistentClusterId);
+    assert_eq!(observer().fetched(&refusal), Ok(skipped), "it has found its cluster before");
     assert_fails(
         observer().fetched(&response(EPOCH, committed(1, 99))),
         "metadata.version 99 is not known",

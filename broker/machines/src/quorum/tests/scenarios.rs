@@ -179,7 +179,18 @@ fn a_leader_removes_itself_and_resigns() {
     assert_eq!(world.change(leader, VoterChange::Remove(key)), Err(ErrorCode::RequestTimedOut));
     world.run_until(1000, "another node leads", |it| it.leader().is_some_and(|id| id != leader));
     world.commit_one();
-    assert!(!world.quorum(leader).is_voter() && world.quorum(leader).was_ever_voter());
+    assert!(!world.quorum(leader).is_voter() && world.quorum(leader).is_or_was_voter());
+}
+
+#[test]
+fn a_voter_that_the_majority_needs_is_not_removed() {
+    let (mut world, leader, others) = quorum_of(3);
+    world.kill(others[0]);
+    world.run(2 * FETCH_TIMEOUT_MS);
+    let [dead, alive] = [0, 1].map(|at| VoterChange::Remove(world.node(others[at]).key));
+    assert_eq!(world.change(leader, alive), Err(ErrorCode::InvalidRequest));
+    world.change(leader, dead).unwrap();
+    world.commit_one();
 }
 
 #[test]
