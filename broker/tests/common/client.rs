@@ -171,7 +171,6 @@ impl Client {
     pub fn append_to_all(&mut self, topic: &Topic, partitions: Range<i32>, records: &[u8]) {
         let data = |index| PartitionProduceData { index, records: Some(records.to_vec()) };
         let mut request = produce_request(-1, topic, 0, Vec::new());
-        request.timeout_ms = TIMEOUT.as_millis() as i32;
         request.topic_data[0].partition_data = partitions.map(data).collect();
         let response: ProduceResponse = self.call(&api::produce::API, 10, &request);
         for result in &response.responses[0].partition_responses {
@@ -214,7 +213,8 @@ pub fn produce_request(acks: i16, topic: &Topic, index: i32, records: Vec<u8>) -
         topic_id: topic.id,
         partition_data: vec![data],
     };
-    ProduceRequest { transactional_id: None, acks, timeout_ms: 5000, topic_data: vec![topic] }
+    let timeout_ms = TIMEOUT.as_millis() as i32;
+    ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data: vec![topic] }
 }
 
 /// Builds a Fetch request that does not wait. `from` lists (partition, fetch offset) pairs.
