@@ -43,7 +43,7 @@ impl Cluster {
     fn new() -> Cluster {
         let (dir, first_port) = (Dir::fresh(), free_ports(2 * NODES_MAX as usize).port());
         fs::create_dir_all(dir.path()).unwrap();
-        Cluster { running: BTreeMap::new(), dir, first_port, session_ms: 60_000 }
+        Cluster { running: BTreeMap::new(), dir, first_port, session_ms: 15_000 }
     }
 
     fn of_three() -> Cluster {
@@ -74,7 +74,7 @@ impl Cluster {
         let mut command = Command::new(RINGLOG);
         let flags = format!(
             "{words} --node-id {id} --listen {} --http-listen none --shards {} --cpus none \
-             --memory 128M --spin-micros 0",
+             --memory 128M --spin-micros 0 --set log.retention.ms=-1",
             self.address(id),
             1 + id % 2
         );

@@ -42,11 +42,11 @@ fn resident_bytes() -> u64 {
     pages * 4096
 }
 
-/// Counts the broker's threads. Ignores the kernel's io_uring workers, whose number varies.
-fn threads() -> usize {
-    let tasks = std::fs::read_dir("/proc/self/task").expect("Linux");
-    let name = |task: std::fs::DirEntry| std::fs::read_to_string(task.path().join("comm")).ok();
-    tasks.flatten().filter_map(name).filter(|name| name.starts_with("ringlog-")).count()
+/// The brokers' threads. Ignores the kernel's io_uring workers, whose number varies.
+fn threads() -> Vec<std::path::PathBuf> {
+    let tasks = std::fs::read_dir("/proc/self/task").expect("Linux").flatten().map(|it| it.path());
+    let name = |task: &std::path::Path| std::fs::read_to_string(task.join("comm"));
+    tasks.filter(|task| name(task).is_ok_and(|name| name.starts_with("ringlog-"))).collect()
 }
 
 /// Makes the tests in this file run one at a time, because they measure the process's memory.
@@ -277,6 +277,9 @@ fn malformed_frames_do_no_harm() {
     let _alone = alone();
     let frames_max: u64 = std::env::var("RINGLOG_HOSTILE_FRAMES")
         .map_or(20_000, |text| text.parse().expect("a number of frames"));
+    // On a busy machine, threads of an earlier test's broker may not have ended yet.
+    let earlier = threads();
+    let threads = || threads().iter().filter(|it| !earlier.contains(it)).count();
     let options = Options { set: vec!["auto.create.topics.enable=false"], ..Options::two_shards() };
     let broker = Broker::start_with(options);
     let mut good = broker.client();
