@@ -472,6 +472,20 @@ fn refuse_all(changes: &ConfigChanges, refusal: &MetadataError) -> Vec<Result<()
     changes.resources.iter().map(|_| Err(refusal.clone())).collect()
 }
 
+/// The records that give the partitions without an ISR their eligible leaders back. Nothing can be
+/// committed there, so these replicas are still complete, and no other replica could be elected.
+fn restore_elr(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> {
+    topic.partitions.iter().filter(|(_, it)| it.isr.is_empty()).map(|(index, partition)| {
+        MetadataRecord::PartitionChange(PartitionChangeRecord {
+            partition_id: *index,
+            topic_id: topic.id,
+            eligible_leader_replicas: Some(partition.elr.clone()),
+            last_known_elr: Some(partition.last_known_elr.clone()),
+            ..Default::default()
+        })
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -498,18 +512,4 @@ mod tests {
         assert_eq!(changed_list(&words, false, &text), "");
         assert_eq!(crate::metadata::config_value::Kind::List.normal(&text), text);
     }
-}
-
-/// The records that give the partitions without an ISR their eligible leaders back. Nothing can be
-/// committed there, so these replicas are still complete, and no other replica could be elected.
-fn restore_elr(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> {
-    topic.partitions.iter().filter(|(_, it)| it.isr.is_empty()).map(|(index, partition)| {
-        MetadataRecord::PartitionChange(PartitionChangeRecord {
-            partition_id: *index,
-            topic_id: topic.id,
-            eligible_leader_replicas: Some(partition.elr.clone()),
-            last_known_elr: Some(partition.last_known_elr.clone()),
-            ..Default::default()
-        })
-    })
 }
