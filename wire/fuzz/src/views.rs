@@ -1,5 +1,6 @@
 //! Compares the borrowed forms of Produce and Fetch with the owned forms.
 
+use ringlog_wire::DecodeError;
 use ringlog_wire::api::{Api, fetch, produce};
 
 /// Compares both forms of a request body.
@@ -20,13 +21,20 @@ pub fn response(api: &Api, version: i16, body: &[u8]) {
     }
 }
 
+/// A view accepts all that the owned form accepts, except a string that is not UTF-8. The owned
+/// form repairs such a string, and a view cannot.
+fn check_refusal(is_owned_valid: bool, refusal: Option<DecodeError>) {
+    let is_expected = !is_owned_valid || refusal == Some(DecodeError::NotUtf8);
+    assert!(is_expected, "the view refuses what the owned form accepts: {refusal:?}");
+}
+
 fn produce_request(version: i16, body: &[u8]) {
     use produce::*;
     let owned = ProduceRequest::decode(version, body);
     let view = RequestView::parse(version, body);
     // The owned form may need more memory than its allowance; the view needs none.
     let (Ok(owned), Ok(view)) = (&owned, &view) else {
-        return assert!(owned.is_err(), "the view takes what the owned form takes");
+        return check_refusal(owned.is_ok(), view.err());
     };
     let topic = |topic: TopicView<'_>| TopicProduceData {
         name: topic.name.to_owned(),
@@ -55,7 +63,7 @@ fn fetch_request(version: i16, body: &[u8]) {
     let owned = FetchRequest::decode(version, body);
     let view = RequestView::parse(version, body);
     let (Ok(owned), Ok(view)) = (&owned, &view) else {
-        return assert!(owned.is_err(), "the view takes what the owned form takes");
+        return check_refusal(owned.is_ok(), view.err());
     };
     assert_eq!(view.cluster_id(), owned.cluster_id.as_deref());
     assert_eq!(view.max_bytes(), owned.max_bytes);
@@ -82,7 +90,7 @@ fn produce_response(version: i16, body: &[u8]) {
     let owned = ProduceResponse::decode(version, body);
     let view = ResponseView::parse(version, body);
     let (Ok(owned), Ok(view)) = (&owned, &view) else {
-        return assert!(owned.is_err(), "the view takes what the owned form takes");
+        return check_refusal(owned.is_ok(), view.err());
     };
     assert_eq!(view.throttle_time_ms(), owned.throttle_time_ms);
     for (view, owned) in view.topics().zip(&owned.responses) {
@@ -98,7 +106,7 @@ fn fetch_response(version: i16, body: &[u8]) {
     let owned = FetchResponse::decode(version, body);
     let view = ResponseView::parse(version, body);
     let (Ok(owned), Ok(view)) = (&owned, &view) else {
-        return assert!(owned.is_err(), "the view takes what the owned form takes");
+        return check_refusal(owned.is_ok(), view.err());
     };
     assert_eq!((view.error_code(), view.session_id()), (owned.error_code, owned.session_id));
     for (view, owned) in view.topics().zip(&owned.responses) {
