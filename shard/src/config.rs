@@ -53,6 +53,9 @@ pub struct ShardConfig {
     /// The bytes of chunk memory per shard that may be registered with the ring, which saves the
     /// kernel from pinning pages for every write. 0 disables registration.
     pub registered_bytes_max: usize,
+    /// The threads for [`crate::Core::blocking_unordered`], for all shards together. They mostly
+    /// wait for flushes, and a file system completes concurrent flushes together.
+    pub unordered_helpers: usize,
 }
 
 impl Default for ShardConfig {
@@ -73,6 +76,7 @@ impl Default for ShardConfig {
             connections_max: 16_384,
             lane_messages: 1024,
             registered_bytes_max: 256 << 20,
+            unordered_helpers: 16,
         }
     }
 }

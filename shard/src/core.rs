@@ -32,6 +32,21 @@ const HEAD_BYTES: usize = 4 << 10;
 /// After this many receives without a landing, the connection returns to normal receives.
 const HEADS_MAX: u8 = 4;
 
+/// One end of a connection between two threads of this process. It has no address, so no other
+/// process can reach it. See [`Core::adopt`].
+#[derive(Debug)]
+pub struct Pipe(Socket);
+
+impl Pipe {
+    /// Both ends of a new connection.
+    ///
+    /// # Errors
+    /// The process has no file descriptors left.
+    pub fn pair() -> io::Result<[Pipe; 2]> {
+        Ok(Socket::pair()?.map(Pipe))
+    }
+}
+
 /// A listening socket of this shard.
 pub(crate) struct Listening {
     /// Its index in the configuration.
@@ -290,6 +305,13 @@ impl<M: Send + 'static> Core<M> {
         let fd = self.conns.get(conn).map(Conn::descriptor).expect("just inserted");
         self.ring.connect(Conns::key(conn), fd, to);
         Ok(conn)
+    }
+
+    /// Makes one end of a [`Pipe`] a connection of this shard. It is established at once.
+    pub fn adopt(&mut self, Pipe(socket): Pipe) -> ConnId {
+        let conn = self.conns.insert(Conn::new(socket, Phase::Open));
+        self.arm(conn);
+        conn
     }
 
     /// Writes whole blocks to a file; see [`crate::Service::disk_done`].

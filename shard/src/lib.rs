@@ -50,7 +50,7 @@ pub mod uring;
 use host_absent as host_glommio;
 
 pub use config::{Host, ShardConfig};
-pub use core::Core;
+pub use core::{Core, Pipe};
 pub use seam::is_planted;
 pub use service::{CloseReason, ConnId, Service, ShardId};
 pub use start::{Handle, Remote, StartError, run};

@@ -53,7 +53,7 @@ pub(crate) fn wall_ms() -> i64 {
     since.map_or(0, |since| since.as_millis() as i64)
 }
 
-/// A TCP socket, closed when dropped.
+/// A stream socket, closed when dropped.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Kernel(socket2::Socket),
@@ -69,6 +69,13 @@ impl Socket {
         let socket = socket2::Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
         socket.set_tcp_nodelay(true)?;
         Ok(Socket::Kernel(socket))
+    }
+
+    /// Two sockets that are connected to each other.
+    pub(crate) fn pair() -> io::Result<[Socket; 2]> {
+        simulated!(sim::Socket::pair().map(|pair| pair.map(Socket::Simulated)));
+        let (one, other) = socket2::Socket::pair(Domain::UNIX, Type::STREAM, None)?;
+        Ok([one, other].map(Socket::Kernel))
     }
 
     /// The descriptor that ring operations use.

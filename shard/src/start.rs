@@ -27,9 +27,6 @@ use crate::{host_bare, host_glommio};
 
 /// The listen backlog: how many connections may wait to be accepted on each listening socket.
 const LISTEN_BACKLOG: i32 = 1024;
-/// Threads for blocking jobs in any order, for all shards together. They mostly wait for flushes,
-/// and a file system completes concurrent flushes together.
-const HELPERS: usize = 16;
 /// How long to retry binding a port that is in use, and how often.
 const PREDECESSOR_WAIT_MAX: Duration = Duration::from_millis(500);
 const PREDECESSOR_LOOK: Duration = Duration::from_millis(5);
@@ -172,7 +169,8 @@ where
     let mailboxes = (0..config.shards).map(|_| Mailbox::new().map(Arc::new));
     let mailboxes: Arc<[_]> = mailboxes.collect::<Result<Vec<_>, _>>().map_err(first_shard)?.into();
     let make = Arc::new(make);
-    let helpers = Arc::new(Helper::start("ringlog-help", HELPERS).map_err(first_shard)?);
+    let helpers = Helper::start("ringlog-help", config.unordered_helpers.max(1));
+    let helpers = Arc::new(helpers.map_err(first_shard)?);
     let (told, reports) = channel();
     let (mut threads, mut gates) = (Vec::new(), Vec::new());
     for bus in bus::connect::<S::Message>(config.shards, config.lane_messages) {

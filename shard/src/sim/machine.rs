@@ -199,6 +199,16 @@ impl Machine {
         });
     }
 
+    /// The machine's present connections carry nothing for `span`, as if a firewall had forgotten
+    /// them. New connections work.
+    pub fn stall_connections(self, span: Duration) {
+        with(|world| {
+            for socket in world.open_sockets_of(self.ip()) {
+                world.stall(socket, after(span));
+            }
+        });
+    }
+
     /// Sets the wall clock `skew_ms` milliseconds ahead of the true time, or behind it if negative.
     pub fn set_clock_skew(self, skew_ms: i64) {
         self.change(|state| state.clock_skew_ms = skew_ms);

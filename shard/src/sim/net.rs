@@ -182,11 +182,22 @@ impl World {
         }
     }
 
-    /// Resets both ends of a connection. Data in flight is lost.
+    /// Resets both ends of a TCP connection. Data in flight is lost.
     pub(super) fn reset(&mut self, socket: SocketId) {
-        let Some(peer) = self.net.sockets[socket].peer else { return };
+        let SocketState { peer, address, .. } = self.net.sockets[socket];
+        let Some(peer) = peer.filter(|_| address.port() != 0) else { return };
         self.arrive(socket, Packet::Reset(libc::ECONNRESET));
         self.arrive(peer, Packet::Reset(libc::ECONNRESET));
+    }
+
+    /// Holds back all later packets of a TCP connection until `time`.
+    pub(super) fn stall(&mut self, socket: SocketId, time: Micros) {
+        let SocketState { peer, address, .. } = self.net.sockets[socket];
+        for end in peer.filter(|_| address.port() != 0).into_iter().flat_map(|peer| [socket, peer])
+        {
+            let last_arrival = &mut self.net.sockets[end].last_arrival;
+            *last_arrival = time.max(*last_arrival);
+        }
     }
 
     pub(super) fn open_sockets_of(&self, ip: IpAddr) -> Vec<SocketId> {
@@ -253,6 +264,18 @@ impl Socket {
             Ok(world.open_socket(current().ip()))
         });
         id.map(Socket)
+    }
+
+    /// Two connected sockets. They have port 0, because they are not on the network.
+    pub(crate) fn pair() -> io::Result<[Socket; 2]> {
+        let pair = [Socket::outgoing()?, Socket::outgoing()?];
+        with(|world| {
+            for (own, other) in [(pair[0].0, pair[1].0), (pair[1].0, pair[0].0)] {
+                world.net.sockets[own].peer = Some(other);
+                world.net.sockets[own].address.set_port(0);
+            }
+        });
+        Ok(pair)
     }
 
     /// Listens on `port` of the executing machine, or on a free port if it is 0.
