@@ -7,16 +7,15 @@ use std::process::ExitCode;
 
 use ringlog_shard::probe::{self, Level};
 
-use crate::clocks::Clocks;
 use crate::config::Config;
 use crate::serve::{self, Rehearsal};
 
 /// Prints every finding; fails if one of them would keep the broker from starting.
-pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
+pub fn run(config: &Config) -> ExitCode {
     // The broker raises its soft limit too, so only the hard one matters.
     probe::raise_open_files();
     let mut findings = probe::kernel();
-    let Rehearsal { refusals, warnings } = serve::rehearse(config, clocks);
+    let Rehearsal { refusals, warnings } = serve::rehearse(config);
     // The probe writes a file, so it stays out of a directory that is not this broker's to use.
     if refusals.is_empty() {
         findings.extend(probe::directory(&config.data_dir));

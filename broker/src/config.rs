@@ -79,9 +79,9 @@ pub struct Config {
     pub cluster_id: Option<String>,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// The cluster that this broker joins; `None` for a single node.
-    pub cluster: Option<cluster::ClusterConfig>,
-    /// Present if this node is one of that cluster's controllers.
+    /// How the broker reaches the rest of its cluster.
+    pub cluster: cluster::ClusterConfig,
+    /// Present if this node is one of the cluster's controllers, as a single node is.
     pub controller: Option<cluster::ControllerConfig>,
     /// False for a node that is only a controller. Such a node has no listeners and runs no shards.
     pub is_broker: bool,
@@ -222,7 +222,7 @@ pub fn cores_of_quota(text: &str) -> Option<usize> {
 /// The parts of the configuration that depend on the node's role.
 struct Membership {
     listeners: Vec<Listener>,
-    cluster: Option<cluster::ClusterConfig>,
+    cluster: cluster::ClusterConfig,
     controller: Option<cluster::ControllerConfig>,
     is_broker: bool,
     defaults: BrokerDefaults,
@@ -235,11 +235,12 @@ impl Membership {
         role: Role,
         report: &mut Report,
     ) -> Membership {
+        let is_single_node = matches!(role, Role::SingleNode);
         let (mut controllers, own) = match role {
-            Role::SingleNode => (None, None),
-            Role::Member(controllers) => (Some(controllers), None),
+            Role::SingleNode => (Vec::new(), None),
+            Role::Member(controllers) => (controllers, None),
             Role::Controller(own) => {
-                (Some(own.voters.values().chain(&own.bootstrap).cloned().collect()), Some(own))
+                (own.voters.values().chain(&own.bootstrap).cloned().collect(), Some(own))
             }
         };
         let is_broker = own.as_ref().is_none_or(|own| own.is_broker);
@@ -257,7 +258,7 @@ impl Membership {
         }
         // Without its own address among the voters, the problem has been reported already.
         let own = own.filter(|own| !own.is_from_flag || listed.is_some());
-        let controller =
+        let mut controller =
             own.and_then(|ControllerRole { voters, bootstrap, is_from_flag, .. }| {
                 let (listener, address, advertised) =
                     listeners::of_controller(sources, listed.as_ref(), report)?;
@@ -270,35 +271,72 @@ impl Membership {
                     );
                     report.problem(sources.origins.of("--listen"), why);
                 }
-                controllers
-                    .iter_mut()
-                    .filter(|it| !it.contains(&advertised))
-                    .for_each(|it| it.push(advertised.clone()));
                 let joins = defaults
                     .text("controller.quorum.auto.join.enable")
                     .eq_ignore_ascii_case("true");
                 let joins_voters = is_from_flag || joins;
                 Some(cluster::ControllerConfig {
                     listener,
-                    address,
+                    address: Some(address),
                     advertised,
                     voters,
                     bootstrap,
                     joins_voters,
                 })
             });
-        let cluster = cluster::resolve(sources, controllers, inter_broker, &mut defaults, report);
+        if is_single_node {
+            controller = listeners.first().map(|first| unlisted_controller(sources, first, report));
+        }
+        let own = controller.as_ref().map(|own| own.advertised.clone());
+        controllers.extend(own.filter(|own| !controllers.contains(own)));
+        cluster::resolve_replica_counts(sources, is_single_node, &mut defaults, report);
+        let cluster = cluster::resolve(sources, controllers, inter_broker, &defaults, report);
         Membership { listeners, cluster, controller, is_broker, defaults }
     }
 }
 
+/// The controller of a single node. The metadata log has to name an address for every voter. That
+/// is the controller listener of a Kafka configuration, so that Apache Kafka can take the directory
+/// back, and otherwise the address of the broker's `first` listener.
+fn unlisted_controller(
+    sources: &Sources,
+    first: &Listener,
+    report: &mut Report,
+) -> cluster::ControllerConfig {
+    if let Some(given) =
+        sources.option("--controller-listen", sources.flags.controller_listen.as_ref())
+    {
+        report.warn(
+            given.origin,
+            "has no effect on a single node. Give --voters to let other nodes join",
+        );
+    }
+    let configured = listeners::of_controller(sources, None, &mut Report::default());
+    let (listener, advertised) = configured
+        .map_or(("CONTROLLER".into(), first.advertised.clone()), |(name, _, at)| (name, at));
+    let (voters, bootstrap) = Default::default();
+    cluster::ControllerConfig {
+        listener,
+        address: None,
+        advertised,
+        voters,
+        bootstrap,
+        joins_voters: false,
+    }
+}
+
 impl Config {
+    /// Whether no other node can join this one, because its controller has no listener.
+    pub fn is_single_node(&self) -> bool {
+        self.controller.as_ref().is_some_and(|own| own.address.is_none())
+    }
+
     /// The kind of node that this is for its data directory.
     pub fn user(&self) -> User {
-        match (&self.controller, &self.cluster) {
-            (Some(_), _) => User::Controller,
-            (None, Some(_)) => User::Broker,
-            (None, None) => User::SingleNode,
+        match &self.controller {
+            None => User::Broker,
+            Some(_) if self.is_single_node() => User::SingleNode,
+            Some(_) => User::Controller,
         }
     }
 
@@ -380,7 +418,7 @@ impl Config {
     /// The settings of a log of `topic`.
     pub fn log_config(&self, sources: ConfigSources<'_>, topic: &str) -> LogConfig {
         let mut config = rules::log_config(sources, &self.defaults, topic);
-        if self.cluster.is_some() {
+        if !self.is_single_node() {
             // Other replicas rely on what this one has sent or acknowledged, also after `kill -9`.
             config.durability = config.durability.max(ringlog_storage::Durability::Written);
         }

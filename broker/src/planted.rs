@@ -17,7 +17,7 @@ pub enum Bug {
     DropRemoteWake,
     /// Aborted transactions that had to be read from an index file are left out of a fetch.
     IgnoreAbortedIndex,
-    /// The controller publishes and answers when its records are written, not yet flushed.
+    /// The controller commits records that are written, but not flushed.
     PublishEarly,
     /// A deleted topic's name is used again while the checkpoint files still have its log start.
     KeepDeletedCheckpoints,
@@ -33,7 +33,7 @@ pub enum Bug {
     CommitAbortedOffsets,
     /// Break 1: a fetch session drops the follower's last epoch, so no divergence is found.
     SessionForgetsEpoch,
-    /// Break 2: metadata of a version that is newer than a single node's is skipped.
+    /// Break 2: metadata of a version that is newer than Ringlog's controllers write is skipped.
     SkipNewMetadata,
     /// Break 3: a follower's fetch acknowledges records that it has not written yet.
     FetchAheadOfDisk,

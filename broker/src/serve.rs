@@ -1,10 +1,16 @@
 //! From a configuration to a serving broker, and to a clean stop: everything that happens before
 //! the shards run and after they have ended, on the main thread, blocking.
 //!
-//! The start: lock → classify and format the directory → fold the metadata log → lead in a new
-//! epoch (its records are on disk before anything is served) → open every partition's log, several
-//! at a time → run. The stop is Kafka's (`broker/KRAFT.md` A5): logs closed, the controller's last
-//! records, checkpoints, the marker last.
+//! A start has these steps:
+//!
+//! 1. Lock and inspect the data directory (`inspect`).
+//! 2. Start this node's controller, if it has one (`controller`).
+//! 3. Start the control thread, and wait until the broker is registered and fenced (`join`).
+//! 4. Open the log of every partition, several at a time, and run the shards. They serve clients
+//!    once the controller has unfenced the broker.
+//!
+//! The stop is Kafka's (`broker/KRAFT.md` A5): the logs are closed, the checkpoints are written,
+//! and the marker of a clean stop comes last.
 
 mod controller;
 mod inspect;
@@ -22,12 +28,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use ringlog_machines::cluster::admission;
-use ringlog_machines::controller::{Command, Controller, Settings};
 use ringlog_machines::datadir::{self, PRODUCER_HISTORIES, PartitionEnd, Root, Step};
 use ringlog_machines::metadata::topic_config::ConfigSources;
-use ringlog_machines::metadata::{Endpoint, Image, Node, placement};
+use ringlog_machines::metadata::{Image, placement};
 use ringlog_machines::partition::TopicPartition;
-use ringlog_shard::buf::Pool;
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::probe::{self, Level};
 use ringlog_shard::{ShardConfig, ShardId};
@@ -38,28 +42,23 @@ use ringlog_wire::Uuid;
 use ringlog_wire::records::PartitionChangeRecord;
 
 pub use self::controller::{ControllerServer, force_quorum};
-use self::inspect::{Contents, inspect, list, read_root};
+use self::inspect::{Contents, inspect, list};
 pub use self::join::{Joining, join};
 use self::progress::{CountingDisk, Progress};
 pub use self::rehearse::{Rehearsal, rehearse};
-use crate::api::topology;
 pub use crate::clocks::Clocks;
 use crate::config::{Config, FetchPath, Io, Listener};
 use crate::connections::{self, Connections};
 use crate::http::health::Survey;
 use crate::http::{self, Http};
 use crate::node::{
-    BlockingDisk, ClosedShard, Cluster, Control, ControllerStart, DeletedDirs, DiskSpace,
-    LogMemory, Message, NodeShard, OpenedLog, PoolMemory, Shared, Startup, append_batch, carry_out,
-    load_metadata, open_metadata_log, random_uuid,
+    BrokerMessage, ClosedLog, Cluster, Control, DeletedDirs, DiskSpace, Message, NodeShard,
+    OpenedLog, Shared, Startup, carry_out, random_uuid,
 };
 use crate::status::SharedStatus;
 
-/// Memory for the metadata log's records, beside that of the shards.
-const CONTROL_POOL_BYTES: usize = 32 << 20;
-
-/// File descriptors that are neither connections' nor segments': the HTTP port, and the files that
-/// helper threads open for a moment.
+/// File descriptors that are neither connections' nor segments': the HTTP port, the control and
+/// controller threads, and the files that helper threads open for a moment.
 const DESCRIPTORS_FIXED: u64 = 64;
 /// The descriptors reserved for each shard: its rings and wake-up descriptors. Each listener adds
 /// one.
@@ -84,31 +83,15 @@ pub struct Server {
     shared: Arc<Shared>,
     http: Option<Http>,
     status: Arc<SharedStatus>,
-    now_ms: fn() -> i64,
-    /// In a cluster.
-    control: Option<join::ControlHandle>,
-    _lock: Lock,
+    control: join::ControlHandle,
 }
 
-/// Starts serving. A broker that joins a cluster waits here until a controller has registered it.
+/// Starts serving. This waits until a controller has registered the broker, and its logs are open.
 ///
 /// # Errors
 /// One sentence: what is in the way, and what to do about it.
 pub fn start(config: Config, clocks: Clocks) -> Result<Server, String> {
-    if config.cluster.is_some() {
-        return join(config, clocks)?.wait();
-    }
-    let (starting, contents) = Starting::new(config, clocks)?;
-    let Starting { config, data, .. } = &starting;
-    let root = match contents {
-        Some(contents) => Ok(contents.root),
-        None => format(config, data, clocks).and_then(|()| read_root(data, config)),
-    };
-    let root = root.map_err(in_dir(config))?;
-    let (controller, image) =
-        start_controller(config, data, &root, clocks).map_err(in_dir(config))?;
-    run_steps(data, &root.steps).map_err(in_dir(config))?;
-    starting.serve(root, &image, Some(controller), None)
+    join(config, clocks)?.wait()
 }
 
 /// Attributes an error to the data directory.
@@ -132,7 +115,8 @@ struct Starting {
     data: DataDir,
     volume: Arc<Volume>,
     space: Arc<DiskSpace>,
-    lock: Lock,
+    /// Each thread that writes to the directory holds the lock until it has ended.
+    lock: Arc<Lock>,
 }
 
 impl Starting {
@@ -144,21 +128,20 @@ impl Starting {
         let data = create_directory(&config)?;
         let volume = data.volume().map(Arc::new).map_err(in_dir(&config))?;
         let (lock, contents) = take_directory(&data, &config)?;
-        let space = Arc::new(DiskSpace::new(data.clone()));
+        let (lock, space) = (Arc::new(lock), Arc::new(DiskSpace::new(data.clone())));
         space.release_if_short();
         Ok((Starting { config, clocks, begun, http, status, data, volume, space, lock }, contents))
     }
 
-    /// Opens the logs that `image` gives this node and runs the shards, with a `controller` of
-    /// their own or as part of a `cluster`.
+    /// Opens the logs that `image` gives this node and runs the shards.
     fn serve(
         self,
         mut root: Root,
         image: &Arc<Image>,
-        controller: Option<ControllerStart>,
-        cluster: Option<Arc<Cluster>>,
+        cluster: Arc<Cluster>,
+        control: join::ControlHandle,
     ) -> Result<Server, String> {
-        let Starting { mut config, clocks, begun, http, status, data, volume, space, lock } = self;
+        let Starting { mut config, clocks, begun, http, status, data, volume, space, .. } = self;
         admission::warnings(image, config.node_id).iter().for_each(|line| tracing::warn!("{line}"));
         let progress = Progress::new(&status, clocks);
         let deleted_dirs = Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space)));
@@ -189,29 +172,23 @@ impl Starting {
         });
         let mut startups: Vec<_> =
             logs.into_iter().map(|logs| Startup { logs, ..Startup::default() }).collect();
-        (startups[0].controller, startups[0].ends) = (controller, ends);
+        startups[0].ends = ends;
         let handle = run_shards(&shared, image, startups)?;
         for (address, listener) in handle.local_addrs().iter().zip(&shared.config.listeners) {
             let Listener { name, advertised, .. } = listener;
             tracing::info!(%address, name, %advertised, "listening");
         }
-        if let Some(cluster) = &shared.cluster {
-            let offline = Arc::clone(&shared.offline);
-            cluster.post(Control::Serve { shards: handle.remote(), offline, is_intact });
-        }
         if let Some(http) = &http {
             http.serve(handle.remote());
         }
-        log_serving(&shared.config, partitions, (clocks.now)() - begun);
-        Ok(Server {
-            handle,
-            shared,
-            http,
-            status,
-            now_ms: clocks.wall_ms,
-            control: None,
-            _lock: lock,
-        })
+        let (config, serving) = (shared.config.clone(), Arc::clone(&status));
+        let on_ready = Box::new(move || {
+            log_serving(&config, partitions, (clocks.now)() - begun);
+            serving.lock().has_served = true;
+        });
+        let (shards, offline) = (handle.remote(), Arc::clone(&shared.offline));
+        shared.cluster.post(Control::Serve { shards, offline, is_intact, on_ready });
+        Ok(Server { handle, shared, http, status, control })
     }
 }
 
@@ -262,115 +239,6 @@ fn take_directory(data: &DataDir, config: &Config) -> Result<(Lock, Option<Conte
         tracing::warn!(warning, "ignoring an unusable checkpoint file");
     }
     Ok((lock, contents))
-}
-
-fn node(config: &Config, directory: Uuid) -> Node {
-    let endpoints = topology::endpoints(config);
-    // A single node has no controller listener, and a controller without a broker has no other.
-    let (host, port) = endpoints.first().map(|it| (it.host.clone(), it.port)).unwrap_or_default();
-    Node {
-        id: config.node_id,
-        directory,
-        incarnation: random_uuid(),
-        controller_incarnation: random_uuid(),
-        controller_endpoint: Endpoint {
-            name: "CONTROLLER".into(),
-            host,
-            port,
-            security_protocol: 0,
-        },
-        endpoints,
-        rack: config.rack.clone(),
-    }
-}
-
-fn controller_settings(config: &Config) -> Settings {
-    Settings {
-        num_partitions: config.defaults.num_partitions,
-        replication_factor: config.defaults.default_replication_factor,
-        delete_topic_enable: config.defaults.delete_topic_enable,
-        statics: config.statics.clone(),
-    }
-}
-
-fn format(config: &Config, data: &DataDir, clocks: Clocks) -> Result<(), String> {
-    let mut identity = datadir::Identity::draw(&mut random_uuid);
-    identity.cluster_id = config.cluster_id.clone().unwrap_or(identity.cluster_id);
-    let node = node(config, identity.directory);
-    for step in datadir::format_steps((clocks.wall_ms)(), &node, &identity.cluster_id) {
-        carry_out(data, &step).map_err(|error| format!("cannot be formatted: {error}"))?;
-    }
-    tracing::info!(cluster_id = identity.cluster_id, "formatted a new data directory");
-    Ok(())
-}
-
-/// Folds the metadata log and leads it in a new epoch; what that writes is durable when this
-/// returns.
-fn start_controller(
-    config: &Config,
-    data: &DataDir,
-    root: &Root,
-    clocks: Clocks,
-) -> Result<(ControllerStart, Arc<Image>), String> {
-    let (mut log, fold, mut snapshots) = load_metadata(config, data, &root.cluster_id)?;
-    if let Some(refusal) = admission::unenforced_acls(fold.staged(), config.ignores_acls()) {
-        return Err(refusal);
-    }
-    let loaded_bytes = log.size_bytes();
-    let epoch = datadir::next_epoch(root.quorum_state.as_ref(), fold.staged().applied.epoch);
-    let step = datadir::quorum_state_step(config.node_id, epoch);
-    carry_out(data, &step).map_err(|error| format!("quorum-state: {error}"))?;
-    let settings = controller_settings(config);
-    let node = node(config, root.directory);
-    let now_ms = (clocks.wall_ms)();
-    let (mut controller, commands) = Controller::start(now_ms, node, settings, fold, epoch)
-        .map_err(|error| error.to_string())?;
-    let end = write_metadata(&mut log, now_ms, &commands)?;
-    close_metadata(data, log)?;
-    let image = controller
-        .committed(end)
-        .into_iter()
-        .find_map(|command| match command {
-            Command::Publish(delta) => Some(delta.new),
-            _ => None,
-        })
-        .ok_or("internal error: the controller published no initial metadata")?;
-    assert!(controller.is_serving(), "its registration is durable");
-    let clean = RecoveryHint { clean: true, ..RecoveryHint::default() };
-    let log = open_metadata_log(config, data, clean)?;
-    snapshots.appended(log.size_bytes().saturating_sub(loaded_bytes));
-    let pool = control_pool(0)?;
-    Ok((ControllerStart { controller, log, pool, snapshots }, image))
-}
-
-/// Memory for the metadata log, with room for `bytes` that are written at once.
-fn control_pool(bytes: usize) -> Result<Pool, String> {
-    Pool::new("metadata log", CONTROL_POOL_BYTES + bytes)
-        .map_err(|error| format!("no memory for the metadata log: {error}"))
-}
-
-/// Appends the batches of `commands`; says where the log ends then.
-fn write_metadata(
-    log: &mut Log<LogMemory>,
-    now_ms: i64,
-    commands: &[Command],
-) -> Result<i64, String> {
-    // A start and a stop have a record for each partition.
-    let bytes = commands.iter().map(|command| match command {
-        Command::Append(append) => append.batch.len(),
-        _ => 0,
-    });
-    let mut pool = control_pool(bytes.sum())?;
-    for command in commands {
-        if let Command::Append(append) = command {
-            append_batch(log, now_ms, &mut PoolMemory(&mut pool), append)?;
-        }
-    }
-    Ok(log.end_offset())
-}
-
-fn close_metadata(data: &DataDir, log: Log<LogMemory>) -> Result<(), String> {
-    log.close(&mut BlockingDisk(data.clone())).map_err(|error| format!("the metadata log: {error}"))
 }
 
 /// Opens the log of every partition of this node, by shard. Also says whether they have all that
@@ -573,16 +441,16 @@ fn run_shards(
 impl Server {
     /// Returns what does [`Server::stop`] on any thread.
     pub fn stopper(&self) -> Box<dyn Fn() + Send + Sync> {
-        let (shards, cluster) = (self.handle.remote(), self.shared.cluster.clone());
-        Box::new(move || match &cluster {
-            Some(cluster) => cluster.post(Control::Stop),
-            None => {
-                (0..shards.shards()).for_each(|it| shards.post(ShardId(it as u16), Message::Stop))
-            }
-        })
+        let cluster = Arc::clone(&self.shared.cluster);
+        Box::new(move || cluster.post(Control::Stop))
     }
 
-    /// Begins a clean stop, in a cluster with a controlled shutdown. [`Server::wait`] completes it.
+    /// Whether the broker has been unfenced, and so reads its clients' requests.
+    pub fn has_served(&self) -> bool {
+        self.status.lock().has_served
+    }
+
+    /// Begins a clean stop with a controlled shutdown. [`Server::wait`] completes it.
     pub fn stop(&self) {
         self.stopper()();
     }
@@ -590,7 +458,7 @@ impl Server {
     /// Has the controller write and publish a change of a partition, without waiting for it. No
     /// election rule is checked: this is how tests move leadership on a node that has no peers.
     pub fn change_partition(&self, change: PartitionChangeRecord) {
-        self.handle.post(ShardId(0), Message::ChangePartition(Box::new(change)));
+        self.shared.cluster.tell_own_controller(BrokerMessage::ChangePartition(Box::new(change)));
     }
 
     /// Where /metrics, /health and /ready are.
@@ -613,35 +481,24 @@ impl Server {
         self.handle.join().map_err(|error| format!("a shard ended: {error}"))?;
         let closed =
             std::mem::take(&mut *self.shared.closed.lock().expect("the shards have ended"));
-        let left = self.control.map_or(Ok(()), join::ControlHandle::join);
-        left.and(finish(&self.shared, closed, (self.now_ms)()))
+        // The lock must outlast the last write.
+        let _lock = self.control.lock();
+        self.control.join().and(finish(&self.shared, closed))
     }
 }
 
-fn finish(shared: &Shared, closed: Vec<ClosedShard>, now_ms: i64) -> Result<(), String> {
+/// Writes the checkpoints, and the marker of a clean stop if every shard has `closed` its logs.
+fn finish(shared: &Shared, closed: Vec<Vec<ClosedLog>>) -> Result<(), String> {
     let (mut ends, mut histories) = (Vec::new(), Vec::new());
     let mut clean = closed.len() == shared.config.shards;
-    let mut broker_epoch = shared.cluster.as_ref().map(|it| it.broker_epoch().unwrap_or(-1));
-    for shard in closed {
-        for log in shard.logs {
-            clean &= log.clean;
-            ends.push(log.end);
-            histories.extend(log.history.map(|(of, history)| (of.topic, of.index, history)));
-        }
-        if let Some((mut controller, mut log)) = shard.controller {
-            let commands = controller.stop(now_ms);
-            let end = write_metadata(&mut log, now_ms, &commands)?;
-            close_metadata(&shared.data, log)?;
-            for command in controller.committed(end) {
-                if let Command::Stopped(epoch) = command {
-                    broker_epoch = Some(epoch);
-                }
-            }
-        }
+    for log in closed.into_iter().flatten() {
+        clean &= log.clean;
+        ends.push(log.end);
+        histories.extend(log.history.map(|(of, history)| (of.topic, of.index, history)));
     }
-    clean &= broker_epoch.is_some();
+    let broker_epoch = shared.cluster.broker_epoch().unwrap_or(-1);
     let histories = Step::Replace(PRODUCER_HISTORIES.into(), history::encode(&histories));
-    let plan = datadir::stop_plan(&ends, histories, broker_epoch.filter(|_| clean));
+    let plan = datadir::stop_plan(&ends, histories, clean.then_some(broker_epoch));
     for step in plan.before_close.iter().chain(&plan.after_close) {
         carry_out(&shared.data, step).map_err(|error| format!("{step:?}: {error}"))?;
     }

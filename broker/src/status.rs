@@ -23,7 +23,7 @@ pub struct OpeningProgress {
     pub bytes_read: u64,
 }
 
-/// The state of this node's controller, in a cluster.
+/// The state of this node's controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerStatus {
     /// Whether the controller runs, and the process has no broker.
@@ -48,6 +48,12 @@ pub struct ControllerStatus {
     pub fenced_brokers: usize,
     /// The number of partitions that have no leader.
     pub offline_partitions: usize,
+    /// The number of topics.
+    pub topics: usize,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// The size of the newest snapshot of the metadata, in bytes.
+    pub snapshot_bytes: usize,
     /// What is wrong, and what to do about it.
     pub problem: Option<String>,
 }
@@ -55,12 +61,22 @@ pub struct ControllerStatus {
 /// The state of the process at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProcessStatus {
-    /// Present while a member of a cluster has no active controller.
+    /// Present while the broker has no active controller.
     pub controller_outage: Option<ControllerOutage>,
-    /// Present if this node is one of a cluster's controllers.
+    /// Present if this node has a controller, as a single node does.
     pub controller: Option<ControllerStatus>,
     /// All zero until the broker begins to open its logs.
     pub opening: OpeningProgress,
+    /// Whether the broker has been unfenced since its start, and so reads its clients' requests.
+    pub has_served: bool,
+}
+
+impl ProcessStatus {
+    /// Why this node's controller has stopped, if it is the only voter. Only a restart brings an
+    /// active controller back then.
+    pub fn final_failure(&self) -> Option<&str> {
+        self.controller.as_ref().filter(|it| it.has_failed && it.voters <= 1)?.problem.as_deref()
+    }
 }
 
 /// The current [`ProcessStatus`], shared by all threads. It is never locked on the data path.

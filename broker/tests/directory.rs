@@ -49,10 +49,10 @@ fn directories_of_others_are_refused_untouched() {
     let cases: [(Files, &[&str]); 5] = [
         (&[("holiday.txt", "photos")], &["holiday.txt", "Nothing was touched"]),
         (&[("t-0/00000000000000000000.log", "")], &["t-0", "Nothing was touched"]),
-        (&[("meta.properties", kafka)], &["Apache Kafka", "Nothing was touched"]),
+        (&[("meta.properties", kafka)], &["Apache broker", "Nothing was touched"]),
         (
             &[("meta.properties", kafka), ("t-0/00000000000000000000.log", ""), (".lock", "")],
-            &["Apache Kafka", "--data-dir"],
+            &["Apache broker", "--config"],
         ),
         (&[("ringlog.properties", "format.version=99\nstate=ready\n")], &["99", "version"]),
     ];
@@ -227,7 +227,7 @@ fn a_clean_stop_leaves_what_kafka_understands() {
     for (name, size) in dir.files() {
         let known = match name.split_once('/') {
             None => root.contains(&name.as_str()),
-            Some(("__cluster_metadata-0", "quorum-state")) => true,
+            Some(("__cluster_metadata-0", "quorum-state" | "ringlog.flushed")) => true,
             Some((_, file)) => {
                 partition.contains(&file) || endings.iter().any(|end| file.ends_with(end))
             }

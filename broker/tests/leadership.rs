@@ -1,5 +1,6 @@
 //! A running node loses and regains leadership through records in its metadata log. The other
-//! replica, node [`OTHER`], exists only in the metadata and never fetches.
+//! replica, node [`OTHER`], exists only in the partitions' metadata and never fetches. The
+//! controller takes it out of every ISR whenever the real broker stops or starts.
 #![allow(clippy::disallowed_methods, reason = "the test looks at segment files from outside")]
 
 use ringlog_wire::ErrorCode;
@@ -24,8 +25,12 @@ const LATEST: i64 = -1;
 
 /// Starts a broker with 2 shards. Returns it, its node id, and a topic with 1 record per shard.
 fn start() -> (Broker, i32, Topic) {
-    // Use a long commit timeout, so that only the test ends a wait for the other replica.
-    let set = vec!["offsets.topic.num.partitions=1", "offsets.commit.timeout.ms=600000"];
+    // Use long timeouts, so that only the test ends a wait for the other replica.
+    let set = vec![
+        "offsets.topic.num.partitions=1",
+        "offsets.commit.timeout.ms=600000",
+        "replica.lag.time.max.ms=600000",
+    ];
     let broker = Broker::start_with(Options { set, ..Options::two_shards() });
     let (own, topic) = (broker.config.node_id, broker.client().create("t", 2));
     broker.client().append_to_all(&topic, 0..2, &batch(&[b"first"]));
@@ -63,7 +68,9 @@ fn assert_refuses(broker: &Broker, topic: &Topic) {
     let mut client = broker.client();
     for index in 0..2 {
         assert_eq!(client.produce(topic, index, batch(&[b"refused"])).error_code, NOT_LEADER);
-        assert_eq!(client.fetch(topic, index, 0).error_code, NOT_LEADER);
+        // From version 11 on, consumers may read from a follower (KIP-392).
+        let fetch = fetch_request(topic, &[(index, 0)]);
+        assert_eq!(client.fetch_as(10, &fetch).error_code, NOT_LEADER);
         assert_eq!(client.offset_as(7, topic, index, LATEST).error_code, NOT_LEADER);
         let partitions = vec![DeleteRecordsPartition { partition_index: index, offset: 1 }];
         let topics = vec![DeleteRecordsTopic { name: topic.name.clone(), partitions }];
@@ -78,6 +85,7 @@ fn a_follower_refuses_clients_also_after_a_restart_until_it_is_elected() {
     let (broker, own, topic) = start();
     assign(&broker, "t", &[own, OTHER], &[OTHER, own]);
     assert_refuses(&broker, &topic);
+    assign(&broker, "t", &[own, OTHER], &[OTHER]);
     let broker = broker.restart();
     assert_refuses(&broker, &topic);
     assign(&broker, "t", &[own, OTHER], &[own]);
@@ -108,18 +116,23 @@ fn waiting_requests_are_answered_when_leadership_is_lost() {
 }
 
 #[test]
-fn a_restart_keeps_the_isr_and_the_high_watermark() {
+fn a_restart_keeps_the_high_watermark() {
     let (broker, own, topic) = start();
+    crate::configs::set(
+        &mut broker.client(),
+        crate::compaction::TOPIC,
+        "t",
+        &["min.insync.replicas=2"],
+    );
     assign(&broker, "t", &[own, OTHER], &[own, OTHER]);
     let acks_1 = broker.client().produce_as(10, 1, &topic, 0, batch(&[b"only here"]));
     assert_eq!(acks_1.base_offset, 1);
     let broker = broker.restart();
-    assert_eq!(describe(&broker, "t").partitions[0].isr_nodes, [own, OTHER]);
     assert_eq!(broker.client().fetch(&topic, 0, 0).high_watermark, 1);
     let search = |time| broker.client().offset_as(7, &topic, 0, time).error_code;
     assert_eq!(search(0), ErrorCode::None, "found below a stale high watermark");
     assert_eq!([search(i64::MAX), search(LATEST)], [ErrorCode::OffsetNotAvailable; 2]);
-    assign(&broker, "t", &[own, OTHER], &[own]);
+    assign(&broker, "t", &[own], &[own]);
     assert_eq!(broker.client().fetch(&topic, 0, 0).high_watermark, 2);
 }
 

@@ -66,7 +66,7 @@ fn a_trimmed_log_starts_from_its_snapshot_and_not_without_it() {
     let dir = broker.stop();
     damage_newest_snapshot(&dir);
     let refusal = Broker::refusal(dir.path());
-    assert!(refusal.contains("no intact snapshot"), "{refusal}");
+    assert!(refusal.contains(".checkpoint is damaged"), "{refusal}");
 }
 
 #[test]
@@ -99,9 +99,33 @@ fn a_log_with_damage_in_flushed_records_is_refused_and_not_cut() {
 }
 
 #[test]
-fn a_snapshot_that_is_ahead_of_the_log_replaces_it() {
+fn a_snapshot_that_is_ahead_of_the_log_replaces_it_unless_later_records_were_flushed() {
     let (broker, topic) = snapshotted(KEEP_ALL);
     let dir = broker.stop();
     files(&dir, "log").iter().for_each(|path| fs::remove_file(path).unwrap());
+    assert!(Broker::refusal(dir.path()).contains("lacks records that were flushed"));
+    fs::remove_file(dir.path().join(METADATA).join("ringlog.flushed")).unwrap();
     start_with_topic(dir, &topic).restart();
+}
+
+/// Before a single node had a quorum, it preallocated the segments of its metadata log, and noted
+/// how far they were flushed only in the names of producer snapshots.
+#[test]
+fn the_metadata_log_of_an_older_single_node_opens_unless_it_is_damaged() {
+    let (broker, topic) = snapshotted(KEEP_ALL);
+    let dir = broker.stop();
+    let metadata = dir.path().join(METADATA);
+    fs::remove_file(metadata.join("ringlog.flushed")).unwrap();
+    fs::remove_file(files(&dir, "checkpoint").pop().unwrap()).unwrap();
+    let segments = files(&dir, "log");
+    let first_size = fs::metadata(&segments[0]).unwrap().len();
+    for path in &segments {
+        fs::File::options().write(true).open(path).unwrap().set_len(1 << 20).unwrap();
+    }
+    let ahead = metadata.join(format!("{:020}.snapshot", 9999));
+    fs::write(&ahead, []).unwrap();
+    assert!(Broker::refusal(dir.path()).contains("is damaged"));
+    fs::remove_file(ahead).unwrap();
+    let _broker = start_with_topic(dir, &topic);
+    assert_eq!(fs::metadata(&segments[0]).unwrap().len(), first_size);
 }

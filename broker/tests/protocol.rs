@@ -3,7 +3,7 @@
 
 use crate::common::client::{Topic, fetch_request, offsets_request, produce_request};
 use crate::common::records::{self, batch, batch_at, idempotent};
-use crate::common::{Broker, Client, Options};
+use crate::common::{Broker, Client, Options, eventually};
 use ringlog_wire::ErrorCode::{
     CoordinatorNotAvailable, CorruptMessage, InvalidConfig, InvalidPartitions,
     InvalidProducerEpoch, InvalidRecord, InvalidReplicationFactor, InvalidRequest,
@@ -684,8 +684,12 @@ fn producer_id(
         transaction_timeout_ms: 1000,
         ..InitProducerIdRequest::default()
     };
-    let response: InitProducerIdResponse = client.call(&init_producer_id::API, version, &request);
-    (response.error_code, response.producer_id, response.producer_epoch)
+    // A client retries while the broker waits for a block of ids from the controller.
+    eventually("a producer id", || {
+        let it: InitProducerIdResponse = client.call(&init_producer_id::API, version, &request);
+        let is_waiting = it.error_code == ErrorCode::CoordinatorLoadInProgress;
+        (!is_waiting).then_some((it.error_code, it.producer_id, it.producer_epoch))
+    })
 }
 
 #[test]

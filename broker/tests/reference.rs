@@ -266,11 +266,11 @@ fn the_page_of_apis_is_current() {
     let intro = "# Supported APIs\n\nRinglog answers these requests of the Kafka protocol. It \
                  closes the connection on any other request or version, except that it answers \
                  every version of ApiVersions. The APIs for ACLs, SASL, delegation tokens and \
-                 quotas answer only as far as a broker without these features can.\n\nA broker in \
-                 a cluster forwards some requests to the controller. A single node answers all of \
-                 them itself.\n";
+                 quotas answer only as far as a broker without these features can.\n\nA broker \
+                 forwards some requests to the active controller. On a single node, that \
+                 controller runs in the same process.\n";
     let served = TABLE.iter().filter(|row| row.is_served_by(ListenerKind::Broker));
-    let table = table(["Key", "API", "Versions", "Forwarded in a cluster"], served.map(api_row));
+    let table = table(["Key", "API", "Versions", "Forwarded"], served.map(api_row));
     let controllers = "\n## The controller listener\n\nA controller of a cluster answers these \
                        requests from brokers, from other controllers, and from tools that are run \
                        with `--bootstrap-controller`.\n";

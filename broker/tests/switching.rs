@@ -61,9 +61,10 @@ fn what_a_broker_cannot_take_over_is_refused_untouched() {
         r#"{"leaderId":1,"leaderEpoch":3,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","#
             .to_string() + r#""data_version":1}"#,
     );
+    // KAFKA-16082: the metadata may call this replica current although it was never renamed.
     let future = ("orders-1.0123456789abcdef0123456789abcdef-future/partition.metadata", "");
     for (further_file, flags, words) in [
-        (SEGMENT, "", "Apache Kafka wrote this data directory"),
+        (SEGMENT, "", "--config server.properties"),
         (SEGMENT, JOIN, "--config server.properties"),
         (SEGMENT, "--join 127.0.0.1:1 --set log.retention.bytes=9", "--config server.properties"),
         (SEGMENT, "--join 127.0.0.1:1 --node-id 2", "belongs to node.id 1"),
@@ -103,5 +104,20 @@ fn check_reads_a_single_nodes_metadata_without_changing_it() {
     let mut damaged = before[log].clone();
     damaged[100] ^= 1;
     fs::write(dir.path().join(log), damaged).expect("a file");
-    assert_refused_untouched(&dir, "", "__cluster_metadata-0 is damaged");
+    assert_refused_untouched(&dir, "", "00000000000000000000.log is damaged");
+}
+
+#[test]
+fn a_single_node_takes_over_no_directory_that_needs_other_nodes() {
+    let flags = "--set log.retention.hours=168";
+    let dir = Dir::fresh();
+    write(&dir, &[META, MARKER, SEGMENT, (".lock", "")]);
+    assert_refused_untouched(&dir, flags, "If this is a broker of a cluster, start it with --join");
+
+    let voters = r#"{"clusterId":"","leaderId":2,"leaderEpoch":3,"votedId":-1,"appliedOffset":0,"#
+        .to_string()
+        + r#""currentVoters":[{"voterId":1},{"voterId":2},{"voterId":3}],"data_version":0}"#;
+    let dir = Dir::fresh();
+    write(&dir, &[META, (".lock", ""), ("__cluster_metadata-0/quorum-state", &voters)]);
+    assert_refused_untouched(&dir, flags, "a cluster with other nodes ([2, 3])");
 }

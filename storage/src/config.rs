@@ -89,9 +89,6 @@ pub struct LogConfig {
     pub allocate_first_bytes: u64,
     /// When a batch counts as durable.
     pub durability: Durability,
-    /// If set, opening fails instead of truncating when records that are known to have been flushed
-    /// are damaged. The metadata log sets this, because a partial copy of it is worse than none.
-    pub refuses_loss: bool,
     /// The maximum number of writes in flight for one segment.
     pub inflight_writes_max: usize,
     /// The maximum size of one write, in bytes.
@@ -136,7 +133,6 @@ impl Default for LogConfig {
             allocate_bytes: 64 << 20,
             allocate_first_bytes: 64 << 10,
             durability: Durability::Written,
-            refuses_loss: false,
             inflight_writes_max: 4,
             write_bytes_max: 1 << 20,
             gather_bytes: 256 << 10,

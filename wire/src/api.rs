@@ -141,12 +141,15 @@ pub const API_LIST: &[Api] = &[
     update_features::API,
     describe_cluster::API,
     describe_producers::API,
+    unregister_broker::API,
     describe_transactions::API,
     list_transactions::API,
     consumer_group_heartbeat::API,
     consumer_group_describe::API,
     list_config_resources::API,
     describe_topic_partitions::API,
+    add_raft_voter::API,
+    remove_raft_voter::API,
 ];
 
 /// The API with this key, if it is served.

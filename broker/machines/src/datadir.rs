@@ -39,10 +39,7 @@ pub use member::{
     controller_format_steps, controller_steps, founding_step, member_format_steps,
     promised_directory,
 };
-pub use start::{
-    Found, LivePartition, OwnedFiles, Placement, Root, next_epoch, open, place, quorum_state_step,
-    removed_topics,
-};
+pub use start::{Found, LivePartition, OwnedFiles, Placement, Root, open, place, removed_topics};
 pub use stop::{PartitionEnd, StopPlan, checkpoint_steps, delete_dir, stop_plan, stray_dir};
 
 /// The file that marks a data directory as Ringlog's. Kafka ignores it.
@@ -136,8 +133,8 @@ pub enum DataDirError {
     Member,
     /// The directory belongs to a single node, but this broker joins a cluster.
     SingleNode,
-    /// Apache Kafka formatted the directory, and this is a single node.
-    Kafka,
+    /// The metadata log names other nodes, but this is a single node.
+    OtherNodes(Vec<i32>),
     /// A broker that ran with ZooKeeper formatted it.
     ZooKeeper,
     /// It belongs to a controller, but this node is none.
@@ -203,12 +200,11 @@ impl DataDirError {
             DataDirError::SingleNode => "the data directory belongs to a single node, which is a \
                 cluster of its own: start without --join, or give --voters to let it grow"
                 .into(),
-            DataDirError::Kafka => {
-                "Apache Kafka wrote this data directory (it has a meta.properties \
-                and no ringlog.properties). Take a broker's over with --join, and a controller's \
-                with --voters, or choose another --data-dir"
-                    .into()
-            }
+            DataDirError::OtherNodes(ids) => format!(
+                "the data directory belongs to a cluster with other nodes ({ids:?}), which cannot \
+                 reach a single node. Take a broker's directory over with --join, and a \
+                 controller's with --voters, or choose another --data-dir"
+            ),
             DataDirError::ZooKeeper => "the data directory belongs to a broker that ran with \
                 ZooKeeper (its meta.properties has version 0). Migrate the cluster to KRaft first"
                 .into(),
@@ -259,16 +255,15 @@ impl DataDirError {
 impl std::error::Error for DataDirError {}
 
 /// Classifies a data directory. `ours` is the content of [`RINGLOG_PROPERTIES`], if that file
-/// exists. A node of a cluster also accepts a directory of Apache Kafka, and a controller accepts
-/// the directory of a single node or of a broker.
+/// exists. Every node accepts a directory of Apache Kafka here, and a controller also accepts the
+/// directory of a single node or of a broker.
 ///
 /// # Errors
 /// The directory must not be used or modified.
 pub fn classify(entries: &[Entry], ours: Option<&[u8]>, user: User) -> Result<Kind, DataDirError> {
-    let joins = user != User::SingleNode;
     let Some(ours) = ours else {
         if has(entries, META_PROPERTIES) {
-            return if joins { Ok(Kind::Ours) } else { Err(DataDirError::Kafka) };
+            return Ok(Kind::Ours);
         }
         let first_write = format!("{RINGLOG_PROPERTIES}{TMP_SUFFIX}");
         let names = unexpected_entries(entries, &[LOCK, LOST_AND_FOUND, &first_write]);

@@ -2,118 +2,144 @@
 //! from v2 and v1 respectively; the versions differ in nothing else.
 //!
 //! AlterConfigs replaces all the settings of a resource, and IncrementalAlterConfigs changes some.
-//! The controller decides ([`ringlog_machines::controller`]). The response is sent once every shard
-//! has applied the new settings.
+//! As in Kafka, the broker checks the resources that concern brokers, and forwards those that it
+//! has not refused. The controller decides on them ([`ringlog_machines::controller`]).
 
-use ringlog_machines::controller::Reply;
+use std::collections::HashMap;
+
 use ringlog_machines::controller::alter::{
-    ConfigChanges, Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding,
+    Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding, check_repetitions,
 };
-use ringlog_machines::controller::request::ControllerRequest;
+use ringlog_machines::metadata::MetadataError;
 use ringlog_machines::metadata::image::RESOURCE_BROKER;
-use ringlog_wire::api::alter_configs::AlterConfigsRequest;
-use ringlog_wire::api::incremental_alter_configs::IncrementalAlterConfigsRequest;
+use ringlog_wire::api::alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
+use ringlog_wire::api::incremental_alter_configs::{
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
 use ringlog_wire::error::ErrorCode;
+use ringlog_wire::message::Message;
 
 use super::config_results::{Resource, reply};
-use super::outcome::{ControllerCall, error_of};
 use super::{Outcome, Request, World, broker_loggers, forward};
 
-/// Passes an AlterConfigs request to the controller.
-pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match AlterConfigsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
-    let elements = view.resources.iter().map(|resource| 1 + resource.configs.len()).sum();
-    let Some(bytes) = request.bytes_with(elements) else {
-        return Outcome::too_many_elements(request.api);
-    };
-    let mut ask =
-        ConfigChanges { replace: true, validate_only: view.validate_only, ..Default::default() };
-    let mut named = Vec::with_capacity(view.resources.len());
-    for resource in view.resources {
-        let configs = resource.configs.into_iter();
-        let changes = configs.map(|config| (config.name, Op::Set, config.value)).collect();
-        ask.resources.push(ResourceChange {
-            kind: resource.resource_type,
-            name: name_inside(world, resource.resource_type, &resource.resource_name),
-            changes,
-        });
-        named.push((resource.resource_type, resource.resource_name));
-    }
-    pass_on(world, request, ask, named, bytes)
+/// The result for each resource, by its type and its name in the metadata log.
+type Results = HashMap<Resource, Result<(), MetadataError>>;
+
+/// The resources of a request, after the broker's checks.
+struct Checked {
+    /// Each resource as the client has named it, with its name in the log or its refusal.
+    resources: Vec<(Resource, Result<String, MetadataError>)>,
 }
 
-/// Passes an IncrementalAlterConfigs request to the controller.
-pub fn change(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match IncrementalAlterConfigsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
-    let elements = view.resources.iter().map(|resource| 1 + resource.configs.len()).sum();
-    let Some(bytes) = request.bytes_with(elements) else {
-        return Outcome::too_many_elements(request.api);
-    };
-    let mut ask = ConfigChanges { validate_only: view.validate_only, ..Default::default() };
-    let mut named = Vec::with_capacity(view.resources.len());
-    for resource in view.resources {
-        let changes = resource
-            .configs
-            .into_iter()
-            .map(|config| (config.name, Op::from_code(config.config_operation), config.value));
-        ask.resources.push(ResourceChange {
-            kind: resource.resource_type,
-            name: name_inside(world, resource.resource_type, &resource.resource_name),
-            changes: changes.collect(),
-        });
-        named.push((resource.resource_type, resource.resource_name));
-    }
-    pass_on(world, request, ask, named, bytes)
-}
-
-fn pass_on(
-    world: &World,
-    request: &Request<'_>,
-    changes: ConfigChanges,
-    named: Vec<Resource>,
-    bytes: usize,
-) -> Outcome {
-    let to = request.reply_to();
-    if let [resource] = &changes.resources[..]
-        && resource.kind == RESOURCE_BROKER_LOGGER
-        && !changes.replace
-    {
-        let result = broker_loggers::alter(resource, changes.validate_only);
-        return Outcome::Reply(reply(to, named.into_iter().zip([result])));
-    }
-    if world.config.cluster.is_some() {
-        let results: Vec<_> = changes.resources.iter().map(check_before_forwarding).collect();
-        if results.iter().all(Result::is_ok) {
-            return forward::handle(request);
-        }
-        // A request is forwarded whole or not at all.
-        let text = "Not changed, because another resource of the request is invalid.";
-        let skipped = |()| Err((ErrorCode::InvalidRequest, text.to_string()));
-        let results = results.into_iter().map(|result| result.and_then(skipped));
-        return Outcome::Reply(reply(to, named.into_iter().zip(results)));
-    }
-    let respond = Box::new(move |_: &World, answer| {
-        let results = match answer {
-            Ok(Reply::AlterConfigs(results)) => results,
-            other => {
-                let code = error_of(other);
-                vec![Err((code, code.name().to_string())); named.len()]
-            }
+impl Checked {
+    fn new(named: impl Iterator<Item = Resource>, changes: &[ResourceChange]) -> Checked {
+        let check = |(change, once): (&ResourceChange, Result<(), MetadataError>)| {
+            once.and_then(|()| check_before_forwarding(change))?;
+            Ok(change.name.clone().expect("a resource with an invalid name is refused"))
         };
-        assert!(named.len() == results.len(), "a result for each resource");
-        reply(to, named.into_iter().zip(results))
+        Checked {
+            resources: named
+                .zip(changes.iter().zip(check_repetitions(changes)).map(check))
+                .collect(),
+        }
+    }
+
+    /// Removes the refused resources from the request's `list`. `name` finds a resource's name.
+    fn keep_accepted<R>(&self, list: &mut Vec<R>, name: fn(&mut R) -> &mut String) {
+        let mut verdicts = self.resources.iter().map(|(_, verdict)| verdict);
+        list.retain_mut(|resource| {
+            let accepted = verdicts.next().and_then(|it| it.as_ref().ok());
+            accepted.map(|accepted| name(resource).clone_from(accepted)).is_some()
+        });
+    }
+
+    /// Forwards `body` unless all resources are refused, and merges the results.
+    fn forward<R: Message + 'static>(
+        self,
+        request: &Request<'_>,
+        body: &impl Message,
+        results_of: fn(R) -> Results,
+    ) -> Outcome {
+        let to = request.reply_to();
+        let is_needed = self.resources.iter().any(|(_, verdict)| verdict.is_ok());
+        let respond = move |results: Result<Results, MetadataError>| {
+            let merge = |((kind, given), verdict): (Resource, Result<String, MetadataError>)| {
+                let result = verdict.and_then(|name| {
+                    let found = results.as_ref().map_err(Clone::clone)?.get(&(kind, name));
+                    let text = "The controller has given no result for this resource.";
+                    found.cloned().unwrap_or(Err((ErrorCode::UnknownServerError, text.into())))
+                });
+                ((kind, given), result)
+            };
+            reply(to, self.resources.into_iter().map(merge))
+        };
+        if !is_needed {
+            return Outcome::Reply(respond(Ok(Results::new())));
+        }
+        let api = (request.api, request.version);
+        forward::call(request, api, body, move |_, response| respond(response.map(results_of)))
+    }
+}
+
+fn result_of(code: ErrorCode, message: Option<String>) -> Result<(), MetadataError> {
+    if code.is_none() { Ok(()) } else { Err((code, message.unwrap_or_default())) }
+}
+
+/// Answers an AlterConfigs request.
+pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
+    let mut body: AlterConfigsRequest = match read(request) {
+        Ok(body) => body,
+        Err(why) => return Outcome::Close(why),
+    };
+    let changes = body.resources.iter().map(|it| ResourceChange {
+        kind: it.resource_type,
+        name: name_inside(world, it.resource_type, &it.resource_name),
+        changes: it.configs.iter().map(|it| (it.name.clone(), Op::Set, it.value.clone())).collect(),
     });
-    Outcome::CallController(ControllerCall {
-        subrequest: ControllerRequest::AlterConfigs(changes),
-        bytes,
-        respond,
+    let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
+    let checked = Checked::new(named, &changes.collect::<Vec<_>>());
+    checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
+    checked.forward(request, &body, |response: AlterConfigsResponse| {
+        let results = response.responses.into_iter().map(|it| {
+            ((it.resource_type, it.resource_name), result_of(it.error_code, it.error_message))
+        });
+        results.collect()
     })
+}
+
+/// Answers an IncrementalAlterConfigs request.
+pub fn change(world: &World, request: &Request<'_>) -> Outcome {
+    let mut body: IncrementalAlterConfigsRequest = match read(request) {
+        Ok(body) => body,
+        Err(why) => return Outcome::Close(why),
+    };
+    let changes = body.resources.iter().map(|resource| {
+        let changes = resource.configs.iter();
+        let changes = changes
+            .map(|it| (it.name.clone(), Op::from_code(it.config_operation), it.value.clone()));
+        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        ResourceChange { kind, name: name_inside(world, kind, name), changes: changes.collect() }
+    });
+    let changes: Vec<_> = changes.collect();
+    let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
+    if let [loggers @ ResourceChange { kind: RESOURCE_BROKER_LOGGER, .. }] = &changes[..] {
+        let result = broker_loggers::alter(loggers, body.validate_only);
+        return Outcome::Reply(reply(request.reply_to(), named.zip([result])));
+    }
+    let checked = Checked::new(named, &changes);
+    checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
+    checked.forward(request, &body, |response: IncrementalAlterConfigsResponse| {
+        let results = response.responses.into_iter().map(|it| {
+            ((it.resource_type, it.resource_name), result_of(it.error_code, it.error_message))
+        });
+        results.collect()
+    })
+}
+
+/// Decodes a request. The error says why its connection has to be closed.
+fn read<Q: Message>(request: &Request<'_>) -> Result<Q, String> {
+    forward::check_size(request)?;
+    Q::read(request.version, request.body).map_err(|error| error.to_string())
 }
 
 /// The name under which a resource is stored in the metadata log, or the reason why the name is

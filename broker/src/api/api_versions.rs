@@ -22,9 +22,9 @@ pub fn handle(
     request: &Request<'_>,
     served: impl Iterator<Item = &'static Api>,
 ) -> Outcome {
-    let supported = match world.config.cluster {
-        Some(_) => features::supported_as_broker(),
-        None => features::supported(),
+    let supported = match world.config.controller {
+        Some(_) => features::supported(),
+        None => features::supported_as_broker(),
     };
     request.answer(|view| respond(&world.image, supported, (request, view), served))
 }

@@ -2,7 +2,8 @@
 //!
 //! The levels belong to the process, so no controller is asked.
 
-use ringlog_machines::controller::alter::{Change, MetadataError, Op, ResourceChange, check_form};
+use ringlog_machines::controller::alter::{Change, Op, ResourceChange, check_form};
+use ringlog_machines::metadata::MetadataError;
 use ringlog_wire::error::ErrorCode;
 use tracing::level_filters::LevelFilter;
 

@@ -1,8 +1,8 @@
 //! DescribeClientQuotas · key 48, AlterClientQuotas · key 49 · v0–1 (KIP-546)
 //!
 //! Quotas are not enforced, so setting a quota is refused and no entity ever has one. Listing and
-//! removing quotas get the responses of a Kafka broker without quotas. In a cluster, removing is
-//! refused too, because other brokers may have quotas.
+//! removing quotas get the responses of a Kafka broker without quotas. If the cluster has quotas
+//! from its Apache brokers, removing is refused too.
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_client_quotas::{
@@ -46,7 +46,7 @@ fn alter_entity(world: &World, EntryData { entity, ops }: EntryData) -> EntryRes
     let refusal = match check_entity_types(entity.iter().map(|part| part.entity_type.as_str())) {
         Err((_, text)) => Some(text),
         Ok(()) if entity.is_empty() => Some("The entity is empty."),
-        Ok(()) if world.config.cluster.is_some() => {
+        Ok(()) if world.image.security.has_quotas() => {
             Some("Change this cluster's quotas through an Apache broker.")
         }
         Ok(()) if ops.iter().all(|op| op.remove) => None,

@@ -1,6 +1,6 @@
 //! The response of AlterConfigs and IncrementalAlterConfigs.
 
-use ringlog_machines::controller::alter::MetadataError;
+use ringlog_machines::metadata::MetadataError;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::alter_configs::{AlterConfigsResourceResponse, AlterConfigsResponse};
 use ringlog_wire::error::ErrorCode;

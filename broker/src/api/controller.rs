@@ -5,8 +5,7 @@
 use std::collections::BTreeMap;
 
 use ringlog_machines::controller::alter::{ConfigChanges, Op, ResourceChange};
-use ringlog_machines::controller::request::ControllerRequest;
-use ringlog_machines::controller::{Command, Controller, ControllerNode, Reply};
+use ringlog_machines::controller::{Batches, Controller, ControllerNode};
 use ringlog_machines::metadata::image::Voter;
 use ringlog_machines::metadata::{MetadataError, bootstrap};
 use ringlog_machines::quorum::{ReplicaKey, VoterChange};
@@ -76,7 +75,7 @@ impl<'a> Call<'a> {
     /// Runs a decision of the active controller that can fail.
     fn try_decide<R>(
         &mut self,
-        decision: impl FnOnce(&mut Controller, i64, &mut Vec<Command>) -> Result<R, ErrorCode>,
+        decision: impl FnOnce(&mut Controller, i64, &mut Batches) -> Result<R, ErrorCode>,
     ) -> Result<R, ErrorCode> {
         let now_ms = self.now_ms;
         self.node
@@ -98,39 +97,12 @@ impl<'a> Call<'a> {
     fn administer<Q: Message, R: Message>(
         &mut self,
         request: &Request<'_>,
-        decision: impl FnOnce(&mut Controller, i64, &Q, &mut Vec<Command>) -> R,
+        decision: impl FnOnce(&mut Controller, i64, &Q, &mut Batches) -> R,
     ) -> Handled {
         let body = read(request)?;
         match self.try_decide(|it, now_ms, out| Ok(decision(it, now_ms, &body, out))) {
             Ok(response) => self.decided(request, &response),
             Err(_) => Ok(Answer::NotActive),
-        }
-    }
-
-    /// Runs one of the requests that a single node's controller serves too.
-    fn submit(&mut self, request: ControllerRequest) -> Option<Reply> {
-        let (now_ms, mut new_uuid) = (self.now_ms, self.new_uuid);
-        self.node.decide(now_ms, |controller, out| {
-            *out = request.submit(controller, now_ms, 0, &mut new_uuid);
-            match out.pop() {
-                Some(Command::Reply(_, reply)) => reply,
-                _ => unreachable!("in a quorum, a decision ends with its reply"),
-            }
-        })
-    }
-
-    fn submit_and_answer(
-        &mut self,
-        request: &Request<'_>,
-        subrequest: ControllerRequest,
-    ) -> Handled {
-        match self.submit(subrequest) {
-            Some(Reply::CreateTopics(response)) => self.decided(request, &response),
-            Some(Reply::CreatePartitions(response)) => self.decided(request, &response),
-            Some(Reply::DeleteTopics(response)) => self.decided(request, &response),
-            Some(Reply::UpdateFeatures(response)) => self.decided(request, &response),
-            Some(other) => unreachable!("{other:?} has its own handler"),
-            None => Ok(Answer::NotActive),
         }
     }
 
@@ -338,7 +310,7 @@ pub(super) fn producer_ids(call: &mut Call<'_>, request: &Request<'_>) -> Handle
     let block =
         call.try_decide(|it, now_ms, out| it.producer_ids(now_ms, broker_id, broker_epoch, out));
     let (producer_id_start, producer_id_len) =
-        block.map_or((0, 0), |it| (it.first, it.count as i32));
+        block.clone().map_or((0, 0), |it| (it.start, (it.end - it.start) as i32));
     let error_code = code_of(&block);
     call.decided(
         request,
@@ -364,22 +336,25 @@ pub(super) fn list_moves(call: &mut Call<'_>, request: &Request<'_>) -> Handled 
 }
 
 pub(super) fn create_topics(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
-    call.submit_and_answer(request, ControllerRequest::CreateTopics(read(request)?))
+    let mut ids = call.new_uuid;
+    call.administer(request, |it, now_ms, asked, out| {
+        it.create_topics(now_ms, asked, &mut ids, out)
+    })
 }
 
 pub(super) fn create_partitions(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
-    call.submit_and_answer(request, ControllerRequest::CreatePartitions(read(request)?))
+    call.administer(request, Controller::create_partitions)
 }
 
 pub(super) fn delete_topics(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
-    call.submit_and_answer(request, ControllerRequest::DeleteTopics(read(request)?))
+    call.administer(request, Controller::delete_topics)
 }
 
 pub(super) fn update_features(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
-    call.submit_and_answer(
-        request,
-        ControllerRequest::UpdateFeatures(request.version, read(request)?),
-    )
+    let version = request.version;
+    call.administer(request, |it, now_ms, asked, out| {
+        it.update_features(now_ms, version, asked, out)
+    })
 }
 
 pub(super) fn replace_configs(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
@@ -410,13 +385,13 @@ pub(super) fn change_configs(call: &mut Call<'_>, request: &Request<'_>) -> Hand
 fn alter_configs(call: &mut Call<'_>, request: &Request<'_>, changes: ConfigChanges) -> Handled {
     let named = |it: &ResourceChange| (it.kind, it.name.clone().unwrap_or_default());
     let named: Vec<_> = changes.resources.iter().map(named).collect();
-    let Some(Reply::AlterConfigs(results)) = call.submit(ControllerRequest::AlterConfigs(changes))
-    else {
-        return Ok(Answer::NotActive);
-    };
-    // A topic without a leader gets one as soon as it allows unclean elections.
-    let now_ms = call.now_ms;
-    call.node.decide(now_ms, |controller, out| controller.settle(now_ms, out));
+    let results = call.try_decide(|controller, now_ms, out| {
+        let results = controller.alter_configs(now_ms, &changes, out);
+        // A topic without a leader gets one as soon as it allows unclean elections.
+        controller.settle(now_ms, out);
+        Ok(results)
+    });
+    let Ok(results) = results else { return Ok(Answer::NotActive) };
     let reply = config_results::reply(request.reply_to(), named.into_iter().zip(results));
     Ok(Answer::WhenCommitted(reply.bytes))
 }

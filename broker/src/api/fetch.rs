@@ -55,9 +55,9 @@ impl Requester {
                 Isolation::Replica,
             );
         }
-        let requester = match &world.config.cluster {
+        let requester = match world.config.cluster.selects_by_rack {
             _ if view.version() < 11 => Requester::OldConsumer,
-            Some(cluster) if cluster.selects_by_rack => {
+            true => {
                 let mut brokers = world.image.brokers.values();
                 Requester::Consumer(
                     brokers
@@ -65,7 +65,7 @@ impl Requester {
                         .map(|it| (it.id, listener)),
                 )
             }
-            _ => Requester::Consumer(None),
+            false => Requester::Consumer(None),
         };
         (requester, Isolation::of(view.isolation_level()))
     }

@@ -5,10 +5,9 @@
 //! groups have no coordinator yet, so they get the retriable COORDINATOR_NOT_AVAILABLE. Unknown key
 //! types are refused, as in Kafka.
 
-use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_machines::coordinator::{Kind, partition_of};
 use ringlog_wire::Uuid;
-use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
+use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig};
 use ringlog_wire::api::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KEY_GROUP, KEY_SHARE,
     KEY_TRANSACTION,
@@ -16,7 +15,7 @@ use ringlog_wire::api::find_coordinator::{
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, World, forward};
 use crate::config::ListenerId;
 
 /// The most keys in one request. A limit is needed because each key takes more memory than it takes
@@ -48,11 +47,12 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         && has_keys
         && !world.stopping
     {
-        let subrequest = ControllerRequest::CreateTopics(creation(world, kind));
         // If the topic could not be created, there is no coordinator, and the answer says so.
-        return request.call_controller(subrequest, request.body.len(), move |world, _| {
-            answer(to.version, view, &mut locator(world, to.listener))
-        });
+        return forward::create_on_first_use(
+            request,
+            vec![topic_of(world, kind)],
+            move |world, _| answer(to.version, view, &mut locator(world, to.listener)),
+        );
     }
     Outcome::Reply(to.answer(&answer(request.version, view, &mut locator(world, to.listener))))
 }
@@ -63,10 +63,6 @@ fn kind_of(key_type: i8) -> Option<Kind> {
         KEY_TRANSACTION => Some(Kind::Transactions),
         _ => None,
     }
-}
-
-fn creation(world: &World, kind: Kind) -> CreateTopicsRequest {
-    CreateTopicsRequest { topics: vec![topic_of(world, kind)], ..CreateTopicsRequest::default() }
 }
 
 /// The coordinators' topic, as Kafka creates it.

@@ -1,4 +1,5 @@
-//! The requests that a broker in a cluster forwards to the controller (KIP-590).
+//! The requests that a broker forwards to the active controller (KIP-590). A single node forwards
+//! them to its own controller.
 
 pub(super) mod refusals;
 
@@ -6,14 +7,20 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ringlog_shard::buf::Slice;
-use ringlog_wire::ErrorCode;
+use ringlog_wire::api::Api;
+use ringlog_wire::api::create_topics::{
+    self, CreatableTopic, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+};
 use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::codec::Writer;
-use ringlog_wire::frame;
-use ringlog_wire::header::RequestHeader;
+use ringlog_wire::header::{self, RequestHeader};
+use ringlog_wire::message::Message;
+use ringlog_wire::{ErrorCode, frame};
 
 use self::refusals::Forwardable;
-use super::{ELEMENTS_MAX, Outcome, Reply, ReplyTo, Request};
+pub use super::outcome::Failure;
+use super::outcome::Wrapped;
+use super::{ELEMENTS_MAX, Outcome, Reply, Request, World};
 use crate::planted::Bug;
 
 /// The shortest wait for the controller, whatever the request's timeout is. It covers an election.
@@ -22,28 +29,91 @@ const WAIT_MIN: Duration = Duration::from_secs(5);
 /// (`request.timeout.ms`).
 const WAIT_MAX: Duration = Duration::from_secs(25);
 
-/// Why a forwarded request has no response from the controller.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Failure {
-    /// No active controller could be reached in time, so none has seen the request.
-    NoController,
-    /// Too many other requests were waiting for the controller, so it has not seen this one.
-    Backlog,
-    /// The request was sent, but no response came in time.
-    NoResponse,
-    /// The controller has refused the envelope with this error.
-    Refused(ErrorCode),
+/// The largest request that is forwarded. With its envelope it fits into what a controller buffers.
+pub const REQUEST_BYTES_MAX: usize = 15 << 20;
+
+/// The version in which a broker asks for topics on behalf of a client. Every KRaft controller
+/// serves it.
+const CREATE_TOPICS_VERSION: i16 = 7;
+
+/// Forwards a request as it is, and passes the controller's response on.
+pub fn handle(request: &Request<'_>) -> Outcome {
+    let Forwardable { timeout_ms, errors, .. } = match decode(request) {
+        Ok(forwardable) => forwardable,
+        Err(why) => return Outcome::Close(why),
+    };
+    let (to, timeout_ms) = (request.reply_to(), timeout_ms.and_then(|ms| u64::try_from(ms).ok()));
+    let wait =
+        timeout_ms.map_or(WAIT_MAX, |ms| Duration::from_millis(ms).clamp(WAIT_MIN, WAIT_MAX));
+    let after = move |_: &World, envelope: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
+        match result.map_err(explain) {
+            Ok(response) => {
+                let parsed = header::parse_response(to.api, to.version, &response);
+                let errors = parsed.map_or(Vec::new(), |(_, body)| errors(to.version, body));
+                Outcome::Reply(Reply { errors, ..framed(&response) })
+            }
+            // On a new connection the client asks for the API versions again.
+            Err((code @ ErrorCode::UnsupportedVersion, _)) => {
+                Outcome::Close(format!("{} cannot be forwarded: {code}", to.api.name))
+            }
+            Err((code, message)) => {
+                let parsed = RequestHeader::parse(to.api, &envelope.request_data);
+                let (_, body) = parsed.expect("this broker has encoded the header");
+                let decoded = Forwardable::decode(to.api, to.version, body);
+                let refuse = decoded.expect("it was decoded before").refuse;
+                Outcome::Reply(refuse(to, code, Some(message)))
+            }
+        }
+    };
+    Outcome::Forward(Wrapped { wait, ..wrap(request) }, Box::new(after))
+}
+
+/// Sends the controller `body` on behalf of the client of `request`. `respond` builds the client's
+/// reply from the controller's response, or from the error that explains why there is none.
+pub fn call<R: Message>(
+    request: &Request<'_>,
+    (api, version): (&'static Api, i16),
+    body: &impl Message,
+    respond: impl FnOnce(&World, Result<R, (ErrorCode, String)>) -> Reply<Slice> + 'static,
+) -> Outcome {
+    let mut bytes = Vec::new();
+    body.write(version, &mut bytes);
+    let mut wrapped = wrap(&Request { api, version, body: &bytes, ..*request });
+    wrapped.bytes += request.body.len();
+    let decode = move |response: Vec<u8>| {
+        let (_, body) = header::parse_response(api, version, &response).ok()?;
+        R::read(version, body).ok()
+    };
+    let after = move |world: &World, _: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
+        let result = result.and_then(|it| decode(it).ok_or(Failure::NoResponse));
+        Outcome::Reply(respond(world, result.map_err(explain)))
+    };
+    Outcome::Forward(wrapped, Box::new(after))
+}
+
+/// Has topics created on their first use, and then replies with the response that `respond` builds.
+/// It gets the controller's results, or none if the controller has not answered. The client then
+/// retries until the topics exist, as with Kafka.
+pub fn create_on_first_use<R: Message>(
+    request: &Request<'_>,
+    topics: Vec<CreatableTopic>,
+    respond: impl FnOnce(&World, Vec<CreatableTopicResult>) -> R + 'static,
+) -> Outcome {
+    let (to, create) = (request.reply_to(), CreateTopicsRequest { topics, ..Default::default() });
+    let api = (&create_topics::API, CREATE_TOPICS_VERSION);
+    let mut outcome = call(request, api, &create, move |world, result| {
+        let created = result.map(|it: CreateTopicsResponse| it.topics).unwrap_or_default();
+        to.answer(&respond(world, created))
+    });
+    if let Outcome::Forward(wrapped, _) = &mut outcome {
+        wrapped.is_optional = true;
+    }
+    outcome
 }
 
 /// Wraps a request, with its client's principal and address.
-pub fn handle(request: &Request<'_>) -> Outcome {
+fn wrap(request: &Request<'_>) -> Wrapped {
     let &Request { api, version, correlation_id, client_id, .. } = request;
-    let timeout_ms = match Forwardable::decode(api, version, request.body) {
-        Ok(forwardable) => forwardable.timeout_ms.and_then(|ms| u64::try_from(ms).ok()),
-        Err(error) => return Outcome::malformed(api, error),
-    };
-    let wait =
-        timeout_ms.map_or(WAIT_MAX, |ms| Duration::from_millis(ms).clamp(WAIT_MIN, WAIT_MAX));
     let mut request_data = Vec::new();
     RequestHeader { key: api.key, version, correlation_id, client_id }
         .encode(api.is_flexible(version), &mut request_data);
@@ -53,12 +123,19 @@ pub fn handle(request: &Request<'_>) -> Outcome {
         IpAddr::V6(ip) => ip.octets().to_vec(),
     };
     let request_principal = (!Bug::ForwardWithoutPrincipal.is_planted()).then(anonymous_principal);
-    Outcome::Forward(EnvelopeRequest { request_data, request_principal, client_host_address }, wait)
+    let bytes = request_data.len();
+    let envelope = EnvelopeRequest { request_data, request_principal, client_host_address };
+    Wrapped { envelope, wait: WAIT_MAX, is_optional: false, bytes }
 }
 
-/// Tells the client why the request in `envelope` has no response from the controller.
-pub fn refuse(to: ReplyTo, envelope: &EnvelopeRequest, failure: Failure) -> Outcome {
+/// The error that tells a client why its request has no response from the controller.
+fn explain(failure: Failure) -> (ErrorCode, String) {
     let (code, message) = match failure {
+        Failure::ControllerFailed => (
+            ErrorCode::KafkaStorageError,
+            "The controller has stopped after an error, so topics and settings cannot change. \
+             Look at the node's log, and restart it.",
+        ),
         Failure::NoController => (
             ErrorCode::RequestTimedOut,
             "The broker cannot reach an active controller, so nothing was changed. Check that a \
@@ -73,25 +150,19 @@ pub fn refuse(to: ReplyTo, envelope: &EnvelopeRequest, failure: Failure) -> Outc
             "The controller has not answered in time. The request may still take effect. Check \
              that a majority of the controllers is running and that the broker can reach them.",
         ),
-        // On a new connection the client asks for the API versions again.
-        Failure::Refused(code @ ErrorCode::UnsupportedVersion) => {
-            return Outcome::Close(format!("{} cannot be forwarded: {code}", to.api.name));
-        }
         Failure::Refused(code) => (
-            ErrorCode::UnknownServerError,
+            if code == ErrorCode::UnsupportedVersion {
+                code
+            } else {
+                ErrorCode::UnknownServerError
+            },
             &*format!("The controller refuses requests that this broker forwards: {code}."),
         ),
     };
-    let parsed = RequestHeader::parse(to.api, &envelope.request_data);
-    let (_, body) = parsed.expect("this broker has encoded the header");
-    match Forwardable::decode(to.api, to.version, body) {
-        Ok(it) if it.results > ELEMENTS_MAX => Outcome::too_many_elements(to.api),
-        Ok(it) => Outcome::Reply((it.refuse)(to, code, Some(message.into()))),
-        Err(error) => Outcome::malformed(to.api, error),
-    }
+    (code, message.into())
 }
 
-/// On a controller, checks that a request which brokers forward is well-formed and not too large.
+/// Checks that a request which brokers forward is well-formed and not too large.
 ///
 /// # Errors
 /// Why its connection has to be closed.
@@ -110,9 +181,12 @@ pub fn not_controller(request: &Request<'_>) -> Result<Vec<u8>, String> {
 
 fn decode(request: &Request<'_>) -> Result<Forwardable, String> {
     let name = request.api.name;
+    if request.body.len() > REQUEST_BYTES_MAX {
+        return Err(format!("{name} request has more than {REQUEST_BYTES_MAX} bytes"));
+    }
     match Forwardable::decode(request.api, request.version, request.body) {
-        Ok(it) if it.results > ELEMENTS_MAX => {
-            Err(format!("{name} has more than {ELEMENTS_MAX} entries"))
+        Ok(it) if it.elements > ELEMENTS_MAX => {
+            Err(format!("{name} request has more than {ELEMENTS_MAX} elements"))
         }
         decoded => decoded.map_err(|error| format!("malformed {name} request: {error}")),
     }
@@ -131,7 +205,7 @@ fn anonymous_principal() -> Vec<u8> {
 }
 
 /// Frames the controller's response, which has its header already.
-pub fn reply(response: &[u8]) -> Reply<Slice> {
+fn framed(response: &[u8]) -> Reply<Slice> {
     let mut out = Vec::with_capacity(frame::SIZE_BYTES + response.len());
     let start = frame::begin(&mut out);
     out.put(response);

@@ -10,19 +10,17 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use ringlog_machines::controller::Reply as ControlReply;
-use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::coordinator::Kind;
 use ringlog_machines::metadata::{TopicImage, names};
 use ringlog_wire::Uuid;
-use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
+use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicResult};
 use ringlog_wire::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, ReplyTo, Request, World, find_coordinator, operations};
+use super::{Outcome, ReplyTo, Request, World, find_coordinator, forward, operations};
 
 /// The most topics that one request may auto-create. Further topics are reported as unknown until
 /// the client retries.
@@ -56,10 +54,8 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
             ..CreatableTopic::default()
         },
     });
-    let create = CreateTopicsRequest { topics: topics.collect(), ..CreateTopicsRequest::default() };
-    let subrequest = ControllerRequest::CreateTopics(create);
-    request.call_controller(subrequest, request.body.len(), move |world, answer| {
-        created(world, to, &view, answer)
+    forward::create_on_first_use(request, topics.collect(), move |world, results| {
+        answer(world, to, &view, &refusals(results))
     })
 }
 
@@ -115,26 +111,13 @@ fn to_create(world: &World, version: i16, view: &MetadataRequest) -> Vec<String>
     missing
 }
 
-/// Builds the response after the controller has answered the auto-creation.
-fn created(
-    world: &World,
-    to: ReplyTo,
-    view: &MetadataRequest,
-    answered: ControlAnswer,
-) -> MetadataResponse {
-    // A topic that could not be created gets the controller's error code, if there is one.
-    let mut refused = HashMap::new();
-    if let Ok(ControlReply::CreateTopics(response)) = answered {
-        for topic in response.topics {
-            match topic.error_code {
-                ErrorCode::None | ErrorCode::TopicAlreadyExists => {}
-                code => {
-                    refused.insert(topic.name, code);
-                }
-            }
-        }
-    }
-    answer(world, to, view, &refused)
+/// The error codes of the topics that the controller will never create. A lack of brokers is not
+/// among them: as with Kafka, the client retries until enough brokers run.
+fn refusals(results: Vec<CreatableTopicResult>) -> HashMap<String, ErrorCode> {
+    use ErrorCode::{InvalidReplicationFactor, TopicAlreadyExists};
+    let passing = [ErrorCode::None, TopicAlreadyExists, InvalidReplicationFactor];
+    let refused = results.into_iter().filter(|topic| !passing.contains(&topic.error_code));
+    refused.map(|topic| (topic.name, topic.error_code)).collect()
 }
 
 fn answer(

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::coordinator;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::topics::Place;
@@ -36,11 +35,8 @@ pub enum Outcome {
     CallPartitions(PartitionCall),
     /// Look up offsets in partitions, which may take reads from the disk.
     FindOffsets(Vec<(OffsetLookup, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
-    /// Ask the controller.
-    CallController(ControllerCall),
-    /// Forward the request to the cluster's controller, and wait at most this long for its
-    /// response.
-    Forward(EnvelopeRequest, Duration),
+    /// Send a request to the active controller.
+    Forward(Wrapped, AfterForward),
     /// Take an unused producer id.
     TakeProducerId(Respond<Result<i64, ErrorCode>>),
 }
@@ -77,15 +73,38 @@ pub struct PartitionCall {
     pub respond: Respond<Answers>,
 }
 
-/// A request to the controller.
-pub struct ControllerCall {
-    /// The request.
-    pub subrequest: ControllerRequest,
+/// A request for the active controller, in its envelope.
+pub struct Wrapped {
+    /// The request, with its client's principal and address.
+    pub envelope: EnvelopeRequest,
+    /// How long the client waits for the controller.
+    pub wait: Duration,
+    /// Whether the client can be answered without the controller. Such a request waits only
+    /// briefly for a controller in another process, and not at all if there is none.
+    pub is_optional: bool,
     /// The approximate bytes of memory that the request holds while it waits.
     pub bytes: usize,
-    /// Makes the reply.
-    pub respond: Respond<ControlAnswer>,
 }
+
+/// Why a forwarded request has no response from the controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// No active controller could be reached in time, so none has seen the request.
+    NoController,
+    /// The only controller runs in this process, and has stopped after an error.
+    ControllerFailed,
+    /// Too many other requests were waiting for the controller, so it has not seen this one.
+    Backlog,
+    /// The request was sent, but no response came in time.
+    NoResponse,
+    /// The controller has refused the envelope with this error.
+    Refused(ErrorCode),
+}
+
+/// Decides what a client gets, from the envelope that was forwarded and the controller's response
+/// with its header.
+pub type AfterForward =
+    Box<dyn FnOnce(&World, &EnvelopeRequest, Result<Vec<u8>, Failure>) -> Outcome>;
 
 impl Outcome {
     /// A request whose body cannot be read ends its connection, as in Kafka.
@@ -147,22 +166,4 @@ impl Request<'_> {
         let respond = self.respond(respond);
         Outcome::CallPartitions(PartitionCall { subrequests, with_volume: false, respond })
     }
-
-    /// Sends the controller a request of about `bytes`, and replies with the response that
-    /// `respond` builds from the result.
-    pub fn call_controller<R: Message>(
-        &self,
-        subrequest: ControllerRequest,
-        bytes: usize,
-        respond: impl FnOnce(&World, ControlAnswer) -> R + 'static,
-    ) -> Outcome {
-        let to = self.reply_to();
-        let respond = Box::new(move |world: &World, answer| to.answer(&respond(world, answer)));
-        Outcome::CallController(ControllerCall { subrequest, bytes, respond })
-    }
-}
-
-/// The error of a controller's answer that is not the expected reply.
-pub fn error_of(answer: ControlAnswer) -> ErrorCode {
-    answer.err().unwrap_or(ErrorCode::UnknownServerError)
 }

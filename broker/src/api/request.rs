@@ -18,8 +18,6 @@ pub const PARTITIONS_MAX: usize = 100_000;
 /// The most elements (topics, settings, partitions and replicas together) in one administrative
 /// request.
 pub const ELEMENTS_MAX: usize = 100_000;
-/// The estimated bytes of memory that a decoded element needs beyond its size in the request.
-const ELEMENT_BYTES: usize = 64;
 
 /// A request whose header has been parsed.
 #[derive(Clone, Copy, Debug)]
@@ -84,12 +82,6 @@ fn finished(mut out: Vec<u8>, start: usize, size_max: usize) -> Vec<u8> {
 }
 
 impl Request<'_> {
-    /// The approximate bytes of memory that the decoded request holds with `elements` elements.
-    /// Returns `None` for more than [`ELEMENTS_MAX`].
-    pub fn bytes_with(&self, elements: usize) -> Option<usize> {
-        (elements <= ELEMENTS_MAX).then_some(self.body.len() + elements * ELEMENT_BYTES)
-    }
-
     /// Where the reply goes.
     pub fn reply_to(&self) -> ReplyTo {
         ReplyTo {

@@ -10,15 +10,14 @@ use self::Handler::{Fetch, Plain, Produce, Stateless};
 use super::controller::{self, Call, Handled};
 use super::{
     Outcome, Request, World, acls, add_offsets_to_txn, add_partitions_to_txn, alter_configs,
-    alter_partition_reassignments, alter_replica_log_dirs, api_versions, client_quotas,
-    consumer_group_describe, consumer_group_heartbeat, create_partitions, create_topics,
-    delegation_tokens, delete_groups, delete_records, delete_topics, describe_cluster,
-    describe_configs, describe_groups, describe_log_dirs, describe_producers, describe_quorum,
-    describe_topic_partitions, describe_transactions, elect_leaders, end_txn, find_coordinator,
-    forward, heartbeat, init_producer_id, join_group, leave_group, list_config_resources,
-    list_groups, list_offsets, list_partition_reassignments, list_transactions, metadata,
-    offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, sasl, scram_credentials,
-    sync_group, txn_offset_commit, update_features, write_txn_markers,
+    alter_replica_log_dirs, api_versions, client_quotas, consumer_group_describe,
+    consumer_group_heartbeat, delegation_tokens, delete_groups, delete_records, describe_cluster,
+    describe_configs, describe_groups, describe_log_dirs, describe_producers,
+    describe_topic_partitions, describe_transactions, end_txn, find_coordinator, forward,
+    heartbeat, init_producer_id, join_group, leave_group, list_config_resources, list_groups,
+    list_offsets, list_transactions, metadata, offset_commit, offset_delete, offset_fetch,
+    offset_for_leader_epoch, sasl, scram_credentials, sync_group, txn_offset_commit,
+    write_txn_markers,
 };
 
 /// The code that handles the requests of an API.
@@ -52,14 +51,14 @@ pub enum ListenerKind {
     Controller,
 }
 
-/// Whether a broker in a cluster forwards a request to the controller. A single node never does.
+/// Whether a broker forwards a request to the active controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Forwarding {
     /// The broker answers the request itself.
     Never,
-    /// The broker forwards the request without running the handler.
+    /// The broker forwards the request as it is.
     Always,
-    /// The handler checks the request, and forwards it if it is valid and meant for the controller.
+    /// The handler checks the request, and forwards the parts that are meant for the controller.
     AfterChecks,
 }
 
@@ -68,7 +67,7 @@ pub enum Forwarding {
 pub struct Row {
     /// Its key, name and versions.
     pub api: &'static Api,
-    /// The code that handles it on a broker, unless it is forwarded. See [`Row::handler_in`].
+    /// The code that handles it on a broker.
     handler: Option<Handler>,
     /// The code that handles it on the controller listener.
     pub controller: Option<ControllerHandler>,
@@ -84,6 +83,11 @@ pub struct Row {
 
 const fn row(api: &'static Api, handler: Handler) -> Row {
     Row { handler: Some(handler), ..unserved(api) }
+}
+
+/// A row of an API that brokers always forward to the controller.
+const fn forwarded(api: &'static Api, handle: fn(&mut Call<'_>, &Request<'_>) -> Handled) -> Row {
+    Row { forwarding: Always, ..row(api, Stateless(forward::handle)).and_controllers(handle) }
 }
 
 /// A row of an API that only controllers serve.
@@ -119,21 +123,14 @@ impl Row {
         }
     }
 
-    /// Whether a controller accepts the request inside an envelope. Apache brokers forward a few
-    /// requests that Ringlog's brokers do not serve.
+    /// Whether a controller accepts the request inside an envelope. Apache brokers also forward
+    /// AllocateProducerIds, which Ringlog's brokers do not serve.
     pub fn may_be_forwarded(&self) -> bool {
-        use wire::{add_raft_voter, allocate_producer_ids, remove_raft_voter, unregister_broker};
-        let others = [
-            add_raft_voter::API,
-            remove_raft_voter::API,
-            unregister_broker::API,
-            allocate_producer_ids::API,
-        ];
-        self.forwarding != Never || others.contains(self.api)
+        self.forwarding != Never || *self.api == wire::allocate_producer_ids::API
     }
 
-    const fn forwarded(self, forwarding: Forwarding) -> Row {
-        Row { forwarding, ..self }
+    const fn forwarded_after_checks(self) -> Row {
+        Row { forwarding: AfterChecks, ..self }
     }
 
     const fn large_reply(self) -> Row {
@@ -144,13 +141,10 @@ impl Row {
         Row { unsupported_version: Some(reply), ..self }
     }
 
-    /// The code that handles a request on this node: the API's own handler, or forwarding.
+    /// The code that handles a request on a broker's listener, which must serve this API.
     #[inline]
-    pub fn handler_in(&self, world: &World) -> Handler {
-        match self.forwarding {
-            Always if world.config.cluster.is_some() => Stateless(forward::handle),
-            Always | AfterChecks | Never => self.handler.expect("a broker serves this row"),
-        }
+    pub fn handler(&self) -> Handler {
+        self.handler.expect("a broker serves this row")
     }
 
     /// Whether a request has to wait until the shard has memory for its records. All other requests
@@ -180,13 +174,8 @@ pub static TABLE: &[Row] = &[
     row(&wire::api_versions::API, Plain(answer_api_versions))
         .and_controllers(answer_controller_versions)
         .any_version(api_versions::unsupported_version),
-    row(&wire::create_topics::API, Plain(create_topics::handle))
-        .and_controllers(controller::create_topics)
-        .forwarded(Always)
-        .large_reply(),
-    row(&wire::delete_topics::API, Stateless(delete_topics::handle))
-        .and_controllers(controller::delete_topics)
-        .forwarded(Always),
+    forwarded(&wire::create_topics::API, controller::create_topics).large_reply(),
+    forwarded(&wire::delete_topics::API, controller::delete_topics),
     row(&wire::delete_records::API, Plain(delete_records::handle)),
     row(&wire::init_producer_id::API, Plain(init_producer_id::handle)),
     row(&wire::offset_for_leader_epoch::API, Plain(offset_for_leader_epoch::handle)),
@@ -201,30 +190,22 @@ pub static TABLE: &[Row] = &[
     row(&wire::describe_configs::API, Plain(describe_configs::handle)),
     row(&wire::alter_configs::API, Plain(alter_configs::replace))
         .and_controllers(controller::replace_configs)
-        .forwarded(AfterChecks),
+        .forwarded_after_checks(),
     row(&wire::alter_replica_log_dirs::API, Plain(alter_replica_log_dirs::handle)),
     row(&wire::describe_log_dirs::API, Plain(describe_log_dirs::handle)).large_reply(),
     row(&wire::sasl_authenticate::API, Stateless(sasl::authenticate)),
-    row(&wire::create_partitions::API, Plain(create_partitions::handle))
-        .and_controllers(controller::create_partitions)
-        .forwarded(Always),
+    forwarded(&wire::create_partitions::API, controller::create_partitions),
     row(&wire::create_delegation_token::API, Stateless(delegation_tokens::create)),
     row(&wire::renew_delegation_token::API, Stateless(delegation_tokens::renew)),
     row(&wire::expire_delegation_token::API, Stateless(delegation_tokens::expire)),
     row(&wire::describe_delegation_token::API, Stateless(delegation_tokens::describe)),
     row(&wire::delete_groups::API, Plain(delete_groups::handle)),
-    row(&wire::elect_leaders::API, Plain(elect_leaders::handle))
-        .and_controllers(controller::elect_leaders)
-        .forwarded(Always),
+    forwarded(&wire::elect_leaders::API, controller::elect_leaders),
     row(&wire::incremental_alter_configs::API, Plain(alter_configs::change))
         .and_controllers(controller::change_configs)
-        .forwarded(AfterChecks),
-    row(&wire::alter_partition_reassignments::API, Plain(alter_partition_reassignments::handle))
-        .and_controllers(controller::reassign)
-        .forwarded(Always),
-    row(&wire::list_partition_reassignments::API, Stateless(list_partition_reassignments::handle))
-        .and_controllers(controller::list_moves)
-        .forwarded(Always),
+        .forwarded_after_checks(),
+    forwarded(&wire::alter_partition_reassignments::API, controller::reassign),
+    forwarded(&wire::list_partition_reassignments::API, controller::list_moves),
     row(&wire::offset_delete::API, Plain(offset_delete::handle)),
     row(&wire::describe_client_quotas::API, Stateless(client_quotas::describe)),
     row(&wire::alter_client_quotas::API, Plain(client_quotas::alter)),
@@ -233,13 +214,9 @@ pub static TABLE: &[Row] = &[
     only_controllers(&wire::vote::API, controller::vote),
     only_controllers(&wire::begin_quorum_epoch::API, controller::begin_epoch),
     only_controllers(&wire::end_quorum_epoch::API, controller::end_epoch),
-    row(&wire::describe_quorum::API, Stateless(describe_quorum::handle))
-        .and_controllers(controller::describe_quorum)
-        .forwarded(Always),
+    forwarded(&wire::describe_quorum::API, controller::describe_quorum),
     only_controllers(&wire::alter_partition::API, controller::alter_partition),
-    row(&wire::update_features::API, Stateless(update_features::handle))
-        .and_controllers(controller::update_features)
-        .forwarded(Always),
+    forwarded(&wire::update_features::API, controller::update_features),
     Row { controller: Some(ControllerHandler::Envelope), ..unserved(&wire::envelope::API) },
     only_controllers(&wire::fetch_snapshot::API, controller::fetch_snapshot),
     row(&wire::describe_cluster::API, Plain(describe_cluster::handle))
@@ -247,7 +224,7 @@ pub static TABLE: &[Row] = &[
     row(&wire::describe_producers::API, Plain(describe_producers::handle)).large_reply(),
     only_controllers(&wire::broker_registration::API, controller::register_broker),
     only_controllers(&wire::broker_heartbeat::API, controller::heartbeat),
-    only_controllers(&wire::unregister_broker::API, controller::unregister_broker),
+    forwarded(&wire::unregister_broker::API, controller::unregister_broker),
     row(&wire::describe_transactions::API, Plain(describe_transactions::handle)).large_reply(),
     row(&wire::list_transactions::API, Plain(list_transactions::handle)).large_reply(),
     only_controllers(&wire::allocate_producer_ids::API, controller::producer_ids),
@@ -257,8 +234,8 @@ pub static TABLE: &[Row] = &[
     only_controllers(&wire::assign_replicas_to_dirs::API, controller::assign_directories),
     row(&wire::list_config_resources::API, Plain(list_config_resources::handle)),
     row(&wire::describe_topic_partitions::API, Plain(describe_topic_partitions::handle)),
-    only_controllers(&wire::add_raft_voter::API, controller::add_voter),
-    only_controllers(&wire::remove_raft_voter::API, controller::remove_voter),
+    forwarded(&wire::add_raft_voter::API, controller::add_voter),
+    forwarded(&wire::remove_raft_voter::API, controller::remove_voter),
     only_controllers(&wire::update_raft_voter::API, controller::update_voter),
 ];
 

@@ -105,7 +105,7 @@ impl World {
     /// The inter-broker address of broker `id`. Returns `None` if that broker is fenced or lacks
     /// the inter-broker listener.
     pub fn address_of(&self, id: i32) -> Option<Address> {
-        let listener = &self.config.cluster.as_ref()?.listener;
+        let listener = &self.config.cluster.listener;
         let broker = self.image.brokers.get(&id).filter(|broker| !broker.fenced)?;
         let endpoint = broker.endpoint(listener)?;
         Some(Address { host: endpoint.host.clone(), port: endpoint.port })
@@ -138,7 +138,7 @@ impl World {
     /// The broker id that is reported to clients as the controller. Any broker will do, because
     /// brokers forward requests to the real controller.
     pub fn controller_id(&self, listener: ListenerId) -> i32 {
-        match self.config.cluster.is_none() || self.is_alive(self.config.node_id) {
+        match self.is_alive(self.config.node_id) {
             true => self.config.node_id,
             false => self.brokers(listener).first().map_or(-1, |broker| broker.node_id),
         }
@@ -146,7 +146,6 @@ impl World {
 
     /// The leader of a partition, if that is another broker of the cluster.
     pub fn remote_leader(&self, of: TopicPartition) -> Option<i32> {
-        self.config.cluster.as_ref()?;
         let leader = self.image.partition(of.topic, of.index)?.leader;
         (leader >= 0 && leader != self.config.node_id).then_some(leader)
     }
@@ -193,18 +192,18 @@ impl World {
         partition: &PartitionImage,
         listener: ListenerId,
     ) -> (Vec<i32>, Vec<i32>) {
-        if self.config.cluster.is_some() {
-            let replicas = partition.replicas.iter().zip(&partition.directories);
-            let offline = replicas.filter(|(id, dir)| {
-                !self.is_alive(**id)
-                    || self.lacks_listener(**id, listener)
-                    || **dir == DIRECTORY_LOST
-            });
-            return (partition.isr.clone(), offline.map(|(id, _)| *id).collect());
-        }
-        let offline = self.offline.cause(topic, index).map(|_| self.config.node_id);
+        let is_failing =
+            |id| id == self.config.node_id && self.offline.cause(topic, index).is_some();
+        let replicas = partition.replicas.iter().zip(&partition.directories);
+        let offline = replicas.filter(|(id, dir)| {
+            !self.is_alive(**id)
+                || self.lacks_listener(**id, listener)
+                || **dir == DIRECTORY_LOST
+                || is_failing(**id)
+        });
+        // The controller never takes the last replica out of the ISR for a failing log.
         let mut isr = partition.isr.clone();
-        isr.retain(|id| Some(*id) != offline);
-        (isr, offline.into_iter().collect())
+        isr.retain(|id| partition.isr.len() > 1 || !is_failing(*id));
+        (isr, offline.map(|(id, _)| *id).collect())
     }
 }

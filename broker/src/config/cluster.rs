@@ -1,4 +1,4 @@
-//! The configuration of a node in a cluster.
+//! The configuration of a node's place in its cluster. A single node is a cluster of one.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -56,7 +56,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// The part of the configuration that only a member of a cluster has.
+/// How a broker reaches its controllers and the other brokers.
 #[derive(Clone, Debug)]
 pub struct ClusterConfig {
     /// Where to look for the active controller; not empty.
@@ -79,13 +79,14 @@ pub struct ClusterConfig {
     pub selects_by_rack: bool,
 }
 
-/// The part of the configuration that only one of a cluster's controllers has.
+/// The configuration of a node's controller.
 #[derive(Clone, Debug)]
 pub struct ControllerConfig {
     /// The name of the controller listener.
     pub listener: String,
-    /// The address that the controller binds.
-    pub address: SocketAddr,
+    /// The address that the controller binds. A single node's controller has no listener, so only
+    /// the broker of its own process reaches it.
+    pub address: Option<SocketAddr>,
     /// The address at which the other nodes reach it.
     pub advertised: Address,
     /// The configured voters, by node id. Once the cluster exists, its log names the voters.
@@ -120,27 +121,36 @@ pub(super) fn id(sources: &Sources, report: &mut Report) -> Option<String> {
     Some(id)
 }
 
-/// Reads the settings of a broker that joins `controllers`, and gives `defaults` the replication
-/// factors of a cluster. Without controllers, it checks that one replica is enough.
-pub(super) fn resolve(
+/// Gives `defaults` the replication factors of a cluster. For a single node, it checks instead that
+/// one replica is enough.
+pub(super) fn resolve_replica_counts(
     sources: &Sources,
-    controllers: Option<Vec<Address>>,
-    listener: String,
+    is_single_node: bool,
     defaults: &mut BrokerDefaults,
     report: &mut Report,
-) -> Option<ClusterConfig> {
-    let place = |name: &str| sources.setting(name).map(|given| given.origin.place);
-    let Some(controllers) = controllers else {
-        for (name, _) in REPLICA_COUNTS.iter().filter(|(name, _)| defaults.number(name) > 1) {
+) {
+    for (name, count) in REPLICA_COUNTS {
+        if let Some(given) =
+            sources.setting(name).filter(|_| is_single_node && defaults.number(name) > 1)
+        {
             let why = "this must be 1 on a single node. To run a cluster, give --voters, --join or \
                        process.roles=broker";
-            report.problem(place(name).unwrap_or_default(), why);
+            report.problem(given.origin.place, why);
+        } else if !is_single_node && count != "1" {
+            defaults.set.entry(name.to_string()).or_insert(count.to_string());
         }
-        return None;
-    };
-    for (name, count) in REPLICA_COUNTS.iter().filter(|(_, count)| *count != "1") {
-        defaults.set.entry(name.to_string()).or_insert(count.to_string());
     }
+}
+
+/// Reads the settings of a broker that looks for the active controller among `controllers`.
+pub(super) fn resolve(
+    sources: &Sources,
+    controllers: Vec<Address>,
+    listener: String,
+    defaults: &BrokerDefaults,
+    report: &mut Report,
+) -> ClusterConfig {
+    let place = |name: &str| sources.setting(name).map(|given| given.origin.place);
     let span = |name: &str| Duration::from_millis(defaults.number(name) as u64);
     let selector = sources.setting("replica.selector.class");
     if let Some(class) = selector.as_ref().filter(|class| class.value != RACK_AWARE_SELECTOR) {
@@ -153,7 +163,7 @@ pub(super) fn resolve(
             report.problem(place, format!("{longer} must be above replica.fetch.wait.max.ms"));
         }
     }
-    Some(ClusterConfig {
+    ClusterConfig {
         controllers,
         listener,
         heartbeat_interval_ms: defaults.number("broker.heartbeat.interval.ms"),
@@ -163,5 +173,5 @@ pub(super) fn resolve(
         partition_bytes_max: defaults.number("replica.fetch.max.bytes") as i32,
         socket_timeout: span("replica.socket.timeout.ms"),
         selects_by_rack: selector.is_some(),
-    })
+    }
 }

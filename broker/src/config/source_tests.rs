@@ -54,7 +54,8 @@ fn listeners(file: &str, words: &str) -> Vec<String> {
 
 #[track_caller]
 fn controllers(file: &str, words: &str) -> Option<String> {
-    let addresses = resolve(file, words).unwrap().cluster?.controllers;
+    let config = resolve(file, words).unwrap();
+    let addresses = (!config.is_single_node()).then_some(config.cluster.controllers)?;
     Some(addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
 }
 
@@ -183,7 +184,7 @@ fn a_combined_node_runs_alone_only_as_the_only_controller() {
         format!("{SERVERS}=kafka-8:9093 {VOTERS}=7@kafka-7:9093"),
     ] {
         let config = resolve(COMBINED, &words).unwrap();
-        assert!(config.controller.is_some() && config.cluster.is_some(), "{words}");
+        assert!(config.controller.is_some() && !config.is_single_node(), "{words}");
     }
     assert_eq!(controllers(COMBINED, "--join=c:1").as_deref(), Some("c:1"));
 }
@@ -192,7 +193,7 @@ fn a_combined_node_runs_alone_only_as_the_only_controller() {
 fn the_list_of_voters_is_enough_to_configure_a_node() {
     const VOTERS: &str = "--voters=1@127.0.0.1:9093,2@127.0.0.2:9093,3@127.0.0.3:9093";
     let config = resolve("", &format!("{VOTERS} --node-id=2")).unwrap();
-    assert_eq!(config.controller.unwrap().address.to_string(), "127.0.0.2:9093");
+    assert_eq!(config.controller.unwrap().address.unwrap().to_string(), "127.0.0.2:9093");
     assert_eq!(config.listeners[0].address.to_string(), "127.0.0.2:9092");
     assert_eq!(config.defaults.number("default.replication.factor"), 3);
     assert_eq!(config.defaults.number("min.insync.replicas"), 2);
@@ -200,7 +201,7 @@ fn the_list_of_voters_is_enough_to_configure_a_node() {
     let config = resolve("", &format!("{VOTERS} --node-id=2 --roles=controller")).unwrap();
     assert!(!config.is_broker && config.listeners.is_empty());
     let config = resolve("", &format!("{VOTERS} --node-id=4 --roles=broker")).unwrap();
-    assert!(config.controller.is_none() && config.cluster.is_some());
+    assert!(config.controller.is_none());
 
     for wrong in [
         "--node-id=4",

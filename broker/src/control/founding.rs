@@ -148,7 +148,7 @@ impl Service for FoundingThread {
     fn start(&mut self, _: &mut Core<()>) {}
 
     fn accepted(&mut self, _: &mut Core<()>, conn: ConnId, _: usize, peer: SocketAddr) -> bool {
-        self.inbound.accept(conn, peer)
+        self.inbound.accept(conn, peer.ip())
     }
 
     fn received(&mut self, core: &mut Core<()>, conn: ConnId, bytes: &[u8]) {

@@ -4,7 +4,7 @@
 //! when the last response has left, so a peer that does not read cannot fill the memory.
 
 use std::fmt::Display;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use ringlog_shard::{ConnId, Core};
 use ringlog_wire::api::{Api, api_versions};
@@ -19,7 +19,7 @@ use crate::node::LogLimiter;
 /// The most connections. A broker needs 4 or 5, and a controller 3.
 const CONNECTIONS_MAX: usize = 8192;
 /// The most bytes that one connection may have buffered, and so the largest request.
-const INPUT_BYTES_MAX: usize = 16 << 20;
+const INPUT_BYTES_MAX: usize = api::forward::REQUEST_BYTES_MAX + (1 << 20);
 /// When all connections together have buffered this many bytes, large requests are refused.
 const ALL_INPUT_BYTES_MAX: usize = 128 << 20;
 /// A connection may always buffer this many bytes, which is enough for heartbeats and elections.
@@ -88,11 +88,10 @@ pub struct Inbound {
 
 impl Inbound {
     /// Returns false if there are too many connections.
-    pub fn accept(&mut self, conn: ConnId, peer: SocketAddr) -> bool {
+    pub fn accept(&mut self, conn: ConnId, peer: IpAddr) -> bool {
         let has_room = self.connections.len() < CONNECTIONS_MAX;
         if has_room {
-            self.connections
-                .insert(conn, Connection { peer: peer.ip(), input: Vec::new(), is_busy: false });
+            self.connections.insert(conn, Connection { peer, input: Vec::new(), is_busy: false });
         }
         has_room
     }

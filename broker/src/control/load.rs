@@ -7,12 +7,15 @@
 //!   could not know which records it has lost.
 
 use std::io;
+use std::sync::Arc;
 
 use ringlog_machines::datadir::{BOOTSTRAP_CHECKPOINT, METADATA_DIR, Root};
 use ringlog_machines::metadata::names::METADATA_TOPIC_ID;
 use ringlog_machines::metadata::snapshot::{self, SnapshotError, SnapshotId};
-use ringlog_machines::metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedule};
-use ringlog_machines::metadata::{Image, Position, bootstrap};
+use ringlog_machines::metadata::snapshot_schedule::{
+    SnapshotFile, SnapshotSchedule, SnapshotSettings,
+};
+use ringlog_machines::metadata::{Fold, Image, Position, bootstrap};
 use ringlog_machines::quorum::recovery::{self, FLUSHED_FILE, Scan};
 use ringlog_machines::quorum::{Election, ReplicaKey, Stored};
 use ringlog_shard::fs::{DataDir, Entry};
@@ -20,19 +23,20 @@ use ringlog_storage::checkpoint::QuorumState;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_wire::records::MetadataRecord;
 
-use super::store::{Store, path, segment_path};
+use super::store::{Rolling, Store, path, segment_path};
 use crate::config::Config;
-use crate::node::snapshot_settings;
+use crate::node::DiskSpace;
 
 /// The ends of the names of files that only describe the segments, or that were left unfinished.
 /// They would become stale, because the controller does not maintain them.
-const DERIVED: [&str; 7] = [
+const DERIVED: [&str; 8] = [
     ".index",
     ".timeindex",
     ".txnindex",
     ".snapshot",
     "leader-epoch-checkpoint",
     ".part",
+    ".tmp",
     ".deleted",
 ];
 const DAMAGED_SUFFIX: &str = ".damaged";
@@ -62,7 +66,11 @@ pub struct Repairs {
     /// The offset at which the log begins anew, if its segments do not reach the snapshot.
     restart_at: Option<i64>,
     bytes_since_snapshot: u64,
+    /// The mark of what was flushed, and the last record that was found.
     flushed: Option<Position>,
+    last: Option<Position>,
+    /// How many bytes at the end of the log are not known to be flushed.
+    unflushed_bytes: u64,
 }
 
 fn read_file(data: &DataDir, name: &str) -> Result<Vec<u8>, String> {
@@ -104,8 +112,22 @@ impl Loaded {
                 repairs.damaged[0]
             ));
         }
-        repairs.flushed = stored.flushed;
+        (repairs.flushed, repairs.last) = (stored.flushed, Some(stored.log.last()));
+        let unflushed = stored.log.entries_from(stored.flushed.map_or(0, |it| it.offset + 1));
+        repairs.unflushed_bytes = unflushed.map(|entry| entry.bytes.len() as u64).sum();
         Ok(loaded)
+    }
+
+    /// The metadata after the last record of the log, whether that is committed or not.
+    ///
+    /// # Errors
+    /// The log has a record that this build cannot apply.
+    pub fn final_image(&self) -> Result<Image, String> {
+        let mut fold = Fold::new(self.image.clone());
+        let mut entries = self.stored.log.entries_from(0);
+        let applied = entries.try_for_each(|entry| fold.apply_batches(&entry.bytes));
+        applied.map_err(|error| format!("{METADATA_DIR}: {error}"))?;
+        Ok(fold.published().clone())
     }
 
     /// Takes a new cluster's first records from the file that `kafka-storage format` writes.
@@ -175,7 +197,10 @@ impl Loaded {
             segments[at].1 = intact as u64;
             self.repairs.bytes_since_snapshot += intact as u64;
             let has_gap = bytes.is_empty() && segments[at].0 != scan.log.end_offset();
-            if intact < bytes.len() || has_gap {
+            // Older single nodes preallocated their segments, and a crash could leave the zeros.
+            let is_padded = bytes[intact..].iter().all(|byte| *byte == 0)
+                && segments.get(at + 1).is_some_and(|(next, _)| scan.continues_at(*next));
+            if intact < bytes.len() && !is_padded || has_gap {
                 let is_flushed =
                     self.stored.flushed.is_some_and(|it| it.offset > scan.log.last().offset);
                 if is_flushed || at + 1 < segments.len() || !recovery::may_be_torn(&bytes[intact..])
@@ -185,6 +210,12 @@ impl Loaded {
                 segments.truncate(at + usize::from(intact > 0));
                 break;
             }
+        }
+        // Older single nodes had no mark. Their producer snapshots are at flushed offsets instead.
+        let offset_of = |it: &Entry| it.name.strip_suffix(".snapshot")?.parse::<i64>().ok();
+        let flushed_end = self.repairs.entries.iter().filter_map(offset_of).max();
+        if self.stored.flushed.is_none() && flushed_end > Some(scan.log.end_offset()) {
+            self.repairs.damaged.push(format!("{:020}.log", segments.last().map_or(0, |it| it.0)));
         }
         self.repairs.restart_at = (!scan.reaches_snapshot()).then_some(start.offset + 1);
         (self.repairs.segments, self.stored.log) = (segments, scan.log);
@@ -202,7 +233,12 @@ impl Repairs {
     ///
     /// # Errors
     /// The OS error.
-    pub fn carry_out(self, data: &DataDir, config: &Config) -> io::Result<Store> {
+    pub fn carry_out(
+        self,
+        data: &DataDir,
+        space: &Arc<DiskSpace>,
+        config: &Config,
+    ) -> io::Result<Store> {
         data.create_dir(METADATA_DIR)?;
         data.sync_dir("")?;
         if !self.entries.iter().any(|entry| entry.name == PARTITION_METADATA) {
@@ -229,21 +265,38 @@ impl Repairs {
                 }
             };
             if is_obsolete {
-                data.remove(path(name))?;
+                // Replacing a file above has used up its `.tmp` file.
+                if data.exists(path(name))? {
+                    data.remove(path(name))?;
+                }
             }
         }
-        // After `kill -9`, the last writes may be only in the page cache.
-        if let Some(&(base_offset, size)) = self.segments.last() {
-            data.truncate(segment_path(base_offset), size)?;
-            data.sync_file(segment_path(base_offset))?;
-        }
+        self.flush_segments(data)?;
         data.sync_dir(METADATA_DIR)?;
+        let (last, number) =
+            (self.last.unwrap_or(Position::START), |name| config.defaults.number(name));
+        let snapshot_settings = SnapshotSettings {
+            bytes_between: number("metadata.log.max.record.bytes.between.snapshots") as u64,
+            interval_ms: number("metadata.log.max.snapshot.interval.ms"),
+            retention_bytes: number("metadata.max.retention.bytes"),
+            retention_ms: number("metadata.max.retention.ms"),
+        };
         let mut store = Store {
             data: data.clone(),
+            space: Arc::clone(space),
             segments: self.segments,
-            segment_bytes_max: config.defaults.number("metadata.log.segment.bytes") as u64,
-            must_roll: false,
-            snapshots: SnapshotSchedule::new(snapshot_settings(config), self.snapshots),
+            end_offset: last.offset + 1,
+            rolling: Rolling {
+                bytes_max: number("metadata.log.segment.bytes") as u64,
+                age_ms_max: number("metadata.log.segment.ms"),
+                since_ms: None,
+                is_due: false,
+            },
+            has_mark: self.flushed.is_some(),
+            open_segment: None,
+            open_mark: None,
+            unfinished: None,
+            snapshots: SnapshotSchedule::new(snapshot_settings, self.snapshots),
             failed_ms: None,
         };
         store.snapshots.appended(self.bytes_since_snapshot);
@@ -252,6 +305,25 @@ impl Repairs {
             store.add_segment(offset)?;
         }
         Ok(store)
+    }
+
+    /// Cuts each segment after its last intact batch, and makes the end of the log durable.
+    fn flush_segments(&self, data: &DataDir) -> io::Result<()> {
+        for (at, &(base_offset, size)) in self.segments.iter().enumerate() {
+            let (file, is_last) = (segment_path(base_offset), at + 1 == self.segments.len());
+            if !is_last && data.size(&file)? == size {
+                continue;
+            }
+            data.truncate(&file, size)?;
+            // After a failed flush, the page cache may hold bytes that the kernel takes for
+            // written. A flush alone would not bring them to the disk.
+            let mut tail = vec![0; self.unflushed_bytes.min(size) as usize];
+            let start = size - tail.len() as u64;
+            let read = data.read_at(&file, start, &mut tail)?;
+            data.write_at(&file, start, &tail[..read])?;
+            data.sync_file(&file)?;
+        }
+        Ok(())
     }
 }
 

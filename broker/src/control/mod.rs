@@ -1,8 +1,8 @@
-//! The controller thread of a node that is one of a cluster's controllers.
+//! The controller thread. A single node has one too, as the only voter of its quorum.
 //!
 //! The thread has its own io_uring and its own listener, and runs a [`ControllerNode`]. The broker
-//! of the same process reaches it over that listener, like any other broker. So a large decision of
-//! the controller never delays the broker's heartbeats, and the broker's side of the protocol is
+//! of the same process speaks Kafka's protocol with it, like any other broker. So a large decision
+//! of the controller never delays the broker's heartbeats, and the broker's side of the protocol is
 //! the same for Ringlog's controllers and for Apache Kafka's.
 //!
 //! | file | what it does |
@@ -25,7 +25,7 @@ mod requests;
 mod store;
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -34,13 +34,14 @@ use ringlog_machines::metadata::image::NO_LEADER;
 use ringlog_machines::metadata::snapshot::SnapshotId;
 use ringlog_machines::metadata::{BrokerImage, Position};
 use ringlog_shard::buf::ReadBuf;
+use ringlog_shard::fs::is_out_of_descriptors;
 use ringlog_shard::{CloseReason, ConnId, Core, Service, ShardId};
 
 use self::peers::Peers;
 use self::probes::Probes;
 use self::requests::Requests;
 pub use self::store::Store;
-use crate::node::Resolver;
+use crate::node::{BrokerMessage, Resolver};
 use crate::status::{ControllerStatus, SharedStatus};
 
 /// How often the status is refreshed, and a snapshot is considered.
@@ -59,8 +60,8 @@ pub enum ControllerMessage {
     Written(io::Result<()>),
     /// The helper thread has written a snapshot, or has found that none is due.
     Snapshotted(Option<(SnapshotId, Arc<[u8]>)>),
-    /// Hand the leadership over, and end the thread.
-    Stop,
+    /// A message from the broker or the main thread of this process.
+    Broker(BrokerMessage),
 }
 
 /// How far a stop has come. The times are the latest at which each phase ends.
@@ -68,6 +69,16 @@ pub enum ControllerMessage {
 enum Stop {
     Lingering { until_ms: i64 },
     HandingOver { until_ms: i64 },
+}
+
+/// What the quorum's writes are doing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writing {
+    No,
+    /// The helper thread carries them out.
+    Running,
+    /// They have found no file descriptor, and are resumed at the next tick.
+    Interrupted,
 }
 
 /// The state of the controller thread.
@@ -82,7 +93,7 @@ pub struct ControllerThread {
     probes: Probes,
     /// Whether the process has no broker, and so has nothing to do after a failure.
     is_alone: bool,
-    is_writing: bool,
+    writing: Writing,
     is_snapshotting: bool,
     /// The epoch, the leader and the voters' ids that were last logged.
     logged: (i32, Option<i32>, Vec<i32>),
@@ -92,6 +103,8 @@ pub struct ControllerThread {
     leaving_ms: i64,
     /// The number of partitions without a leader, and the position at which they were counted.
     offline: (Position, usize),
+    /// The position of the metadata that the status shows.
+    published: Position,
     tick_ms: i64,
     stop: Option<Stop>,
     failure: Option<String>,
@@ -116,13 +129,14 @@ impl ControllerThread {
             requests: Requests::default(),
             probes: Probes::default(),
             is_alone,
-            is_writing: false,
+            writing: Writing::No,
             is_snapshotting: false,
             logged: Default::default(),
             was_active: false,
             led_ms: 0,
             leaving_ms: 0,
             offline: (Position::START, 0),
+            published: Position::START,
             tick_ms: 0,
             stop: None,
             failure: None,
@@ -152,13 +166,53 @@ impl ControllerThread {
         }
     }
 
-    fn write(&mut self, core: &mut ControllerCore) {
-        let Some(work) = self.node.quorum.take_disk_work() else { return };
+    fn write(&mut self, core: &mut ControllerCore, is_tick: bool) {
+        let work = self.node.quorum.take_disk_work();
+        if work.is_none() && !(is_tick && self.writing == Writing::Interrupted) {
+            return;
+        }
         let store = Arc::clone(&self.store);
-        self.is_writing = true;
+        self.writing = Writing::Running;
         core.blocking(Box::new(move || {
-            ControllerMessage::Written(store.lock().expect("jobs do not panic").write(work))
+            let mut store = store.lock().expect("jobs do not panic");
+            ControllerMessage::Written(match work {
+                Some(work) => store.write(work),
+                None => store.resume(),
+            })
         }));
+    }
+
+    fn written(&mut self, core: &mut ControllerCore, result: io::Result<()>) {
+        self.writing = Writing::No;
+        match result {
+            Ok(()) => self.node.quorum.disk_done(core.steady_ms()),
+            Err(error) if is_out_of_descriptors(&error) => {
+                tracing::warn!(%error, "the metadata log cannot be written: retrying");
+                self.writing = Writing::Interrupted;
+            }
+            Err(error) => self.fail(core, format!("its metadata log cannot be written: {error}")),
+        }
+    }
+
+    fn told_by_broker(&mut self, core: &mut ControllerCore, message: BrokerMessage) {
+        let now_ms = core.steady_ms();
+        match message {
+            BrokerMessage::Connect(pipe) => {
+                let (conn, peer) = (core.adopt(pipe), Ipv4Addr::LOCALHOST.into());
+                if self.failure.is_some() || !self.requests.inbound.accept(conn, peer) {
+                    core.abort(conn);
+                }
+            }
+            BrokerMessage::LeadAgain(of, epoch) => {
+                self.node.decide(now_ms, |it, out| it.lead_again(now_ms, of, epoch, out));
+            }
+            BrokerMessage::ChangePartition(change) => {
+                self.node.decide(now_ms, |it, out| it.change_partition(now_ms, *change, out));
+            }
+            BrokerMessage::Stop => {
+                self.stop.get_or_insert(Stop::Lingering { until_ms: now_ms + LINGER_MS_MAX });
+            }
+        }
     }
 
     fn consider_snapshot(&mut self, core: &mut ControllerCore) {
@@ -229,9 +283,11 @@ impl ControllerThread {
             .or(voteless)
     }
 
-    fn publish_status(&mut self, now_ms: i64) {
+    /// Counting the partitions without a leader visits all of them, so only a tick does it.
+    fn publish_status(&mut self, now_ms: i64, is_tick: bool) {
         let (quorum, image) = (&self.node.quorum, self.node.image());
-        if self.offline.0 != image.applied {
+        self.published = image.applied;
+        if is_tick && self.offline.0 != image.applied {
             let partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
             self.offline = (image.applied, partitions.filter(|it| it.leader == NO_LEADER).count());
         }
@@ -247,6 +303,9 @@ impl ControllerThread {
             end_offset: quorum.log().end_offset(),
             fenced_brokers: image.brokers.values().filter(|it| it.fenced).count(),
             offline_partitions: self.offline.1,
+            topics: image.topics.len(),
+            partitions: image.partition_count(),
+            snapshot_bytes: quorum.snapshot_bytes(),
             problem: self.problem(now_ms),
         };
         self.status.lock().controller = Some(status);
@@ -255,7 +314,10 @@ impl ControllerThread {
     /// Advances a stop. Returns when it has to be called again.
     fn continue_stop(&mut self, core: &mut ControllerCore) -> Option<i64> {
         let now_ms = core.steady_ms();
-        let is_leaving = |it: &BrokerImage| it.in_controlled_shutdown && !it.fenced;
+        // The broker of this process has left before the stop begins.
+        let own_id = self.node.quorum.config().me.id;
+        let is_leaving =
+            |it: &BrokerImage| it.in_controlled_shutdown && !it.fenced && it.id != own_id;
         if self.node.image().brokers.values().any(is_leaving) && self.node.quorum.has_live_leader()
         {
             self.leaving_ms = now_ms;
@@ -272,7 +334,7 @@ impl ControllerThread {
             }
             Stop::HandingOver { until_ms } => {
                 let is_told = now_ms >= until_ms || !self.node.quorum.is_handing_over();
-                if is_told && !self.is_writing && !self.is_snapshotting {
+                if is_told && self.writing != Writing::Running && !self.is_snapshotting {
                     core.stop();
                 }
                 Some(until_ms)
@@ -295,7 +357,7 @@ impl Service for ControllerThread {
         _: usize,
         peer: SocketAddr,
     ) -> bool {
-        self.failure.is_none() && self.requests.inbound.accept(conn, peer)
+        self.failure.is_none() && self.requests.inbound.accept(conn, peer.ip())
     }
 
     fn connected(&mut self, core: &mut ControllerCore, conn: ConnId) {
@@ -331,23 +393,12 @@ impl Service for ControllerThread {
 
     fn message(&mut self, core: &mut ControllerCore, _: ShardId, message: ControllerMessage) {
         match message {
-            ControllerMessage::Written(result) => {
-                self.is_writing = false;
-                match result {
-                    Ok(()) => self.node.quorum.disk_done(core.steady_ms()),
-                    Err(error) => {
-                        self.fail(core, format!("its metadata log cannot be written: {error}"))
-                    }
-                }
-            }
+            ControllerMessage::Written(result) => self.written(core, result),
             ControllerMessage::Snapshotted(written) => {
                 self.is_snapshotting = false;
                 written.into_iter().for_each(|(id, it)| self.node.quorum.snapshot_written(id, it));
             }
-            ControllerMessage::Stop => {
-                self.stop
-                    .get_or_insert(Stop::Lingering { until_ms: core.steady_ms() + LINGER_MS_MAX });
-            }
+            ControllerMessage::Broker(message) => self.told_by_broker(core, message),
         }
     }
 
@@ -358,7 +409,6 @@ impl Service for ControllerThread {
         // Requests come before timers: a heartbeat that has arrived must prevent the fencing.
         self.requests.serve(core, &mut self.node, &mut self.probes);
         self.advance(core);
-        self.requests.release(core, &self.node);
         let is_working = self.failure.is_none();
         let is_tick = now_ms >= self.tick_ms;
         if is_tick {
@@ -366,7 +416,7 @@ impl Service for ControllerThread {
             self.requests.inbound.lines.report();
         }
         if is_working {
-            self.write(core);
+            self.write(core, is_tick);
         }
         if is_working && is_tick && self.stop.is_none() {
             self.consider_snapshot(core);
@@ -374,9 +424,11 @@ impl Service for ControllerThread {
         if self.node.quorum.has_live_leader() {
             self.led_ms = now_ms;
         }
-        if self.log_changes() || is_tick {
-            self.publish_status(now_ms);
+        if self.log_changes() || is_tick || self.published != self.node.image().applied {
+            self.publish_status(now_ms, is_tick);
         }
+        // The status is ahead of the responses, so a client finds its change in the metrics.
+        self.requests.release(core, &self.node);
         self.peers.poll(core, &self.resolver, &mut self.node, is_working);
         self.probes.poll(core, &self.resolver, &self.node);
         let own = [Some(self.tick_ms), self.continue_stop(core), self.probes.deadline_ms(now_ms)];

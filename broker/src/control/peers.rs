@@ -64,7 +64,8 @@ impl Peers {
             return self.fetches.set_address(core, None);
         }
         self.poll_fetches(core, resolver, &mut node.quorum, timeout);
-        let (link, request) = (&mut self.own, node.own_request());
+        let (link, request) =
+            (&mut self.own, node.own_request().filter(|_| !node.quorum.is_leader()));
         if request.is_none() && node.quorum.has_live_leader() {
             self.refusal = None;
         }

@@ -68,7 +68,7 @@ impl Probes {
                 return false;
             };
             if probe.conn.is_none() && probe.due_ms <= core.steady_ms() {
-                probe.conn = resolver.resolve(address, 0).and_then(|to| core.connect(to).ok());
+                probe.conn = resolver.connect(core, address, 0);
                 (probe.attempts, probe.due_ms) = (probe.attempts + 1, core.steady_ms() + RETRY_MS);
             }
             true

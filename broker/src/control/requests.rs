@@ -156,11 +156,12 @@ fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
 /// Runs the request in an envelope, and wraps its response (`broker/KRAFT.md` F4).
 fn unwrap(call: &mut Call<'_>, to: ReplyTo, inner: &Frame) -> Answer {
     let refuse = |error_code| {
-        Answer::Now(to.answer(&EnvelopeResponse { response_data: None, error_code }).bytes)
+        Answer::Now(to.answer(&EnvelopeResponse { error_code, ..Default::default() }).bytes)
     };
-    let wrap = |response: Vec<u8>| {
+    let wrap = |response: Vec<u8>, metadata_offset| {
         let response_data = response.get(frame::SIZE_BYTES..).map(<[u8]>::to_vec);
-        to.answer(&EnvelopeResponse { response_data, error_code: ErrorCode::None }).bytes
+        to.answer(&EnvelopeResponse { response_data, error_code: ErrorCode::None, metadata_offset })
+            .bytes
     };
     if call.node.active().is_none() {
         return refuse(ErrorCode::NotController);
@@ -170,8 +171,10 @@ fn unwrap(call: &mut Call<'_>, to: ReplyTo, inner: &Frame) -> Answer {
         return refuse(ErrorCode::UnsupportedVersion);
     };
     match run(call, &request) {
-        Ok(Answer::Now(response)) => Answer::Now(wrap(response)),
-        Ok(Answer::WhenCommitted(response)) => Answer::WhenCommitted(wrap(response)),
+        Ok(Answer::Now(response)) => Answer::Now(wrap(response, -1)),
+        Ok(Answer::WhenCommitted(response)) => {
+            Answer::WhenCommitted(wrap(response, call.node.quorum.log().last().offset))
+        }
         Ok(Answer::NotActive) => refuse(ErrorCode::NotController),
         Ok(Answer::Fetch(_)) | Err(_) => refuse(ErrorCode::InvalidRequest),
     }

@@ -3,22 +3,29 @@
 //!
 //! Only segments, snapshots and `quorum-state` are written. Apache Kafka rebuilds the indexes and
 //! the leader epochs of this log at each start.
+//!
+//! Invariant: a step that fails because the process has no file descriptor left has flushed nothing,
+//! and can be repeated. After any other error the files must not be written again.
 
+use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringlog_machines::datadir::METADATA_DIR;
-use ringlog_machines::metadata::Image;
 use ringlog_machines::metadata::snapshot::{self, SnapshotId};
 use ringlog_machines::metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedule};
+use ringlog_machines::metadata::{Image, Position};
 use ringlog_machines::quorum::recovery::{FLUSHED_FILE, render_flushed};
 use ringlog_machines::quorum::{DiskOp, DiskWork, Election};
-use ringlog_shard::fs::DataDir;
+use ringlog_shard::fs::{DataDir, File, OpenMode};
 use ringlog_storage::checkpoint::QuorumState;
 use ringlog_storage::checkpoint::quorum::QUORUM_STATE;
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::Batch;
+
+use crate::node::DiskSpace;
+use crate::planted::Bug;
 
 /// The delay in milliseconds before a failed snapshot is tried again.
 const RETRY_MS: i64 = 10_000;
@@ -32,15 +39,35 @@ pub(super) fn segment_path(base_offset: i64) -> PathBuf {
     path(&format!("{base_offset:020}.log"))
 }
 
+/// When the log begins a new segment.
+pub(super) struct Rolling {
+    /// `metadata.log.segment.bytes`.
+    pub bytes_max: u64,
+    /// `metadata.log.segment.ms`.
+    pub age_ms_max: i64,
+    /// Since when this process has been writing to the last segment, by the wall clock.
+    pub since_ms: Option<i64>,
+    /// Whether the next batch begins a segment in any case.
+    pub is_due: bool,
+}
+
 /// The files of the metadata log.
 pub struct Store {
     pub(super) data: DataDir,
+    /// The volume, whose reserve lets the log grow when it is full.
+    pub(super) space: Arc<DiskSpace>,
     /// The base offset and the size of each segment, oldest first. There is always one.
     pub(super) segments: Vec<(i64, u64)>,
-    /// `metadata.log.segment.bytes`.
-    pub(super) segment_bytes_max: u64,
-    /// Whether the next batch begins a segment. That lets a start skip what a snapshot covers.
-    pub(super) must_roll: bool,
+    /// The offset after the last record in the segments.
+    pub(super) end_offset: i64,
+    pub(super) rolling: Rolling,
+    /// Whether the file with the mark of what was flushed is intact.
+    pub(super) has_mark: bool,
+    /// The last segment and the mark. They stay open, so that appends need no new file descriptor.
+    pub(super) open_segment: Option<File>,
+    pub(super) open_mark: Option<File>,
+    /// The writes that have not been carried out yet, and the mark to note after them.
+    pub(super) unfinished: Option<(VecDeque<DiskOp>, Position)>,
     pub(super) snapshots: SnapshotSchedule,
     /// When a snapshot last failed, by the wall clock.
     pub(super) failed_ms: Option<i64>,
@@ -50,66 +77,114 @@ impl Store {
     /// Carries out the quorum's writes, and flushes them.
     ///
     /// # Errors
-    /// The OS error. The files are then in an unknown state, and must not be written again.
+    /// The OS error. If it is a lack of file descriptors, call [`Store::resume`] later.
     pub fn write(&mut self, work: DiskWork) -> io::Result<()> {
-        let mut unwritten = Vec::new();
-        for op in work.ops {
-            match op {
-                DiskOp::Store(election) => {
-                    self.data.replace(path(QUORUM_STATE), &render(election))?
-                }
-                DiskOp::Append(entry) => {
-                    let bytes = self.last().1 + unwritten.len() as u64;
-                    let is_full = bytes + entry.bytes.len() as u64 > self.segment_bytes_max;
-                    if (std::mem::take(&mut self.must_roll) || is_full) && bytes > 0 {
-                        self.flush(&mut unwritten)?;
-                        self.add_segment(entry.base_offset)?;
-                    }
-                    unwritten.extend_from_slice(&entry.bytes);
-                }
-                DiskOp::Truncate { last, flushed } => {
-                    self.flush(&mut unwritten)?;
-                    self.data.replace(path(FLUSHED_FILE), &render_flushed(flushed))?;
-                    self.truncate(last.offset + 1)?;
-                }
-                DiskOp::Install(id, bytes) => {
-                    unwritten.clear();
-                    self.install(id, &bytes)?;
-                }
+        self.unfinished = Some((work.ops.into(), work.flushed));
+        self.resume()
+    }
+
+    /// Goes on with the last [`Store::write`].
+    ///
+    /// # Errors
+    /// As [`Store::write`].
+    pub fn resume(&mut self) -> io::Result<()> {
+        let Some((mut ops, flushed)) = self.unfinished.take() else { return Ok(()) };
+        let mut carry_out = || {
+            while !ops.is_empty() {
+                let done = self.step(ops.make_contiguous())?;
+                ops.drain(..done);
             }
+            self.note_flushed(flushed)
+        };
+        let result = carry_out();
+        self.unfinished = result.is_err().then_some((ops, flushed));
+        result
+    }
+
+    /// Carries out the first of `ops`, or several appends together. Returns how many are done.
+    fn step(&mut self, ops: &[DiskOp]) -> io::Result<usize> {
+        match &ops[0] {
+            DiskOp::Append(_) => return self.append(ops),
+            DiskOp::Store(election) => self.replace(QUORUM_STATE, &render(*election))?,
+            DiskOp::Truncate { last, flushed } => {
+                self.open_mark = None;
+                self.replace(FLUSHED_FILE, &render_flushed(*flushed))?;
+                self.truncate(last.offset + 1)?;
+            }
+            DiskOp::Install(id, bytes) => self.install(*id, bytes)?,
         }
-        self.flush(&mut unwritten)?;
-        // The mark needs no flush: one that lags behind is still true.
-        self.data.write_at(path(FLUSHED_FILE), 0, &render_flushed(work.flushed))
+        Ok(1)
+    }
+
+    /// Updates the mark of what was flushed. Only its first version has to be durable, because a
+    /// mark that lags behind is still true.
+    fn note_flushed(&mut self, flushed: Position) -> io::Result<()> {
+        let mark = render_flushed(flushed);
+        if !self.has_mark {
+            self.replace(FLUSHED_FILE, &mark)?;
+            self.has_mark = true;
+        }
+        open(&self.data, &mut self.open_mark, path(FLUSHED_FILE))?.write_at(0, &mark)
+    }
+
+    fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        self.space.with_reserve(|| self.data.replace(path(name), bytes))
     }
 
     fn last(&mut self) -> &mut (i64, u64) {
         self.segments.last_mut().expect("the log has a segment")
     }
 
-    fn flush(&mut self, unwritten: &mut Vec<u8>) -> io::Result<()> {
-        let (bytes, (base_offset, size)) = (std::mem::take(unwritten), *self.last());
-        if !bytes.is_empty() {
-            self.data.write_at(segment_path(base_offset), size, &bytes)?;
-            self.data.sync_file(segment_path(base_offset))?;
-            self.last().1 += bytes.len() as u64;
-            self.snapshots.appended(bytes.len() as u64);
+    /// Writes and flushes the appends at the front of `ops` that fit into one segment, and returns
+    /// their number. That is 0 if a new segment had to be begun first.
+    fn append(&mut self, ops: &[DiskOp]) -> io::Result<usize> {
+        let ((base_offset, size), mut end_offset) = (*self.last(), self.end_offset);
+        let (mut bytes, mut count) = (Vec::new(), 0);
+        while let Some(DiskOp::Append(entry)) = ops.get(count) {
+            let used = size + bytes.len() as u64;
+            let is_full = used + entry.bytes.len() as u64 > self.rolling.bytes_max;
+            if used > 0 && (is_full || self.rolling.is_due) {
+                break;
+            }
+            bytes.extend_from_slice(&entry.bytes);
+            (count, end_offset, self.rolling.is_due) = (count + 1, entry.last.offset + 1, false);
         }
-        Ok(())
+        if count == 0 {
+            return self.add_segment(self.end_offset).map(|()| 0);
+        }
+        let file = open(&self.data, &mut self.open_segment, segment_path(base_offset))?;
+        self.space.with_reserve(|| file.write_at(size, &bytes))?;
+        if !Bug::PublishEarly.is_planted() {
+            file.sync_data()?;
+        }
+        (self.last().1, self.end_offset) = (size + bytes.len() as u64, end_offset);
+        self.snapshots.appended(bytes.len() as u64);
+        Ok(count)
     }
 
     pub(super) fn add_segment(&mut self, base_offset: i64) -> io::Result<()> {
-        self.data.write_at(segment_path(base_offset), 0, &[])?;
+        // If this fails halfway, no batch may go behind `base_offset` in the previous segment.
+        self.rolling.is_due = true;
+        let create = || self.data.open_buffered(segment_path(base_offset), OpenMode::Create);
+        let file = self.space.with_reserve(create)?;
+        self.data.sync_dir(METADATA_DIR)?;
         self.segments.push((base_offset, 0));
-        self.data.sync_dir(METADATA_DIR)
+        self.open_segment = Some(file);
+        (self.end_offset, self.rolling.since_ms, self.rolling.is_due) = (base_offset, None, false);
+        Ok(())
     }
 
     /// Removes the segments whose base offset is above `offset`, newest first, so that a crash
     /// leaves no gap.
     pub(super) fn remove_segments_above(&mut self, offset: i64) -> io::Result<()> {
-        while let Some((base_offset, _)) = self.segments.pop_if(|(base, _)| *base > offset) {
-            self.data.remove(segment_path(base_offset))?;
+        while let Some(&(base_offset, _)) = self.segments.last().filter(|(base, _)| *base > offset)
+        {
+            self.open_segment = None;
+            if self.data.exists(segment_path(base_offset))? {
+                self.data.remove(segment_path(base_offset))?;
+            }
             self.data.sync_dir(METADATA_DIR)?;
+            self.segments.pop();
         }
         Ok(())
     }
@@ -126,12 +201,12 @@ impl Store {
             size += batch.header().size();
         }
         self.data.truncate(&file, size as u64)?;
-        self.last().1 = size as u64;
+        (self.last().1, self.end_offset) = (size as u64, end_offset);
         self.data.sync_file(&file)
     }
 
     fn install(&mut self, id: SnapshotId, bytes: &[u8]) -> io::Result<()> {
-        self.data.replace(path(&id.file_name()), bytes)?;
+        self.replace(&id.file_name(), bytes)?;
         self.remove_segments_above(-1)?;
         self.add_segment(id.end_offset)?;
         // An unknown time makes the next snapshot due as soon as the log grows.
@@ -147,9 +222,12 @@ impl Store {
         now_ms: i64,
         image: &Image,
     ) -> Option<(SnapshotId, Arc<[u8]>)> {
-        if self.failed_ms.is_some_and(|at| (at..at + RETRY_MS).contains(&now_ms)) {
+        let has_failed = self.failed_ms.is_some_and(|at| (at..at + RETRY_MS).contains(&now_ms));
+        if has_failed || self.unfinished.is_some() {
             return None;
         }
+        let since_ms = *self.rolling.since_ms.get_or_insert(now_ms);
+        self.rolling.is_due |= now_ms - since_ms >= self.rolling.age_ms_max;
         let done = self.delete_expired(now_ms).and_then(|()| self.snapshot(now_ms, image));
         done.unwrap_or_else(|error| {
             tracing::warn!(%error, "a metadata snapshot cannot be written or deleted: retrying");
@@ -164,7 +242,8 @@ impl Store {
         image: &Image,
     ) -> io::Result<Option<(SnapshotId, Arc<[u8]>)>> {
         let id = SnapshotId::of(image);
-        if !self.snapshots.begin(now_ms, id) {
+        // On a full volume, the remaining space is left for metadata records and committed offsets.
+        if self.space.is_full() || !self.snapshots.begin(now_ms, id) {
             return Ok(None);
         }
         let bytes = snapshot::encode(image, now_ms);
@@ -173,7 +252,11 @@ impl Store {
         self.snapshots.ended(written.is_ok().then_some(file));
         written?;
         tracing::info!(end_offset = id.end_offset, bytes = file.bytes, "wrote a metadata snapshot");
-        self.must_roll = true;
+        // The next start then skips the older segments, and they can be deleted whole. After a
+        // failure, the next append tries again.
+        if self.last().1 > 0 {
+            let _ = self.add_segment(self.end_offset);
+        }
         Ok(Some((id, bytes.into())))
     }
 
@@ -191,6 +274,14 @@ impl Store {
             self.segments.remove(0);
         }
         Ok(())
+    }
+}
+
+/// Returns the file in `slot`, after opening it there if the slot is empty.
+fn open<'a>(data: &DataDir, slot: &'a mut Option<File>, path: PathBuf) -> io::Result<&'a File> {
+    match slot {
+        Some(file) => Ok(file),
+        None => Ok(slot.insert(data.open_buffered(path, OpenMode::Write)?)),
     }
 }
 

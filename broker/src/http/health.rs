@@ -49,7 +49,6 @@ type Check = fn(&Survey) -> Vec<String>;
 /// The problems that make `/health` answer 503.
 const HEALTH_CHECKS: &[Check] = &[
     silent_shards,
-    failed_metadata_log,
     own_controller,
     missing_controller,
     fenced,
@@ -62,7 +61,7 @@ const HEALTH_CHECKS: &[Check] = &[
 
 /// The states in which `/ready` answers 503.
 const READINESS_CHECKS: &[Check] =
-    &[starting, silent_shards, failed_metadata_log, no_usable_log, out_of_service];
+    &[starting, silent_shards, failed_only_controller, no_usable_log, out_of_service];
 
 /// The answer of `/health` or `/ready`.
 #[derive(Clone, Debug, PartialEq)]
@@ -120,7 +119,7 @@ fn problem_if(is_present: bool, text: &str) -> Vec<String> {
 fn starting(survey: &Survey) -> Vec<String> {
     let opening = survey.status.opening;
     let text = match opening.logs {
-        0 => "The broker is starting: it is reading the metadata.".to_string(),
+        0 => "The node is starting: it is reading the metadata.".to_string(),
         logs => format!("The broker is starting: {} of {logs} logs are open.", opening.logs_done),
     };
     problem_if(survey.is_starting(), &text)
@@ -137,12 +136,8 @@ fn silent_shards(survey: &Survey) -> Vec<String> {
     silent.map(problem).collect()
 }
 
-fn failed_metadata_log(survey: &Survey) -> Vec<String> {
-    problem_if(
-        survey.any_shard(|shard| shard.controller.is_some_and(|it| it.is_failed)),
-        "The metadata log failed, so topics and settings cannot change. Check the disk, then \
-         restart the broker.",
-    )
+fn failed_only_controller(survey: &Survey) -> Vec<String> {
+    Vec::from_iter(survey.status.final_failure().map(str::to_string))
 }
 
 fn own_controller(survey: &Survey) -> Vec<String> {
@@ -157,7 +152,8 @@ fn missing_controller(survey: &Survey) -> Vec<String> {
              that a majority of the controllers is running and that this broker can reach them."
         )
     };
-    survey.status.controller_outage.iter().map(problem).collect()
+    let has_other_cause = survey.status.final_failure().is_some();
+    survey.status.controller_outage.iter().filter(|_| !has_other_cause).map(problem).collect()
 }
 
 fn fenced(survey: &Survey) -> Vec<String> {
@@ -241,8 +237,6 @@ fn out_of_service(survey: &Survey) -> Vec<String> {
     let waits_for_controller = survey.was_ready && survey.status.controller_outage.is_some();
     if survey.any_shard(|shard| shard.stopping || shard.is_leaving) {
         vec!["The broker is stopping.".into()]
-    } else if survey.any_shard(|shard| shard.controller.is_some_and(|it| !it.is_serving)) {
-        vec!["The broker is not registered.".into()]
     } else if waits_for_controller {
         Vec::new()
     } else {
@@ -253,17 +247,9 @@ fn out_of_service(survey: &Survey) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::snapshot::ControllerFigures;
-    use crate::status::OpeningProgress;
+    use crate::status::{ControllerStatus, OpeningProgress};
 
     fn shard(shard: usize) -> Snapshot {
-        let controller = (shard == 0).then_some(ControllerFigures {
-            snapshot_bytes: 0,
-            is_serving: true,
-            is_failed: false,
-            topics: 1,
-            partitions: 1,
-        });
         Snapshot {
             shard,
             stopping: false,
@@ -277,7 +263,6 @@ mod tests {
             unavailable: Default::default(),
             configuration_problems: Vec::new(),
             space: Default::default(),
-            controller,
             figures: None,
         }
     }
@@ -291,17 +276,9 @@ mod tests {
         ProcessStatus { controller_outage: Some(outage), ..ProcessStatus::default() }
     }
 
-    fn with_controller(change: impl FnOnce(&mut ControllerFigures)) -> Snapshot {
-        let mut snapshot = shard(0);
-        change(snapshot.controller.as_mut().expect("shard 0 has it"));
-        snapshot
-    }
-
     #[test]
     fn each_reason_is_told() {
         let stopping = Snapshot { stopping: true, ..shard(1) };
-        let failed = with_controller(|controller| controller.is_failed = true);
-        let alone = with_controller(|controller| controller.is_serving = false);
         let offline = |cause, number| Snapshot {
             offline: vec![(cause, format!("orders-{number}"))],
             ..shard(number)
@@ -320,8 +297,6 @@ mod tests {
             (vec![shard(0), stopping], true, false, "stopping"),
             (vec![shard(0), fenced()], false, false, "This broker is fenced"),
             (vec![shard(0), Snapshot { is_leaving: true, ..fenced() }], true, false, "stopping"),
-            (vec![failed, shard(1)], false, false, "metadata log failed"),
-            (vec![alone, shard(1)], true, false, "not registered"),
         ];
         for (snapshots, healthy, is_ready, why) in cases {
             let survey = Survey { shards: 2, snapshots, ..Survey::default() };
@@ -330,6 +305,18 @@ mod tests {
             let text = health.line() + &ready.line();
             assert!(text.contains(why), "{text}");
             assert_eq!(ready.line().lines().count(), 1);
+        }
+    }
+
+    #[test]
+    fn a_failed_controller_makes_a_node_unready_only_if_no_other_voter_can_lead() {
+        for voters in [1, 3] {
+            let problem = Some("The controller has stopped.".to_string());
+            let own = ControllerStatus { has_failed: true, voters, problem, ..Default::default() };
+            let status = ProcessStatus { controller: Some(own), ..ProcessStatus::default() };
+            let survey = Survey { shards: 1, snapshots: vec![shard(0)], status, was_ready: true };
+            assert!(health(&survey).line().contains("The controller has stopped."));
+            assert_eq!(ready(&survey).is_good, voters > 1);
         }
     }
 

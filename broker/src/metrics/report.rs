@@ -12,7 +12,7 @@ use ringlog_wire::api;
 use ringlog_wire::error::ErrorCode;
 
 use super::counters::{ApiCounters, DiskCounters, TopicCounters};
-use super::snapshot::{ControllerFigures, Figures, PartitionFigures, SpaceFigures};
+use super::snapshot::{Figures, PartitionFigures, SpaceFigures};
 use super::text::{Kind, Text};
 use super::{DiskKindOf, Histogram, Refused, Snapshot};
 use crate::status::{ControllerStatus, ProcessStatus};
@@ -53,8 +53,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     requests(&mut text, &shards);
     connections(&mut text, &shards);
     partitions(&mut text, &shards);
-    let controller = snapshots.iter().find_map(|snapshot| snapshot.controller);
-    replicas(&mut text, &shards, controller);
+    replicas(&mut text, &shards);
     standing(&mut text, snapshots, &info.status);
     if let Some(controller) = &info.status.controller {
         quorum(&mut text, controller);
@@ -82,7 +81,7 @@ fn total(shards: &[Shard<'_>], figure: impl Fn(&Figures) -> u64) -> u64 {
     shards.iter().map(|shard| figure(shard.figures)).sum()
 }
 
-/// The figures of a node that is one of a cluster's controllers.
+/// The figures of a node that has a controller.
 fn quorum(text: &mut Text, it: &ControllerStatus) {
     let gauges = [
         (
@@ -97,8 +96,23 @@ fn quorum(text: &mut Text, it: &ControllerStatus) {
         ),
         (
             "kafka_controller_kafkacontroller_offlinepartitionscount",
-            "Partitions that have no usable leader.",
+            "Partitions that have no leader.",
             it.offline_partitions as u64,
+        ),
+        (
+            "kafka_controller_kafkacontroller_globaltopiccount",
+            "Topics of the cluster.",
+            it.topics as u64,
+        ),
+        (
+            "kafka_controller_kafkacontroller_globalpartitioncount",
+            "Partitions of the cluster.",
+            it.partitions as u64,
+        ),
+        (
+            "kafka_server_snapshotemitter_latestsnapshotgeneratedbytes",
+            "Size of the newest metadata snapshot.",
+            it.snapshot_bytes as u64,
         ),
         (
             "kafka_server_raft_current_epoch",
@@ -409,7 +423,7 @@ fn partitions(text: &mut Text, shards: &[Shard<'_>]) {
     );
 }
 
-fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<ControllerFigures>) {
+fn replicas(text: &mut Text, shards: &[Shard<'_>]) {
     let replication: Vec<_> = shards.iter().map(|shard| shard.figures.replication).collect();
     super::replication::report(text, &replication);
     let online = total(shards, |figures| figures.partitions_online as u64);
@@ -426,34 +440,6 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>], controller: Option<Controller
         "Replicas here whose log cannot be used.",
         offline,
     );
-    if let Some(controller) = controller {
-        let active = u64::from(controller.is_serving && !controller.is_failed);
-        gauge(
-            "kafka_controller_kafkacontroller_activecontrollercount",
-            "1 if this node is the active controller.",
-            active,
-        );
-        gauge(
-            "kafka_server_snapshotemitter_latestsnapshotgeneratedbytes",
-            "Size of the newest metadata snapshot.",
-            controller.snapshot_bytes,
-        );
-        gauge(
-            "kafka_controller_kafkacontroller_globaltopiccount",
-            "Topics of the cluster.",
-            controller.topics as u64,
-        );
-        gauge(
-            "kafka_controller_kafkacontroller_globalpartitioncount",
-            "Partitions of the cluster.",
-            controller.partitions as u64,
-        );
-        gauge(
-            "kafka_controller_kafkacontroller_offlinepartitionscount",
-            "Partitions that have no usable leader.",
-            offline,
-        );
-    }
     let failures = total(shards, |figures| figures.faults.failures);
     let help = "Logs that failed, or could not be opened.";
     text.single("ringlog_log_failures_total", Kind::Counter, help, failures);

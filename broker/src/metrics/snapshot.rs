@@ -105,21 +105,6 @@ pub struct Figures {
     pub partitions: Vec<PartitionFigures>,
 }
 
-/// The metrics of a single node's controller, which runs on shard 0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ControllerFigures {
-    /// The broker is registered, and topics can change.
-    pub is_serving: bool,
-    /// The metadata log failed.
-    pub is_failed: bool,
-    /// Topics of the cluster.
-    pub topics: usize,
-    /// Partitions of the cluster.
-    pub partitions: usize,
-    /// The size of the newest metadata snapshot.
-    pub snapshot_bytes: u64,
-}
-
 /// The free space of the data volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceFigures {
@@ -160,8 +145,6 @@ pub struct Snapshot {
     pub configuration_problems: Vec<String>,
     /// The disk space of the data directory. Every shard reports the same values.
     pub space: SpaceFigures,
-    /// The controller's metrics. Only shard 0 of a single node has them.
-    pub controller: Option<ControllerFigures>,
     /// The full metrics, if they were requested.
     pub figures: Option<Box<Figures>>,
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_machines::cluster::holds::Holds;
-use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_machines::coordinator::{CoordinatorRequest, Kind};
 use ringlog_machines::metadata::Image;
 use ringlog_machines::partition::TopicPartition;
@@ -20,13 +19,12 @@ use crate::api::outcome::Respond;
 use crate::api::{Reply, ReplyTo, World};
 use crate::config::Io;
 use crate::metrics::{Counters, TopicCounters};
-use crate::node::cluster::handle::Control;
 use crate::node::disk::scheduler::Class;
 use crate::node::disk::state::{DiskState, Queued};
 use crate::node::event::{Event, Verification};
 use crate::node::limiter::LogLimiter;
 use crate::node::logs::table::Logs;
-use crate::node::message::{Completion, ControllerCaller, CoordinatorCaller, Message, ShardCore};
+use crate::node::message::{Completion, CoordinatorCaller, Message, ShardCore};
 use crate::node::outbox::{Outbox, ToClient};
 use crate::node::shared::Shared;
 
@@ -53,7 +51,6 @@ impl Common {
     /// The state of a shard that knows `image` and has no log yet.
     pub fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>) -> Common {
         let (config, offline) = (shared.config.clone(), Arc::clone(&shared.offline));
-        let holds = config.cluster.as_ref().map(|_| Holds::before_survey()).unwrap_or_default();
         Common {
             outbox: Outbox::new(config.shards),
             world: World {
@@ -62,7 +59,7 @@ impl Common {
                 image,
                 topics: Topics::default(),
                 offline,
-                holds: Arc::new(holds),
+                holds: Arc::new(Holds::before_survey()),
                 stopping: false,
             },
             shared,
@@ -156,26 +153,6 @@ impl Context<'_> {
     ) {
         let job = Queued::Background(bytes, Box::new(job));
         self.disk.scheduler.push(self.core.now(), Class::Background, job);
-    }
-
-    /// Sends the controller a request that holds about `bytes`; `caller` gets the answer.
-    pub fn call_controller(
-        &mut self,
-        caller: ControllerCaller,
-        subrequest: ControllerRequest,
-        bytes: usize,
-    ) {
-        let Some(cluster) = &self.shared.cluster else {
-            return self.post(0, Message::Control { caller, subrequest, bytes });
-        };
-        cluster.post(Control::Request(self.world.shard, subrequest));
-        if let ControllerCaller::Client(_) = caller {
-            // As with Kafka, a client that auto-creates a topic retries until the topic exists.
-            self.post(
-                self.world.shard,
-                Message::Controlled { caller, answer: Err(ErrorCode::NotController) },
-            );
-        }
     }
 
     /// Sends a verification to the transaction's coordinator, on this broker or another.

@@ -21,11 +21,6 @@ impl LogLimiter {
         false
     }
 
-    /// Whether [`LogLimiter::report`] has suppressed lines to report.
-    pub fn is_withholding(&self) -> bool {
-        self.suppressed > 0
-    }
-
     /// Begins a new tick, and says how many lines the last one withheld.
     pub fn report(&mut self) {
         if self.suppressed > 0 {

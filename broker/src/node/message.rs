@@ -6,18 +6,16 @@
 //! bounded by connections × requests in flight.
 
 use std::io;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Weak};
 
 use ringlog_machines::cluster::holds::Holds;
-use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::coordinator;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::Delta;
-use ringlog_machines::metadata::snapshot_schedule::SnapshotFile;
 use ringlog_machines::partition::{Acks, Isolation, IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::validate::ProduceError;
@@ -26,11 +24,10 @@ use ringlog_storage::cleaner::{CleanError, Cleaner, Swap, Traffic};
 use ringlog_storage::{AbortedPlan, AbortedSearch, DiskError, Log, OpenError, RecoveryReport};
 use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::error::ErrorCode;
-use ringlog_wire::records::PartitionChangeRecord;
 
 use crate::api::fetch::{Fetched, PartitionFetch, Requester};
+use crate::api::outcome::Failure;
 use crate::api::partitions::{Answer, OffsetFound, OffsetLookup, PartitionRequest};
-use crate::api::{ReplyTo, forward};
 use crate::metrics::{Detail, Snapshot};
 use crate::node::disk::handles::FileJob;
 use crate::node::disk::read::{BlockingRead, ColdRead};
@@ -196,19 +193,6 @@ pub enum CoordinatorCaller {
     OffsetCommit(Key),
 }
 
-/// The component of the requesting shard that gets the controller's response.
-#[derive(Clone, Copy, Debug)]
-pub enum ControllerCaller {
-    /// A client's request.
-    Client(Key),
-    /// The pool of producer ids.
-    ProducerIds,
-    /// A failed log that needs a new leader epoch.
-    FailedLog(Key),
-    /// Nobody waits for the answer.
-    Nobody,
-}
-
 /// The end of an attempt to open a partition's log.
 pub type Opened = Result<(Log<LogMemory>, RecoveryReport), OpenError>;
 
@@ -247,16 +231,12 @@ pub enum Message {
     },
     /// The coordinator's answer.
     Coordinated { caller: CoordinatorCaller, answer: Result<coordinator::Answer, ErrorCode> },
-    /// For the controller on shard 0.
-    Control { caller: ControllerCaller, subrequest: ControllerRequest, bytes: usize },
-    /// From outside the shards: a change for the controller to write.
-    ChangePartition(Box<PartitionChangeRecord>),
-    /// The controller's answer.
-    Controlled { caller: ControllerCaller, answer: ControlAnswer },
+    /// The controller has allocated this block of producer ids to the shard.
+    ProducerIds(Range<i64>),
     /// The cluster's metadata has changed.
     Delta(Arc<Delta>),
-    /// The sender has applied the last [`Message::Delta`].
-    DeltaApplied,
+    /// The broker is unfenced for the first time, and every shard knows it. Serve clients.
+    Ready,
     /// The survey of the other brokers' settings has changed which deletions are held back.
     Holds(Arc<Holds>),
     /// Recovery points have moved.
@@ -268,10 +248,8 @@ pub enum Message {
     CheckpointsSaved(TopicPartition, bool),
     /// The controller has refused a leader's proposal.
     IsrChangeRefused(TopicPartition, IsrChange),
-    /// The controller's response to a forwarded request.
-    Forwarded(ReplyTo, Vec<u8>),
-    /// A forwarded request has no response from the controller.
-    ForwardFailed(ReplyTo, Box<EnvelopeRequest>, forward::Failure),
+    /// The request that was forwarded under this key, and the controller's response to it.
+    Forwarded(Key, Box<EnvelopeRequest>, Result<Vec<u8>, Failure>),
     /// A job of this shard on a helper thread has ended.
     Completed(Box<Completion>),
     /// The HTTP thread asks for health or metrics.
@@ -313,8 +291,6 @@ pub enum Completion {
     SpaceMeasured,
     /// An attempt to write the checkpoint files.
     CheckpointsWritten(io::Result<()>),
-    /// An attempt to write a snapshot of the metadata.
-    SnapshotWritten(io::Result<SnapshotFile>),
     /// The size of the volume, measured for the request with this key.
     VolumeMeasured(Key, Answered),
 }

@@ -6,8 +6,7 @@
 //! | `clients` | connections, frames, backpressure |
 //! | `data` | produces, fetches and other requests for partitions, across shards |
 //! | `coordinators` | the group and transaction coordinators of this shard's partitions |
-//! | `controller` | the controller of a single node, on shard 0 |
-//! | `cluster` | in its place in a cluster: the thread that talks to the controllers |
+//! | `cluster` | the control thread, which talks to the controllers |
 //! | `peers` | connections to other brokers: replica fetchers, transaction markers |
 //! | `publish` | changes of metadata, applied to this shard |
 //! | `change_log` | the log lines about changes of brokers, leaders and in-sync replicas |
@@ -23,7 +22,6 @@ mod change_log;
 mod clients;
 mod cluster;
 mod context;
-mod controller;
 mod coordinators;
 mod data;
 mod disk;
@@ -33,6 +31,7 @@ mod logs;
 mod memory;
 mod message;
 mod outbox;
+mod own_controller;
 mod parts;
 mod peers;
 mod publish;
@@ -55,23 +54,20 @@ pub(crate) use self::cluster::handle::{Cluster, Control};
 pub(crate) use self::cluster::{ControlStart, ControlThread};
 use self::context::TICK;
 pub(crate) use self::context::random_uuid;
-pub(crate) use self::controller::load::{load_metadata, open_metadata_log, snapshot_settings};
-pub(crate) use self::controller::{ControllerStart, append_batch};
 pub(crate) use self::disk::blocking::{BlockingDisk, carry_out};
 pub(crate) use self::disk::deleted_dirs::DeletedDirs;
 pub(crate) use self::disk::space::DiskSpace;
 pub(crate) use self::limiter::LogLimiter;
 pub(crate) use self::logs::lifecycle::OpenedLog;
-pub(crate) use self::memory::{LogMemory, PoolMemory};
 pub use self::message::Message;
+pub(crate) use self::own_controller::{BrokerMessage, OwnController};
 pub(crate) use self::peers::link::Link;
 pub(crate) use self::peers::resolver::Resolver;
-pub(crate) use self::shared::{ClosedShard, Shared};
+pub(crate) use self::shared::{ClosedLog, Shared};
 use self::shutdown::Shutdown;
 use crate::config::ListenerId;
 use crate::node::clients::Clients;
 use crate::node::context::{Common, Context};
-use crate::node::controller::LocalController;
 use crate::node::coordinators::Coordinators;
 use crate::node::message::ShardCore;
 use crate::node::parts::Parts;
@@ -85,8 +81,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 #[derive(Default)]
 pub(crate) struct Startup {
     pub logs: Vec<OpenedLog>,
-    /// The controller of a single node. Only shard 0 gets it.
-    pub controller: Option<ControllerStart>,
     /// The offsets in the checkpoint files. Only shard 0 gets them.
     pub ends: Vec<(TopicPartition, PartitionEnd)>,
 }
@@ -135,17 +129,7 @@ impl NodeShard {
     fn schedule(&mut self, core: &mut ShardCore) {
         let (cx, clients, parts) = (self.common.context(core), &self.clients, &self.parts);
         let (now, is_serving) = (cx.core.now(), !cx.world.stopping);
-        let needs_tick = !is_serving
-            || cx.shared.cluster.is_some()
-            || clients.needs_tick()
-            || !cx.logs.is_empty()
-            || !cx.disk.space.is_settled()
-            || !parts.produces.is_empty()
-            || parts.lifecycle.has_unopened()
-            || cx.lines.is_withholding();
-        if self.next_tick.is_none() && needs_tick {
-            self.next_tick = Some(now + TICK);
-        }
+        let next_tick = *self.next_tick.get_or_insert(now + TICK);
         let polls = cx.outbox.messages_held() > 0
             || parts.produces.has_backlog()
             || parts.writer.has_waiting_segments()
@@ -154,7 +138,7 @@ impl NodeShard {
         let soon = [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL)];
         let upkeep = parts.producers.deadline(now).filter(|_| is_serving);
         let logs = parts.log_timers_deadline(&cx).filter(|_| is_serving);
-        let later = [parts.deadline(&cx), upkeep, logs, self.next_tick];
+        let later = [parts.deadline(&cx), upkeep, logs, Some(next_tick)];
         cx.core.wake_at(soon.into_iter().chain(later).flatten().min());
     }
 }
@@ -163,7 +147,7 @@ impl Service for NodeShard {
     type Message = Message;
 
     fn start(&mut self, core: &mut ShardCore) {
-        let Startup { logs, controller, ends } = std::mem::take(&mut self.startup);
+        let Startup { logs, ends } = std::mem::take(&mut self.startup);
         self.run(core, |cx, _, parts| {
             cx.disk.handles.reserve(cx.shared, logs.len());
             parts.producers.round_ms = cx.core.steady_ms();
@@ -171,10 +155,6 @@ impl Service for NodeShard {
             Publisher::start(cx);
             logs.into_iter().for_each(|log| parts.lifecycle.adopt(cx, log));
             parts.checkpoints.begin(ends);
-            if let Some(ControllerStart { controller, log, pool, snapshots }) = controller {
-                parts.controller =
-                    Some(LocalController::start(cx, controller, log, pool, snapshots));
-            }
             parts.deliver_events(cx);
             parts.coordinators.load_opened(cx);
         });
@@ -232,6 +212,7 @@ impl Service for NodeShard {
 
     fn message(&mut self, core: &mut ShardCore, from: ShardId, message: Message) {
         self.run(core, |cx, clients, parts| match message {
+            Message::Ready => clients.begin_serving(cx, parts),
             Message::Stop => Shutdown::begin(cx, clients, parts),
             Message::Snapshot { detail, to } => {
                 // The HTTP thread may have given up waiting.

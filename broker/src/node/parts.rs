@@ -4,20 +4,18 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::partition::{Advanced, WaitsFor};
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_shard::buf::{Landing, ReadBuf, Slice};
 use ringlog_wire::ErrorCode;
 
 use crate::api;
-use crate::api::outcome::{ControllerCall, Respond};
+use crate::api::outcome::AfterForward;
 use crate::api::partitions::Answer;
 use crate::api::table::Handler;
 use crate::api::{Outcome, ReplyTo, Request};
 use crate::node::cluster::handle::{Control, Forward};
 use crate::node::context::Context;
-use crate::node::controller::LocalController;
 use crate::node::coordinators::Coordinators;
 use crate::node::coordinators::calls::CoordinatorCalls;
 use crate::node::data::fetch::Fetches;
@@ -39,7 +37,7 @@ use crate::node::logs::lifecycle::Lifecycle;
 use crate::node::logs::producers::ProducerUpkeep;
 use crate::node::logs::replication;
 use crate::node::logs::retention::RetentionChecks;
-use crate::node::message::{Answered, Completion, ControllerCaller, CoordinatorCaller, Message};
+use crate::node::message::{Answered, Completion, CoordinatorCaller, Message};
 use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
 use crate::offline::Cause;
@@ -54,10 +52,8 @@ pub struct Parts {
     pub partition_calls: PartitionCalls,
     pub coordinators: Coordinators,
     pub coordinator_calls: CoordinatorCalls,
-    /// The controller of a single node. Only shard 0 has it.
-    pub controller: Option<LocalController>,
     /// Clients' requests that wait for the controller.
-    pub controller_calls: Slab<(ReplyTo, Respond<ControlAnswer>)>,
+    pub forwarded: Slab<(ReplyTo, AfterForward)>,
     pub publisher: Publisher,
     pub peers: Peers,
     pub lifecycle: Lifecycle,
@@ -110,14 +106,9 @@ impl Parts {
                 self.partition_calls.begin(cx, &mut self.coordinators, to, call)
             }
             Outcome::FindOffsets(lookups, respond) => self.offsets.begin(cx, to, lookups, respond),
-            Outcome::CallController(ControllerCall { subrequest, bytes, respond }) => {
-                let key = self.controller_calls.insert((to, respond));
-                cx.call_controller(ControllerCaller::Client(key), subrequest, bytes);
-            }
-            Outcome::Forward(envelope, wait) => {
-                let cluster = cx.shared.cluster.as_ref().expect("a single node forwards nothing");
-                let shard = cx.world.shard;
-                cluster.post(Control::Forward(Forward { shard, to, envelope, wait }));
+            Outcome::Forward(wrapped, after) => {
+                let (shard, key) = (cx.world.shard, self.forwarded.insert((to, after)));
+                cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }));
             }
             Outcome::TakeProducerId(respond) => {
                 self.coordinators.producer_ids.serve(cx, (to, respond))
@@ -175,10 +166,7 @@ impl Parts {
         self.advanced = advanced;
         replication::propose_isr(cx, slot);
         self.partition_calls.check_deletions(cx, slot);
-        match &mut self.controller {
-            Some(controller) if cx.logs.metadata == Some(slot) => controller.progress(cx),
-            _ => self.coordinators.progress(cx, slot),
-        }
+        self.coordinators.progress(cx, slot);
         self.writer.commit(cx, slot);
         self.flushes.after_commit(cx, slot);
         RetentionChecks::after_commit(cx, slot);
@@ -254,22 +242,11 @@ impl Parts {
     fn control_message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
         let Parts { coordinators, lifecycle, .. } = self;
         match message {
-            Message::Control { caller, subrequest, bytes } => {
-                if let Some(controller) = &mut self.controller {
-                    controller.asked(cx, from, caller, subrequest, bytes);
+            Message::ProducerIds(block) => coordinators.producer_ids.refilled(cx, block),
+            Message::Forwarded(key, envelope, result) => {
+                if let Some((to, after)) = self.forwarded.remove(key) {
+                    self.carry_out(cx, to, after(cx.world, &envelope, result));
                 }
-            }
-            Message::ChangePartition(change) => {
-                cx.call_controller(
-                    ControllerCaller::Nobody,
-                    ControllerRequest::ChangePartition(change),
-                    0,
-                );
-            }
-            Message::Controlled { caller, answer } => self.controlled(cx, caller, answer),
-            Message::Forwarded(to, response) => cx.reply(to, api::forward::reply(&response)),
-            Message::ForwardFailed(to, envelope, failure) => {
-                self.carry_out(cx, to, api::forward::refuse(to, &envelope, failure))
             }
             Message::IsrChangeRefused(of, change) => {
                 replication::isr_change_refused(cx, of, &change)
@@ -284,34 +261,11 @@ impl Parts {
                     self.fetches.expect_new_partitions(cx);
                 }
             }
-            Message::DeltaApplied => {
-                if let Some(controller) = &mut self.controller {
-                    controller.delta_applied(cx);
-                }
-            }
             Message::Holds(holds) => Publisher::apply_holds(cx, holds),
             Message::RecoveryPoints(ends) => self.checkpoints.reported(ends),
             Message::SaveCheckpoints(of) => self.checkpoints.save(cx, from, of),
             Message::Completed(completion) => self.completed(cx, *completion),
             _ => unreachable!("the caller or the whole node takes the others"),
-        }
-    }
-
-    fn controlled(
-        &mut self,
-        cx: &mut Context<'_>,
-        caller: ControllerCaller,
-        answer: ControlAnswer,
-    ) {
-        match caller {
-            ControllerCaller::Client(key) => {
-                if let Some(client) = self.controller_calls.remove(key) {
-                    cx.respond(client, answer);
-                }
-            }
-            ControllerCaller::Nobody => {}
-            ControllerCaller::ProducerIds => self.coordinators.producer_ids.refilled(cx, answer),
-            ControllerCaller::FailedLog(slot) => self.lifecycle.led_again(cx, slot, answer),
         }
     }
 
@@ -344,11 +298,6 @@ impl Parts {
             Completion::LogClosed(of, result) => self.lifecycle.log_closed(of, result.is_ok()),
             Completion::SpaceMeasured => self.space.measured(),
             Completion::CheckpointsWritten(result) => self.checkpoints.written(cx, result),
-            Completion::SnapshotWritten(result) => {
-                if let Some(controller) = &mut self.controller {
-                    controller.snapshots.written(cx, result);
-                }
-            }
             Completion::VolumeMeasured(key, answer) => {
                 self.partition_calls.answered(cx, &mut self.coordinators, key, [answer]);
             }
@@ -494,9 +443,6 @@ impl Parts {
         self.producers.tick(cx);
         Checkpoints::report(cx, self.lifecycle.take_unreported(cx));
         self.checkpoints.write(cx);
-        if let Some(controller) = self.controller.as_mut().filter(|_| !cx.world.stopping) {
-            controller.snapshots.tick(cx);
-        }
         self.coordinators.tick(cx);
         self.coordinators.producer_ids.tick(cx);
         self.cleaner.tick(cx);

@@ -20,14 +20,13 @@ use crate::node::context::Context;
 use crate::node::coordinators::Coordinators;
 use crate::node::logs::checkpoints::Checkpoints;
 use crate::node::logs::lifecycle::Lifecycle;
-use crate::node::message::Message;
 
 /// The shard's progress in applying the latest metadata delta.
 #[derive(Default)]
 pub struct Publisher {
-    /// Whether a delta has arrived that is not yet reported to the controller as applied.
+    /// Whether a delta has arrived that is not yet reported as applied.
     is_applying: bool,
-    /// Logs partition changes. Only shard 0 uses it, and only in a cluster.
+    /// Logs partition changes. Only shard 0 uses it.
     pub change_log: ChangeLog,
 }
 
@@ -80,9 +79,7 @@ impl Publisher {
             }
             cx.shared.connections.reconfigure(cx.world.config_sources());
             no_effect::warnings(delta).iter().for_each(|line| tracing::warn!("{line}"));
-            if cx.shared.cluster.is_some() {
-                self.change_log.write(delta, cx.world.config_sources());
-            }
+            self.change_log.write(delta, cx.world.config_sources());
         }
         self.is_applying = true;
     }
@@ -97,7 +94,7 @@ impl Publisher {
         }
     }
 
-    /// Tells the controller once the latest delta is applied.
+    /// Tells the control thread once the latest delta is applied.
     pub fn report(
         &mut self,
         cx: &mut Context<'_>,
@@ -106,10 +103,7 @@ impl Publisher {
     ) {
         if self.is_applying && lifecycle.is_settled() && !checkpoints.names_deleted() {
             self.is_applying = false;
-            match &cx.shared.cluster {
-                Some(cluster) => cluster.post(Control::DeltaApplied),
-                None => cx.post(0, Message::DeltaApplied),
-            }
+            cx.shared.cluster.post(Control::DeltaApplied);
         }
     }
 

@@ -3,11 +3,9 @@
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 
-use ringlog_machines::controller::Controller;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::fs::{DataDir, Volume};
-use ringlog_storage::Log;
 use ringlog_storage::producer::ProducerHistory;
 
 use crate::config::Config;
@@ -16,15 +14,14 @@ use crate::node::cluster::handle::Cluster;
 use crate::node::disk::deleted_dirs::DeletedDirs;
 use crate::node::disk::scheduler::VolumeLoad;
 use crate::node::disk::space::DiskSpace;
-use crate::node::memory::LogMemory;
 use crate::offline::Offline;
 
 /// The state of the process.
 pub struct Shared {
     /// The configuration.
     pub config: Config,
-    /// `None` on a single node.
-    pub cluster: Option<Arc<Cluster>>,
+    /// What the shards share with the control thread.
+    pub cluster: Arc<Cluster>,
     /// The data directory.
     pub data: DataDir,
     /// The volume of the data directory. It is opened before the first write, so that flushing it
@@ -50,15 +47,7 @@ pub struct Shared {
     /// Removes the directories of deleted partitions.
     pub deleted_dirs: Arc<DeletedDirs>,
     /// The closed logs that each shard hands over when it stops.
-    pub closed: Mutex<Vec<ClosedShard>>,
-}
-
-/// What a shard leaves behind when it stops.
-pub struct ClosedShard {
-    /// Its partitions.
-    pub logs: Vec<ClosedLog>,
-    /// The controller and its log, from shard 0.
-    pub controller: Option<(Controller, Log<LogMemory>)>,
+    pub closed: Mutex<Vec<Vec<ClosedLog>>>,
 }
 
 /// One log that was closed, or could not be.

@@ -8,12 +8,10 @@ use ringlog_machines::slab::Key;
 
 use crate::node::clients::Clients;
 use crate::node::context::Context;
-use crate::node::controller::LocalController;
 use crate::node::logs::closing::close_logs;
 use crate::node::logs::table::Hosted;
 use crate::node::message::Message;
 use crate::node::parts::Parts;
-use crate::node::shared::ClosedShard;
 
 /// How long a shutdown waits for clients to read their responses.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -80,22 +78,10 @@ impl Shutdown {
             return;
         }
         self.is_done = true;
-        let mut closed = ClosedShard { logs: Vec::new(), controller: None };
-
-        let mut metadata_log = None;
-        let mut logs = Vec::new();
-        for slot in cx.logs.keys().collect::<Vec<_>>() {
-            let Some(hosted) = cx.logs.remove(slot) else { continue };
-            if Some(slot) == cx.logs.metadata {
-                metadata_log = Some(hosted.partition.log);
-            } else {
-                logs.push(hosted);
-            }
-        }
-        closed.logs = close_logs(cx.shared, logs);
-        closed.logs.extend(parts.lifecycle.unopened_logs(cx));
-        closed.controller =
-            parts.controller.take().map(LocalController::into_machine).zip(metadata_log);
+        let slots: Vec<_> = cx.logs.keys().collect();
+        let logs = slots.into_iter().filter_map(|slot| cx.logs.remove(slot)).collect();
+        let mut closed = close_logs(cx.shared, logs);
+        closed.extend(parts.lifecycle.unopened_logs(cx));
         cx.shared.closed.lock().expect("no shard panics while it holds this").push(closed);
         cx.core.stop();
     }

@@ -47,8 +47,6 @@ pub fn snapshot(
             }
         }
     }
-    let image = &cx.world.image;
-    let controller = parts.controller.as_ref().map(|controller| controller.figures(image));
     let unavailable = match cx.world.shard {
         0 => Unavailable::find(cx.world.config_sources()),
         _ => Unavailable::default(),
@@ -77,7 +75,6 @@ pub fn snapshot(
         unavailable,
         configuration_problems: cx.world.configuration_problems(),
         space: cx.shared.space.figures(),
-        controller,
         figures,
     }
 }
@@ -127,10 +124,9 @@ fn walk_logs(
     figures: &mut Figures,
     partitions_max: usize,
 ) -> u64 {
-    let metadata = cx.logs.metadata;
     let mut cached = 0;
     let mut by_topic: HashMap<Uuid, TopicCounters> = cx.counters.apart.clone();
-    for slot in cx.logs.keys().filter(|slot| Some(*slot) != metadata) {
+    for slot in cx.logs.keys() {
         let Some(hosted) = cx.logs.get(slot) else { continue };
         let partition = &hosted.partition;
         cached += partition.log.clean_bytes();
@@ -176,7 +172,7 @@ fn memory(
     let share = |name, used, budget| MemoryUse { name, used, budget };
     let (used, budget) = (cx.core.pool().used_bytes() as u64, cx.core.pool().budget_bytes() as u64);
     let reading = cx.core.pool().reading_bytes() as u64;
-    let mut memory = vec![
+    vec![
         share("frames", clients.input_held(cx) as u64, clients.input_budget(cx) as u64),
         share("chunks", used, budget),
         share("tail_cache", cached, budget),
@@ -189,10 +185,5 @@ fn memory(
         parts.produces.bus_memory(&cx.shared.config),
         ProducerUpkeep::memory(cx),
         parts.coordinator_calls.memory(&cx.shared.config),
-    ];
-    if let Some(controller) = parts.controller.as_mut() {
-        let (used, budget) = controller.memory();
-        memory.push(share("metadata_log", used, budget));
-    }
-    memory
+    ]
 }

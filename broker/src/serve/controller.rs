@@ -5,23 +5,25 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ringlog_machines::controller::{ControllerNode, NodeStart};
-use ringlog_machines::datadir::{self, Identity, METADATA_DIR, RINGLOG_PROPERTIES, Root};
-use ringlog_machines::metadata::{Endpoint, Node, bootstrap, ids};
+use ringlog_machines::cluster::admission;
+use ringlog_machines::controller::{ControllerNode, NodeStart, Settings};
+use ringlog_machines::datadir::{self, Identity, METADATA_DIR, RINGLOG_PROPERTIES, Root, takeover};
+use ringlog_machines::metadata::{Endpoint, Image, Node, bootstrap, ids};
 use ringlog_machines::quorum::founding::Verdict;
 use ringlog_machines::quorum::{Quorum, QuorumConfig, ReplicaKey, force};
+use ringlog_shard::fs::DataDir;
 use ringlog_shard::{Handle, Host, ShardConfig, ShardId};
 use ringlog_wire::Uuid;
 
-use super::inspect::{Contents, inspect};
-use super::{Starting, controller_settings, in_dir, node, run_steps};
+use super::inspect::{Contents, applicant, inspect};
+use super::{Starting, in_dir, run_steps};
 use crate::clocks::Clocks;
 use crate::config::Config;
 use crate::config::cluster::ControllerConfig;
 use crate::control::founding::FoundingThread;
 use crate::control::load::Loaded;
 use crate::control::{ControllerMessage, ControllerThread};
-use crate::node::random_uuid;
+use crate::node::{BrokerMessage, OwnController, random_uuid};
 
 /// A thread that has its own io_uring but no logs, and never spins.
 pub(super) fn thread_config() -> ShardConfig {
@@ -33,12 +35,14 @@ pub(super) fn thread_config() -> ShardConfig {
         receive_small_buffers: 16,
         ring_entries: 64,
         registered_bytes_max: 0,
+        unordered_helpers: 1,
         ..ShardConfig::default()
     }
 }
 
 fn listening_thread(controller: &ControllerConfig) -> ShardConfig {
-    let listeners = vec![controller.address];
+    let Some(address) = controller.address else { return thread_config() };
+    let listeners = vec![address];
     ShardConfig { listeners, receive_small_buffers: 128, ring_entries: 256, ..thread_config() }
 }
 
@@ -46,34 +50,75 @@ fn cannot_listen<E: std::fmt::Display>(error: E) -> String {
     format!("the controller cannot start: {error}")
 }
 
-/// A thread that is stopped when this is dropped.
+/// A thread that is stopped and waited for when this is dropped.
 pub(super) struct Owned<M: Send + 'static>(Option<Handle<M>>);
 
 impl<M: Send + 'static> Owned<M> {
-    /// Waits until the thread has ended.
-    pub(super) fn join(mut self) -> Result<(), String> {
+    pub(super) fn new(thread: Handle<M>) -> Owned<M> {
+        Owned(Some(thread))
+    }
+
+    /// Waits until the thread has ended by itself.
+    pub(super) fn join(&mut self) -> Result<(), String> {
         let joined = self.0.take().map_or(Ok(()), Handle::join);
-        joined.map_err(|error| format!("the controller thread has failed: {error}"))
+        joined
+            .map_err(|error| format!("a thread that talks to the controllers has failed: {error}"))
     }
 }
 
 impl<M: Send + 'static> Drop for Owned<M> {
     fn drop(&mut self) {
         self.0.iter().for_each(Handle::stop);
+        // The error that has caused the drop is the one to report.
+        let _ = self.join();
     }
 }
 
 impl Owned<ControllerMessage> {
-    /// Returns a function that begins a clean stop of the controller.
-    pub(super) fn stopper(&self) -> Arc<dyn Fn() + Send + Sync> {
+    /// The handle through which other threads reach the controller with this configuration.
+    pub(super) fn handle(&self, controller: &ControllerConfig) -> OwnController {
         let remote = self.0.as_ref().expect("only `join` takes it").remote();
-        Arc::new(move || remote.post(ShardId(0), ControllerMessage::Stop))
+        let post = Arc::new(move |it| remote.post(ShardId(0), ControllerMessage::Broker(it)));
+        OwnController { address: controller.advertised.clone(), post }
     }
+}
+
+/// This node's identity as a controller. `incarnation` is that of its broker.
+fn node(
+    config: &Config,
+    controller: &ControllerConfig,
+    directory: Uuid,
+    incarnation: Uuid,
+) -> Node {
+    let (name, (host, port)) = (controller.listener.clone(), controller.advertised.host_port());
+    Node {
+        id: config.node_id,
+        directory,
+        incarnation,
+        controller_incarnation: random_uuid(),
+        controller_endpoint: Endpoint { name, host, port, security_protocol: 0 },
+    }
+}
+
+/// Formats the empty directory of a single node, which has nobody to agree with.
+pub(super) fn format_alone(
+    starting: &Starting,
+    controller: &ControllerConfig,
+) -> Result<Option<Contents>, String> {
+    let Starting { config, data, clocks, .. } = starting;
+    let Identity { cluster_id, directory } = Identity::draw(&mut random_uuid);
+    let cluster_id = config.cluster_id.clone().unwrap_or(cluster_id);
+    let node = node(config, controller, directory, Uuid::ZERO);
+    run_steps(data, &datadir::format_steps((clocks.wall_ms)(), &node, &cluster_id))
+        .map_err(|error| format!("cannot be formatted: {error}"))
+        .map_err(in_dir(config))?;
+    tracing::info!(cluster_id, "formatted a new data directory");
+    inspect(data, config).map_err(in_dir(config))
 }
 
 /// A controller with an empty data directory that waits for the other controllers.
 pub(super) struct Founding {
-    thread: Option<Owned<()>>,
+    thread: Owned<()>,
     verdicts: Receiver<Verdict>,
     directory: Uuid,
 }
@@ -96,7 +141,7 @@ impl Founding {
         };
         let thread =
             ringlog_shard::run(listening_thread(controller), make).map_err(cannot_listen)?;
-        Ok(Founding { thread: Some(Owned(Some(thread))), verdicts, directory })
+        Ok(Founding { thread: Owned::new(thread), verdicts, directory })
     }
 
     /// Formats the data directory once its cluster is known, and returns its contents. Returns
@@ -119,7 +164,7 @@ impl Founding {
                 (id.unwrap_or_else(|| Identity::draw(&mut random_uuid).cluster_id), voters)
             }
         };
-        self.thread.take().map_or(Ok(()), Owned::join)?;
+        self.thread.join()?;
         let Starting { config, data, clocks, .. } = starting;
         let identity = Identity { cluster_id: cluster_id.clone(), directory: self.directory };
         let steps =
@@ -138,6 +183,8 @@ fn quorum_config(config: &Config, controller: &ControllerConfig, root: &Root) ->
     let voter = |(id, at): (&i32, &crate::config::cluster::Address)| {
         bootstrap::voter(*id, Uuid::ZERO, &controller.listener, at.host_port())
     };
+    // A single node also takes over a lone Apache node whose log names no voters.
+    let own = config.is_single_node().then_some((&config.node_id, &controller.advertised));
     QuorumConfig {
         cluster_id: root.cluster_id.clone(),
         me: ReplicaKey { id: config.node_id, directory: root.directory },
@@ -149,7 +196,7 @@ fn quorum_config(config: &Config, controller: &ControllerConfig, root: &Root) ->
             .chain(&controller.bootstrap)
             .map(|it| it.host_port())
             .collect(),
-        static_voters: controller.voters.iter().map(voter).collect(),
+        static_voters: controller.voters.iter().chain(own).map(voter).collect(),
         fetch_timeout_ms: config.defaults.number("controller.quorum.fetch.timeout.ms"),
         election_timeout_ms: config.defaults.number("controller.quorum.election.timeout.ms"),
     }
@@ -159,16 +206,23 @@ fn quorum_config(config: &Config, controller: &ControllerConfig, root: &Root) ->
 pub(super) fn load(
     config: &Config,
     controller: &ControllerConfig,
-    data: &ringlog_shard::fs::DataDir,
-    root: &Root,
+    data: &DataDir,
+    contents: &Contents,
 ) -> Result<Loaded, String> {
+    let root = &contents.root;
     let loaded = Loaded::read(data, root)?;
     let quorum = Quorum::new(0, quorum_config(config, controller, root), loaded.stored.clone(), 0);
-    let ours = data.read_file(RINGLOG_PROPERTIES);
-    let was_controller = ours.is_ok_and(|it| datadir::controller_steps(Some(&it)).is_empty());
-    if was_controller && loaded.repairs.is_empty()
-        || loaded.stored.has_lost_votes() && !quorum.is_only_voter()
+    let is_empty = loaded.stored.log.last().offset < 0 && !quorum.has_lost_records();
+    let has_vanished = contents.has_own_log && loaded.repairs.is_empty();
+    if config.is_single_node()
+        && (has_vanished || is_empty && !contents.found.partitions.is_empty())
     {
+        return Err(format!(
+            "{METADATA_DIR} is missing or has no records. If this is a broker of a cluster, start \
+             it with --join. Otherwise restore a backup. Nothing was touched"
+        ));
+    }
+    if has_vanished || loaded.stored.has_lost_votes() && !quorum.is_only_voter() {
         return Err(format!(
             "{METADATA_DIR}/quorum-state is missing or damaged, so this controller could vote \
              twice. If a majority of the other controllers is healthy, start this node with an \
@@ -178,33 +232,63 @@ pub(super) fn load(
     let is_alone =
         quorum.is_only_voter() || quorum.voters().is_empty() && controller.voters.len() == 1;
     if quorum.has_lost_records() && is_alone {
+        let damaged = loaded.repairs.damaged.first().map(|name| format!(" ({name} is damaged)"));
+        let damaged = damaged.unwrap_or_default();
         return Err(format!(
-            "{METADATA_DIR} lacks records that were flushed, and names no other voter to fetch \
+            "{METADATA_DIR} lacks records that were flushed{damaged}, and names no other voter to fetch \
              them from. If the cluster has other voters, list them in --voters and start with an \
              empty data directory. Otherwise restore a backup, or give the records up with \
              `ringlog force-quorum`. Nothing was touched"
         ));
     }
+    if config.is_single_node() {
+        let image = loaded.final_image()?;
+        check_alone(config, &quorum, &image, contents)?;
+    }
     Ok(loaded)
 }
 
-/// Loads the metadata log of a formatted directory, and starts the controller thread.
+/// Makes the checks of a joining broker before a single node's controller writes anything.
+fn check_alone(
+    config: &Config,
+    quorum: &Quorum,
+    image: &Image,
+    contents: &Contents,
+) -> Result<(), String> {
+    takeover::check_alone(&contents.root, image, quorum.voters(), config.node_id)
+        .map_err(|it| it.to_string())?;
+    if !quorum.is_only_voter() {
+        return Err(format!(
+            "{METADATA_DIR} does not name this data directory as its voter. If this is a broker of \
+             a cluster, start it with --join. Nothing was touched"
+        ));
+    }
+    admission::check(image, &applicant(config, Some(contents)))
+}
+
+/// Loads the metadata log of a formatted directory, and starts the controller thread. The broker of
+/// this process will register with `incarnation`.
 pub(super) fn run(
     starting: &Starting,
     controller: &ControllerConfig,
     contents: &Contents,
+    incarnation: Uuid,
 ) -> Result<Owned<ControllerMessage>, String> {
-    let (Starting { config, data, status, .. }, root) = (starting, &contents.root);
-    let loaded = load(config, controller, data, root).map_err(in_dir(config))?;
+    let (Starting { config, data, status, space, .. }, root) = (starting, &contents.root);
+    let loaded = load(config, controller, data, contents).map_err(in_dir(config))?;
     let Loaded { stored, image, initial, repairs } = loaded;
     run_steps(data, &contents.controller_steps).map_err(in_dir(config))?;
-    let store = repairs.carry_out(data, config);
+    let store = repairs.carry_out(data, space, config);
     let store =
         store.map_err(|error| format!("{METADATA_DIR}: {error}")).map_err(in_dir(config))?;
-    let (name, (host, port)) = (controller.listener.clone(), controller.advertised.host_port());
-    let controller_endpoint = Endpoint { name, host, port, security_protocol: 0 };
-    let node = Node { controller_endpoint, ..node(config, root.directory) };
-    let (settings, joins_voters) = (controller_settings(config), controller.joins_voters);
+    let settings = Settings {
+        num_partitions: config.defaults.num_partitions,
+        replication_factor: config.defaults.default_replication_factor,
+        delete_topic_enable: config.defaults.delete_topic_enable,
+        statics: config.statics.clone(),
+    };
+    let (node, joins_voters) =
+        (node(config, controller, root.directory, incarnation), controller.joins_voters);
     let start = NodeStart { node, settings, image, initial, joins_voters };
     let parts = Mutex::new(Some((quorum_config(config, controller, root), stored, start, store)));
     let (status, is_alone, wall_ms) =
@@ -218,9 +302,11 @@ pub(super) fn run(
         ControllerThread::new(node, store, Arc::clone(&status), is_alone)
     };
     let thread = ringlog_shard::run(listening_thread(controller), make).map_err(cannot_listen)?;
-    let ControllerConfig { address, advertised, listener: name, .. } = controller;
-    tracing::info!(%address, name, %advertised, "listening as a controller");
-    Ok(Owned(Some(thread)))
+    if let ControllerConfig { address: Some(address), advertised, listener: name, .. } = controller
+    {
+        tracing::info!(%address, name, %advertised, "listening as a controller");
+    }
+    Ok(Owned::new(thread))
 }
 
 /// `ringlog force-quorum`: makes a stopped controller the only voter of its cluster, if
@@ -232,7 +318,7 @@ pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> Resul
     let controller = config.controller.clone();
     let controller = controller
         .ok_or("give the options with which the controller is started, such as --voters")?;
-    let (Starting { config, data, lock: _lock, .. }, contents) =
+    let (Starting { config, data, space, lock: _lock, .. }, contents) =
         Starting::new(Config { http_listen: None, ..config }, clocks)?;
     let Contents { root, controller_steps, .. } =
         contents.ok_or("it is empty".to_string()).map_err(in_dir(&config))?;
@@ -259,7 +345,7 @@ pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> Resul
         ));
     }
     run_steps(&data, &controller_steps).map_err(in_dir(&config))?;
-    let written = repairs.carry_out(&data, &config).and_then(|mut store| store.write(work));
+    let written = repairs.carry_out(&data, &space, &config).and_then(|mut store| store.write(work));
     written.map_err(|error| format!("{METADATA_DIR}: {error}")).map_err(in_dir(&config))?;
     Ok(format!(
         "{end}\nIt is now the only voter. Start it, and run `ringlog cluster status` before you \
@@ -270,6 +356,7 @@ pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> Resul
 /// A process that is a controller and has no broker.
 pub struct ControllerServer {
     thread: Owned<ControllerMessage>,
+    handle: OwnController,
     starting: Starting,
 }
 
@@ -284,7 +371,12 @@ impl ControllerServer {
         if contents.is_none() {
             contents = Founding::begin(&starting, &controller)?.finish(&starting, true)?;
         }
-        let thread = run(&starting, &controller, &contents.ok_or("the data directory is empty")?)?;
+        let thread = run(
+            &starting,
+            &controller,
+            &contents.ok_or("the data directory is empty")?,
+            random_uuid(),
+        )?;
         let data_dir = starting.config.data_dir.display().to_string();
         tracing::info!(
             version = super::VERSION,
@@ -292,20 +384,20 @@ impl ControllerServer {
             data_dir,
             "serving"
         );
-        Ok(ControllerServer { thread, starting })
+        Ok(ControllerServer { handle: thread.handle(&controller), thread, starting })
     }
 
     /// Returns a function that begins a clean stop, on any thread.
     pub fn stopper(&self) -> Box<dyn Fn() + Send + Sync> {
-        let stop = self.thread.stopper();
-        Box::new(move || stop())
+        let post = Arc::clone(&self.handle.post);
+        Box::new(move || post(BrokerMessage::Stop))
     }
 
     /// Waits until the controller has stopped.
     ///
     /// # Errors
     /// Why it has stopped by itself.
-    pub fn wait(self) -> Result<(), String> {
+    pub fn wait(mut self) -> Result<(), String> {
         self.thread.join()?;
         let status = self.starting.status.lock().controller.take().filter(|it| it.has_failed);
         status.and_then(|it| it.problem).map_or(Ok(()), Err)?;

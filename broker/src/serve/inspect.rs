@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
+use ringlog_machines::cluster::admission::Applicant;
 use ringlog_machines::cluster::survey::{Answers, SURVEY_FILE};
 use ringlog_machines::datadir::{
     self, DataDirError, Found, Kind, OwnedFiles, Root, Step, User, takeover,
@@ -25,6 +26,9 @@ pub(super) struct Contents {
     pub is_takeover: bool,
     /// What the other brokers have told in earlier runs.
     pub answers: Answers,
+    /// Whether Ringlog has formatted the directory for a controller, so it must have a metadata
+    /// log.
+    pub has_own_log: bool,
     /// The steps that have to run before a controller uses the directory.
     pub controller_steps: Vec<Step>,
 }
@@ -50,17 +54,33 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
         config.has_kafka_configuration || takeover::has_explicit_retention(&config.statics);
     match config.user() {
         User::Broker => takeover::check(&entries, &root, config.node_id, knows_retention),
-        User::Controller => {
+        User::Controller | User::SingleNode => {
             takeover::check_combined(&entries, knows_retention || !config.is_broker)
         }
-        User::SingleNode => Ok(()),
     }
     .map_err(told)?;
     let answers = Answers::parse(&read(data, SURVEY_FILE)?.unwrap_or_default())
         .map_err(|why| told(DataDirError::Damaged { file: SURVEY_FILE, why }))?;
     let is_takeover = takeover::is_first_start(&entries);
-    let controller_steps = datadir::controller_steps(ours.as_deref());
-    Ok(Some(Contents { root, found, is_takeover, answers, controller_steps }))
+    let steps = datadir::controller_steps(ours.as_deref());
+    let has_own_log = ours.is_some() && (steps.is_empty() || config.is_single_node());
+    // A single node's directory keeps its format, so that it can start as one again.
+    let controller_steps = if config.is_single_node() { Vec::new() } else { steps };
+    Ok(Some(Contents { root, found, is_takeover, answers, has_own_log, controller_steps }))
+}
+
+/// What decides whether the broker may join its cluster with a directory of these `contents`.
+pub(super) fn applicant(config: &Config, contents: Option<&Contents>) -> Applicant {
+    let partitions = contents.iter().flat_map(|it| &it.found.partitions);
+    let new_id = || ids::draw(&mut random_uuid, |_| false);
+    Applicant {
+        node_id: config.node_id,
+        directory: contents.map_or_else(new_id, |it| it.root.directory),
+        listener: config.cluster.listener.clone(),
+        ignores_acls: config.ignores_acls(),
+        is_takeover: contents.is_some_and(|it| it.is_takeover),
+        partitions: partitions.map(|(_, topic, number)| (topic.clone(), *number)).collect(),
+    }
 }
 
 /// Reads the files at the root of a formatted directory.
@@ -74,7 +94,7 @@ pub(super) fn read_root(data: &DataDir, config: &Config) -> Result<Root, String>
         high_watermarks: read(data, offsets::HIGH_WATERMARK)?,
         quorum_state: read(data, &format!("{}/{}", datadir::METADATA_DIR, quorum::QUORUM_STATE))?,
     };
-    let spare_id = config.cluster.as_ref().map(|_| ids::draw(&mut random_uuid, |_| false));
+    let spare_id = Some(ids::draw(&mut random_uuid, |_| false));
     datadir::open(config.node_id, &files, spare_id).map_err(|refusal| refusal.to_string())
 }
 

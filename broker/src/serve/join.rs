@@ -1,4 +1,4 @@
-//! The start of a broker in a cluster: the control thread registers it and fetches the metadata,
+//! The start of a broker: the control thread registers it and fetches the metadata,
 //! and only then is the data directory formatted or opened. One that is refused stays as it was.
 //!
 //! If the node is a controller too, its controller starts first, because the broker may need it.
@@ -7,22 +7,21 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ringlog_machines::cluster::admission::{self, Applicant};
+use ringlog_machines::cluster::admission;
 use ringlog_machines::cluster::membership::Membership;
 use ringlog_machines::datadir::{self, Identity, Root};
-use ringlog_machines::metadata::{Image, features, ids};
-use ringlog_shard::Handle;
-use ringlog_shard::fs::DataDir;
+use ringlog_machines::metadata::{Image, features};
+use ringlog_shard::fs::{DataDir, Lock};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 
 use super::controller::{self, Founding, Owned, thread_config};
-use super::inspect::{Contents, read_root};
+use super::inspect::{Contents, applicant, read_root};
 use super::{Clocks, Server, Starting, in_dir, run_steps};
 use crate::api::topology;
 use crate::config::Config;
 use crate::control::ControllerMessage;
-use crate::node::{Cluster, Control, ControlStart, ControlThread, random_uuid};
+use crate::node::{Cluster, Control, ControlStart, ControlThread, OwnController, random_uuid};
 use crate::status::{ControllerOutage, SharedStatus};
 
 const ENDED: &str = "the control thread has ended";
@@ -32,13 +31,15 @@ const REHEARSAL_WAIT: Duration = Duration::from_secs(5);
 
 type Reports = Receiver<Result<Arc<Image>, String>>;
 
-/// The control thread, which stops when this is dropped.
+/// The control thread and the controller of this process. Both stop when this is dropped.
 pub(super) struct ControlHandle {
-    thread: Option<Handle<Control>>,
+    thread: Owned<Control>,
     /// Behind a lock only so that threads can share a [`Server`].
     reports: Mutex<Reports>,
-    /// The controller of this process. The control thread stops it when the broker has left.
+    /// The control thread stops it when the broker has left.
     controller: Option<Owned<ControllerMessage>>,
+    /// This is the last field, so that it is released after both threads have ended.
+    lock: Arc<Lock>,
 }
 
 impl ControlHandle {
@@ -46,21 +47,26 @@ impl ControlHandle {
         self.reports.get_mut().expect("it is never locked")
     }
 
-    /// Waits for its end. The error is why it has stopped the broker.
+    /// The lock of the data directory.
+    pub(super) fn lock(&self) -> Arc<Lock> {
+        Arc::clone(&self.lock)
+    }
+
+    /// Waits for the end of both threads. The error is why the broker had to stop.
     pub(super) fn join(mut self) -> Result<(), String> {
-        self.thread
-            .take()
-            .map_or(Ok(()), Handle::join)
-            .map_err(|error| format!("{ENDED}: {error}"))?;
-        self.controller.take().map_or(Ok(()), Owned::join)?;
+        self.thread.join()?;
+        self.controller.as_mut().map_or(Ok(()), Owned::join)?;
         self.reports().try_iter().try_for_each(|report| report.map(drop))
     }
 }
 
-impl Drop for ControlHandle {
-    fn drop(&mut self) {
-        self.thread.iter().for_each(Handle::stop);
-    }
+/// A control thread that has just been started.
+struct Started {
+    thread: Owned<Control>,
+    reports: Reports,
+    cluster: Arc<Cluster>,
+    /// The id of the data directory, which is new for a blank one.
+    directory: Uuid,
 }
 
 /// A broker that waits for the controllers.
@@ -87,7 +93,11 @@ struct Registering {
 /// # Errors
 /// One sentence: what is in the way, and what to do about it.
 pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
-    let (starting, contents) = Starting::new(config, clocks)?;
+    let (starting, mut contents) = Starting::new(config, clocks)?;
+    let alone = starting.config.controller.as_ref().filter(|own| own.address.is_none());
+    if let (Some(own), None) = (alone, &contents) {
+        contents = controller::format_alone(&starting, own)?;
+    }
     let (founding, registering) = match (&starting.config.controller, contents) {
         (Some(own), None) => (Some(Founding::begin(&starting, own)?), None),
         (_, contents) => (None, Some(Registering::begin(&starting, contents)?)),
@@ -97,12 +107,15 @@ pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
 
 impl Registering {
     fn begin(starting: &Starting, contents: Option<Contents>) -> Result<Registering, String> {
-        let Starting { config, data, status, .. } = starting;
-        let own = config.controller.as_ref().zip(contents.as_ref());
-        let own =
-            own.map(|(own, contents)| controller::run(starting, own, contents)).transpose()?;
-        let (control, cluster, directory) =
-            start_control(config, data, contents.as_ref(), status, (false, own))?;
+        let Starting { config, data, status, lock, .. } = starting;
+        let (incarnation, own) = (random_uuid(), config.controller.as_ref().zip(contents.as_ref()));
+        let run = |(own, contents)| controller::run(starting, own, contents, incarnation);
+        let controller = own.map(run).transpose()?;
+        let handle = controller.as_ref().zip(own).map(|(thread, (own, _))| thread.handle(own));
+        let Started { thread, reports, cluster, directory } =
+            start_control(config, data, contents.as_ref(), status, Some((incarnation, handle)))?;
+        let (reports, lock) = (Mutex::new(reports), Arc::clone(lock));
+        let control = ControlHandle { thread, reports, controller, lock };
         Ok(Registering { control, root: contents.map(|it| it.root), directory, cluster })
     }
 
@@ -131,9 +144,9 @@ pub(super) fn rehearse(
     contents: Option<&Contents>,
 ) -> Result<Vec<String>, String> {
     let status = Arc::<SharedStatus>::default();
-    let (mut control, ..) = start_control(config, data, contents, &status, (true, None))?;
+    let control = start_control(config, data, contents, &status, None)?;
     loop {
-        match control.reports().recv_timeout(REHEARSAL_WAIT) {
+        match control.reports.recv_timeout(REHEARSAL_WAIT) {
             Ok(image) => return Ok(admission::warnings(&image?, config.node_id)),
             Err(RecvTimeoutError::Disconnected) => return Err(ENDED.into()),
             Err(RecvTimeoutError::Timeout) => {}
@@ -147,38 +160,30 @@ pub(super) fn rehearse(
     }
 }
 
-/// Starts the control thread. Also returns the id of the data directory, which is new for a blank
-/// one.
+/// Starts the control thread. `process` has the broker's incarnation id and the controller of its
+/// process. Without it, the thread only rehearses a start.
 fn start_control(
     config: &Config,
     data: &DataDir,
     contents: Option<&Contents>,
     status: &Arc<SharedStatus>,
-    (is_rehearsal, controller): (bool, Option<Owned<ControllerMessage>>),
-) -> Result<(ControlHandle, Arc<Cluster>, Uuid), String> {
-    let settings = config.cluster.clone().ok_or("--join: it is missing")?;
-    let root = contents.map(|it| &it.root);
+    process: Option<(Uuid, Option<OwnController>)>,
+) -> Result<Started, String> {
+    let (settings, root) = (config.cluster.clone(), contents.map(|it| &it.root));
     let cluster_id = root.map(|root| &root.cluster_id).or(config.cluster_id.as_ref()).cloned();
-    let directory = root.map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
-    let partitions = contents.iter().flat_map(|it| &it.found.partitions);
-    let applicant = Applicant {
-        node_id: config.node_id,
-        directory,
-        listener: settings.listener.clone(),
-        ignores_acls: config.ignores_acls(),
-        is_takeover: contents.is_some_and(|it| it.is_takeover),
-        partitions: partitions.map(|(_, topic, number)| (topic.clone(), *number)).collect(),
-    };
+    let (applicant, is_rehearsal) = (applicant(config, contents), process.is_none());
+    let (directory, (incarnation_id, own)) = (applicant.directory, process.unwrap_or_default());
 
     // Only the marker of a clean stop names a broker epoch.
     let previous_epoch = root.and_then(|root| root.clean);
     let registration = BrokerRegistrationRequest {
+        incarnation_id,
         previous_broker_epoch: previous_epoch.unwrap_or(-1),
         ..registration(config, directory)
     };
     let interval_ms = settings.heartbeat_interval_ms;
 
-    let (cluster, (report, reports)) = (Arc::new(Cluster::new(settings)), channel());
+    let (cluster, (report, reports)) = (Arc::new(Cluster::new(settings, own)), channel());
     let start = ControlStart {
         cluster: Arc::clone(&cluster),
         node_id: config.node_id,
@@ -190,7 +195,6 @@ fn start_control(
         applicant: Some(Arc::new(applicant)),
         is_rehearsal,
         answers: contents.map(|it| it.answers.clone()).unwrap_or_default(),
-        stop_controller: controller.as_ref().map(Owned::stopper),
         is_controller: config.controller.is_some(),
         reports: report,
     };
@@ -199,8 +203,7 @@ fn start_control(
     };
     let thread = ringlog_shard::run(thread_config(), make).map_err(|error| error.to_string())?;
     cluster.attach(thread.remote());
-    let control = ControlHandle { thread: Some(thread), reports: Mutex::new(reports), controller };
-    Ok((control, cluster, directory))
+    Ok(Started { thread: Owned::new(thread), reports, cluster, directory })
 }
 
 fn registration(config: &Config, directory: Uuid) -> BrokerRegistrationRequest {
@@ -220,7 +223,6 @@ fn registration(config: &Config, directory: Uuid) -> BrokerRegistrationRequest {
     });
     BrokerRegistrationRequest {
         broker_id: config.node_id,
-        incarnation_id: random_uuid(),
         listeners: listeners.collect(),
         features: features.collect(),
         rack: config.rack.clone(),
@@ -261,7 +263,6 @@ impl Joining {
         };
         let (starting, mut it) = self.starting.take().zip(self.registering.take()).ok_or(ENDED)?;
         let root = it.open_directory(&starting, &image).map_err(in_dir(&starting.config))?;
-        let server = starting.serve(root, &image, None, Some(it.cluster))?;
-        Ok(Some(Server { control: Some(it.control), ..server }))
+        starting.serve(root, &image, it.cluster, it.control).map(Some)
     }
 }

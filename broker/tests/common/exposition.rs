@@ -179,9 +179,9 @@ pub fn get(broker: &Broker, path: &str) -> (u16, String) {
 
 /// Scrapes `/metrics`. The values may be slightly out of date.
 pub fn scrape(broker: &Broker) -> Page {
-    let (status, text) = get(broker, "/metrics");
-    assert_eq!(status, 200);
-    Page::read(&text)
+    // On a slow machine, a shard may miss the HTTP thread's deadline.
+    let page = || Some(get(broker, "/metrics")).filter(|(status, _)| *status == 200);
+    Page::read(&super::eventually("a page of metrics", page).1)
 }
 
 /// Scrapes `/metrics` after a short wait, so that the values include everything before the call.

@@ -133,6 +133,7 @@ impl Broker {
             let config = resolve(dir.path(), &options);
             match serve::start(config.clone(), clocks()) {
                 Ok(server) => {
+                    eventually("the unfencing", || server.has_served().then_some(()));
                     return Broker { server: Some(server), dir: Some(dir), options, config };
                 }
                 // Another test took the port after it was chosen. Retry with a new port.

@@ -4,13 +4,17 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlog_shard::sim::{self, Crash};
+use ringlog_shard::sim::{self, Crash, DiskFault};
+use ringlog_wire::api::add_raft_voter::{self, AddRaftVoterRequest};
 use ringlog_wire::api::create_topics::{
     self, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
 };
 use ringlog_wire::api::produce::{
     self, PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
+use ringlog_wire::api::quorum::{Listener, StatusResponse};
+use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
+use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::clients::Client;
 use crate::cluster::broker::Broker;
@@ -78,6 +82,12 @@ impl Story {
         let quorum =
             Nodes::quorum(&mut self.client(), self.node(via)).await.expect("there is a quorum");
         (quorum.leader_id, quorum.leader_epoch)
+    }
+
+    /// The ids of the voters, according to node `via`.
+    async fn voters(&self, via: i32) -> Vec<i32> {
+        let quorum = Nodes::quorum(&mut self.client(), self.node(via)).await;
+        quorum.expect("there is a quorum").current_voters.iter().map(|it| it.replica_id).collect()
     }
 
     /// Writes to each partition with acks=all, at the leader that node `via` names. Returns how
@@ -219,5 +229,90 @@ fn a_wiped_or_damaged_voter_is_repaired_without_an_election() {
             story.write_everywhere(victim).await;
         }
         assert_eq!(story.controller(via).await, controller);
+    });
+}
+
+/// KAFKA-14392.
+#[test]
+fn a_broker_whose_connections_fall_silent_reconnects_before_it_is_fenced() {
+    tell(Duration::ZERO, async |story| {
+        let (victim, via) = story.victim(false).await;
+        story.node(victim).machine.stall_connections(seconds(8));
+        sim::sleep(seconds(10)).await;
+        let metadata = Nodes::metadata(&mut story.client(), story.node(via)).await.unwrap();
+        assert!(metadata.topics[0].partitions.iter().all(|it| it.leader_epoch == 0));
+    });
+}
+
+/// KAFKA-19850.
+#[test]
+fn a_removed_voter_does_not_add_itself_again() {
+    tell(Duration::ZERO, async |story| {
+        let (victim, via) = story.victim(false).await;
+        story.cluster.remove_voter(story.node(victim)).await;
+        sim::sleep(seconds(10)).await;
+        story.node(victim).crash(Crash::Kill);
+        story.start(victim);
+        sim::sleep(seconds(10)).await;
+        assert!(!story.voters(via).await.contains(&victim));
+    });
+}
+
+/// KAFKA-20661.
+#[test]
+fn a_voter_without_an_address_for_the_controllers_listener_is_refused() {
+    tell(Duration::ZERO, async |story| {
+        let listeners = vec![Listener { name: "OTHER".into(), host: "h".into(), port: 1 }];
+        let request = AddRaftVoterRequest {
+            cluster_id: None,
+            voter_id: 4,
+            voter_directory_id: Uuid([4; 16]),
+            listeners,
+            ..Default::default()
+        };
+        let response: StatusResponse =
+            story.client().call(0, &add_raft_voter::API, 1, &request).await.unwrap();
+        assert_eq!(response.error_code, ErrorCode::InvalidRequest);
+        assert_eq!(story.voters(1).await, [1, 2, 3]);
+    });
+}
+
+/// KAFKA-20865. UnregisterBroker is the only way to unregister a node, and it concerns only the
+/// node's broker.
+#[test]
+fn a_voter_keeps_its_vote_when_its_broker_is_unregistered() {
+    tell(Duration::ZERO, async |story| {
+        let (victim, via) = story.victim(false).await;
+        story.node(victim).crash(Crash::Kill);
+        let (request, port) =
+            (UnregisterBrokerRequest { broker_id: victim }, story.node(via).address.port());
+        let response: StatusResponse =
+            story.client().call(port, &unregister_broker::API, 0, &request).await.unwrap();
+        assert_eq!(response.error_code, ErrorCode::None);
+        assert_eq!(story.voters(via).await, [1, 2, 3]);
+        story.start(victim);
+        story.cluster.heal().await;
+    });
+}
+
+#[test]
+fn a_controller_without_file_descriptors_goes_on_when_it_has_some_again() {
+    tell(Duration::ZERO, async |story| {
+        for node in &story.cluster.nodes {
+            node.machine.fail_disk(DiskFault::NoDescriptors, 100, seconds(3));
+        }
+        let topic = CreatableTopic {
+            name: "u".into(),
+            num_partitions: 1,
+            replication_factor: 3,
+            ..Default::default()
+        };
+        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let (mut client, began) = (story.client(), sim::elapsed());
+        client.timeout = seconds(30);
+        let created: CreateTopicsResponse =
+            client.call(0, &create_topics::API, 7, &request).await.unwrap();
+        assert_eq!(created.topics[0].error_code, ErrorCode::None);
+        assert!(sim::elapsed() >= began + seconds(3), "the fault has delayed the change");
     });
 }

@@ -71,7 +71,7 @@ pub async fn inject(node: &Node) {
                 }
                 _ => {}
             }
-            node.start();
+            node.start().await;
         } else if let Some(fault) = fault {
             strike(node, fault, &mut random).await;
         }
@@ -80,7 +80,7 @@ pub async fn inject(node: &Node) {
     sim::sleep(Duration::from_millis(SPAN_MS_MAX)).await;
     node.machine.cancel_crash();
     if !node.is_up() {
-        node.start();
+        node.start().await;
     }
 }
 

@@ -40,6 +40,7 @@ pub struct History {
     /// All offset commits. A commit's index in this list is the offset that it commits.
     pub commits: Vec<OffsetCommit>,
     pub fetched_offsets: Vec<FetchedOffset>,
+    pub ownerships: Vec<Ownership>,
     pub topics: BTreeMap<Uuid, Topic>,
     pub record_deletions: Vec<RecordDeletion>,
     /// The records sent to the compacted topic. A record's index in this list is its value.
@@ -115,6 +116,15 @@ pub struct FetchedOffset {
     pub may_be_stale: bool,
 }
 
+/// A member of a consumer group has owned a partition, from its assignment until it sent a commit
+/// that was acknowledged.
+#[derive(Debug)]
+pub struct Ownership {
+    pub partition: (Uuid, i32),
+    pub member: String,
+    pub span: Span,
+}
+
 #[derive(Default)]
 pub struct Topic {
     /// The highest partition count that was acknowledged or seen in metadata.
@@ -161,6 +171,7 @@ impl History {
             reads: BTreeMap::new(),
             commits: Vec::new(),
             fetched_offsets: Vec::new(),
+            ownerships: Vec::new(),
             topics: BTreeMap::new(),
             record_deletions: Vec::new(),
             updates: Vec::new(),

@@ -20,14 +20,15 @@
 //! The planted bugs (`broker/src/planted.rs`) are deliberate defects in the production code, which
 //! are enabled one at a time. Within 500 seeds, each bug must fail a seed that passes without it.
 //!
-//! Not covered: group membership, compression, memory pressure, and topics whose durability differs
+//! Not covered: classic groups, compression, memory pressure, and topics whose durability differs
 //! from their node's.
 //!
 //! The tests named `cluster…` do the same with replicated brokers (`cluster`), and take their count
 //! of seeds from `RINGLOG_CLUSTER_SEEDS`.
 //!
 //! The tests named `quorum…` replace the model of Kafka's controllers with Ringlog's own
-//! (`quorum`), and take their count of seeds from `RINGLOG_QUORUM_SEEDS`.
+//! (`quorum`). They also change the voters and run a consumer group, and take their count of seeds
+//! from `RINGLOG_QUORUM_SEEDS`.
 //!
 //! The tests in `stories` and `failover` use those two kinds of cluster without randomness: each is
 //! one written scenario.

@@ -15,7 +15,7 @@ use crate::history::{History, Loss};
 
 /// The port on which the broker listens.
 pub const PORT: u16 = 9092;
-/// How long a clean stop may take, including disk stalls.
+/// How long a start or a clean stop may take, including disk stalls.
 const STOP_SPAN_MAX: Duration = Duration::from_secs(60);
 
 pub struct Node {
@@ -104,18 +104,42 @@ impl Node {
     }
 
     /// Starts the broker with a random number of shards. Only a fault may make the start fail.
-    pub fn start(&self) {
+    pub async fn start(&self) {
         let cpus = (0..sim::random().range(1..4) as usize).collect();
         let hardware = config::Machine { cpus, cpu_quota: None, memory_bytes: 512 << 20 };
         let config = Config::resolve(self.flags.clone(), Flags::default(), &hardware).unwrap();
         let clocks = Clocks { wall_ms: sim::wall_ms, now: sim::now };
         self.errors_at_start.set(self.machine.disk_errors());
         self.started.set(sim::elapsed());
-        match self.machine.execute(|| serve::start(config, clocks)) {
-            Some(Ok(server)) => *self.server.borrow_mut() = Some(server),
-            Some(Err(why)) => self.exit(Err(why)),
-            None => self.ended(self.planned_crash.get()),
+        let process = self.machine.crashes();
+        let mut joining = match self.machine.execute(|| serve::join(config, clocks)) {
+            Some(Ok(joining)) => joining,
+            Some(Err(why)) => return self.exit(Err(why)),
+            None => return self.ended(self.planned_crash.get()),
+        };
+        let (deadline, mut server) = (sim::elapsed() + STOP_SPAN_MAX, None::<Server>);
+        while self.machine.crashes() == process {
+            assert!(sim::elapsed() < deadline, "liveness: a start does not end");
+            if server.as_ref().is_some_and(Server::has_served) {
+                return *self.server.borrow_mut() = server;
+            }
+            let result = match server.take_if(|_| !self.machine.is_running()) {
+                Some(failed) => self.machine.execute(|| failed.wait()),
+                None if server.is_some() => None,
+                None => match self.machine.execute(|| joining.poll()) {
+                    Some(Err(why)) => Some(Err(why)),
+                    polled => {
+                        server = polled.and_then(Result::ok).flatten();
+                        None
+                    }
+                },
+            };
+            match result {
+                Some(result) => return self.exit(result),
+                None => sim::sleep(Duration::from_millis(20)).await,
+            }
         }
+        self.ended(self.planned_crash.get());
     }
 
     /// Stops the broker as SIGTERM does.

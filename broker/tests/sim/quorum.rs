@@ -1,11 +1,12 @@
-//! Simulates a cluster that has no Apache controllers: 3 to 5 production nodes, each a broker and a
-//! controller. It uses the single node's clients and invariants. The model of Kafka's controllers
-//! takes no part.
+//! Simulates a cluster that has no Apache controllers: 1 to 5 production nodes, each a broker and a
+//! controller. It uses the single node's clients and invariants, and a consumer group. The model of
+//! Kafka's controllers takes no part.
 //!
 //! No fault here may lose data. When the faults are over, every node must be a voter and a broker
 //! again, with all replicas in sync.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,12 +15,16 @@ use ringlog_broker::config::DurabilityFlag;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, DiskFault, Random};
 use ringlog_storage::Durability;
+use ringlog_wire::Uuid;
+use ringlog_wire::api::add_raft_voter::{self, AddRaftVoterRequest};
 use ringlog_wire::api::describe_quorum::{
     self, DescribeQuorumRequest, DescribeQuorumResponse, PartitionAsked, PartitionData, TopicAsked,
 };
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
+use ringlog_wire::api::quorum::{Listener, StatusResponse};
+use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 
-use crate::clients::{self, Client, STABLE_TOPIC, Target, pause};
+use crate::clients::{self, Client, STABLE_TOPIC, Target, member, pause};
 use crate::cluster::broker::{Broker, DATA_DIR};
 use crate::history::{History, Loss};
 use crate::invariants::{self, liveness};
@@ -35,6 +40,8 @@ pub struct Nodes {
     clients: Cell<usize>,
     /// Whether a node has lost files that it has not got back yet. Other nodes do not crash then.
     is_damaged: Cell<bool>,
+    /// The directory ids of the voters whose removal was ever requested, by node id.
+    removed: RefCell<BTreeMap<i32, Uuid>>,
 }
 
 impl Nodes {
@@ -52,12 +59,13 @@ impl Nodes {
             history: RefCell::new(history),
             clients: Cell::new(0),
             is_damaged: Cell::new(false),
+            removed: RefCell::default(),
         })
     }
 
     fn draw() -> Rc<Nodes> {
         let mut random = sim::random();
-        let (count, is_synced) = (random.pick(&[3, 3, 3, 4, 5]), random.percent(50));
+        let (count, is_synced) = (random.pick(&[1, 2, 3, 3, 3, 4, 5]), random.percent(50));
         let node = |id| {
             let node = Broker::draw(id, is_synced, false);
             let mut flags = node.flags.borrow_mut();
@@ -70,6 +78,7 @@ impl Nodes {
                 format!("metadata.max.retention.bytes={}", random.pick(&[1, 1 << 20])),
                 format!("leader.imbalance.check.interval.seconds={}", random.pick(&[3, 300])),
             ]);
+            flags.set.extend(member::SETTINGS.map(String::from));
             drop(flags);
             node
         };
@@ -115,11 +124,48 @@ impl Nodes {
         (!is_whole).then(|| format!("the quorum is {quorum:?}"))
     }
 
+    /// Asks for the removal of a voter. The request may fail, or take effect much later.
+    pub async fn remove_voter(self: &Rc<Nodes>, node: &Broker) {
+        let client = &mut Client::new(self.clone());
+        let voters = Nodes::quorum(client, node).await.map(|it| it.current_voters);
+        let voter = voters.into_iter().flatten().find(|it| it.replica_id == node.id);
+        if let Some(voter) = voter.filter(|_| !self.is_damaged.get()) {
+            let (voter_id, voter_directory_id) = (node.id, voter.replica_directory_id);
+            self.removed.borrow_mut().insert(voter_id, voter_directory_id);
+            let request = RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id };
+            let _ = client.call::<StatusResponse>(0, &remove_raft_voter::API, 0, &request).await;
+        }
+    }
+
+    /// Asks once for each voter that may have been removed to be added again.
+    async fn restore_voters(self: &Rc<Nodes>) {
+        for (voter_id, voter_directory_id) in self.removed.clone().into_inner() {
+            let host = self.nodes[voter_id as usize - 1].machine.ip().to_string();
+            let listeners =
+                vec![Listener { name: "CONTROLLER".into(), host, port: CONTROLLER_PORT }];
+            let request = AddRaftVoterRequest {
+                voter_id,
+                voter_directory_id,
+                listeners,
+                cluster_id: None,
+                ..Default::default()
+            };
+            let client = &mut Client::new(self.clone());
+            let _ = client.call::<StatusResponse>(0, &add_raft_voter::API, 1, &request).await;
+        }
+    }
+
+    /// Whether a node may lose its files, because a majority of other voters has them.
+    fn has_spare_voter(&self) -> bool {
+        self.nodes.len() >= 3 && self.removed.borrow().is_empty()
+    }
+
     /// Waits until every node is a voter and a broker, and all replicas are in sync.
     pub async fn heal(self: &Rc<Nodes>) {
         let deadline = sim::elapsed() + HEALING_SPAN_MAX;
         while let Some(defect) = self.defect().await {
             assert!(sim::elapsed() < deadline, "liveness: {defect}");
+            self.restore_voters().await;
             sim::sleep(POLL).await;
         }
     }
@@ -150,6 +196,7 @@ pub async fn exercise() {
         sim::spawn(async move { cluster.nodes[index].supervise().await });
     }
     clients::spawn_all(&cluster);
+    member::spawn_all(&cluster);
     let (mut random, running) = (sim::random(), Rc::new(()));
     let percent = random.pick(&[20, 40, 70]);
     let kinds: Vec<u64> = (0..FAULT_KINDS).filter(|_| random.percent(50)).collect();
@@ -168,6 +215,7 @@ pub async fn exercise() {
     cluster.nodes.iter().for_each(|node| node.machine.cancel_crash());
     cluster.heal().await;
     liveness::check_service(&mut Client::new(cluster.clone())).await;
+    member::check_service(&cluster).await;
     cluster.heal().await;
     for node in &cluster.nodes {
         node.is_retired.set(true);
@@ -181,7 +229,7 @@ pub async fn exercise() {
     invariants::check(&history);
 }
 
-const FAULT_KINDS: u64 = 13;
+const FAULT_KINDS: u64 = 16;
 
 /// Injects a fault, and returns when it is over. `running` has a reference for each such fault.
 async fn strike(cluster: &Rc<Nodes>, kind: u64, running: &Rc<()>) {
@@ -204,7 +252,11 @@ async fn strike(cluster: &Rc<Nodes>, kind: u64, running: &Rc<()>) {
         3 => node.stop().await,
         4 => return fail_disk(cluster, node, span, &mut random).await,
         // The cluster must be whole, and only this fault and the main task may be running.
-        5 | 6 if cluster.defect().await.is_none() && Rc::strong_count(running) == 2 => {
+        5 | 6
+            if cluster.defect().await.is_none()
+                && Rc::strong_count(running) == 2
+                && cluster.has_spare_voter() =>
+        {
             cluster.is_damaged.set(true);
             node.crash(Crash::Kill);
             if kind == 5 {
@@ -221,6 +273,13 @@ async fn strike(cluster: &Rc<Nodes>, kind: u64, running: &Rc<()>) {
         8 => machine.stall_a_shard(span),
         9 => machine.pause(span),
         10 => machine.reset_connections(random.pick(&[30, 100])),
+        11 => cluster.remove_voter(node).await,
+        12 => {
+            cluster.remove_voter(node).await;
+            sim::sleep(span).await;
+            return cluster.restore_voters().await;
+        }
+        13 => machine.stall_connections(span),
         _ => {
             let (outward, inward) = random.pick(&[(true, true), (true, false), (false, true)]);
             for other in cluster.nodes.iter().filter(|it| it.id != node.id && random.percent(75)) {

@@ -20,7 +20,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("cli", &["tool", "config"]),
     ("tool", &["config"]),
-    ("control", &["node", "api", "config", "status"]),
+    ("control", &["node", "api", "config", "status", "planted"]),
     ("http", &["node", "metrics", "config", "offline", "status", "clocks"]),
     ("node", &["api", "connections", "metrics", "config", "offline", "status", "planted"]),
     ("api", &["planted", "loggers", "config", "offline"]),

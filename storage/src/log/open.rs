@@ -295,14 +295,6 @@ impl<M: Memory> Log<M> {
         for (base_offset, position) in first.into_iter().chain(cut) {
             refuse_old_format(disk, dir.join(file_name(base_offset, "log")), position)?;
         }
-        // A producer snapshot is written only when all before it is flushed.
-        if let Some(&expected) = listing.snapshots.last()
-            && config.refuses_loss
-            && outcome.end < expected
-            && !listing.segments.is_empty()
-        {
-            return Err(OpenError::RecordsLost { end: outcome.end, expected });
-        }
         outcome.make_cut(disk, &dir, &listing)?;
         let (log, report) = Log::assemble(occasion, disk, dir, config, hint, topic_id, outcome)?;
         for name in &listing.strays {

@@ -1,6 +1,6 @@
 //! Dispatches request and response bodies by API key. Each line of [`bodies!`] is one API.
 //!
-//! Invariant: every API in `api::API_LIST` and `api::SOON` has a line. `tests/corpus.rs` checks it.
+//! Invariant: every API in `api::API_LIST` has a line. `tests/corpus.rs` checks it.
 
 use ringlog_wire::DecodeError;
 use ringlog_wire::api;
@@ -116,6 +116,9 @@ bodies! {
     list_transactions ListTransactionsRequest ListTransactionsResponse;
     consumer_group_heartbeat ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse;
     consumer_group_describe ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse;
+    unregister_broker UnregisterBrokerRequest UnregisterBrokerResponse;
+    add_raft_voter AddRaftVoterRequest AddRaftVoterResponse;
+    remove_raft_voter RemoveRaftVoterRequest RemoveRaftVoterResponse;
 }
 
 fn again<M: Message + PartialEq + std::fmt::Debug>(

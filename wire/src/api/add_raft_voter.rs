@@ -1,6 +1,6 @@
 //! AddRaftVoter · key 80 · v0–1
 //!
-//! To the quorum's leader (KIP-853). The response is [`super::quorum::StatusResponse`].
+//! To the quorum's leader (KIP-853).
 
 use super::Api;
 use super::quorum::Listener;
@@ -10,6 +10,9 @@ use crate::uuid::Uuid;
 /// The API's key and versions.
 pub const API: Api =
     Api { key: 80, name: "AddRaftVoter", min: 0, max: 1, advertised_min: 0, flexible_from: 0 };
+
+/// The response: an error code and a message.
+pub type AddRaftVoterResponse = super::quorum::StatusResponse;
 
 messages! {
     /// Makes an observer a voter.

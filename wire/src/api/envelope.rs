@@ -27,5 +27,8 @@ messages! {
         response_data: Option<Vec<u8>> => 0+, null 0+;
         /// Why `response_data` is null, if it is.
         error_code: ErrorCode => 0+;
+        /// Ringlog's own field, which Kafka ignores: the offset of the last metadata record that
+        /// the response depends on, or -1. The broker applies that record before it answers.
+        metadata_offset: i64 => 0+ ignorable, tag 10000, default -1;
     }
 }

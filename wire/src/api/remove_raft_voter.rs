@@ -1,6 +1,6 @@
 //! RemoveRaftVoter · key 81 · v0
 //!
-//! To the quorum's leader (KIP-853). The response is [`super::quorum::StatusResponse`].
+//! To the quorum's leader (KIP-853).
 
 use super::Api;
 use crate::message::messages;
@@ -9,6 +9,9 @@ use crate::uuid::Uuid;
 /// The API's key and versions.
 pub const API: Api =
     Api { key: 81, name: "RemoveRaftVoter", min: 0, max: 0, advertised_min: 0, flexible_from: 0 };
+
+/// The response: an error code and a message.
+pub type RemoveRaftVoterResponse = super::quorum::StatusResponse;
 
 messages! {
     /// Makes a voter an observer.

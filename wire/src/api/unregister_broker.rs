@@ -1,6 +1,6 @@
 //! UnregisterBroker · key 64 · v0
 //!
-//! To the active controller (KIP-631). The response is [`super::quorum::StatusResponse`].
+//! To the active controller (KIP-631).
 
 use super::Api;
 use crate::message::messages;
@@ -8,6 +8,9 @@ use crate::message::messages;
 /// The API's key and versions.
 pub const API: Api =
     Api { key: 64, name: "UnregisterBroker", min: 0, max: 0, advertised_min: 0, flexible_from: 0 };
+
+/// The response: an error code and a message.
+pub type UnregisterBrokerResponse = super::quorum::StatusResponse;
 
 messages! {
     /// Removes a broker from the cluster's metadata.

@@ -12,13 +12,15 @@
 //!   complete: an older copy of the same files looks the same. The broker also withdraws the claim
 //!   before it is unfenced if opening the logs shows that records are missing.
 
+use std::time::Duration;
+
 use ringlog_wire::api::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use ringlog_wire::api::broker_registration::{
     BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use crate::metadata::{BrokerImage, Image, features};
+use crate::metadata::{BrokerImage, Image, features, ids};
 
 /// The interval between requests, in milliseconds, while this or another broker waits for a state
 /// change.
@@ -26,6 +28,12 @@ const HURRIED_INTERVAL_MS: i64 = 25;
 
 /// The interval between heartbeats, in milliseconds, under [`features::FAST_HEARTBEATS`].
 const FAST_INTERVAL_MS: i64 = 250;
+
+/// How many milliseconds a response may take before the request is repeated on a new connection.
+/// Each value leaves time for that within the controllers' session timeout of 9 or 2 seconds
+/// (KAFKA-14392).
+const TIMEOUT_MS: u64 = 3000;
+const FAST_TIMEOUT_MS: u64 = 1000;
 
 /// The pause after a refused request, in milliseconds.
 const RETRY_MS: i64 = 250;
@@ -70,8 +78,8 @@ pub struct Membership {
     reported_offset: i64,
     sent_ms: i64,
     was_refused: bool,
-    /// Whether the last heartbeat asked for the shutdown.
-    asked_shutdown: bool,
+    /// The phase in which the last heartbeat was sent.
+    reported_phase: Phase,
     /// How many heartbeats that asked for the shutdown were accepted.
     shutdown_heartbeats: u32,
     duplicate_since_ms: Option<i64>,
@@ -90,7 +98,7 @@ impl Membership {
             reported_offset: -1,
             sent_ms: 0,
             was_refused: false,
-            asked_shutdown: false,
+            reported_phase: Phase::Starting,
             shutdown_heartbeats: 0,
             duplicate_since_ms: None,
         }
@@ -116,6 +124,11 @@ impl Membership {
         image.brokers.get(&self.registration.broker_id).filter(|it| Some(it.epoch) == self.epoch)
     }
 
+    /// Whether `image` shows this process as an unfenced broker.
+    pub fn is_unfenced(&self, image: &Image) -> bool {
+        self.own(image).is_some_and(|it| !it.fenced)
+    }
+
     /// When the next request is due. `applied` is the last metadata offset on all shards.
     pub fn due_ms(&self, image: &Image, applied: i64) -> i64 {
         // Another broker's controlled shutdown ends only when all brokers have reported its offset.
@@ -128,25 +141,43 @@ impl Membership {
             // coordinator vanishes from the metadata without having answered NOT_COORDINATOR.
             // Each heartbeat after the grant writes a record, which the stop has to wait for.
             Phase::ShuttingDown => {
-                self.shutdown_heartbeats == 1 || self.last_heartbeat.should_shut_down
+                self.shutdown_heartbeats == 1 && self.has_successor(image)
+                    || self.last_heartbeat.should_shut_down
             }
             Phase::Loading => true,
             Phase::Running => !self.last_heartbeat.is_fenced && !is_awaited,
         };
+        let has_caught_up = self.epoch.is_some_and(|it| self.reported_offset < it && it <= applied);
+        let has_news = has_caught_up || self.phase > self.reported_phase.max(Phase::Loading);
         self.sent_ms
             + match (self.was_refused, is_settled) {
                 (true, _) => RETRY_MS,
+                _ if has_news => 0,
                 (false, true) if self.is_fast(image) => FAST_INTERVAL_MS,
                 (false, true) => self.interval_ms,
                 (false, false) => HURRIED_INTERVAL_MS,
             }
     }
 
-    /// Whether a controller may expect frequent heartbeats. During a shutdown none does.
+    /// Whether another broker is there to take over this one's partitions and clients.
+    pub fn has_successor(&self, image: &Image) -> bool {
+        image.brokers.values().any(|it| it.id != self.registration.broker_id && !it.fenced)
+    }
+
+    /// Whether a controller may expect frequent heartbeats. During a shutdown none does, and the
+    /// controller of this broker's own process never does.
     fn is_fast(&self, image: &Image) -> bool {
+        let mut others =
+            image.controllers.values().filter(|it| it.id != self.registration.broker_id);
         self.phase != Phase::ShuttingDown
             && self.registration.features.iter().any(|it| it.name == features::FAST_HEARTBEATS)
-            && image.controllers.values().any(|it| features::has_fast_heartbeats(&it.features))
+            && others.any(|it| features::has_fast_heartbeats(&it.features))
+    }
+
+    /// How long the response to the next request may take.
+    pub fn timeout(&self, image: &Image) -> Duration {
+        let is_fast = self.is_fast(image) && self.is_unfenced(image);
+        Duration::from_millis(if is_fast { FAST_TIMEOUT_MS } else { TIMEOUT_MS })
     }
 
     /// Makes the request that is due. One is in flight at a time.
@@ -162,13 +193,13 @@ impl Membership {
             });
         };
         self.reported_offset = applied;
-        self.asked_shutdown = self.phase == Phase::ShuttingDown;
+        self.reported_phase = self.phase;
         Request::Heartbeat(BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id,
             broker_epoch,
             current_metadata_offset: applied,
             want_fence: self.phase < Phase::Running,
-            want_shut_down: self.asked_shutdown,
+            want_shut_down: self.phase == Phase::ShuttingDown,
             ..BrokerHeartbeatRequest::default()
         })
     }
@@ -231,7 +262,7 @@ impl Membership {
             _ if self.epoch.is_none() => {}
             ErrorCode::None => {
                 (self.last_heartbeat, self.was_refused) = (response, false);
-                self.shutdown_heartbeats += u32::from(self.asked_shutdown);
+                self.shutdown_heartbeats += u32::from(self.reported_phase == Phase::ShuttingDown);
             }
             ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered => {
                 self.register_again(self.incarnation(), None);
@@ -251,11 +282,7 @@ impl Membership {
     ///
     /// # Errors
     /// Another process has taken this broker's id.
-    pub fn observe(
-        &mut self,
-        image: &Image,
-        new_uuid: impl FnOnce() -> Uuid,
-    ) -> Result<(), String> {
+    pub fn observe(&mut self, image: &Image) -> Result<(), String> {
         let holder = image.brokers.get(&self.registration.broker_id);
         let is_newer = |it: &BrokerImage| self.epoch.is_some_and(|epoch| it.epoch > epoch);
         if holder.is_some_and(|it| is_newer(it) && it.incarnation != self.incarnation()) {
@@ -270,7 +297,7 @@ impl Membership {
         let Some(own) = self.own(image) else { return Ok(()) };
         if own.in_controlled_shutdown && self.phase != Phase::ShuttingDown {
             // The predecessor's request to shut down has arrived late.
-            self.register_again(new_uuid(), self.epoch);
+            self.register_again(ids::next_incarnation(self.incarnation()), self.epoch);
         } else if self.phase == Phase::Starting && own.fenced && self.last_heartbeat.is_caught_up {
             self.phase = Phase::Loading;
         }
@@ -280,11 +307,11 @@ impl Membership {
     /// Records that the logs are open. `is_intact` is false if any log lacks records that it was
     /// known to have. Returns whether the registration was withdrawn, in which case the request in
     /// flight must be abandoned.
-    pub fn loaded(&mut self, is_intact: bool, new_uuid: impl FnOnce() -> Uuid) -> bool {
+    pub fn loaded(&mut self, is_intact: bool) -> bool {
         self.phase = self.phase.max(Phase::Running);
         let withdraws = !is_intact && self.registration.previous_broker_epoch >= 0;
         if withdraws {
-            self.register_again(new_uuid(), None);
+            self.register_again(ids::next_incarnation(self.incarnation()), None);
         }
         withdraws
     }

@@ -11,14 +11,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord};
 
-pub use super::command::MetadataError;
-use super::command::{Command, Reply};
 use super::create::too_large;
-use super::machine::Controller;
-use crate::metadata::TopicImage;
+use super::machine::{Batches, Controller};
 use crate::metadata::config_value::{list_items, trim};
 use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::metadata::topic_config::MIN_INSYNC_REPLICAS;
+use crate::metadata::{MetadataError, TopicImage};
 use crate::metadata::{broker_config, features, group_config, names, topic_config};
 
 /// The resource type of a broker's log levels.
@@ -90,43 +88,31 @@ fn refuse<T>(code: ErrorCode, text: impl Into<String>) -> Result<T, MetadataErro
 }
 
 impl Controller {
-    /// Changes configs. The reply carries `token` and a result for each resource, in request order.
+    /// Changes configs. Returns a result for each resource, in the order of the request.
     pub fn alter_configs(
         &mut self,
         now_ms: i64,
-        token: u64,
         changes: &ConfigChanges,
-    ) -> Vec<Command> {
-        let mut out = Vec::new();
-        if let Some(code) = self.refusal() {
-            let results = refuse_all(changes, &(code, code.name().to_string()));
-            return vec![Command::Reply(token, Reply::AlterConfigs(results))];
-        }
-        let mut times = HashMap::new();
-        for resource in &changes.resources {
-            *times.entry((resource.kind, &resource.name)).or_insert(0) += 1;
-        }
+        out: &mut Batches,
+    ) -> Vec<Result<(), MetadataError>> {
         let mut records = Vec::new();
-        let mut group_count = self.staged.staged().indexes.configured_group_count;
+        let mut group_count = self.image().indexes.configured_group_count;
         let mut results = Vec::with_capacity(changes.resources.len());
-        for resource in &changes.resources {
-            results.push(if times[&(resource.kind, &resource.name)] > 1 {
-                refuse(ErrorCode::InvalidRequest, "Each resource must appear at most once.")
-            } else {
-                let planned = self.plan_change(changes.replace, resource, &mut group_count);
-                planned.map(|mut changed| records.append(&mut changed))
-            });
+        for (resource, once) in changes.resources.iter().zip(check_repetitions(&changes.resources))
+        {
+            let planned =
+                once.and_then(|()| self.plan_change(changes.replace, resource, &mut group_count));
+            results.push(planned.map(|mut changed| records.append(&mut changed)));
         }
         records.extend(self.clear_elr_for(&records));
         if changes.validate_only {
             if records.len() > crate::metadata::batches::BATCH_RECORDS_MAX {
                 results = refuse_all(changes, &too_large());
             }
-        } else if !records.is_empty() && self.append_atomic(now_ms, records, &mut out).is_err() {
+        } else if !records.is_empty() && self.append_atomic(now_ms, records, out).is_err() {
             results = refuse_all(changes, &too_large());
         }
-        self.reply(token, Reply::AlterConfigs(results), &mut out);
-        out
+        results
     }
 
     /// The records that change one resource. `group_count` is the number of groups with configs,
@@ -142,7 +128,7 @@ impl Controller {
             Ok(name) => name,
             Err(why) => return refuse(ErrorCode::InvalidRequest, why.clone()),
         };
-        let existing = self.staged.staged().configs_of(resource.kind, name);
+        let existing = self.image().configs_of(resource.kind, name);
         let existing = existing.map(|configs| (**configs).clone()).unwrap_or_default();
         let start = if replace { Configs::new() } else { existing.clone() };
         let next = match resource.kind {
@@ -187,7 +173,7 @@ impl Controller {
             .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
         topic_config::check(self.config_sources(), &borrowed(next))
             .map_err(|text| (ErrorCode::InvalidConfig, text))?;
-        if !self.staged.staged().topic_ids.contains_key(name) {
+        if !self.image().topic_ids.contains_key(name) {
             let text = format!("The topic '{name}' does not exist.");
             return refuse(ErrorCode::UnknownTopicOrPartition, text);
         }
@@ -275,7 +261,7 @@ impl Controller {
     }
 
     pub(super) fn has_elr(&self) -> bool {
-        self.staged.staged().features.contains_key(features::ELR_VERSION)
+        self.image().features.contains_key(features::ELR_VERSION)
     }
 
     /// A change of `min.insync.replicas` clears the eligible leader replicas (KIP-966).
@@ -297,7 +283,7 @@ impl Controller {
                 }
             }
         }
-        let image = self.staged.staged();
+        let image = self.image();
         let mut cleared = Vec::new();
         for topic_name in topics {
             let named = image.topic_named(&topic_name).into_iter().map(|it| &**it);
@@ -344,6 +330,17 @@ pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Metadata
     let asked: Vec<&str> = values.keys().map(String::as_str).collect();
     broker_config::check(&borrowed(&values), &asked).map_err(invalid)?;
     broker_config::check_scope(&name, &asked).map_err(invalid)
+}
+
+/// A result for each resource: INVALID_REQUEST if the request names it more than once.
+pub fn check_repetitions(resources: &[ResourceChange]) -> Vec<Result<(), MetadataError>> {
+    let mut times = HashMap::new();
+    resources.iter().for_each(|it| *times.entry((it.kind, &it.name)).or_insert(0) += 1);
+    let check = |it: &ResourceChange| match times[&(it.kind, &it.name)] {
+        1 => Ok(()),
+        _ => refuse(ErrorCode::InvalidRequest, "Each resource must appear at most once."),
+    };
+    resources.iter().map(check).collect()
 }
 
 /// The checks that apply to every resource type.

@@ -12,9 +12,8 @@ use ringlog_wire::records::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::command::Command;
 use super::elections::{self, Leaving, RECOVERING};
-use super::machine::Controller;
+use super::machine::{Batches, Controller};
 use super::sessions::{Notice, Session};
 use crate::metadata::features::{self, CONTROLLERS_FROM, CORDONS_FROM, DIRECTORIES_FROM};
 use crate::metadata::image::{ControllerImage, FeatureRange};
@@ -34,7 +33,7 @@ const DIRECTORIES_MAX: usize = 256;
 impl Controller {
     /// Begins the sessions of a new controller. If the previous controller was also a broker, its
     /// session counts from `last_contact`: a machine that has fallen silent is not given twice.
-    pub(super) fn inherit_sessions(&mut self, now_ms: i64, last_contact: Option<(i32, i64)>) {
+    pub(crate) fn inherit_sessions(&mut self, now_ms: i64, last_contact: Option<(i32, i64)>) {
         let session = |broker: &BrokerImage| {
             let silent_since =
                 last_contact.filter(|(id, _)| *id == broker.id && self.is_fast(broker));
@@ -57,24 +56,36 @@ impl Controller {
             && !broker.in_controlled_shutdown
     }
 
+    /// Whether this broker runs in the controller's own process. It is alive for as long as the
+    /// controller is, so its session never expires.
+    fn is_own(&self, id: i32, incarnation: Uuid) -> bool {
+        id == self.node.id && ids::is_same_process(incarnation, self.node.incarnation)
+    }
+
+    /// The sessions that can expire, with their brokers.
+    pub(super) fn remote_sessions(&self) -> impl Iterator<Item = (&BrokerImage, &Session)> {
+        let sessions = self.sessions.by_broker.iter();
+        let known = sessions.filter_map(|(id, it)| Some((self.image().brokers.get(id)?, it)));
+        known.filter(|(broker, _)| !self.is_own(broker.id, broker.incarnation))
+    }
+
     /// Fences the brokers whose sessions have expired.
-    pub(super) fn check_sessions(&mut self, now_ms: i64, out: &mut Vec<Command>) {
+    pub(crate) fn check_sessions(&mut self, now_ms: i64, out: &mut Batches) {
         // Heartbeats that arrived while this process was not running have not been read yet.
         let gap_ms = now_ms - std::mem::replace(&mut self.sessions.checked_ms, now_ms);
         let (paused_ms, committed) =
-            (if gap_ms > GRACE_MS { gap_ms } else { 0 }, self.durable_end());
+            (if gap_ms > GRACE_MS { gap_ms } else { 0 }, self.committed_end);
         for session in self.sessions.by_broker.values_mut() {
             let is_waiting = session.waits_below > committed;
             session.heard_ms =
                 if is_waiting { now_ms } else { now_ms.min(session.heard_ms + paused_ms) };
         }
-        let has_expired = |(id, session): &(&i32, &Session)| {
-            let is_fast = self.image().brokers.get(id).is_some_and(|it| self.is_fast(it));
-            let default_ms = if is_fast { FAST_SESSION_MS } else { SESSION_MS };
+        let has_expired = |(broker, session): &(&BrokerImage, &Session)| {
+            let default_ms = if self.is_fast(broker) { FAST_SESSION_MS } else { SESSION_MS };
             now_ms - session.heard_ms >= self.configured_session_ms().unwrap_or(default_ms)
         };
-        let expired = self.sessions.by_broker.iter().filter(has_expired);
-        for id in expired.map(|(id, _)| *id).collect::<Vec<_>>() {
+        let expired = self.remote_sessions().filter(has_expired);
+        for id in expired.map(|(broker, _)| broker.id).collect::<Vec<_>>() {
             self.end_session(now_ms, id, "its heartbeats have stopped", out);
         }
     }
@@ -85,7 +96,7 @@ impl Controller {
     }
 
     /// Fences a broker, and lets its next process register at once. `why` is for the log.
-    pub fn end_session(&mut self, now_ms: i64, id: i32, why: &'static str, out: &mut Vec<Command>) {
+    pub fn end_session(&mut self, now_ms: i64, id: i32, why: &'static str, out: &mut Batches) {
         self.sessions.by_broker.remove(&id);
         if self.image().brokers.get(&id).is_some_and(|broker| !broker.fenced) {
             self.sessions.notices.push(Notice::Fenced(id, why));
@@ -93,7 +104,7 @@ impl Controller {
         }
     }
 
-    fn fence(&mut self, now_ms: i64, id: i32, out: &mut Vec<Command>) {
+    fn fence(&mut self, now_ms: i64, id: i32, out: &mut Batches) {
         let mut records = self.settled(Some(Leaving::cleanly(id)));
         records.push(BrokerRegistrationChangeRecord { fenced: 1, ..self.change_of(id) }.into());
         self.append_split(now_ms, records, out);
@@ -117,7 +128,7 @@ impl Controller {
     }
 
     /// Brings all partitions into line with the state of the brokers.
-    pub fn settle(&mut self, now_ms: i64, out: &mut Vec<Command>) {
+    pub fn settle(&mut self, now_ms: i64, out: &mut Batches) {
         let records = self.settled(None);
         self.append_split(now_ms, records, out);
     }
@@ -130,7 +141,7 @@ impl Controller {
         &mut self,
         now_ms: i64,
         request: BrokerRegistrationRequest,
-        out: &mut Vec<Command>,
+        out: &mut Batches,
     ) -> Result<i64, ErrorCode> {
         let (image, id) = (self.image(), request.broker_id);
         if *image.cluster_id != request.cluster_id {
@@ -138,7 +149,9 @@ impl Controller {
         }
         let previous = image.brokers.get(&id);
         let amended = previous.filter(|it| it.incarnation == request.incarnation_id);
-        if amended.is_none() && self.live_broker(id).is_some() {
+        // This process has locked the node's data directory, so the node's last process has ended.
+        let is_successor = self.is_own(id, request.incarnation_id);
+        if amended.is_none() && !is_successor && self.live_broker(id).is_some() {
             return Err(ErrorCode::DuplicateBrokerRegistration);
         }
         let has_directories = image.written_version() >= DIRECTORIES_FROM;
@@ -177,7 +190,7 @@ impl Controller {
         &mut self,
         now_ms: i64,
         request: &BrokerHeartbeatRequest,
-        out: &mut Vec<Command>,
+        out: &mut Batches,
     ) -> Result<(BrokerHeartbeatResponse, bool), ErrorCode> {
         let (id, before) = (request.broker_id, self.next_offset());
         let broker = self.registration(id, request.broker_epoch)?;
@@ -222,7 +235,7 @@ impl Controller {
 
     /// Moves a broker's leaderships away. Returns true, and fences the broker, once every active
     /// broker knows the new leaders.
-    fn continue_shutdown(&mut self, now_ms: i64, id: i32, out: &mut Vec<Command>) -> bool {
+    fn continue_shutdown(&mut self, now_ms: i64, id: i32, out: &mut Batches) -> bool {
         if !self.image().brokers[&id].in_controlled_shutdown {
             let change = self.change_of(id);
             let begin = BrokerRegistrationChangeRecord { in_controlled_shutdown: 1, ..change };
@@ -243,19 +256,15 @@ impl Controller {
     }
 
     /// Records the log directories that a heartbeat reports as failed or cordoned (KIP-858).
-    fn update_directories(
-        &mut self,
-        now_ms: i64,
-        it: &BrokerHeartbeatRequest,
-        out: &mut Vec<Command>,
-    ) {
+    fn update_directories(&mut self, now_ms: i64, it: &BrokerHeartbeatRequest, out: &mut Batches) {
         let (broker, mut change) =
             (&self.image().brokers[&it.broker_id], self.change_of(it.broker_id));
         let own = |wanted: &dyn Fn(&Uuid) -> bool| -> Vec<Uuid> {
             broker.directories.iter().copied().filter(|id| wanted(id)).collect()
         };
         let online = own(&|id| !it.offline_log_dirs.contains(id));
-        if online.len() < broker.directories.len() {
+        let has_lost_one = online.len() < broker.directories.len();
+        if has_lost_one {
             change.log_dirs = online;
         }
         let cordoned = it.cordoned_log_dirs.as_ref().map(|dirs| own(&|id| dirs.contains(id)));
@@ -265,6 +274,8 @@ impl Controller {
         }
         if change != self.change_of(it.broker_id) {
             self.append_split(now_ms, vec![change.into()], out);
+        }
+        if has_lost_one {
             self.settle(now_ms, out);
         }
     }
@@ -277,7 +288,7 @@ impl Controller {
         &mut self,
         now_ms: i64,
         id: i32,
-        out: &mut Vec<Command>,
+        out: &mut Batches,
     ) -> Result<(), ErrorCode> {
         let broker_epoch =
             self.image().brokers.get(&id).ok_or(ErrorCode::BrokerIdNotRegistered)?.epoch;
@@ -297,7 +308,7 @@ impl Controller {
         &mut self,
         now_ms: i64,
         request: ControllerRegistrationRequest,
-        out: &mut Vec<Command>,
+        out: &mut Batches,
     ) -> Result<(), ErrorCode> {
         if self.image().written_version() < CONTROLLERS_FROM {
             return Err(ErrorCode::UnsupportedVersion);

@@ -15,9 +15,9 @@ use ringlog_wire::records::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::command::{Command, MetadataError, Reply};
-use super::machine::Controller;
+use super::machine::{Batches, Controller};
 use super::{elections, placement};
+use crate::metadata::MetadataError;
 use crate::metadata::ids;
 use crate::metadata::image::{Image, RESOURCE_TOPIC};
 use crate::metadata::names::{self, METADATA_TOPIC};
@@ -37,21 +37,16 @@ struct Plan {
 }
 
 impl Controller {
-    /// Creates topics. The reply carries `token`. `ids` supplies random topic ids.
+    /// Creates topics. `ids` supplies random topic ids.
     pub fn create_topics(
         &mut self,
         now_ms: i64,
-        token: u64,
         request: &CreateTopicsRequest,
         ids: &mut dyn FnMut() -> Uuid,
-    ) -> Vec<Command> {
-        let mut out = Vec::new();
-        let refused = self.refusal().map(|code| (code, code.name().to_string()));
-        if let Some(refusal) = refused.or_else(|| self.check_partition_total(request).err()) {
-            let response = refuse_all(request, &refusal);
-            let reply = Reply::CreateTopics(response);
-            self.reply_or_refuse(token, reply, &mut out);
-            return out;
+        out: &mut Batches,
+    ) -> CreateTopicsResponse {
+        if let Err(refusal) = self.check_partition_total(request) {
+            return refuse_all(request, &refusal);
         }
         let mut records = Vec::new();
         let (mut topics, mut planned_count) = (Vec::new(), 0);
@@ -73,25 +68,16 @@ impl Controller {
             if records.len() > crate::metadata::batches::BATCH_RECORDS_MAX {
                 response = refuse_all(request, &too_large());
             }
-        } else if !records.is_empty() && self.append_atomic(now_ms, records, &mut out).is_err() {
+        } else if !records.is_empty() && self.append_atomic(now_ms, records, out).is_err() {
             response = refuse_all(request, &too_large());
         }
-        self.reply(token, Reply::CreateTopics(response), &mut out);
-        out
-    }
-
-    /// Replies at once if the controller is overloaded or stopped, otherwise in log order.
-    fn reply_or_refuse(&mut self, token: u64, reply: Reply, out: &mut Vec<Command>) {
-        match self.refusal() {
-            Some(_) => out.push(Command::Reply(token, reply)),
-            None => self.reply(token, reply, out),
-        }
+        response
     }
 
     /// The sources of the settings that a topic does not set itself.
     pub(crate) fn config_sources(&self) -> ConfigSources<'_> {
         ConfigSources {
-            image: self.staged.staged(),
+            image: self.image(),
             statics: &self.settings.statics,
             node_id: self.node.id,
         }
@@ -108,7 +94,7 @@ impl Controller {
         if total > PARTITIONS_PER_REQUEST_MAX {
             return policy("Excessively large number of partitions per request.");
         }
-        if self.staged.staged().partition_count() + total as usize > PARTITIONS_MAX {
+        if self.image().partition_count() + total as usize > PARTITIONS_MAX {
             return policy("The new partitions would exceed the cluster's partition limit.");
         }
         Ok(())
@@ -120,7 +106,7 @@ impl Controller {
         planned: usize,
         ids: &mut dyn FnMut() -> Uuid,
     ) -> Result<Plan, MetadataError> {
-        let image = self.staged.staged();
+        let image = self.image();
         check_name(image, &topic.name)?;
         let configs = check_configs(self.config_sources(), topic)?;
         let partitions = if topic.assignments.is_empty() {
@@ -161,7 +147,7 @@ impl Controller {
         count: usize,
         planned: usize,
     ) -> Result<Vec<Vec<i32>>, MetadataError> {
-        let image = self.staged.staged();
+        let image = self.image();
         placement::place(image, factor as usize, image.partition_count() + planned, count)
     }
 
@@ -217,7 +203,7 @@ impl Controller {
         partition_id: i32,
         replicas: Vec<i32>,
     ) -> MetadataRecord {
-        let image = self.staged.staged();
+        let image = self.image();
         let isr: Vec<i32> =
             replicas.iter().copied().filter(|id| image.brokers[id].is_active()).collect();
         MetadataRecord::Partition(PartitionRecord {

@@ -8,8 +8,8 @@ use ringlog_wire::api::delete_topics::{
 use ringlog_wire::records::{MetadataRecord, RemoveTopicRecord};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::command::{Command, MetadataError, Reply};
-use super::machine::Controller;
+use super::machine::{Batches, Controller};
+use crate::metadata::MetadataError;
 
 /// How a request identifies a topic.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,22 +19,13 @@ enum Target {
 }
 
 impl Controller {
-    /// Deletes topics. The reply carries `token`.
+    /// Deletes topics.
     pub fn delete_topics(
         &mut self,
         now_ms: i64,
-        token: u64,
         request: &DeleteTopicsRequest,
-    ) -> Vec<Command> {
-        let mut out = Vec::new();
-        if let Some(code) = self.refusal() {
-            let refusal = (code, code.name().to_string());
-            let responses =
-                request_states(request).map(|state| refused(&state, &refusal)).collect();
-            let reply =
-                Reply::DeleteTopics(DeleteTopicsResponse { responses, throttle_time_ms: 0 });
-            return vec![Command::Reply(token, reply)];
-        }
+        out: &mut Batches,
+    ) -> DeleteTopicsResponse {
         let mut records = Vec::new();
         let mut responses = Vec::new();
         let targets: Vec<_> = targets(request).collect();
@@ -62,18 +53,16 @@ impl Controller {
                 }
             });
         }
-        if !records.is_empty() && self.append_atomic(now_ms, records, &mut out).is_err() {
+        if !records.is_empty() && self.append_atomic(now_ms, records, out).is_err() {
             let text = "Unable to perform excessively large batch operation.";
             let refusal = (ErrorCode::PolicyViolation, text.to_string());
             responses = request_states(request).map(|state| refused(&state, &refusal)).collect();
         }
-        let reply = Reply::DeleteTopics(DeleteTopicsResponse { responses, throttle_time_ms: 0 });
-        self.reply(token, reply, &mut out);
-        out
+        DeleteTopicsResponse { responses, throttle_time_ms: 0 }
     }
 
     fn id_of(&self, name: &str) -> Option<Uuid> {
-        Some(self.staged.staged().topic_named(name)?.id)
+        Some(self.image().topic_named(name)?.id)
     }
 
     /// Topics that the request lists both by id and by name.
@@ -100,7 +89,7 @@ impl Controller {
         target: &Target,
         twice: &BTreeSet<Uuid>,
     ) -> Result<(String, Uuid), MetadataError> {
-        let image = self.staged.staged();
+        let image = self.image();
         let refuse = |code: ErrorCode, text: &str| Err((code, text.to_string()));
         if !self.settings.delete_topic_enable {
             return refuse(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.");

@@ -3,43 +3,11 @@
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_quorum::{
-    DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState,
-    TopicData,
+    DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionData, TopicData,
 };
 
-use super::command::{Command, Reply};
-use super::machine::Controller;
 use crate::metadata::image::Voter;
 use crate::metadata::names::METADATA_TOPIC;
-
-impl Controller {
-    /// Describes the quorum of a single node. The reply carries `token`.
-    pub fn describe_quorum(
-        &mut self,
-        now_ms: i64,
-        token: u64,
-        request: &DescribeQuorumRequest,
-    ) -> Vec<Command> {
-        let voters = &self.staged.staged().quorum.voters;
-        // A single node is always caught up with its own log.
-        let replica = |voter: &Voter| ReplicaState {
-            replica_id: voter.id,
-            replica_directory_id: voter.directory,
-            log_end_offset: self.next_offset(),
-            last_fetch_timestamp: now_ms,
-            last_caught_up_timestamp: now_ms,
-        };
-        let partition = PartitionData {
-            leader_id: self.node.id,
-            leader_epoch: self.epoch(),
-            high_watermark: self.durable_end(),
-            current_voters: voters.iter().map(replica).collect(),
-            ..PartitionData::default()
-        };
-        let response = response(request, partition, voters);
-        vec![Command::Reply(token, Reply::DescribeQuorum(response))]
-    }
-}
 
 /// The response that describes the quorum as `partition`, with the addresses of its `voters`.
 pub(super) fn response(

@@ -220,7 +220,10 @@ impl<'a> PartitionChange<'a> {
             .unwrap_or(NO_LEADER);
         if self.new.leader != NO_LEADER {
             (self.new.isr, self.new.elr) = (vec![self.new.leader], Vec::new());
-            self.new.leader_recovery_state = RECOVERING;
+            // The only replica of a partition cannot disagree with another one.
+            if self.new.replicas.len() > 1 {
+                self.new.leader_recovery_state = RECOVERING;
+            }
         }
     }
 

@@ -17,26 +17,21 @@ use ringlog_wire::api::create_partitions::{
 use ringlog_wire::api::create_topics::CreatableReplicaAssignment;
 use ringlog_wire::records::MetadataRecord;
 
-use super::command::{Command, MetadataError, Reply};
 use super::create::{self, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX};
-use super::machine::Controller;
+use super::machine::{Batches, Controller};
+use crate::metadata::MetadataError;
 
 impl Controller {
-    /// Adds partitions to topics. The reply carries `token`.
+    /// Adds partitions to topics.
     pub fn create_partitions(
         &mut self,
         now_ms: i64,
-        token: u64,
         request: &CreatePartitionsRequest,
-    ) -> Vec<Command> {
-        let mut out = Vec::new();
-        if let Some(code) = self.refusal() {
-            let response = refuse_all(request, &(code, Some(code.name().to_string())));
-            return vec![Command::Reply(token, Reply::CreatePartitions(response))];
-        }
+        out: &mut Batches,
+    ) -> CreatePartitionsResponse {
         let mut records = Vec::new();
         let (once, mut results) = distinct_topics(request);
-        let present = self.staged.staged().partition_count();
+        let present = self.image().partition_count();
         for topic in once {
             let grown = self.grow(topic, present, &mut records);
             results.push(result(&topic.name, grown.err()));
@@ -44,13 +39,12 @@ impl Controller {
         let mut response = CreatePartitionsResponse { throttle_time_ms: 0, results };
         if !request.validate_only
             && !records.is_empty()
-            && self.append_atomic(now_ms, records, &mut out).is_err()
+            && self.append_atomic(now_ms, records, out).is_err()
         {
             let (code, text) = create::too_large();
             response = refuse_all(request, &(code, Some(text)));
         }
-        self.reply(token, Reply::CreatePartitions(response), &mut out);
-        out
+        response
     }
 
     /// Validates one topic and appends its new partitions to `records`. `all` is the cluster's
@@ -61,7 +55,7 @@ impl Controller {
         all: usize,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<(), Reason> {
-        let image = self.staged.staged();
+        let image = self.image();
         let Some(present) = image.topic_named(&topic.name) else {
             return Err((ErrorCode::UnknownTopicOrPartition, None));
         };
@@ -109,7 +103,7 @@ impl Controller {
         let check = |(index, assignment): (i32, &CreatePartitionsAssignment)| {
             let broker_ids = assignment.broker_ids.clone();
             let assignment = CreatableReplicaAssignment { partition_index: index, broker_ids };
-            create::check_replicas(self.staged.staged(), &assignment, Some(factor))?;
+            create::check_replicas(self.image(), &assignment, Some(factor))?;
             Ok(assignment.broker_ids)
         };
         (first..).zip(assignments).map(check).collect()

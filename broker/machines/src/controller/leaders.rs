@@ -17,9 +17,8 @@ use ringlog_wire::api::elect_leaders::{
 use ringlog_wire::records::MetadataRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::command::Command;
 use super::elections::{Election, PartitionChange, RECOVERING};
-use super::machine::Controller;
+use super::machine::{Batches, Controller};
 use super::sessions::Notice;
 use crate::metadata::features::DIRECTORIES_FROM;
 use crate::metadata::image::NO_LEADER;
@@ -35,6 +34,11 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    /// Whether [`Batch::is_first`] was called for this partition.
+    pub fn has(&self, topic: &TopicImage, index: i32) -> bool {
+        self.seen.contains(&(topic.id, index))
+    }
+
     /// Returns false if the request has named this partition before.
     pub fn is_first(&mut self, topic: &TopicImage, index: i32) -> bool {
         self.seen.insert((topic.id, index))
@@ -52,7 +56,7 @@ impl Controller {
         &mut self,
         now_ms: i64,
         request: &AlterPartitionRequest,
-        out: &mut Vec<Command>,
+        out: &mut Batches,
     ) -> AlterPartitionResponse {
         if let Err(error_code) = self.registration(request.broker_id, request.broker_epoch) {
             return AlterPartitionResponse { error_code, ..Default::default() };
@@ -151,7 +155,7 @@ impl Controller {
         &mut self,
         now_ms: i64,
         request: &AssignReplicasToDirsRequest,
-        out: &mut Vec<Command>,
+        out: &mut Batches,
     ) -> AssignReplicasToDirsResponse {
         let is_supported = self.image().written_version() >= DIRECTORIES_FROM;
         let refusal = self.registration(request.broker_id, request.broker_epoch).err();
@@ -197,7 +201,7 @@ impl Controller {
         &mut self,
         now_ms: i64,
         request: &ElectLeadersRequest,
-        out: &mut Vec<Command>,
+        out: &mut Batches,
     ) -> ElectLeadersResponse {
         let mut batch = Batch::default();
         let response = self.plan_elections(request, &mut batch);
@@ -213,12 +217,13 @@ impl Controller {
         request: &ElectLeadersRequest,
         batch: &mut Batch,
     ) -> ElectLeadersResponse {
+        let is_known = [ELECTION_PREFERRED, ELECTION_UNCLEAN].contains(&request.election_type);
         let all = || {
             let whole = |topic: &std::sync::Arc<TopicImage>| TopicPartitions {
                 topic: topic.name.to_string(),
                 partitions: topic.partitions.keys().copied().collect(),
             };
-            self.image().topics_by_name().map(whole).collect()
+            self.image().topics_by_name().filter(|_| is_known).map(whole).collect()
         };
         let mut results = Vec::new();
         for asked in request.topic_partitions.clone().unwrap_or_else(all) {
@@ -239,7 +244,10 @@ impl Controller {
             }
             results.push(ReplicaElectionResult { topic: asked.topic, partition_result });
         }
-        ElectLeadersResponse { replica_election_results: results, ..Default::default() }
+        let asks_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+        let error_code =
+            if is_known || asks_nothing { ErrorCode::None } else { ErrorCode::InvalidRequest };
+        ElectLeadersResponse { throttle_time_ms: 0, error_code, replica_election_results: results }
     }
 
     fn plan_election(
@@ -282,7 +290,7 @@ impl Controller {
 
     /// Returns partitions to their preferred leaders, every
     /// `leader.imbalance.check.interval.seconds`.
-    pub(super) fn rebalance(&mut self, now_ms: i64, out: &mut Vec<Command>) {
+    pub(super) fn rebalance(&mut self, now_ms: i64, out: &mut Batches) {
         let setting = |name| self.settings.statics.get(name).map(|value| value.trim());
         let seconds =
             setting("leader.imbalance.check.interval.seconds").and_then(|it| it.parse().ok());

@@ -10,8 +10,8 @@
 //! | topics | `create`, `grow`, `delete`, `placement` |
 //! | settings and features | `alter`, `upgrade` |
 //!
-//! [`ControllerNode`] is one of a cluster's controllers. It runs a [`Controller`] while its
-//! [`Quorum`](crate::quorum::Quorum) leads.
+//! [`ControllerNode`] is one member of the quorum. It runs a [`Controller`] while its
+//! [`Quorum`](crate::quorum::Quorum) leads. A single node is a quorum with one member.
 //!
 //! Invariants:
 //! - Everything here is pure. Time and random ids are arguments, and actions are returned.
@@ -19,24 +19,21 @@
 
 pub mod alter;
 mod brokers;
-pub mod command;
 mod create;
 mod delete;
 mod describe_quorum;
 mod elections;
 mod grow;
 mod leaders;
-pub mod machine;
+mod machine;
 mod node;
 mod placement;
-pub mod reassign;
-pub mod request;
+mod reassign;
 mod sessions;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 
-pub use command::{Append, Command, ProducerIds, Reply, Settings, StartError};
-pub use machine::Controller;
+pub use machine::{Batches, Controller, Settings};
 pub use node::{ControllerNode, NodeStart, OwnRequest};
 pub use sessions::Notice;

@@ -1,4 +1,4 @@
-//! One of a cluster's controllers: a member of the quorum that replays the committed log, and that
+//! A node's controller: a member of the quorum that replays the committed log, and that
 //! becomes the active controller when the quorum makes it the leader.
 //!
 //! Invariant: the active controller decides on records that are not committed yet. So its caller
@@ -17,9 +17,8 @@ use ringlog_wire::records::control::KRaftVersionFeature;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::brokers::CHECK_INTERVAL_MS;
-use super::command::{Command, Settings};
 use super::describe_quorum;
-use super::machine::Controller;
+use super::machine::{Batches, Controller, Settings};
 use super::sessions::Notice;
 use crate::metadata::features::{self, CONTROLLERS_FROM, METADATA_VERSION_LEVEL};
 use crate::metadata::{Endpoint, Fold, Image, MetadataError, Node, Position, bootstrap};
@@ -103,14 +102,33 @@ impl ControllerNode {
         if self.active.is_none() && self.quorum.is_established() {
             self.activate(now_ms)?;
         }
-        self.decide(now_ms, |controller, out| {
-            controller.committed(end);
-            if now_ms >= controller.sessions.checked_ms + CHECK_INTERVAL_MS {
+        let is_due = self.decide(now_ms, |controller, out| {
+            controller.committed_end = end;
+            let is_due = now_ms >= controller.sessions.checked_ms + CHECK_INTERVAL_MS;
+            if is_due {
                 controller.check_sessions(now_ms, out);
                 controller.rebalance(now_ms, out);
             }
+            is_due
         });
+        if is_due == Some(true) {
+            self.serve_own_request(now_ms);
+        }
         Ok(())
+    }
+
+    /// Carries out [`ControllerNode::own_request`] on the active controller. A request that fails
+    /// is repeated later.
+    fn serve_own_request(&mut self, now_ms: i64) {
+        match self.own_request() {
+            Some(OwnRequest::Register(request)) => {
+                self.decide(now_ms, |it, out| it.register_controller(now_ms, request, out));
+            }
+            Some(OwnRequest::Update(_)) => {
+                let _ = self.change_voters(now_ms, VoterChange::Update(self.node.as_voter()));
+            }
+            Some(OwnRequest::Join(_)) | None => {}
+        }
     }
 
     fn activate(&mut self, now_ms: i64) -> Result<(), String> {
@@ -124,7 +142,9 @@ impl ControllerNode {
             let level = controller.image().written_version();
             if level > METADATA_VERSION_LEVEL {
                 out.clear();
-                return Err(super::StartError::MetadataVersion(level).to_string());
+                return Err(format!(
+                    "metadata.version {level} is too new for this version of Ringlog"
+                ));
             }
             // This fails only at a metadata version in which controllers do not register.
             let _ = controller.register_controller(now_ms, registration, out);
@@ -133,12 +153,16 @@ impl ControllerNode {
             controller.settle(now_ms, out);
             Ok(())
         });
-        activated.expect("the controller has just become active")
+        activated.expect("the controller has just become active")?;
+        self.serve_own_request(now_ms);
+        Ok(())
     }
 
-    /// When [`ControllerNode::advance`] has something to do, or a request becomes due.
+    /// When [`ControllerNode::advance`] has something to do, or a request becomes due. The caller
+    /// also calls it once a second.
     pub fn deadlines_ms(&self) -> impl Iterator<Item = i64> {
-        let check_ms = self.active().map(|it| it.sessions.checked_ms + CHECK_INTERVAL_MS);
+        let watching = self.active().filter(|it| it.remote_sessions().next().is_some());
+        let check_ms = watching.map(|it| it.sessions.checked_ms + CHECK_INTERVAL_MS);
         self.quorum.deadlines_ms().chain(check_ms)
     }
 
@@ -147,16 +171,12 @@ impl ControllerNode {
     pub fn decide<R>(
         &mut self,
         now_ms: i64,
-        decision: impl FnOnce(&mut Controller, &mut Vec<Command>) -> R,
+        decision: impl FnOnce(&mut Controller, &mut Batches) -> R,
     ) -> Option<R> {
         self.active()?;
         let mut out = Vec::new();
         let result = decision(self.active.as_mut()?, &mut out);
-        for command in out {
-            if let Command::Append(append) = command {
-                self.quorum.append(now_ms, &append.batch);
-            }
-        }
+        out.iter().for_each(|batch| self.quorum.append(now_ms, batch));
         Some(result)
     }
 
@@ -179,10 +199,9 @@ impl ControllerNode {
     /// See [`Quorum::plan_voters`].
     pub fn change_voters(&mut self, now_ms: i64, change: VoterChange) -> Result<(), MetadataError> {
         let voters = self.quorum.plan_voters(now_ms, change)?;
-        let records =
-            Vec::from_iter((voters != self.quorum.voters()).then(|| bootstrap::voters(&voters)));
+        let record = (voters != self.quorum.voters()).then(|| bootstrap::voters(&voters));
         let appended = self.decide(now_ms, |controller, out| {
-            records.into_iter().for_each(|it| controller.append_control(now_ms, vec![it], out));
+            record.into_iter().for_each(|it| controller.append_control(now_ms, it, out));
         });
         appended.ok_or((ErrorCode::RequestTimedOut, "The controller is not active yet.".into()))
     }
@@ -236,8 +255,8 @@ impl ControllerNode {
         }
     }
 
-    /// What this node has to tell the active controller, if anything. The caller repeats the
-    /// request from time to time until the log shows its effect.
+    /// What this node has to tell the active controller, if anything. Unless this node is
+    /// the active controller itself, the caller sends the request until the log shows its effect.
     pub fn own_request(&self) -> Option<OwnRequest> {
         let (quorum, own) = (&self.quorum, self.node.as_voter());
         let image = self.active().map_or(self.image(), Controller::image);

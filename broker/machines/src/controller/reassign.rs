@@ -13,18 +13,18 @@ use ringlog_wire::api::list_partition_reassignments::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 
-use super::command::{Command, MetadataError};
 use super::create;
 use super::elections::PartitionChange;
 use super::leaders::Batch;
-use super::machine::Controller;
+use super::machine::{Batches, Controller};
+use crate::metadata::MetadataError;
 use crate::metadata::{Image, PartitionImage, names};
 
 /// Checks that a partition may get `replicas`, a list of node ids.
 ///
 /// # Errors
 /// INVALID_REPLICA_ASSIGNMENT or INVALID_REPLICATION_FACTOR, with Kafka's message.
-pub fn check_move(
+fn check_move(
     image: &Image,
     partition: &PartitionImage,
     replicas: &[i32],
@@ -50,7 +50,7 @@ impl Controller {
         &mut self,
         now_ms: i64,
         request: &AlterPartitionReassignmentsRequest,
-        out: &mut Vec<Command>,
+        out: &mut Batches,
     ) -> AlterPartitionReassignmentsResponse {
         let (mut batch, mut responses) = (Batch::default(), Vec::new());
         let allow_replication_factor_change = request.allow_replication_factor_change;
@@ -90,10 +90,10 @@ impl Controller {
         let old = topic.partitions.get(&index);
         let old =
             old.ok_or_else(|| (unknown, format!("Unable to find partition {shown}:{index}.")))?;
-        if !batch.is_first(topic, index) {
+        if batch.has(topic, index) {
             return Err((
                 ErrorCode::InvalidRequest,
-                "The request names this partition twice.".into(),
+                "The request changes this partition twice.".into(),
             ));
         }
         let original = without(&old.replicas, &old.adding);
@@ -124,7 +124,8 @@ impl Controller {
             change.set_replicas(original);
             (change.new.adding, change.new.removing) = (Vec::new(), Vec::new());
         }
-        batch.records.extend(change.finish());
+        let record = change.finish().filter(|_| batch.is_first(topic, index));
+        batch.records.extend(record);
         Ok(())
     }
 

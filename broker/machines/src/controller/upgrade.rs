@@ -13,9 +13,8 @@ use ringlog_wire::api::update_features::{
 };
 use ringlog_wire::records::{ConfigRecord, FeatureLevelRecord, MetadataRecord};
 
-use super::command::{Command, Reply};
-use super::machine::Controller;
-use crate::metadata::features::{ELR_FROM, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION};
+use super::machine::{Batches, Controller};
+use crate::metadata::features::{self, ELR_FROM, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION};
 use crate::metadata::image::{FeatureRange, Image, RESOURCE_BROKER};
 use crate::metadata::topic_config::MIN_INSYNC_REPLICAS;
 
@@ -29,20 +28,15 @@ enum Direction {
 }
 
 impl Controller {
-    /// Sets feature levels. `version` is the request's API version. The reply carries `token`.
+    /// Sets feature levels. `version` is the request's API version.
     pub fn update_features(
         &mut self,
         now_ms: i64,
-        token: u64,
         version: i16,
         request: &UpdateFeaturesRequest,
-    ) -> Vec<Command> {
-        let mut out = Vec::new();
-        if let Some(code) = self.refusal() {
-            let response = refused(code, code.name().to_string());
-            return vec![Command::Reply(token, Reply::UpdateFeatures(response))];
-        }
-        let response = match self.plan_features(version, request) {
+        out: &mut Batches,
+    ) -> UpdateFeaturesResponse {
+        match self.plan_features(version, request) {
             Err(why) => refused(
                 ErrorCode::InvalidUpdateVersion,
                 format!(
@@ -53,7 +47,7 @@ impl Controller {
             Ok(records) => {
                 let done = request.validate_only
                     || records.is_empty()
-                    || self.append_atomic(now_ms, records, &mut out).is_ok();
+                    || self.append_atomic(now_ms, records, out).is_ok();
                 match done {
                     true => updated(version, request),
                     false => refused(
@@ -62,9 +56,7 @@ impl Controller {
                     ),
                 }
             }
-        };
-        self.reply(token, Reply::UpdateFeatures(response), &mut out);
-        out
+        }
     }
 
     /// The records that set every feature to its requested level, or the reason why an update
@@ -74,7 +66,7 @@ impl Controller {
         version: i16,
         request: &UpdateFeaturesRequest,
     ) -> Result<Vec<MetadataRecord>, String> {
-        let image = self.staged.staged();
+        let image = self.image();
         // If a feature is listed twice, the last entry counts, as in Kafka.
         let updates: BTreeMap<&str, (i16, Direction)> = request
             .feature_updates
@@ -97,7 +89,7 @@ impl Controller {
                 let why = "The controller does not support the given upgrade type.";
                 invalid(feature, level, why)?;
             }
-            check_level(self.node.id, &self.supported_features(), feature, level)?;
+            check_level(self.node.id, &features::supported_as_controller(), feature, level)?;
             check_nodes(image, feature, level)?;
             check_direction(feature, current, level, direction)?;
             let metadata_version = match updates.get(METADATA_VERSION) {

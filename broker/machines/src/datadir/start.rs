@@ -15,7 +15,7 @@ use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_storage::checkpoint::offsets::{
     CLEANER_OFFSET, HIGH_WATERMARK, LOG_START, RECOVERY_POINT,
 };
-use ringlog_storage::checkpoint::quorum::{NO_DIRECTORY, QUORUM_STATE};
+use ringlog_storage::checkpoint::quorum::QUORUM_STATE;
 use ringlog_storage::checkpoint::{
     CheckpointError, CleanShutdown, MetaProperties, OffsetCheckpoint, QuorumState,
 };
@@ -169,25 +169,6 @@ fn hint<T>(
             None
         }
     }
-}
-
-/// The epoch in which this node leads next: above every epoch it voted in, led in, or has a record
-/// of.
-pub fn next_epoch(state: Option<&QuorumState>, log_epoch: i32) -> i32 {
-    state.map_or(0, |state| state.leader_epoch).max(log_epoch).max(0) + 1
-}
-
-/// The step that durably records this node as the leader of `epoch`. It must run before the epoch's
-/// first record is written.
-pub fn quorum_state_step(node_id: i32, epoch: i32) -> Step {
-    let state = QuorumState {
-        leader_id: node_id,
-        leader_epoch: epoch,
-        voted_id: -1,
-        voted_directory_id: NO_DIRECTORY.into(),
-        voters: None,
-    };
-    Step::Replace(format!("{METADATA_DIR}/{QUORUM_STATE}"), state.render().into_bytes())
 }
 
 /// The directories at the root, classified by name.

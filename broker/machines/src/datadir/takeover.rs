@@ -1,12 +1,13 @@
 //! Decides from its files whether Ringlog may take over an Apache broker's data directory. The
 //! checks that need the cluster's metadata are in [`crate::cluster::admission`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_storage::checkpoint::offsets::RECOVERY_POINT;
 
 use super::{DataDirError, Entry, METADATA_DIR, RINGLOG_PROPERTIES, Root, has};
-use crate::metadata::broker_config;
+use crate::metadata::image::Voter;
+use crate::metadata::{Image, broker_config};
 
 /// How the names of Ringlog's own files begin.
 const OWN_FILE_PREFIX: &str = "ringlog.";
@@ -44,6 +45,28 @@ pub fn check(
 pub fn check_combined(entries: &[Entry], knows_retention: bool) -> Result<(), DataDirError> {
     let is_known = knows_retention || has(entries, RINGLOG_PROPERTIES);
     is_known.then_some(()).ok_or(DataDirError::UnknownRetention)
+}
+
+/// Checks that a single node, which has no controller listener, may run on this directory. `image`
+/// is the content of its metadata log, and `voters` are those that its quorum would have.
+///
+/// # Errors
+/// When the directory belongs to a cluster that has other nodes.
+pub fn check_alone(
+    root: &Root,
+    image: &Image,
+    voters: &[Voter],
+    node_id: i32,
+) -> Result<(), DataDirError> {
+    let mut ids: BTreeSet<i32> = image.brokers.keys().copied().collect();
+    ids.extend(voters.iter().map(|voter| voter.id));
+    // The log does not list static voters. A registration also outlives its controller's removal.
+    if image.quorum.voters.is_empty() {
+        ids.extend(image.controllers.keys().chain(&image.quorum.leader));
+        ids.extend(root.quorum_state.iter().flat_map(|state| state.voters.iter().flatten()));
+    }
+    ids.remove(&node_id);
+    if ids.is_empty() { Ok(()) } else { Err(DataDirError::OtherNodes(Vec::from_iter(ids))) }
 }
 
 /// Whether the static settings say for how long records are kept.

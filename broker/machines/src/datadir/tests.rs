@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::metadata::image::{Endpoint, Image, PartitionImage, TopicImage};
-use ringlog_storage::checkpoint::{OffsetCheckpoint, QuorumState};
+use ringlog_storage::checkpoint::OffsetCheckpoint;
 use std::sync::Arc;
 
 const NOW_MS: i64 = 1_800_000_000_000;
@@ -29,9 +29,7 @@ fn node() -> Node {
         directory: id(0xd1),
         incarnation: id(1),
         controller_incarnation: id(2),
-        endpoints: vec![endpoint("PLAINTEXT", 9092)],
         controller_endpoint: endpoint("CONTROLLER", 9093),
-        rack: None,
     }
 }
 
@@ -96,10 +94,9 @@ fn blank_directories() {
 }
 
 #[test]
-fn other_peoples_directories_are_refused_by_name() {
+fn kafkas_directories_are_accepted_and_others_are_refused_by_name() {
     let kafka = Dir::of(&[".lock", "meta.properties", "__cluster_metadata-0/", "t-0/"]);
-    assert_eq!(kafka.classify(), Err(DataDirError::Kafka));
-    assert!(DataDirError::Kafka.to_string().contains("Apache Kafka"));
+    assert_eq!(kafka.classify(), Ok(Kind::Ours));
     let foreign = Dir::of(&["notes.txt", "a/", "b/", "c/"]);
     let names = ["a", "b", "c"].map(str::to_string).to_vec();
     assert_eq!(foreign.classify(), Err(DataDirError::Foreign { names }));
@@ -212,9 +209,7 @@ fn a_root_after_a_clean_stop() {
     assert_eq!((root.recovery_points, root.log_starts), (one(9), one(4)));
     assert_eq!((root.high_watermarks, root.warnings), (one(8), vec![]));
     assert_eq!(root.steps, [Step::Remove(".kafka_cleanshutdown".into())]);
-    assert_eq!(next_epoch(root.quorum_state.as_ref(), 2), 4);
-    assert_eq!(next_epoch(root.quorum_state.as_ref(), 7), 8);
-    assert_eq!(next_epoch(None, 0), 1);
+    assert_eq!(root.quorum_state.map(|it| it.leader_epoch), Some(3));
 }
 
 #[test]
@@ -236,14 +231,6 @@ fn malformed_hints_are_told_and_absent() {
         let refused = open(1, &OwnedFiles { meta, ..Default::default() }, None);
         assert!(matches!(refused, Err(DataDirError::Damaged { file: "meta.properties", .. })));
     }
-}
-
-#[test]
-fn the_quorum_state_is_kafkas() {
-    let Step::Replace(path, bytes) = quorum_state_step(1, 3) else { panic!() };
-    assert_eq!(path, "__cluster_metadata-0/quorum-state");
-    assert_eq!(String::from_utf8_lossy(&bytes), QUORUM_STATE);
-    assert_eq!(QuorumState::parse(&bytes).expect("it is read back").leader_epoch, 3);
 }
 
 #[test]

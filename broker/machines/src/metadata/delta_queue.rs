@@ -56,11 +56,6 @@ impl DeltaQueue {
         self.send_next()
     }
 
-    /// The offset of the last metadata record that was published.
-    pub fn published_offset(&self) -> i64 {
-        self.backlog.as_ref().map_or(self.sent_offset, |backlog| backlog.new.applied.offset)
-    }
-
     /// The offset of the last metadata record that every shard has applied.
     pub fn applied_offset(&self) -> i64 {
         self.applied_offset

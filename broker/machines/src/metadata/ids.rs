@@ -13,6 +13,21 @@ pub fn is_reserved(id: &Uuid) -> bool {
     u128::from_be_bytes(id.0) < RESERVED_IDS
 }
 
+/// The incarnation ids of one process differ only in their last 4 bytes.
+const PROCESS_BYTES: usize = 12;
+
+/// The incarnation id with which a process registers next, after it has registered with `last`.
+pub fn next_incarnation(last: Uuid) -> Uuid {
+    let mut next = Uuid(u128::from_be_bytes(last.0).wrapping_add(1).to_be_bytes());
+    next.0[..PROCESS_BYTES].copy_from_slice(&last.0[..PROCESS_BYTES]);
+    next
+}
+
+/// Whether two incarnation ids belong to the same process; see [`next_incarnation`].
+pub fn is_same_process(one: Uuid, other: Uuid) -> bool {
+    one.0[..PROCESS_BYTES] == other.0[..PROCESS_BYTES]
+}
+
 /// A random id that Kafka does not reserve, that does not begin with a dash like a command-line
 /// flag, and that is not `taken`.
 ///

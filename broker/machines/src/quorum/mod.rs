@@ -225,6 +225,11 @@ impl Quorum {
         &self.log
     }
 
+    /// The size of the newest snapshot in bytes, or 0 if there is none.
+    pub fn snapshot_bytes(&self) -> usize {
+        self.snapshot.as_ref().map_or(0, |(_, bytes)| bytes.len())
+    }
+
     /// The image of a snapshot that has replaced the log since the last call.
     pub fn take_installed(&mut self) -> Option<Image> {
         self.installed.take()

@@ -69,6 +69,11 @@ impl Scan {
         intact
     }
 
+    /// Whether a segment with this base offset continues the batches that were read.
+    pub fn continues_at(&self, base_offset: i64) -> bool {
+        self.previous.is_some_and(|last| last.offset + 1 == base_offset)
+    }
+
     /// Whether the batches that were read reach the snapshot's end, so that appends can continue
     /// the files.
     pub fn reaches_snapshot(&self) -> bool {

@@ -1,7 +1,9 @@
-//! The error responses to forwarded requests, for when no controller answers them.
+//! What a broker has to know about each API that it forwards: the request's size and timeout, and
+//! the error response for when no controller answers.
 
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::Api;
+use ringlog_wire::api::add_raft_voter::{self, AddRaftVoterRequest};
 use ringlog_wire::api::alter_configs::{self, AlterConfigsRequest};
 use ringlog_wire::api::alter_partition_reassignments::{
     self, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
@@ -16,7 +18,7 @@ use ringlog_wire::api::create_topics::{
 use ringlog_wire::api::delete_topics::{
     self, DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use ringlog_wire::api::describe_quorum::{self, DescribeQuorumResponse};
+use ringlog_wire::api::describe_quorum::{self, DescribeQuorumRequest, DescribeQuorumResponse};
 use ringlog_wire::api::elect_leaders::{
     self, ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
     TopicPartitions,
@@ -25,12 +27,15 @@ use ringlog_wire::api::incremental_alter_configs::{self, IncrementalAlterConfigs
 use ringlog_wire::api::list_partition_reassignments::{
     self, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
+use ringlog_wire::api::quorum::StatusResponse;
+use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
+use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
 use ringlog_wire::api::update_features::{self, UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use crate::api::config_results::{self, Resource};
+use crate::api::config_results;
 use crate::api::{Reply, ReplyTo};
 
 /// Makes the reply in which everything that was asked for fails with this code and message.
@@ -40,19 +45,23 @@ type Refuse = Box<dyn FnOnce(ReplyTo, ErrorCode, Option<String>) -> Reply<Slice>
 pub(in crate::api) struct Forwardable {
     /// How long the client is willing to wait, if the request says so.
     pub timeout_ms: Option<i32>,
-    /// How many results its error response has.
-    pub results: usize,
+    /// How many topics, partitions, replicas and settings the request names together.
+    pub elements: usize,
     pub refuse: Refuse,
+    /// Finds the error codes in a response of this version, for the metrics.
+    pub errors: fn(i16, &[u8]) -> Vec<ErrorCode>,
 }
 
 impl Forwardable {
     fn new<R: Message>(
         timeout_ms: Option<i32>,
-        results: usize,
+        elements: usize,
         refuse: impl FnOnce(ErrorCode, Option<String>) -> R + 'static,
     ) -> Forwardable {
         let refuse = Box::new(|to: ReplyTo, code, message| to.answer(&refuse(code, message)));
-        Forwardable { timeout_ms, results, refuse }
+        let errors =
+            |version, body: &[u8]| R::read(version, body).map_or(Vec::new(), |it| it.errors());
+        Forwardable { timeout_ms, elements, refuse, errors }
     }
 
     /// Decodes the body of a request of any API that is forwarded.
@@ -68,43 +77,72 @@ impl Forwardable {
             elect_leaders::API => of_elect_leaders(Message::read(version, body)?),
             alter_configs::API => {
                 let resources = AlterConfigsRequest::read(version, body)?.resources.into_iter();
-                of_configs(resources.map(|it| (it.resource_type, it.resource_name)).collect())
+                of_configs(
+                    resources.map(|it| (it.resource_type, it.resource_name, it.configs.len())),
+                )
             }
             incremental_alter_configs::API => {
                 let request = IncrementalAlterConfigsRequest::read(version, body)?;
                 let resources = request.resources.into_iter();
-                of_configs(resources.map(|it| (it.resource_type, it.resource_name)).collect())
+                of_configs(
+                    resources.map(|it| (it.resource_type, it.resource_name, it.configs.len())),
+                )
             }
-            alter_partition_reassignments::API => {
-                let request = AlterPartitionReassignmentsRequest::read(version, body)?;
-                Forwardable::new(Some(request.timeout_ms), 0, |error_code, error_message| {
-                    let empty = AlterPartitionReassignmentsResponse::default();
-                    AlterPartitionReassignmentsResponse { error_code, error_message, ..empty }
-                })
-            }
+            alter_partition_reassignments::API => of_reassignments(Message::read(version, body)?),
             list_partition_reassignments::API => {
                 let request = ListPartitionReassignmentsRequest::read(version, body)?;
-                Forwardable::new(Some(request.timeout_ms), 0, |error_code, error_message| {
+                let topics = request.topics.iter().flatten();
+                let elements = topics.map(|it| 1 + it.partition_indexes.len()).sum();
+                Forwardable::new(Some(request.timeout_ms), elements, |error_code, error_message| {
                     let empty = ListPartitionReassignmentsResponse::default();
                     ListPartitionReassignmentsResponse { error_code, error_message, ..empty }
                 })
             }
             update_features::API => {
                 let request = UpdateFeaturesRequest::read(version, body)?;
-                Forwardable::new(Some(request.timeout_ms), 0, |error_code, error_message| {
+                let elements = request.feature_updates.len();
+                Forwardable::new(Some(request.timeout_ms), elements, |error_code, error_message| {
                     UpdateFeaturesResponse { error_code, error_message, ..Default::default() }
                 })
             }
-            describe_quorum::API => Forwardable::new(None, 0, |error_code, error_message| {
-                DescribeQuorumResponse { error_code, error_message, ..Default::default() }
-            }),
+            describe_quorum::API => {
+                let topics = DescribeQuorumRequest::read(version, body)?.topics;
+                let elements = topics.iter().map(|it| 1 + it.partitions.len()).sum();
+                Forwardable::new(None, elements, |error_code, error_message| {
+                    DescribeQuorumResponse { error_code, error_message, ..Default::default() }
+                })
+            }
+            unregister_broker::API => with_status(UnregisterBrokerRequest::read(version, body)?),
+            add_raft_voter::API => with_status(AddRaftVoterRequest::read(version, body)?),
+            remove_raft_voter::API => with_status(RemoveRaftVoterRequest::read(version, body)?),
             _ => unreachable!("{} is not forwarded", api.name),
         })
     }
 }
 
+/// For a request whose response is only an error code and a message.
+fn with_status(_: impl Message) -> Forwardable {
+    Forwardable::new(None, 0, |error_code, error_message| StatusResponse {
+        throttle_time_ms: 0,
+        error_code,
+        error_message,
+    })
+}
+
+fn of_reassignments(request: AlterPartitionReassignmentsRequest) -> Forwardable {
+    let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+    let replicas: usize = partitions.map(|it| 1 + it.replicas.as_ref().map_or(0, Vec::len)).sum();
+    let elements = request.topics.len() + replicas;
+    Forwardable::new(Some(request.timeout_ms), elements, |error_code, error_message| {
+        AlterPartitionReassignmentsResponse { error_code, error_message, ..Default::default() }
+    })
+}
+
 fn of_create_topics(request: CreateTopicsRequest) -> Forwardable {
-    Forwardable::new(Some(request.timeout_ms), request.topics.len(), |error_code, message| {
+    let assignments = request.topics.iter().flat_map(|topic| &topic.assignments);
+    let assigned: usize = assignments.map(|it| 1 + it.broker_ids.len()).sum();
+    let elements = request.topics.iter().map(|it| 1 + it.configs.len()).sum::<usize>() + assigned;
+    Forwardable::new(Some(request.timeout_ms), elements, |error_code, message| {
         let result = |topic: CreatableTopic| CreatableTopicResult {
             name: topic.name,
             error_code,
@@ -117,7 +155,10 @@ fn of_create_topics(request: CreateTopicsRequest) -> Forwardable {
 }
 
 fn of_create_partitions(request: CreatePartitionsRequest) -> Forwardable {
-    Forwardable::new(Some(request.timeout_ms), request.topics.len(), |error_code, message| {
+    let assignments = request.topics.iter().flat_map(|topic| topic.assignments.iter().flatten());
+    let elements =
+        request.topics.len() + assignments.map(|it| 1 + it.broker_ids.len()).sum::<usize>();
+    Forwardable::new(Some(request.timeout_ms), elements, |error_code, message| {
         let result = |topic: CreatePartitionsTopic| CreatePartitionsTopicResult {
             name: topic.name,
             error_code,
@@ -146,7 +187,7 @@ fn of_delete_topics(request: DeleteTopicsRequest) -> Forwardable {
 
 fn of_elect_leaders(request: ElectLeadersRequest) -> Forwardable {
     let topics = request.topic_partitions.unwrap_or_default();
-    let partitions = topics.iter().map(|topic| topic.partitions.len()).sum();
+    let partitions = topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
     Forwardable::new(Some(request.timeout_ms), partitions, |error_code, message| {
         let of_partition = |partition_id| PartitionResult {
             partition_id,
@@ -162,12 +203,15 @@ fn of_elect_leaders(request: ElectLeadersRequest) -> Forwardable {
     })
 }
 
-/// For AlterConfigs and IncrementalAlterConfigs.
-fn of_configs(resources: Vec<Resource>) -> Forwardable {
-    let results = resources.len();
+/// For AlterConfigs and IncrementalAlterConfigs. Each resource has its type, its name and the
+/// number of its settings.
+fn of_configs(resources: impl Iterator<Item = (i8, String, usize)>) -> Forwardable {
+    let resources: Vec<_> = resources.collect();
+    let elements = resources.iter().map(|(.., settings)| 1 + settings).sum();
     let refuse = Box::new(|to, code, message: Option<String>| {
         let refusal = Err((code, message.unwrap_or_default()));
-        config_results::reply(to, resources.into_iter().map(|resource| (resource, refusal.clone())))
+        let refused = |(kind, name, _)| ((kind, name), refusal.clone());
+        config_results::reply(to, resources.into_iter().map(refused))
     });
-    Forwardable { timeout_ms: None, results, refuse }
+    Forwardable { timeout_ms: None, elements, refuse, errors: |_, _| Vec::new() }
 }

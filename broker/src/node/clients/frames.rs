@@ -184,7 +184,7 @@ impl Clients {
             session.hold_behind(sequence);
         }
         let landed = self.take_landed(conn);
-        let decompressed = parts.request(cx, row.handler_in(cx.world), &request, landed);
+        let decompressed = parts.request(cx, row.handler(), &request, landed);
         if decompressed > 0
             && let Some(session) = self.sessions.get_mut(&conn)
         {
@@ -254,7 +254,7 @@ impl Clients {
         if session.stalled.replace(why).is_none() {
             cx.core.pause(conn);
             match why {
-                Stall::Replies => {}
+                Stall::Replies | Stall::Start => {}
                 Stall::Memory => self.stalled.push_back(conn),
                 Stall::Turn => self.rotation.push(conn),
                 Stall::Input => self.input.waiting.push_back(conn),

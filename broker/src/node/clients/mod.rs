@@ -36,6 +36,8 @@ pub struct Clients {
     input: Input,
     /// This shard is counted in `Shared::short_shards`.
     is_short: bool,
+    /// Whether requests are read. Until then, new connections wait.
+    is_ready: bool,
 }
 
 impl Clients {
@@ -59,7 +61,18 @@ impl Clients {
         }
         cx.counters.connections_opened += 1;
         self.sessions.insert(conn, Session::new(peer, listener, cx.core.steady_ms()));
+        if !self.is_ready {
+            self.stall(cx, conn, Stall::Start);
+        }
         true
+    }
+
+    /// Begins to read requests, because the broker is unfenced.
+    pub fn begin_serving(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+        self.is_ready = true;
+        for conn in self.connections().collect::<Vec<_>>() {
+            self.unstall(cx, parts, conn);
+        }
     }
 
     /// Counts and logs a rejected connection.
@@ -115,11 +128,6 @@ impl Clients {
         self.close_idle_connections(cx);
         self.close_stuck_readers(cx);
         self.close_slow_writers(cx);
-    }
-
-    /// Whether [`Clients::tick`] may have something to do.
-    pub fn needs_tick(&self) -> bool {
-        self.is_short || !self.sessions.is_empty()
     }
 
     /// Whether a connection waits for memory; nothing signals when some is free.

@@ -52,6 +52,8 @@ pub enum Stall {
     Input,
     /// The connection waits for its next share; see [`super::fair`].
     Turn,
+    /// The broker has not been unfenced since its start, so it would tell clients of no leaders.
+    Start,
 }
 
 /// Records that are received directly into a chunk that their log can adopt.

@@ -1,7 +1,10 @@
 //! Forwards clients' administrative requests to the active controller (`broker/KRAFT.md` F4).
 //!
-//! Invariants: requests are sent in order, one at a time, and repeated when the controller changes.
-//! Each is answered once, with the controller's response or with the reason why there is none.
+//! Invariants:
+//! - Requests are sent in order, one at a time, and repeated when the controller changes.
+//! - Each is answered once, with the controller's response or with the reason why there is none.
+//! - A response of a Ringlog controller waits until every shard has applied the change, or until
+//!   the request's deadline. So the client finds its change on any connection to this broker.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -21,7 +24,10 @@ use crate::node::peers::resolver::Resolver;
 /// earlier.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most requests that may be queued, and the queued bytes at which new requests are refused.
+/// How long an optional request waits for a controller that the network may have cut off.
+const OPTIONAL_WAIT: Duration = Duration::from_millis(500);
+
+/// The most requests that may be in progress, and their bytes at which new requests are refused.
 const REQUESTS_MAX: usize = 4096;
 const BYTES_MAX: usize = 32 << 20;
 
@@ -33,87 +39,126 @@ struct Queued {
     was_sent: bool,
 }
 
+/// A response that waits until the shards have applied the metadata record at `offset`.
+struct Held {
+    queued: Queued,
+    offset: i64,
+    response: Vec<u8>,
+}
+
 /// The queue of forwarded requests, and the connection for it.
 pub struct Forwarding {
     pub link: Link,
     /// The first request may be in flight.
     queue: VecDeque<Queued>,
+    held: Vec<Held>,
+    /// The memory of the requests in `queue` and `held`.
     bytes: usize,
 }
 
 fn answer(shards: &Remote<Message>, request: Forward, result: Result<Vec<u8>, Failure>) {
-    let message = match result {
-        Ok(response) => Message::Forwarded(request.to, response),
-        Err(failure) => Message::ForwardFailed(request.to, Box::new(request.envelope), failure),
-    };
-    shards.post(ShardId(request.shard as u16), message);
+    let Forward { shard, key, wrapped } = request;
+    shards.post(ShardId(shard as u16), Message::Forwarded(key, Box::new(wrapped.envelope), result));
 }
 
 impl Forwarding {
     pub fn new(node_id: i32) -> Forwarding {
-        Forwarding { link: Link::new("forwarding", node_id), queue: VecDeque::new(), bytes: 0 }
+        let link = Link::new("forwarding", node_id);
+        Forwarding { link, queue: VecDeque::new(), held: Vec::new(), bytes: 0 }
     }
 
-    /// Queues a request.
-    pub fn push(&mut self, now: Instant, shards: &Remote<Message>, request: Forward) {
-        if self.queue.len() >= REQUESTS_MAX || self.bytes >= BYTES_MAX {
+    /// Queues a request. `is_remote` says that the active controller is in another process.
+    pub fn push(
+        &mut self,
+        now: Instant,
+        shards: &Remote<Message>,
+        request: Forward,
+        is_remote: bool,
+    ) {
+        if self.queue.len() + self.held.len() >= REQUESTS_MAX || self.bytes >= BYTES_MAX {
             return answer(shards, request, Err(Failure::Backlog));
         }
-        self.bytes += request.envelope.request_data.len();
-        self.queue.push_back(Queued { deadline: now + request.wait, request, was_sent: false });
+        self.bytes += request.wrapped.bytes;
+        let is_brief = is_remote && request.wrapped.is_optional;
+        let deadline = now + if is_brief { OPTIONAL_WAIT } else { request.wrapped.wait };
+        self.queue.push_back(Queued { deadline, request, was_sent: false });
+    }
+
+    /// When the next request has to be answered, whatever the controller does.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.queue.iter().chain(self.held.iter().map(|it| &it.queued)).map(|it| it.deadline).min()
     }
 
     /// Takes the request at `index` out of the queue and answers it.
-    fn finish(&mut self, shards: &Remote<Message>, index: usize, result: Result<Vec<u8>, Failure>) {
+    fn fail(&mut self, shards: &Remote<Message>, index: usize, failure: Failure) {
         let Some(Queued { request, .. }) = self.queue.remove(index) else { return };
-        self.bytes -= request.envelope.request_data.len();
-        answer(shards, request, result);
+        self.bytes -= request.wrapped.bytes;
+        answer(shards, request, Err(failure));
     }
 
-    /// Gives up the requests that have waited too long. Call it about once a second.
+    /// Gives up the requests that must not wait any longer. `outage` says why there is no active
+    /// controller, if there is none.
     pub fn expire(
         &mut self,
         core: &mut ControlCore,
         shards: &Remote<Message>,
-        has_controller: bool,
+        outage: Option<Failure>,
     ) {
         for index in (0..self.queue.len()).rev() {
-            let Queued { deadline, was_sent, .. } = self.queue[index];
-            if deadline > core.now() {
-                continue;
-            }
-            let failure = if was_sent {
+            let Queued { deadline, was_sent, ref request } = self.queue[index];
+            let failure = match outage {
+                Some(Failure::ControllerFailed) => Failure::ControllerFailed,
+                Some(failure) if request.wrapped.is_optional => failure,
+                _ if deadline > core.now() => continue,
+                _ if was_sent => Failure::NoResponse,
+                None if index > 0 => Failure::Backlog,
+                _ => Failure::NoController,
+            };
+            if was_sent {
                 // Close the connection, or a late response would be mistaken for the next
                 // request's.
                 self.link.abort(core, None);
-                Failure::NoResponse
-            } else if index > 0 && has_controller {
-                Failure::Backlog
-            } else {
-                Failure::NoController
-            };
-            self.finish(shards, index, Err(failure));
+            }
+            self.fail(shards, index, failure);
+        }
+    }
+
+    /// Passes on the responses that need no record after `applied_offset`, or whose time is up.
+    pub fn release(&mut self, now: Instant, shards: &Remote<Message>, applied_offset: i64) {
+        let is_due = |it: &mut Held| it.offset <= applied_offset || it.queued.deadline <= now;
+        for Held { queued, response, .. } in self.held.extract_if(.., is_due) {
+            self.bytes -= queued.request.wrapped.bytes + response.len();
+            answer(shards, queued.request, Ok(response));
         }
     }
 
     /// Sends the next request, if there is one and the connection is free.
     pub fn poll(&mut self, core: &mut ControlCore, resolver: &Resolver, has_controller: bool) {
         // Send nothing without a controller: an unsent request is known to have changed nothing.
-        if self.link.poll(core, resolver, has_controller && !self.queue.is_empty()) {
-            let next = &mut self.queue[0];
+        // The link stays connected when idle, because the process may run out of descriptors.
+        if self.link.poll(core, resolver, has_controller)
+            && let Some(next) = self.queue.front_mut()
+        {
             next.was_sent = true;
-            self.link.send(core, &envelope::API, TIMEOUT, |_| next.request.envelope.clone());
+            let envelope = &next.request.wrapped.envelope;
+            self.link.send(core, &envelope::API, TIMEOUT, |_| envelope.clone());
         }
     }
 
     /// Takes bytes from the controller.
     pub fn received(&mut self, core: &mut ControlCore, shards: &Remote<Message>, bytes: &[u8]) {
         let response = self.link.received(core, bytes).and_then(|it| self.link.decode(core, &it));
-        let Some(EnvelopeResponse { response_data, error_code }) = response else { return };
+        let Some(EnvelopeResponse { response_data, error_code, metadata_offset }) = response else {
+            return;
+        };
         match (error_code, response_data) {
             (ErrorCode::NotController, _) => self.link.pause(core.now() + RETRY_PAUSE),
-            (ErrorCode::None, Some(response)) => self.finish(shards, 0, Ok(response)),
-            (code, _) => self.finish(shards, 0, Err(Failure::Refused(code))),
+            (ErrorCode::None, Some(response)) => {
+                let Some(queued) = self.queue.pop_front() else { return };
+                self.bytes += response.len();
+                self.held.push(Held { queued, offset: metadata_offset, response });
+            }
+            (code, _) => self.fail(shards, 0, Failure::Refused(code)),
         }
     }
 }

@@ -1,19 +1,18 @@
-//! What the shards of a broker in a cluster share with its control thread.
+//! What the shards of a broker share with its control thread.
 
 use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use ringlog_machines::cluster::throttle::Throttle;
-use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_machines::partition::{IsrChange, TopicPartition};
+use ringlog_machines::slab::Key;
 use ringlog_shard::{Remote, ShardId};
-use ringlog_wire::api::envelope::EnvelopeRequest;
 
-use crate::api::ReplyTo;
+use crate::api::outcome::Wrapped;
 use crate::config::cluster::ClusterConfig;
 use crate::node::message::Message;
+use crate::node::own_controller::{BrokerMessage, OwnController};
 use crate::node::peers::resolver::Resolver;
 use crate::offline::Offline;
 
@@ -24,23 +23,27 @@ pub type ControlCore = ringlog_shard::Core<Control>;
 pub struct Forward {
     /// The shard that has the client's connection.
     pub shard: usize,
-    pub to: ReplyTo,
-    pub envelope: EnvelopeRequest,
-    /// How long the client waits for the controller.
-    pub wait: Duration,
+    /// The key under which that shard waits for the response.
+    pub key: Key,
+    pub wrapped: Wrapped,
 }
 
 /// A message for the control thread.
 pub enum Control {
     /// The shards have started. `is_intact` is false if a log lacks records that it was known to
-    /// have.
-    Serve { shards: Remote<Message>, offline: Arc<Offline>, is_intact: bool },
+    /// have. `on_ready` is called when the shards begin to serve clients.
+    Serve {
+        shards: Remote<Message>,
+        offline: Arc<Offline>,
+        is_intact: bool,
+        on_ready: Box<dyn FnOnce() + Send>,
+    },
     /// A shard has applied the last delta.
     DeltaApplied,
     /// A leader proposes a new ISR.
     ChangeIsr(TopicPartition, IsrChange),
-    /// The given shard needs producer ids, or asks for topics to be auto-created.
-    Request(usize, ControllerRequest),
+    /// This shard needs a block of producer ids.
+    WantProducerIds(usize),
     /// A client's request for the controller.
     Forward(Forward),
     /// The helper thread has written the file of the survey.
@@ -51,7 +54,7 @@ pub enum Control {
     Stop,
 }
 
-/// The process's membership in a cluster.
+/// The process's membership in its cluster. A single node is a cluster of one.
 pub struct Cluster {
     pub settings: ClusterConfig,
     pub resolver: Resolver,
@@ -62,10 +65,10 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(settings: ClusterConfig) -> Cluster {
+    pub fn new(settings: ClusterConfig, own: Option<OwnController>) -> Cluster {
         Cluster {
             settings,
-            resolver: Resolver::default(),
+            resolver: Resolver::beside(own),
             leader_throttle: Throttle::default(),
             follower_throttle: Throttle::default(),
             control: OnceLock::new(),
@@ -81,6 +84,13 @@ impl Cluster {
     /// Sends the control thread a message.
     pub fn post(&self, message: Control) {
         self.control.get().expect("it starts before the shards").post(ShardId(0), message);
+    }
+
+    /// Sends a message to the controller of this process, if it has one.
+    pub fn tell_own_controller(&self, message: BrokerMessage) {
+        if let Some(own) = self.resolver.own_controller() {
+            (own.post)(message);
+        }
     }
 
     /// The epoch under which this broker fetches, while it is registered.

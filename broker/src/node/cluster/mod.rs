@@ -1,8 +1,7 @@
-//! The control thread of a broker in a cluster. It handles all communication with the controllers.
+//! The broker's control thread. It handles all communication with the controllers.
 //!
 //! The thread has its own io_uring and starts before the shards, so heartbeats continue while logs
-//! are being opened and while every shard is busy. It passes metadata to the shards as deltas, as
-//! the controller of a single node does.
+//! are being opened and while every shard is busy. It passes metadata to the shards as deltas.
 
 mod forwarding;
 pub mod handle;
@@ -20,7 +19,6 @@ use ringlog_machines::cluster::admission::{self, Applicant};
 use ringlog_machines::cluster::directories::Directories;
 use ringlog_machines::cluster::membership::{Membership, Phase, Request};
 use ringlog_machines::cluster::survey::Answers;
-use ringlog_machines::controller::request::ControllerRequest;
 use ringlog_machines::metadata::{Delta, DeltaQueue, Image};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::ReadBuf;
@@ -34,18 +32,16 @@ use self::forwarding::Forwarding;
 use self::quorum::Quorum;
 use self::requests::Requests;
 use self::surveyor::Surveyor;
+use crate::api::outcome::Failure;
 use crate::node::change_log::log_brokers;
 use crate::node::cluster::handle::{Cluster, Control, ControlCore};
-use crate::node::context::{TICK, random_uuid};
+use crate::node::context::TICK;
 use crate::node::message::Message;
+use crate::node::own_controller::BrokerMessage;
 use crate::node::peers::link::Link;
 use crate::offline::Offline;
 use crate::planted::Bug;
 use crate::status::SharedStatus;
-
-/// How long a heartbeat's response may take. Two such waits and an interval fit into the
-/// controllers' default session timeout of nine seconds.
-const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a shutdown waits for the controller. If heartbeats do not get through, the broker is
 /// fenced by then.
@@ -70,8 +66,6 @@ pub struct ControlStart {
     pub is_rehearsal: bool,
     /// What other brokers have told about their settings in earlier runs.
     pub answers: Answers,
-    /// Stops the controller of this process, if it has one. It is called when the broker has left.
-    pub stop_controller: Option<Arc<dyn Fn() + Send + Sync>>,
     /// Whether a controller has this broker's node id, because the node has both roles.
     pub is_controller: bool,
     /// Gets the image by which the logs are to be opened, and why the broker has to stop.
@@ -82,11 +76,35 @@ pub struct ControlStart {
 struct Shards {
     remote: Remote<Message>,
     offline: Arc<Offline>,
+    /// Present until the shards serve clients.
+    on_ready: Option<Box<dyn FnOnce() + Send>>,
+    /// The offset of the first image in which the broker was unfenced.
+    unfenced_offset: Option<i64>,
+    /// Whether the shards were told to stop. They get no more metadata.
+    are_stopping: bool,
 }
 
 impl Shards {
     fn broadcast(&self, message: impl Fn() -> Message) {
         (0..self.remote.shards()).for_each(|it| self.remote.post(ShardId(it as u16), message()));
+    }
+
+    fn stop(&mut self) {
+        if !std::mem::replace(&mut self.are_stopping, true) {
+            self.broadcast(|| Message::Stop);
+        }
+    }
+
+    /// Lets the shards serve clients once they have applied an `image` in which the broker
+    /// `is_unfenced`.
+    fn begin_serving(&mut self, image: &Image, is_unfenced: bool, applied_offset: i64) {
+        self.unfenced_offset = self.unfenced_offset.or(is_unfenced.then_some(image.applied.offset));
+        if self.unfenced_offset.is_some_and(|offset| offset <= applied_offset)
+            && let Some(on_ready) = self.on_ready.take()
+        {
+            self.broadcast(|| Message::Ready);
+            on_ready();
+        }
     }
 }
 
@@ -121,14 +139,12 @@ impl ControlThread {
         let ControlStart { node_id, directory, .. } = start;
         let controllers = start.cluster.settings.controllers.clone();
         let (cluster_id, status) = (start.cluster_id.as_deref(), Arc::clone(&start.status));
+        let identity = (node_id, directory);
+        let mut quorum =
+            Quorum::new(controllers, cluster_id, identity, start.is_controller, status);
+        quorum.own = start.cluster.resolver.own_controller().map(|own| own.address.clone());
         ControlThread {
-            quorum: Quorum::new(
-                controllers,
-                cluster_id,
-                (node_id, directory),
-                start.is_controller,
-                status,
-            ),
+            quorum,
             surveyor: Surveyor::new(node_id, start.data.clone(), start.answers.clone()),
             start,
             membership,
@@ -205,6 +221,7 @@ impl ControlThread {
         let Some(response) = response else { return Ok(()) };
         if let Some(last_broker_epoch) = self.membership.unvouched_epoch(&self.image)
             && response.error_code.is_none()
+            && self.image.brokers.len() > 1
         {
             tracing::warn!(
                 last_broker_epoch,
@@ -238,7 +255,7 @@ impl ControlThread {
         // Registering needs current metadata, so wait until the metadata log is caught up.
         let is_informed = self.membership.epoch().is_some() || self.quorum.is_caught_up();
         let is_informed = is_informed && !self.start.is_rehearsal;
-        let (link, timeout) = (&mut self.heartbeats, HEARTBEAT_TIMEOUT);
+        let (link, timeout) = (&mut self.heartbeats, self.membership.timeout(&self.image));
         if link.poll(core, &self.start.cluster.resolver, wait_ms == 0 && is_informed) {
             match self.membership.request(now_ms, &self.image, applied) {
                 Request::Register(it) => {
@@ -252,45 +269,69 @@ impl ControlThread {
 
     /// The part of a turn that needs the shards.
     fn poll_serving(&mut self, core: &mut ControlCore, is_tick: bool) {
-        let (Some(shards), cluster) = (&self.shards, &self.start.cluster) else { return };
+        let (applied_offset, outage) = (self.applied_offset(), self.outage());
+        let (Some(shards), cluster) = (&mut self.shards, &self.start.cluster) else { return };
         cluster.set_broker_epoch(self.membership.epoch());
-        if let Some(delta) = self.unsent.take() {
+        if let Some(delta) = self.unsent.take().filter(|_| !shards.are_stopping) {
             shards.broadcast(|| Message::Delta(Arc::clone(&delta)));
         }
+        if let Some(holds) = self.surveyor.poll(core, cluster, &self.image, is_tick) {
+            shards.broadcast(|| Message::Holds(Arc::clone(&holds)));
+        }
+        shards.begin_serving(&self.image, self.membership.is_unfenced(&self.image), applied_offset);
         if is_tick {
             let offline = shards.offline.all();
             offline.keys().for_each(|of| self.directories.watch(*of));
             let is_offline = |of| offline.contains_key(&of);
             self.requests.directories =
                 self.directories.missing(core.steady_ms(), &self.image, is_offline);
-            self.requests.lines.report();
         }
         if let Some(epoch) = self.membership.epoch() {
             self.requests.poll(core, &cluster.resolver, self.start.node_id, epoch);
         }
-        let has_controller = self.start.status.lock().controller_outage.is_none();
-        if is_tick {
-            self.forwarding.expire(core, &shards.remote, has_controller);
-        }
-        self.forwarding.poll(core, &cluster.resolver, has_controller);
-        if let Some(holds) = self.surveyor.poll(core, cluster, &self.image, is_tick) {
-            shards.broadcast(|| Message::Holds(Arc::clone(&holds)));
-        }
+        self.forwarding.expire(core, &shards.remote, outage);
+        self.forwarding.release(core.now(), &shards.remote, applied_offset);
+        self.forwarding.poll(core, &cluster.resolver, outage.is_none());
+    }
+
+    /// Why the broker has no active controller, if it has none.
+    fn outage(&self) -> Option<Failure> {
+        let status = self.start.status.lock();
+        let has_failed = status.final_failure().map(|_| Failure::ControllerFailed);
+        has_failed.or(status.controller_outage.as_ref().map(|_| Failure::NoController))
+    }
+
+    /// Fails if the broker is still starting, and no controller will ever unfence it.
+    fn check_start(&self) -> Result<(), String> {
+        let is_starting = self.shards.as_ref().is_none_or(|shards| shards.on_ready.is_some());
+        let status = self.start.status.lock();
+        status.final_failure().filter(|_| is_starting).map_or(Ok(()), |why| Err(why.to_string()))
     }
 
     /// Whether the broker is to stop now.
     fn is_over(&self, now: Instant) -> bool {
         // When a whole cluster is stopped, the last nodes have no quorum left to ask.
-        let is_last =
-            || self.start.is_controller && self.start.status.lock().controller_outage.is_some();
+        let is_last = || self.start.is_controller && self.outage().is_some();
         let is_late = self.stop_at.is_some_and(|at| at <= now || is_last());
-        if is_late {
+        let are_stopping = self.shards.as_ref().is_some_and(|shards| shards.are_stopping);
+        if is_late && !are_stopping {
             tracing::warn!(
                 "the controller has not moved this broker's partitions: stopping anyway"
             );
         }
-        let is_applied = self.applied_offset() >= self.image.applied.offset;
+        let is_applied = are_stopping || self.applied_offset() >= self.image.applied.offset;
         is_late || (self.membership.may_stop(&self.image) && is_applied)
+    }
+
+    /// Begins a controlled shutdown.
+    fn shut_down(&mut self, now: Instant) {
+        self.membership.shut_down();
+        self.stop_at.get_or_insert(now + SHUTDOWN_TIMEOUT);
+        // Without a successor, nothing is gained by resigning first. The shards stop as leaders, so
+        // the writes in flight are still acknowledged.
+        if !self.membership.has_successor(&self.image) {
+            self.shards.iter_mut().for_each(Shards::stop);
+        }
     }
 }
 
@@ -339,9 +380,12 @@ impl Service for ControlThread {
 
     fn message(&mut self, core: &mut ControlCore, _: ShardId, message: Control) {
         match (message, &self.shards) {
-            (Control::Serve { shards: remote, offline, is_intact }, _) => {
-                (self.shards, self.next_tick) = (Some(Shards { remote, offline }), None);
-                if self.membership.loaded(is_intact, random_uuid) {
+            (Control::Serve { shards: remote, offline, is_intact, on_ready }, _) => {
+                let (on_ready, unfenced_offset) = (Some(on_ready), None);
+                let shards =
+                    Shards { remote, offline, on_ready, unfenced_offset, are_stopping: false };
+                (self.shards, self.next_tick) = (Some(shards), None);
+                if self.membership.loaded(is_intact) {
                     tracing::warn!(
                         "records are missing from this broker's logs: its replicas have to catch \
                          up before they may lead"
@@ -357,24 +401,14 @@ impl Service for ControlThread {
                 self.unsent = self.deltas.as_mut().and_then(DeltaQueue::shard_applied);
             }
             (Control::ChangeIsr(of, change), _) => self.requests.isr_changes.propose(of, change),
-            (Control::Request(shard, ControllerRequest::ProducerIds), _) => {
-                self.requests.wanting_ids.push_back(shard)
-            }
-            (Control::Request(_, ControllerRequest::CreateTopics(request)), _) => {
-                self.requests.create(request.topics)
-            }
-            (Control::Request(_, ask), _) => {
-                unreachable!("{ask:?} is forwarded, or for a single node")
-            }
+            (Control::WantProducerIds(shard), _) => self.requests.wanting_ids.push_back(shard),
             (Control::Forward(request), Some(shards)) => {
-                self.forwarding.push(core.now(), &shards.remote, request)
+                let is_remote = self.quorum.active != self.quorum.own;
+                self.forwarding.push(core.now(), &shards.remote, request, is_remote)
             }
             (Control::SurveySaved(result), _) => self.surveyor.saved(result),
             (Control::Fail(why), _) => _ = self.failure.get_or_insert(why),
-            (Control::Stop, _) => {
-                self.membership.shut_down();
-                self.stop_at.get_or_insert(core.now() + SHUTDOWN_TIMEOUT);
-            }
+            (Control::Stop, _) => self.shut_down(core.now()),
         }
     }
 
@@ -383,9 +417,8 @@ impl Service for ControlThread {
     fn turn_end(&mut self, core: &mut ControlCore) {
         let now = core.now();
         if self.failure.is_none() {
-            let admitted = self.check_admission();
-            self.failure =
-                admitted.and_then(|()| self.membership.observe(&self.image, random_uuid)).err();
+            let admitted = self.check_start().and_then(|()| self.check_admission());
+            self.failure = admitted.and_then(|()| self.membership.observe(&self.image)).err();
         }
         if self.failure.is_some() || self.is_over(now) {
             // Shards that are being started have to be stopped too.
@@ -394,8 +427,8 @@ impl Service for ControlThread {
                     .take()
                     .into_iter()
                     .for_each(|why| drop(self.start.reports.send(Err(why))));
-                self.shards.iter().for_each(|shards| shards.broadcast(|| Message::Stop));
-                self.start.stop_controller.iter().for_each(|stop| stop());
+                self.shards.iter_mut().for_each(Shards::stop);
+                self.start.cluster.tell_own_controller(BrokerMessage::Stop);
                 core.stop();
             }
             return;
@@ -411,7 +444,8 @@ impl Service for ControlThread {
         self.quorum.poll(core, &self.start.cluster.resolver);
         self.poll_serving(core, is_tick);
         let own = [Some(self.poll_membership(core)), self.quorum.deadline(), self.next_tick];
-        let own = own.into_iter().chain([self.surveyor.link.deadline()]);
+        let own =
+            own.into_iter().chain([self.surveyor.link.deadline(), self.forwarding.deadline()]);
         let deadlines = self.links().map(|link| link.deadline()).into_iter().chain(own);
         core.wake_at(deadlines.flatten().filter(|at| *at > now).min());
     }

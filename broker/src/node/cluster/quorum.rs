@@ -39,6 +39,8 @@ pub struct Quorum {
     identity: (i32, Uuid),
     /// Whether this node is a controller too.
     is_controller: bool,
+    /// The address of that controller, if it runs in this process.
+    pub own: Option<Address>,
     /// `None` until the cluster's id is known.
     observer: Option<Observer>,
     /// The controller that last answered as the leader.
@@ -71,6 +73,7 @@ impl Quorum {
             controllers,
             identity,
             is_controller,
+            own: None,
             silent: None,
             observer: cluster_id.map(|id| observer(id, identity, is_controller)),
             active: None,
@@ -171,10 +174,10 @@ impl Quorum {
                     self.status.lock().controller_outage = None;
                     self.controllers
                         .extend(address.filter(|it| !self.controllers.contains(it)).cloned());
-                    tracing::info!(
-                        address = address.map(Address::to_string),
-                        "found the active controller"
-                    );
+                    // A controller of this process has logged that it is active.
+                    if let Some(address) = address.filter(|it| Some(*it) != self.own.as_ref()) {
+                        tracing::info!(%address, "found the active controller");
+                    }
                 }
                 return Ok(delta);
             }

@@ -10,6 +10,7 @@
 pub mod calls;
 mod loading;
 mod offsets;
+mod producer_ids;
 mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,9 +30,9 @@ use ringlog_storage::transaction::Marker;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 use ringlog_wire::error::ErrorCode;
 
+use self::producer_ids::ProducerIdPool;
 use crate::api::partitions::Answers;
 use crate::node::context::{Context, random_uuid};
-use crate::node::controller::producer_ids::ProducerIdPool;
 use crate::node::event;
 use crate::node::memory::PoolMemory;
 use crate::node::message::{CoordinatorCaller, Message};

@@ -92,7 +92,7 @@ impl PartitionCalls {
         let has_markers = call.subrequests.iter().any(is_marker);
         let origin = Origin::Client(to, call.respond);
         let key = self.begin_call(cx, coordinators, origin, call.subrequests);
-        if has_markers && cx.shared.cluster.is_some() {
+        if has_markers {
             // The sender repeats a marker that has timed out.
             self.pending.set_deadline(key, cx.core.now() + PARTS_WAIT_MAX);
         }
@@ -342,7 +342,7 @@ impl PartitionCalls {
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
         let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
         if is_own
-            && cx.shared.cluster.is_none()
+            && cx.shared.config.is_single_node()
             && let Some(known) = partition.log.producers().get(marker.producer_id)
         {
             // A single node has no other coordinator. Its own markers must be written even if a

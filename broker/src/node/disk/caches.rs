@@ -89,6 +89,5 @@ fn evict_indexes(cx: &mut Context<'_>, spared: Option<Key>) {
 
 fn partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (Key, &'a Hosted)> {
     let logs = &*cx.logs;
-    let slots = logs.keys().filter(|slot| Some(*slot) != logs.metadata);
-    slots.filter_map(|slot| Some((slot, logs.get(slot).filter(|hosted| !hosted.deleted)?)))
+    logs.keys().filter_map(|slot| Some((slot, logs.get(slot).filter(|hosted| !hosted.deleted)?)))
 }

@@ -22,8 +22,7 @@ use crate::metrics::snapshot::SpaceFigures;
 
 /// Bytes that a shard charges ahead, so that small batches do not touch the shared counter.
 const CREDIT_BYTES: u64 = 64 << 10;
-/// Bytes of the reserve file that are released after each attempt that finds the disk full. This
-/// equals one preallocation of the metadata log.
+/// Bytes of the reserve file that are released after each attempt that finds the disk full.
 const RELEASE_BYTES: u64 = 1 << 20;
 
 /// The state of the volume. The methods that block say so.
@@ -115,7 +114,7 @@ impl DiskSpace {
 
     /// Runs `job`, and repeats it with more of the reserve for as long as it finds the volume full
     /// and some is left; blocks.
-    pub fn with_reserve<T>(&self, job: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    pub fn with_reserve<T>(&self, mut job: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
         loop {
             let error = match job() {

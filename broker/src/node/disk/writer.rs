@@ -128,8 +128,7 @@ impl DiskWriter {
         if let Some(result) = self.write_now(cx, slot, &op, way) {
             return self.log_done(cx, slot, op.id, result);
         }
-        let preallocates = cx.logs.metadata == Some(slot)
-            || (!cx.shared.volume_load.is_flushing() && may_preallocate(cx, slot, &op));
+        let preallocates = !cx.shared.volume_load.is_flushing() && may_preallocate(cx, slot, &op);
         if !preallocates && !skip_preallocation(&mut op.kind) {
             return self.log_done(cx, slot, op.id, Ok(0));
         }
@@ -154,7 +153,7 @@ impl DiskWriter {
         way: WritePath,
         token: u64,
     ) {
-        let (logs, is_metadata) = (cx.logs.len(), cx.logs.metadata == Some(slot));
+        let logs = cx.logs.len();
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let file = hosted.file_mut(op.file);
         match (op.kind, file) {
@@ -169,9 +168,7 @@ impl DiskWriter {
                 let flush = move || file.sync_data().and_then(|()| data.sync_dir(&dir));
                 spawn_job(cx, token, Box::new(move || flush().map(|()| None)));
             }
-            (DiskKind::Allocate { from, to }, Some(file))
-                if cx.shared.allocates && !is_metadata =>
-            {
+            (DiskKind::Allocate { from, to }, Some(file)) if cx.shared.allocates => {
                 cx.core.allocate(&file.main, from, to, token);
             }
             (DiskKind::Allocate { from, to }, Some(file)) => {
@@ -202,7 +199,7 @@ impl DiskWriter {
                 let data = cx.shared.data.clone();
                 let opens = matches!(kind, DiskKind::Create { .. });
                 let lease = opens.then(|| cx.disk.handles.lease(cx.shared.config.io, logs));
-                let job = move || run_blocking(&data, &dir, lease.clone(), &kind, is_metadata);
+                let job = move || run_blocking(&data, &dir, lease.clone(), &kind);
                 spawn_job(cx, token, Box::new(job));
             }
         }
@@ -282,18 +279,13 @@ impl DiskWriter {
         result: Result<Option<SegmentFile>, DiskError>,
     ) {
         let error = result.as_ref().err().map(|error| error.kind);
-        let lacks_descriptors = error == Some(DiskErrorKind::NoDescriptors);
-        let may_retry = lacks_descriptors
-            || (error == Some(DiskErrorKind::NoSpace) && waits_for_space(cx, token));
-        if may_retry
+        if error == Some(DiskErrorKind::NoDescriptors)
             && !cx.world.stopping
             && let Some(DiskWork::Log(LogOp { class, .. })) =
                 cx.disk.in_flight.get_mut(Key::from_u64(token))
         {
             cx.shared.volume_load.leave(class.take());
-            if lacks_descriptors {
-                cx.emit(Event::OutOfDescriptors);
-            }
+            cx.emit(Event::OutOfDescriptors);
             return self.retries.push((token, job));
         }
         let work = cx.disk.in_flight.remove(Key::from_u64(token));
@@ -393,7 +385,7 @@ impl DiskWriter {
         self.submit_op(cx, slot, op, WritePath::Main, Some(Class::Flush), false);
     }
 
-    /// Once a tick: repeats what found no descriptor or no space.
+    /// Once a tick: repeats what found no descriptor.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
         cx.disk.handles.expire_readers(cx.core.now(), !self.retries.is_empty());
@@ -444,19 +436,11 @@ fn kind_of(kind: &DiskKind<LogWrite>, way: WritePath) -> DiskKindOf {
     }
 }
 
-/// Whether the operation is the metadata log's and may be repeated, which a flush may not.
-fn waits_for_space(cx: &Context<'_>, token: u64) -> bool {
-    let Some(DiskWork::Log(op)) = cx.disk.in_flight.get(Key::from_u64(token)) else { return false };
-    cx.logs.metadata == Some(op.slot) && op.begun.kind != DiskKindOf::Flush
-}
-
 /// Runs an operation that io_uring lacks on a helper thread. Order does not matter: the operations
 /// that a log issues together may complete in any order, which the log's simulator tests.
 fn spawn_job(cx: &mut Context<'_>, token: u64, job: FileJob) {
-    let space = waits_for_space(cx, token).then(|| Arc::clone(&cx.shared.space));
     cx.spawn_unordered(move || {
-        let result = space.map_or_else(&job, |space| space.with_reserve(&job));
-        let result = result.map_err(|error| disk_error(&error));
+        let result = job().map_err(|error| disk_error(&error));
         Completion::LogOp { token, job, result }
     });
 }
@@ -467,7 +451,6 @@ fn run_blocking(
     dir: &Path,
     lease: Option<(Io, Arc<Lease>)>,
     kind: &DiskKind<LogWrite>,
-    must_allocate: bool,
 ) -> io::Result<Option<SegmentFile>> {
     let path = |name: &PathBuf| dir.join(name);
     match kind {
@@ -476,8 +459,7 @@ fn run_blocking(
             let file = SegmentFile::create(data, &path(name), io, lease)?;
             let now = file.main.size()?;
             if now < *size {
-                let allocated = file.main.allocate(now, *size);
-                if must_allocate { allocated } else { ignore_no_space(allocated) }?;
+                ignore_no_space(file.main.allocate(now, *size))?;
             }
             if *durable {
                 data.sync_dir(dir)?;

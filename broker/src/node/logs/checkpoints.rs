@@ -54,14 +54,13 @@ impl Checkpoints {
 
     /// Tells shard 0 of recovery points and log starts that have moved since it was last told.
     pub fn report(cx: &mut Context<'_>, unopened: Vec<(TopicPartition, PartitionEnd)>) {
-        let metadata = cx.logs.metadata;
         let mut ends = unopened;
         for slot in cx.logs.keys().collect::<Vec<Key>>() {
             let Some(hosted) = cx.logs.get_mut(slot) else { continue };
             let log = &hosted.partition.log;
             let (flushed, log_start) = (log.recovery_point(), log.log_start_offset());
             let told = (hosted.reported_recovery_point, hosted.reported_log_start);
-            if Some(slot) == metadata || hosted.deleted || told == (flushed, log_start) {
+            if hosted.deleted || told == (flushed, log_start) {
                 continue;
             }
             ends.push(hosted.report_offsets());
@@ -153,11 +152,10 @@ impl Checkpoints {
         let (now_ms, failing_since_ms) = (cx.core.steady_ms(), self.failing_since_ms.take());
         if let Err(error) = result {
             let since_ms = *self.failing_since_ms.insert(failing_since_ms.unwrap_or(now_ms));
-            if let Some(cluster) = &cx.shared.cluster
-                && had_deletions
-                && now_ms - since_ms > BLOCKED_MS_MAX
-            {
-                cluster.post(Control::Fail(format!(
+            // Only if there is another broker can a stop make the partitions usable again.
+            let has_peers = cx.world.image.brokers.len() > 1;
+            if has_peers && had_deletions && now_ms - since_ms > BLOCKED_MS_MAX {
+                cx.shared.cluster.post(Control::Fail(format!(
                     "the checkpoint files cannot be written, so metadata cannot be applied: {error}"
                 )));
             }

@@ -8,7 +8,6 @@ mod tiered;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_machines::datadir;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::partition::{Advanced, Leader, Partition, Role, TopicName, TopicPartition};
@@ -26,7 +25,8 @@ use crate::node::event::Event;
 use crate::node::logs::outages::Outages;
 use crate::node::logs::table::Hosted;
 use crate::node::memory::LogMemory;
-use crate::node::message::{AfterCheckpoint, Completion, ControllerCaller, Message, Opened};
+use crate::node::message::{AfterCheckpoint, Completion, Message, Opened};
+use crate::node::own_controller::BrokerMessage;
 use crate::node::shared::ClosedLog;
 use crate::offline::Cause;
 use crate::planted::Bug;
@@ -123,11 +123,6 @@ impl Lifecycle {
         self.changing == 0
     }
 
-    /// Whether a log is being opened, or is to be tried again.
-    pub fn has_unopened(&self) -> bool {
-        !self.opening.is_empty()
-    }
-
     /// Adds an open log to the table of logs, and gives it its role as leader or follower.
     fn host(
         &mut self,
@@ -212,7 +207,8 @@ impl Lifecycle {
             assert!(is_alone, "only one helper thread works on a log at a time");
             // If a replica that has lost records became leader, the other replicas would truncate
             // their copies.
-            let is_checked = cx.shared.cluster.is_some() && !Bug::ServeAfterLoss.is_planted();
+            let is_checked =
+                !cx.shared.config.is_single_node() && !Bug::ServeAfterLoss.is_planted();
             let expected = if is_checked { opening.promised_offset } else { 0 };
             let check = move |(log, report): (Log<LogMemory>, _)| match log.end_offset() {
                 end if end < expected => Err(OpenError::RecordsLost { end, expected }),
@@ -354,7 +350,7 @@ impl Lifecycle {
 
     /// Whether a failed log needs a new leader epoch before it reopens. With `durability=memory` it
     /// may have lost records that consumers saw, and new ones would reuse their offsets in that
-    /// epoch.
+    /// epoch. Only a single node has that durability, so its own controller is the active one.
     fn must_lead_again(&mut self, cx: &mut Context<'_>, slot: Key) -> bool {
         let Some(hosted) = cx.logs.get(slot) else { return false };
         let (partition, of) = (&hosted.partition, hosted.of);
@@ -363,44 +359,16 @@ impl Lifecycle {
             return false;
         }
         // On a full disk the log would fail again, and each new epoch would use up the reserve.
-        if !hosted.awaits_epoch && self.outages.has_space(cx) {
-            self.set_awaits_epoch(cx, slot, true);
-            cx.call_controller(
-                ControllerCaller::FailedLog(slot),
-                ControllerRequest::LeadAgain(of),
-                0,
-            );
+        let message = BrokerMessage::LeadAgain(of, hosted.failed_epoch);
+        if self.outages.has_space(cx) {
+            cx.shared.cluster.tell_own_controller(message);
         }
         true
-    }
-
-    fn set_awaits_epoch(&mut self, cx: &mut Context<'_>, slot: Key, awaits: bool) {
-        if let Some(hosted) = cx.logs.get_mut(slot) {
-            hosted.awaits_epoch = awaits;
-        }
-    }
-
-    /// Handles the controller's response to a request for a new leader epoch.
-    pub fn led_again(&mut self, cx: &mut Context<'_>, slot: Key, answer: ControlAnswer) {
-        self.set_awaits_epoch(cx, slot, false);
-        if let (Err(code), Some(hosted)) = (answer, cx.logs.get(slot))
-            && cx.lines.allow()
-        {
-            let dir = hosted.partition.log.dir().display();
-            tracing::error!(
-                partition = %dir,
-                ?code,
-                "records that were already read are lost. The partition stays offline until the \
-                 controller starts a new leader epoch. If the controller has failed, restart the \
-                 broker"
-            );
-        }
     }
 
     /// Reopens logs that failed at least `REOPEN_AFTER_MS` ago and have no operation in flight.
     pub fn reopen_failed_logs(&mut self, cx: &mut Context<'_>) {
         let before = cx.core.steady_ms() - REOPEN_AFTER_MS;
-        let controller = cx.logs.metadata;
         let due = |hosted: &Hosted| {
             hosted.failed_ms.is_some_and(|at| at <= before)
                 && hosted.partition.log.ops_in_flight() == 0
@@ -412,12 +380,7 @@ impl Lifecycle {
         };
         let slots: Vec<Key> = cx.logs.keys().collect();
         for slot in slots {
-            // The metadata log is not reopened while the controller runs: the controller's state
-            // could differ from the disk.
-            if Some(slot) == controller || !cx.logs.get(slot).is_some_and(due) {
-                continue;
-            }
-            if self.must_lead_again(cx, slot) {
+            if !cx.logs.get(slot).is_some_and(due) || self.must_lead_again(cx, slot) {
                 continue;
             }
             let Some(hosted) = take_out(cx, slot, ErrorCode::KafkaStorageError) else { continue };

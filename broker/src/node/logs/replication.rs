@@ -16,7 +16,7 @@ const CHECKPOINT_SECONDS: i64 = 5;
 
 /// Sends the proposal of the leader in `slot` on its way, if it has a new one.
 pub fn propose_isr(cx: &mut Context<'_>, slot: Key) {
-    if let (Some(cluster), Some(hosted)) = (&cx.shared.cluster, cx.logs.get_mut(slot))
+    if let Some(hosted) = cx.logs.get_mut(slot)
         && let Some(change) = hosted.partition.take_isr_change()
     {
         let in_sync =
@@ -27,7 +27,7 @@ pub fn propose_isr(cx: &mut Context<'_>, slot: Key) {
             let partition = hosted.partition.log.dir().display();
             tracing::warn!(%partition, ?lagging, "removing lagging followers from the ISR");
         }
-        cluster.post(Control::ChangeIsr(hosted.of, change));
+        cx.shared.cluster.post(Control::ChangeIsr(hosted.of, change));
     }
 }
 
@@ -45,15 +45,20 @@ pub fn isr_change_refused(cx: &mut Context<'_>, of: TopicPartition, change: &Isr
 /// Once a second, checks for lagging followers and reports high watermarks when a checkpoint is
 /// due.
 pub fn tick(cx: &mut Context<'_>) {
-    let Some(cluster) = &cx.shared.cluster else { return };
     let (now_ms, mut ends) = (cx.core.steady_ms(), Vec::new());
     let checkpoints = now_ms / 1000 % CHECKPOINT_SECONDS == 0;
     for slot in cx.logs.keys().collect::<Vec<_>>() {
         let Some(hosted) = cx.logs.get_mut(slot).filter(|it| !it.deleted) else { continue };
-        if checkpoints && hosted.reported_high_watermark != hosted.partition.high_watermark() {
+        // The only replica of a partition needs no checkpoint: all that it has is committed.
+        let is_replicated =
+            !hosted.partition.is_leader() || !hosted.partition.followers().is_empty();
+        if checkpoints
+            && is_replicated
+            && hosted.reported_high_watermark != hosted.partition.high_watermark()
+        {
             ends.push(hosted.report_offsets());
         }
-        if hosted.partition.check_followers(now_ms, cluster.settings.lag_ms_max) {
+        if hosted.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
             cx.logs.touch(slot);
         }
     }

@@ -42,8 +42,6 @@ pub struct Hosted {
     pub failed_epoch: i32,
     /// The partition epoch of the metadata last applied.
     pub partition_epoch: i32,
-    /// Whether a request for a new leader epoch is in flight.
-    pub awaits_epoch: bool,
     /// The traffic counters since the log was opened.
     pub counts: TopicCounters,
     /// The log's current write rate.
@@ -72,7 +70,6 @@ impl Hosted {
             failed_ms: None,
             failed_epoch: 0,
             partition_epoch: -1,
-            awaits_epoch: false,
             counts: TopicCounters::default(),
             write_rate: RateWindow::default(),
             producers_counted: 0,
@@ -114,8 +111,6 @@ pub struct Logs {
     slots: Slab<Hosted>,
     /// Logs with something to write or to acknowledge at the end of the turn.
     dirty: Vec<Key>,
-    /// The slot of the metadata log, on the controller's shard.
-    pub metadata: Option<Key>,
     /// Files of deleted segments that wait for their removal.
     pub deleted_files: DeletedFiles,
     /// The sum of [`Hosted::producers_counted`].
@@ -141,10 +136,6 @@ impl Logs {
 
     pub fn len(&self) -> usize {
         self.slots.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.slots.is_empty()
     }
 
     pub fn insert(&mut self, hosted: Hosted) -> Key {
@@ -186,10 +177,8 @@ impl Logs {
     }
 
     fn queue_for_eviction(&mut self, slot: Key) {
-        // The metadata log has a pool of its own.
         if let Some(hosted) = self.slots.get_mut(slot)
             && hosted.eviction_key.is_none()
-            && self.metadata != Some(slot)
             && let Some(oldest) = hosted.partition.log.oldest_chunk()
         {
             hosted.eviction_key = Some(oldest.serial());

@@ -157,8 +157,7 @@ impl Link {
 
     fn connect<M: Send + 'static>(&mut self, core: &mut Core<M>, resolver: &Resolver) {
         let Some(address) = &self.address else { return };
-        let to = resolver.resolve(address, self.attempt);
-        self.conn = to.and_then(|to| core.connect(to).ok());
+        self.conn = resolver.connect(core, address, self.attempt);
         if self.conn.is_none() {
             return self.back_off(core.now());
         }

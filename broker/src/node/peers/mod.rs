@@ -86,7 +86,7 @@ impl Peers {
 
     /// Sends what can be sent, at the end of a turn.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
-        let Some(cluster) = &cx.shared.cluster else { return };
+        let cluster = &cx.shared.cluster;
         for peer in self.by_id.values_mut() {
             peer.fetcher.poll(cx, cluster);
             peer.markers.poll(cx, &cluster.resolver);

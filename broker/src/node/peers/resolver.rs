@@ -1,11 +1,15 @@
-//! Resolves host names without blocking the calling thread.
+//! Connects to brokers and controllers by their addresses. Host names are resolved without blocking
+//! the calling thread.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use ringlog_shard::{ConnId, Core, Pipe};
+
 use crate::config::cluster::Address;
+use crate::node::own_controller::{BrokerMessage, OwnController};
 
 #[derive(Default)]
 struct Entry {
@@ -24,12 +28,39 @@ fn lock(cache: &Cache) -> MutexGuard<'_, BTreeMap<Address, Entry>> {
 pub struct Resolver {
     cache: Arc<Cache>,
     thread: OnceLock<Sender<Address>>,
+    own: Option<OwnController>,
 }
 
 impl Resolver {
+    /// A resolver for a broker whose process also runs this controller.
+    pub fn beside(own: Option<OwnController>) -> Resolver {
+        Resolver { own, ..Resolver::default() }
+    }
+
+    /// The controller of this process.
+    pub fn own_controller(&self) -> Option<&OwnController> {
+        self.own.as_ref()
+    }
+
+    /// Begins a connection. Returns `None` if the name is not resolved yet, or if no socket can be
+    /// opened. `attempt` selects among the addresses of a name.
+    pub fn connect<M: Send + 'static>(
+        &self,
+        core: &mut Core<M>,
+        address: &Address,
+        attempt: usize,
+    ) -> Option<ConnId> {
+        let Some(own) = self.own.as_ref().filter(|own| own.address == *address) else {
+            return core.connect(self.resolve(address, attempt)?).ok();
+        };
+        let [near, far] = Pipe::pair().ok()?;
+        (own.post)(BrokerMessage::Connect(far));
+        Some(core.adopt(near))
+    }
+
     /// The last known address of a name, if any; each failed `attempt` gets the next of several.
     /// Every call has the name looked up again, so a peer that has moved is found at the retry.
-    pub fn resolve(&self, address: &Address, attempt: usize) -> Option<SocketAddr> {
+    fn resolve(&self, address: &Address, attempt: usize) -> Option<SocketAddr> {
         if let Ok(ip) = address.host.parse() {
             return Some(SocketAddr::new(ip, address.port));
         }

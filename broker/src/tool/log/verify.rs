@@ -11,6 +11,7 @@ use std::io;
 use std::path::Path;
 
 use ringlog_machines::datadir::METADATA_DIR;
+use ringlog_machines::quorum::recovery::{self, FLUSHED_FILE};
 use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_storage::checkpoint::offsets::{HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
@@ -124,9 +125,13 @@ impl Root {
     }
 }
 
-/// No checkpoint file names the metadata log. As for a broker's start, its newest producer snapshot
-/// says how far it was flushed.
+/// No checkpoint file names the metadata log. Ringlog's own mark says how far it was flushed, or
+/// else its newest producer snapshot.
 fn metadata_flushed(dir: &Path) -> Option<i64> {
+    let mark = |bytes: &[u8]| recovery::parse_flushed(bytes).ok_or("it is damaged");
+    if let Ok(last) = files::parse(&dir.join(FLUSHED_FILE), mark) {
+        return Some(last.offset + 1);
+    }
     let files = dir.ends_with(METADATA_DIR).then(|| files::files_in(dir).ok())??;
     let newest = |kind| files.iter().filter(|it| it.kind == kind).map(|it| it.offset).max();
     newest(Kind::Segment).and(newest(Kind::ProducerSnapshot))

@@ -4,6 +4,7 @@
 pub mod admin;
 mod connection;
 pub mod consumer;
+pub mod member;
 pub mod offsets;
 pub mod producer;
 pub mod table;

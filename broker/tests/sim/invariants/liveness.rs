@@ -38,7 +38,7 @@ pub async fn check(node: &Rc<Node>) {
             eventually(client, "producing without a restart", produce_everywhere).await;
         }
         node.stop().await;
-        node.start();
+        node.start().await;
     }
     check_service(client).await;
     node.stop().await;

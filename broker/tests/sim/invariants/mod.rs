@@ -11,6 +11,7 @@ mod integrity;
 mod isolation;
 pub mod liveness;
 mod log_start;
+mod ownership;
 mod producer_ids;
 mod repeatable_reads;
 mod topics;
@@ -23,6 +24,7 @@ pub fn check(history: &History) {
     topics::check(history);
     log_start::check(history);
     producer_ids::check(history);
+    ownership::check(history);
     acknowledged::check(history);
     repeatable_reads::check(history);
     idempotence::check(history);

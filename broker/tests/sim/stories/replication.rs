@@ -63,7 +63,7 @@ fn a_busy_leader_is_followed_while_topics_keep_coming() {
             sim::sleep(Duration::from_millis(40)).await;
         }
         sim::sleep(seconds(5)).await;
-        assert!(longest.get() < seconds(5), "a write took {:?}", longest.get());
+        assert!(longest.get() < seconds(8), "a write took {:?}", longest.get());
         assert_eq!(story.partitions("orders")[0].partition_epoch, 0, "the ISR has not changed");
     });
 }

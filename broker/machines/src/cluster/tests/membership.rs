@@ -8,6 +8,7 @@ use ringlog_wire::records::{BrokerEndpoint, RegisterBrokerRecord};
 
 use super::*;
 use crate::cluster::membership::{Membership, Phase, Request};
+use crate::metadata::ids::next_incarnation;
 
 const OWN: Uuid = Uuid([1; 16]);
 const PREDECESSOR: Uuid = Uuid([2; 16]);
@@ -70,7 +71,7 @@ impl Broker {
 
     fn running() -> Broker {
         let mut broker = Broker::loading();
-        assert!(!broker.membership.loaded(true, || OTHER));
+        assert!(!broker.membership.loaded(true));
         assert!(!broker.heartbeat(caught_up()).want_fence);
         broker.see(unfenced(OWN)).unwrap();
         broker
@@ -99,7 +100,7 @@ impl Broker {
 
     fn see(&mut self, registration: RegisterBrokerRecord) -> Result<Phase, String> {
         self.image = image_of(&[registration.into()]);
-        self.membership.observe(&self.image, || OTHER).map(|()| self.membership.phase())
+        self.membership.observe(&self.image).map(|()| self.membership.phase())
     }
 }
 
@@ -141,8 +142,8 @@ fn final_refusals_are_explained_and_others_retried() {
 #[test]
 fn missing_records_withdraw_the_claim_to_the_previous_epoch() {
     let mut broker = Broker::loading();
-    assert!(broker.membership.loaded(false, || OTHER));
-    assert_eq!(broker.register(ErrorCode::None), Ok((OTHER, -1)));
+    assert!(broker.membership.loaded(false));
+    assert_eq!(broker.register(ErrorCode::None), Ok((next_incarnation(OWN), -1)));
 }
 
 #[test]
@@ -178,7 +179,7 @@ fn a_starting_broker_registers_again_after_its_predecessors_late_registration() 
 fn a_shutdown_that_was_not_asked_for_is_ended_by_a_new_incarnation() {
     let mut broker = Broker::running();
     broker.see(leaving(OWN)).unwrap();
-    assert_eq!(broker.register(ErrorCode::None), Ok((OTHER, EPOCH)));
+    assert_eq!(broker.register(ErrorCode::None), Ok((next_incarnation(OWN), EPOCH)));
 }
 
 #[test]
@@ -209,6 +210,9 @@ fn a_shutdown_pauses_for_clients_after_its_first_heartbeat_and_again_after_the_g
     broker.membership.shut_down();
     assert!(due_ms(&broker) < 100);
     broker.heartbeat(BrokerHeartbeatResponse::default());
+    assert!(due_ms(&broker) < 100, "without another broker, clients have nowhere to go");
+    let other = RegisterBrokerRecord { broker_id: NODE + 1, ..unfenced(OTHER) };
+    broker.image = image_of(&[unfenced(OWN).into(), other.into()]);
     assert_eq!(due_ms(&broker), INTERVAL_MS);
     broker.heartbeat(BrokerHeartbeatResponse::default());
     assert!(due_ms(&broker) < 100);

@@ -22,15 +22,15 @@ use ringlog_wire::api::elect_leaders::{ELECTION_UNCLEAN, ElectLeadersRequest};
 use ringlog_wire::records::FeatureLevelRecord;
 
 use super::alter::{ConfigChanges, Op, ResourceChange};
-use super::{Command, Controller, Settings};
+use super::{Batches, Controller, Settings};
 use crate::metadata::image::RESOURCE_TOPIC;
 use crate::metadata::tests::{id, ids, node};
 use crate::metadata::{Fold, Image, PartitionImage, bootstrap, features};
 
-/// A controller with `min.insync.replicas=2`, and the commands that it has returned.
+/// A controller with `min.insync.replicas=2`, and the batches that it has written.
 struct Cluster {
     controller: Controller,
-    out: Vec<Command>,
+    out: Batches,
     now_ms: i64,
     starts: u128,
 }
@@ -73,7 +73,7 @@ impl Cluster {
     fn create(&mut self, topic: CreatableTopic) {
         let topics = vec![CreatableTopic { name: "t".into(), replication_factor: -1, ..topic }];
         let request = CreateTopicsRequest { topics, ..Default::default() };
-        self.out.extend(self.controller.create_topics(0, 0, &request, &mut ids(900)));
+        self.controller.create_topics(0, &request, &mut ids(900), &mut self.out);
     }
 
     /// Registers a new process of a broker that has not stopped cleanly, unless `edit` says so.
@@ -117,7 +117,7 @@ impl Cluster {
         };
         let (response, _) =
             self.controller.heartbeat(self.now_ms, &request, &mut self.out).unwrap();
-        self.controller.committed(self.controller.next_offset());
+        self.controller.committed_end = self.controller.next_offset();
         response
     }
 
@@ -146,11 +146,7 @@ impl Cluster {
     /// The partition, after checking that the log's bytes give the controller's own image.
     fn partition(&self) -> PartitionImage {
         let mut fold = Fold::new(Image::new("cluster"));
-        for command in &self.out {
-            if let Command::Append(append) = command {
-                fold.apply_batches(&append.batch).unwrap();
-            }
-        }
+        fold.apply_batches(&self.out.concat()).unwrap();
         assert_eq!(fold.staged(), self.controller.image());
         fold.staged().topic_named("t").unwrap().partitions[&0].clone()
     }
@@ -173,7 +169,7 @@ impl Cluster {
         let resources =
             vec![ResourceChange { kind: RESOURCE_TOPIC, name: Ok("t".into()), changes }];
         let changes = ConfigChanges { resources, ..ConfigChanges::default() };
-        self.out.extend(self.controller.alter_configs(0, 0, &changes));
+        self.controller.alter_configs(0, &changes, &mut self.out);
     }
 
     fn latest(&self) -> &PartitionImage {

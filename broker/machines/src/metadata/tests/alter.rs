@@ -20,8 +20,7 @@ fn with_topics() -> Controller {
     };
     let topics = vec![topic("t1"), topic("t2")];
     let request = CreateTopicsRequest { topics, ..Default::default() };
-    let commands = controller.create_topics(NOW_MS, 0, &request, &mut ids(1));
-    controller.committed(end_of(&commands));
+    controller.create_topics(NOW_MS, &request, &mut ids(1), &mut Batches::new());
     controller
 }
 
@@ -51,13 +50,8 @@ type Results = Vec<Result<(), (ErrorCode, String)>>;
 
 /// Applies the changes. Returns the results and the records that were written.
 fn alter(controller: &mut Controller, ask: &ConfigChanges) -> (Results, Vec<String>) {
-    let mut commands = controller.alter_configs(NOW_MS, 1, ask);
-    let log = dump(&bytes_of(&commands));
-    if !log.is_empty() {
-        commands = controller.committed(end_of(&commands));
-    }
-    let [(1, Reply::AlterConfigs(results))] = &replies(commands)[..] else { panic!() };
-    (results.clone(), log)
+    let (results, log) = decide(|out| controller.alter_configs(NOW_MS, ask, out));
+    (results, log)
 }
 
 fn ask(resources: Vec<ResourceChange>) -> ConfigChanges {
@@ -357,9 +351,4 @@ fn too_much_at_once_changes_nothing() {
     let (results, log) = alter(&mut controller, &ask(brokers.collect()));
     assert!(results.iter().all(|result| code(result) == Some(ErrorCode::PolicyViolation)));
     assert!(log.is_empty());
-    // A controller that has failed returns a storage error.
-    controller.failed();
-    let commands = controller.alter_configs(NOW_MS, 1, &ask(vec![resource(2, "t1", &[])]));
-    let [(1, Reply::AlterConfigs(results))] = &replies(commands)[..] else { panic!() };
-    assert_eq!(results[0].as_ref().map_err(|err| err.0), Err(ErrorCode::KafkaStorageError));
 }

@@ -20,15 +20,23 @@ use crate::rules;
 
 const RUNS: usize = 300;
 
-fn commit(controller: &mut Controller, commands: &[Command]) -> Delta {
-    match controller.committed(end_of(commands)).remove(0) {
-        Command::Publish(delta) => delta,
-        other => panic!("{other:?}"),
+/// A controller, and the metadata of a broker that follows its log.
+struct Cluster {
+    controller: Controller,
+    broker: Fold,
+}
+
+impl Cluster {
+    fn commit<R>(&mut self, decision: impl FnOnce(&mut Controller, &mut Batches) -> R) -> Delta {
+        let mut out = Batches::new();
+        decision(&mut self.controller, &mut out);
+        self.broker.apply_batches(&out.concat()).expect("the log folds");
+        self.broker.take_delta().expect("something has changed")
     }
 }
 
 /// Creates a topic that enters every index, because its name can collide and it sets a durability.
-fn create(controller: &mut Controller, number: u128, num_partitions: i32) -> Delta {
+fn create(cluster: &mut Cluster, number: u128, num_partitions: i32) -> Delta {
     let config = CreatableTopicConfig { name: DURABILITY.into(), value: Some("memory".into()) };
     let topic = CreatableTopic {
         name: format!("topic.{number}"),
@@ -38,26 +46,27 @@ fn create(controller: &mut Controller, number: u128, num_partitions: i32) -> Del
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let commands = controller.create_topics(NOW_MS, 0, &request, &mut ids(number));
-    commit(controller, &commands)
+    cluster.commit(|it, out| it.create_topics(NOW_MS, &request, &mut ids(number), out))
 }
 
-fn cluster(topics: u128, partitions_each: i32) -> Controller {
-    let (mut controller, _) = serving();
-    (1..=topics).for_each(|number| drop(create(&mut controller, number, partitions_each)));
-    controller
+fn cluster(topics: u128, partitions_each: i32) -> Cluster {
+    let ((controller, log), mut broker) = (serving(), Fold::new(Image::new("cluster")));
+    broker.apply_batches(&log).expect("the log folds");
+    let mut cluster = Cluster { controller, broker: broker.with_deltas() };
+    (1..=topics).for_each(|number| drop(create(&mut cluster, number, partitions_each)));
+    cluster
 }
 
-fn time_one_more_topic(controller: &mut Controller) -> Duration {
+fn time_one_more_topic(cluster: &mut Cluster) -> Duration {
     let start = Instant::now();
-    let delta = create(controller, 0, 1);
+    let delta = create(cluster, 0, 1);
     let delta = DeltaQueue::new(1, delta.old.applied.offset).publish(delta).expect("it is idle");
     assert_eq!((delta.changed_topics().count(), delta.deleted_topics().count()), (1, 0));
     black_box((delta.reconfigured_topics(1), no_effect::warnings(&delta)));
     for topic in ["topic.0", "__consumer_offsets"] {
-        black_box(rules::TopicRules::of(controller.config_sources(), topic));
+        black_box(rules::TopicRules::of(cluster.controller.config_sources(), topic));
         black_box(rules::log_config(
-            controller.config_sources(),
+            cluster.controller.config_sources(),
             &BrokerDefaults::default(),
             topic,
         ));
@@ -65,12 +74,11 @@ fn time_one_more_topic(controller: &mut Controller) -> Duration {
     drop(delta);
     let elapsed = start.elapsed();
     let request = DeleteTopicsRequest { topic_names: vec!["topic.0".into()], ..Default::default() };
-    let commands = controller.delete_topics(NOW_MS, 0, &request);
-    commit(controller, &commands);
+    cluster.commit(|it, out| it.delete_topics(NOW_MS, &request, out));
     elapsed
 }
 
-fn assert_at_most_twice_the_cost(mut large: Controller) {
+fn assert_at_most_twice_the_cost(mut large: Cluster) {
     let mut small = cluster(10, 1);
     let (mut with_few, mut with_many) = (Duration::MAX, Duration::MAX);
     for _ in 0..RUNS {

@@ -39,20 +39,15 @@ fn create(
     controller: &mut Controller,
     request: &CreateTopicsRequest,
 ) -> (Vec<CreatableTopicResult>, Vec<String>) {
-    let mut commands = controller.create_topics(NOW_MS, 1, request, &mut ids(1000));
-    let log = dump(&bytes_of(&commands));
-    if !log.is_empty() {
-        commands = controller.committed(end_of(&commands));
-    }
-    let [(1, Reply::CreateTopics(response))] = &replies(commands)[..] else { panic!() };
-    (response.topics.clone(), log)
+    let (response, log) =
+        decide(|out| controller.create_topics(NOW_MS, request, &mut ids(1000), out));
+    (response.topics, log)
 }
 
 fn with_topics() -> Controller {
     let (mut controller, _) = serving();
     let request = request(vec![topic("first", 1, 1), topic("d.e", 1, 1)]);
-    let commands = controller.create_topics(NOW_MS, 0, &request, &mut ids(1));
-    controller.committed(end_of(&commands));
+    controller.create_topics(NOW_MS, &request, &mut ids(1), &mut Batches::new());
     controller
 }
 
@@ -245,6 +240,6 @@ fn ids_that_are_taken_or_reserved_are_drawn_again() {
     let mut controller = with_topics();
     let mut draws = [Uuid::ZERO, Uuid::METADATA_TOPIC, id(1), id(5)].into_iter();
     let mut ids = || draws.next().expect("no more is drawn");
-    controller.create_topics(NOW_MS, 1, &request(vec![topic("a", 1, 1)]), &mut ids);
+    controller.create_topics(NOW_MS, &request(vec![topic("a", 1, 1)]), &mut ids, &mut Vec::new());
     assert_eq!(controller.staged.staged().topic_named("a").expect("created").id, id(5));
 }

@@ -16,8 +16,7 @@ fn with_topics(names: &[&str]) -> Controller {
     };
     let request =
         CreateTopicsRequest { topics: names.iter().map(topic).collect(), ..Default::default() };
-    let commands = controller.create_topics(NOW_MS, 0, &request, &mut ids(1));
-    controller.committed(end_of(&commands));
+    controller.create_topics(NOW_MS, &request, &mut ids(1), &mut Batches::new());
     controller
 }
 
@@ -34,12 +33,7 @@ fn delete(
     controller: &mut Controller,
     request: &DeleteTopicsRequest,
 ) -> (Vec<String>, Vec<String>) {
-    let mut commands = controller.delete_topics(NOW_MS, 1, request);
-    let log = dump(&bytes_of(&commands));
-    if !log.is_empty() {
-        commands = controller.committed(end_of(&commands));
-    }
-    let [(1, Reply::DeleteTopics(response))] = &replies(commands)[..] else { panic!() };
+    let (response, log) = decide(|out| controller.delete_topics(NOW_MS, request, out));
     let line = |topic: &ringlog_wire::api::delete_topics::DeletableTopicResult| {
         let name = topic.name.as_deref().unwrap_or("-");
         let message = topic.error_message.as_deref().unwrap_or("");

@@ -153,7 +153,6 @@ fn the_backlog_of_a_stalled_shard_does_not_grow_with_the_number_of_changes() {
         publish(remove(id(number)));
     }
     publish(partition(B, 2));
-    assert_eq!(deltas.published_offset(), fold.staged().applied.offset);
     let backlog = deltas.shard_applied().expect("the backlog");
     assert_eq!(summary(&backlog), ["b {1, 2}"]);
     assert_eq!(backlog.keys.topics.len(), 1);

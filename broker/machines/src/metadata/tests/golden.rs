@@ -70,13 +70,8 @@ fn records_are_written_as_kafka_writes_them() {
 fn a_controller_starts_on_kafkas_log() {
     let mut fold = Fold::new(Image::new("cluster"));
     fold.apply_batches(LOG).expect("the log folds");
-    let voter = &fold.published().quorum.voters[0];
-    let mut node = Node { directory: voter.directory, ..node() };
-    node.controller_endpoint.port = voter.endpoints[0].2;
-    let (mut controller, commands) =
-        Controller::start(NOW_MS, node, settings(), fold, 4).expect("the log is ours");
-    let lines = dump(&bytes_of(&commands));
-    assert_eq!(lines[..2], ["127 control LeaderChange", "| epoch 4"]);
-    controller.committed(end_of(&commands));
-    assert!(controller.is_serving());
+    let (mut controller, mut out) = (Controller::new(node(), settings(), fold, 4), Batches::new());
+    controller.prepare_log(NOW_MS, bootstrap::feature_levels().collect(), &mut out);
+    assert_eq!(controller.producer_ids(NOW_MS, 1, 99, &mut out), Ok(1000..2000));
+    assert_eq!(dump(&out.concat()), ["127 v0 ProducerIds 2000", "| epoch 4"]);
 }

@@ -17,8 +17,7 @@ fn with_topics() -> Controller {
     };
     let topics = [("pa", 2), ("pb", 3)].map(topic).to_vec();
     let request = CreateTopicsRequest { topics, ..Default::default() };
-    let commands = controller.create_topics(NOW_MS, 0, &request, &mut ids(1));
-    controller.committed(end_of(&commands));
+    controller.create_topics(NOW_MS, &request, &mut ids(1), &mut Batches::new());
     controller
 }
 
@@ -39,13 +38,7 @@ fn grow(
     controller: &mut Controller,
     request: &CreatePartitionsRequest,
 ) -> (Vec<String>, Vec<String>) {
-    let mut commands = controller.create_partitions(NOW_MS, 1, request);
-    let log = dump(&bytes_of(&commands));
-    if !log.is_empty() {
-        assert!(replies(commands.clone()).is_empty(), "an answer waits for its records");
-        commands = controller.committed(end_of(&commands));
-    }
-    let [(1, Reply::CreatePartitions(response))] = &replies(commands)[..] else { panic!() };
+    let (response, log) = decide(|out| controller.create_partitions(NOW_MS, request, out));
     let line = |told: &ringlog_wire::api::create_partitions::CreatePartitionsTopicResult| {
         let words = told.error_message.as_deref().unwrap_or("");
         format!("{} {} {words}", told.name, told.error_code).trim_end().to_string()

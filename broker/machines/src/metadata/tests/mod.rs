@@ -11,7 +11,6 @@ mod fold;
 mod golden;
 mod grow;
 mod no_effect;
-mod quorum;
 mod setting_names;
 mod settings;
 mod snapshot;
@@ -20,14 +19,17 @@ mod upgrade;
 use std::collections::BTreeMap;
 
 use ringlog_wire::Uuid;
+use ringlog_wire::api::broker_heartbeat::BrokerHeartbeatRequest;
+use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature};
+use ringlog_wire::api::controller_registration::ControllerRegistrationRequest;
 use ringlog_wire::batch::Batch;
 use ringlog_wire::records::{ControlRecord, MetadataRecord};
 
 use super::bootstrap::Node;
 use super::fold::Fold;
 use super::image::{Endpoint, Image};
-use crate::controller::Controller;
-use crate::controller::command::{Append, Command, Reply, Settings};
+use super::{bootstrap, features};
+use crate::controller::{Batches, Controller, Settings};
 
 /// The wall clock of every test.
 pub const NOW_MS: i64 = 1_800_000_000_000;
@@ -49,20 +51,13 @@ pub fn ids(first: u128) -> impl FnMut() -> Uuid {
 }
 
 pub fn node() -> Node {
-    let endpoint = |name: &str, port| Endpoint {
-        name: name.into(),
-        host: "127.0.0.1".into(),
-        port,
-        security_protocol: 0,
-    };
+    let (name, host) = ("CONTROLLER".into(), "127.0.0.1".into());
     Node {
         id: 1,
         directory: DIRECTORY,
-        incarnation: id(0xb1),
+        incarnation: Uuid([0xb1; 16]),
         controller_incarnation: id(0xc1),
-        endpoints: vec![endpoint("PLAINTEXT", 9092)],
-        controller_endpoint: endpoint("CONTROLLER", 9093),
-        rack: None,
+        controller_endpoint: Endpoint { name, host, port: 9093, security_protocol: 0 },
     }
 }
 
@@ -75,44 +70,58 @@ pub fn settings() -> Settings {
     }
 }
 
-/// Starts a controller on `log`. Returns the controller and its first commands.
-pub fn start(log: &[u8], epoch: i32) -> (Controller, Vec<Command>) {
-    let mut fold = Fold::new(Image::new("cluster"));
+/// Starts a controller on `log`, and registers and unfences the broker of its process, which did
+/// not stop cleanly. Also returns the batches that this has appended.
+pub fn start(log: &[u8], epoch: i32) -> (Controller, Vec<u8>) {
+    let (mut fold, mut out) = (Fold::new(Image::new("cluster")), Batches::new());
     fold.apply_batches(log).expect("the log folds");
-    Controller::start(NOW_MS, node(), settings(), fold, epoch).expect("the log is ours")
-}
-
-/// Starts a controller on an empty log and commits its first records. Also returns the log.
-pub fn serving() -> (Controller, Vec<u8>) {
-    let (mut controller, commands) = start(&[], 1);
-    let log = bytes_of(&commands);
-    controller.committed(end_of(&commands));
-    assert!(controller.is_serving());
-    (controller, log)
-}
-
-pub fn appends(commands: &[Command]) -> impl Iterator<Item = &Append> {
-    commands.iter().filter_map(|command| match command {
-        Command::Append(append) => Some(append),
-        _ => None,
-    })
-}
-
-pub fn bytes_of(commands: &[Command]) -> Vec<u8> {
-    appends(commands).flat_map(|append| append.batch.clone()).collect()
-}
-
-/// Returns the log end offset after the appends in `commands`.
-pub fn end_of(commands: &[Command]) -> i64 {
-    appends(commands).last().expect("something is appended").next_offset
-}
-
-pub fn replies(commands: Vec<Command>) -> Vec<(u64, Reply)> {
-    let reply = |command| match command {
-        Command::Reply(token, reply) => Some((token, reply)),
-        _ => None,
+    let incarnation = Uuid([0xb0 + epoch as u8; 16]);
+    let mut controller = Controller::new(Node { incarnation, ..node() }, settings(), fold, epoch);
+    let quorum = [bootstrap::kraft_version(), bootstrap::voters(&[node().as_voter()])];
+    for record in [bootstrap::leader_change(1, &[1], [1].into_iter())].into_iter().chain(quorum) {
+        controller.append_control(NOW_MS, record, &mut out);
+    }
+    controller.prepare_log(NOW_MS, bootstrap::feature_levels().collect(), &mut out);
+    controller.inherit_sessions(NOW_MS, None);
+    let features = features::supported().into_iter().map(|it| Feature {
+        name: it.name,
+        min_supported_version: it.min,
+        max_supported_version: it.max,
+    });
+    let own = ControllerRegistrationRequest {
+        controller_id: 1,
+        features: features.clone().collect(),
+        ..Default::default()
     };
-    commands.into_iter().filter_map(reply).collect()
+    controller.register_controller(NOW_MS, own, &mut out).unwrap();
+    let registration = BrokerRegistrationRequest {
+        broker_id: 1,
+        cluster_id: "cluster".into(),
+        incarnation_id: incarnation,
+        features: features.collect(),
+        log_dirs: vec![DIRECTORY],
+        ..Default::default()
+    };
+    let broker_epoch = controller.register_broker(NOW_MS, registration, &mut out).unwrap();
+    let heartbeat = BrokerHeartbeatRequest {
+        broker_id: 1,
+        broker_epoch,
+        current_metadata_offset: broker_epoch,
+        ..Default::default()
+    };
+    assert!(!controller.heartbeat(NOW_MS, &heartbeat, &mut out).unwrap().0.is_fenced);
+    (controller, out.concat())
+}
+
+/// Like [`start`], on an empty log.
+pub fn serving() -> (Controller, Vec<u8>) {
+    start(&[], 1)
+}
+
+/// Runs a decision. Returns its result, and the [`dump`] of the records that it has written.
+pub fn decide<R>(decision: impl FnOnce(&mut Batches) -> R) -> (R, Vec<String>) {
+    let mut out = Batches::new();
+    (decision(&mut out), dump(&out.concat()))
 }
 
 /// Formats each record as a line `offset version record`. A line with `|` separates batches.

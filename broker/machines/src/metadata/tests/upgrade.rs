@@ -31,14 +31,8 @@ fn update_as(
     version: i16,
     request: &UpdateFeaturesRequest,
 ) -> (UpdateFeaturesResponse, Vec<String>) {
-    let mut commands = controller.update_features(NOW_MS, 1, version, request);
-    let log = dump(&bytes_of(&commands));
-    if !log.is_empty() {
-        assert!(replies(commands.clone()).is_empty(), "an answer waits for its records");
-        commands = controller.committed(end_of(&commands));
-    }
-    let [(1, Reply::UpdateFeatures(response))] = &replies(commands)[..] else { panic!() };
-    (response.clone(), log)
+    let (response, log) = decide(|out| controller.update_features(NOW_MS, version, request, out));
+    (response, log)
 }
 
 #[test]
@@ -69,7 +63,7 @@ fn refusals() {
         ("kraft.version", 0, UNSAFE, "Can't downgrade the version of this feature.".into()),
         ("nope", 0, UP, "Feature nope not found.".into()),
         ("nope", 1, UP, "Local controller 1 does not support this feature.".into()),
-        ("share.version", 1, UP, "Local controller 1 does not support this feature.".into()),
+        ("share.version", 1, UP, "Broker 1 only supports versions 0-0".into()),
     ] {
         let (mut controller, _) = serving();
         let (told, log) = update_as(&mut controller, 2, &request(&[(feature, level, direction)]));
@@ -109,9 +103,9 @@ fn all_or_nothing() {
     let check = UpdateFeaturesRequest { validate_only: true, ..both.clone() };
     let (told, log) = update_as(&mut controller, 2, &check);
     assert_eq!((told.error_code, told.error_message, log.len()), (ErrorCode::None, None, 0));
-    let commands = controller.update_features(NOW_MS, 1, 2, &both);
-    bytes.extend(bytes_of(&commands));
-    controller.committed(end_of(&commands));
+    let mut out = Batches::new();
+    controller.update_features(NOW_MS, 2, &both, &mut out);
+    bytes.extend(out.concat());
     let features = &controller.staged.staged().features;
     assert_eq!(features.get("transaction.version"), Some(&1));
     assert_eq!(features.get("group.version"), None, "level 0 is not told");
@@ -142,20 +136,19 @@ fn every_version_says_it_in_its_own_way() {
 fn eligible_leaders_need_their_metadata_version_and_a_setting() {
     let (mut controller, mut bytes) = serving();
     let off = request(&[("eligible.leader.replicas.version", 0, SAFE)]);
-    let commands = controller.update_features(NOW_MS, 1, 2, &off);
-    bytes.extend(bytes_of(&commands));
-    controller.committed(end_of(&commands));
+    let mut out = Batches::new();
+    controller.update_features(NOW_MS, 2, &off, &mut out);
+    bytes.extend(out.concat());
     // The cluster has an older metadata version, and its cluster-level setting was removed.
     let level = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 20 };
     let records = [MetadataRecord::from(level), setting("", None), setting("1", Some("2"))];
     let at = crate::metadata::batches::Stamp {
-        base_offset: end_of(&commands),
+        base_offset: controller.next_offset(),
         epoch: 1,
         now_ms: NOW_MS,
     };
     bytes.extend(crate::metadata::batches::data_batch(at, &records));
-    let (mut controller, commands) = start(&bytes, 2);
-    controller.committed(end_of(&commands));
+    let (mut controller, _) = start(&bytes, 2);
     let on = ("eligible.leader.replicas.version", 1, UP);
     let (told, log) = update_as(&mut controller, 2, &request(&[on]));
     let words = told.error_message.expect("words");

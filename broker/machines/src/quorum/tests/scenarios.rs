@@ -51,7 +51,7 @@ fn a_restarted_leader_never_leads_its_old_epoch() {
     assert_eq!(world.quorum(leader).epoch(), epoch + 1);
 }
 
-/// KAFKA-15489 and KAFKA-10706.
+/// KAFKA-15489.
 #[test]
 fn a_leader_that_is_cut_off_resigns_and_loses_its_uncommitted_records() {
     let (mut world, leader, _) = quorum_of(3);
@@ -66,6 +66,47 @@ fn a_leader_that_is_cut_off_resigns_and_loses_its_uncommitted_records() {
         world.quorum(leader).log().last(),
         world.quorum(world.leader().unwrap()).log().last()
     );
+}
+
+/// KAFKA-10706: the follower's last epoch is one that the leader has never heard of, and the
+/// leader's previous epoch ends beyond the follower's log.
+#[test]
+fn a_follower_forgets_an_epoch_that_the_leader_does_not_have() {
+    let (mut world, first, _) = quorum_of(3);
+    world.isolate(first, 1_000_000);
+    (0..5).for_each(|_| _ = world.append(first));
+    world.kill(first);
+    let is_elected =
+        |it: &World| it.running().find(|it| it.is_leader()).map(|it| it.config().me.id);
+    world.run_until(10_000, "another node leads", |it| is_elected(it).is_some());
+    let second = is_elected(&world).unwrap();
+    world.isolate(second, 1_000_000);
+    world.run(100);
+    let orphan = world.quorum(second).log().last();
+    let third = 6 - first - second;
+    world.cuts.retain(|link, _| ![(first, third), (third, first)].contains(link));
+    world.start(first);
+    world.commit_one();
+    world.cuts.clear();
+    world.run(10_000);
+    assert!(!world.quorum(second).log().has(orphan));
+    assert_eq!(world.quorum(second).log().last(), world.quorum(first).log().last());
+}
+
+/// KAFKA-12181.
+#[test]
+fn the_high_watermark_stays_when_a_voters_fetch_offset_goes_back() {
+    let (mut world, leader, others) = quorum_of(3);
+    world.kill(others[0]);
+    let end_offset = world.quorum(leader).log().end_offset();
+    world.commit_one();
+    let high_watermark = world.quorum(leader).high_watermark();
+    world.damage(others[1], end_offset);
+    world.start(others[1]);
+    world.run_until(5000, "the voter has its records again", |it| {
+        assert!(it.quorum(leader).high_watermark() >= high_watermark);
+        !it.quorum(others[1]).has_lost_records()
+    });
 }
 
 /// KIP-996 and KAFKA-17641.
@@ -170,7 +211,7 @@ fn one_request_cannot_use_up_all_epochs() {
     world.commit_one();
 }
 
-/// KAFKA-17608 and KAFKA-19850.
+/// KAFKA-17608.
 #[test]
 fn a_leader_removes_itself_and_resigns() {
     let (mut world, leader, _) = quorum_of(3);

@@ -107,8 +107,10 @@ pub(super) fn throttle<'a>(
     requester: Requester,
 ) -> Option<(&'a Throttle, i64)> {
     let Requester::Follower(id, _) = requester else { return None };
-    let cluster = cx.shared.cluster.as_ref().filter(|_| !is_in_sync(partition, id))?;
+    if is_in_sync(partition, id) {
+        return None;
+    }
     let (node_id, topic) = (cx.shared.config.node_id, &partition.topic.name);
     let rate = throttle::rate(&cx.world.image, Side::Leader, node_id, topic, partition.index)?;
-    Some((&cluster.leader_throttle, rate))
+    Some((&cx.shared.cluster.leader_throttle, rate))
 }

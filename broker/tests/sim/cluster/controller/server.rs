@@ -238,7 +238,7 @@ impl Voter {
         let mut response = self.decide(controller, &self.parse(&envelope.request_data));
         EnvelopeResponse {
             response_data: Some(response.split_off(frame::SIZE_BYTES)),
-            error_code: ErrorCode::None,
+            ..Default::default()
         }
     }
 }

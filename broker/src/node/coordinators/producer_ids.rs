@@ -3,19 +3,17 @@
 
 use std::ops::Range;
 
-use ringlog_machines::controller::Reply;
-use ringlog_machines::controller::request::{ControlAnswer, ControllerRequest};
 use ringlog_wire::ErrorCode;
 
 use crate::api::ReplyTo;
-use crate::api::outcome::{Respond, error_of};
+use crate::api::outcome::Respond;
+use crate::node::cluster::handle::Control;
 use crate::node::context::Context;
-use crate::node::message::ControllerCaller;
 
 type Waiting = (ReplyTo, Respond<Result<i64, ErrorCode>>);
 
-/// How long a client waits for a cluster's controller to allocate producer ids, in milliseconds.
-/// After that, the client gets a retriable error.
+/// How long a client waits for the controller to allocate producer ids, in milliseconds. After
+/// that, the client gets a retriable error.
 const WAIT_MS_MAX: i64 = 3000;
 
 /// The unused producer ids of one shard.
@@ -45,11 +43,8 @@ impl ProducerIdPool {
         }
     }
 
-    /// Answers the clients that have waited too long. A single node's controller always answers.
+    /// Answers the clients that have waited too long.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        if cx.shared.cluster.is_none() {
-            return;
-        }
         let before_ms = cx.core.steady_ms() - WAIT_MS_MAX;
         for (_, client) in self.waiting.extract_if(.., |(since_ms, _)| *since_ms <= before_ms) {
             cx.respond(client, Err(ErrorCode::CoordinatorLoadInProgress));
@@ -59,25 +54,15 @@ impl ProducerIdPool {
     /// Asks for the next block if this one is used up.
     pub fn refill(&mut self, cx: &mut Context<'_>) {
         if self.block.is_empty() && !std::mem::replace(&mut self.is_refilling, true) {
-            cx.call_controller(ControllerCaller::ProducerIds, ControllerRequest::ProducerIds, 0);
+            cx.shared.cluster.post(Control::WantProducerIds(cx.world.shard));
         }
     }
 
-    /// The controller has answered with a block, or with an error.
-    pub fn refilled(&mut self, cx: &mut Context<'_>, answer: ControlAnswer) {
-        self.is_refilling = false;
-        let block = match answer {
-            Ok(Reply::ProducerIds(block)) => block,
-            other => Err(error_of(other)),
-        };
-        if let Ok(block) = block {
-            self.block = block.first..block.first + block.count;
-        }
+    /// The controller has allocated a block.
+    pub fn refilled(&mut self, cx: &mut Context<'_>, block: Range<i64>) {
+        (self.block, self.is_refilling) = (block, false);
         for (_, client) in std::mem::take(&mut self.waiting) {
-            match block {
-                Ok(_) => self.serve(cx, client),
-                Err(code) => cx.respond(client, Err(code)),
-            }
+            self.serve(cx, client);
         }
     }
 }
