@@ -12,10 +12,12 @@ mod clients;
 mod failover;
 mod harness;
 mod history;
+mod image;
 mod migrate;
 mod replace;
 mod replicas;
 mod sandbox;
+mod saturation;
 mod stalls;
 mod takeover;
 mod tools;
@@ -48,6 +50,10 @@ pub enum Experiment {
     Failover(failover::Arguments),
     /// Time, memory and CPU for creating many partitions, failing over and restarting
     Scale(failover::ScaleArguments),
+    /// Compare the metadata that Apache Kafka's controller and Ringlog's make of the same requests
+    Image,
+    /// Check that busy cores and a busy disk fence no broker and cause no election
+    Saturation(saturation::Arguments),
     /// Kills, pauses, network faults and slow disks under load (needs root, iproute2 and nftables)
     Chaos(chaos::Arguments),
     /// Messages a second and CPU per GB of three Ringlogs and three Apache brokers
@@ -70,6 +76,8 @@ pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
         Experiment::Replace(it) => ("replace", replace::run(place, it, &mut promises)),
         Experiment::Failover(it) => ("failover", failover::run(place, it, &mut promises)),
         Experiment::Scale(it) => ("scale", failover::scale(place, it, &mut promises)),
+        Experiment::Image => ("image", image::run(place, &mut promises)),
+        Experiment::Saturation(it) => ("saturation", saturation::run(place, it, &mut promises)),
         Experiment::Chaos(it) => ("chaos", chaos::run(place, it, &mut promises)),
         Experiment::Bench(it) => ("bench", bench::run(place, it, &mut promises)),
         Experiment::Stalls(it) => ("stalls", stalls::run(place, it, &mut promises)),

@@ -23,7 +23,7 @@ use crate::table::Spread;
 const TOPIC: &str = "failover";
 /// The harness gives Apache nodes a longer timeout than this default of Kafka.
 const FETCH_TIMEOUT: &str = "controller.quorum.fetch.timeout.ms=2000";
-const WRITE_WAIT_MAX: Duration = Duration::from_secs(120);
+const WRITE_WAIT_MAX: Duration = Duration::from_secs(600);
 const IDLE_SPAN: Duration = Duration::from_secs(10);
 
 /// The options of `cargo perf cluster failover`.

@@ -484,6 +484,11 @@ impl Cluster<'_> {
         self.tools.call(class, &format!("--bootstrap-server {address} {arguments}"))
     }
 
+    /// Calls one of [`tools`] with only these arguments.
+    pub fn plain_tool(&mut self, class: &str, arguments: &str) -> Result<String, Failure> {
+        self.tools.call(class, arguments)
+    }
+
     /// Calls one of [`tools`] against the controllers. `command` comes first, as some tools demand.
     pub fn controller_tool(
         &mut self,

@@ -11,8 +11,11 @@ use crate::place::Place;
 pub const CLUSTER: &str = "org.apache.kafka.tools.ClusterTool";
 pub const CONFIGS: &str = "kafka.admin.ConfigCommand";
 pub const DELETE_RECORDS: &str = "org.apache.kafka.tools.DeleteRecordsCommand";
+pub const DUMP_LOG: &str = "org.apache.kafka.tools.DumpLogSegments";
 pub const ELECTION: &str = "org.apache.kafka.tools.LeaderElectionCommand";
 pub const FEATURES: &str = "org.apache.kafka.tools.FeatureCommand";
+/// This one is ours, in `perf/clients/kafka-cli`.
+pub const IMAGE: &str = "MetadataImageDump";
 pub const OFFSETS: &str = "org.apache.kafka.tools.GetOffsetShell";
 pub const QUORUM: &str = "org.apache.kafka.tools.MetadataQuorumCommand";
 pub const REASSIGN: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
