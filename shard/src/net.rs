@@ -3,14 +3,31 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// How long to retry binding a port that is in use, and how often.
+const PREDECESSOR_WAIT_MAX: Duration = Duration::from_millis(500);
+const PREDECESSOR_LOOK: Duration = Duration::from_millis(5);
+
+/// Binds with retries: a killed process keeps its port until the kernel has torn it down.
+pub(crate) fn bind_when_free<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    let until = Instant::now() + PREDECESSOR_WAIT_MAX;
+    loop {
+        match bind() {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
+                std::thread::sleep(PREDECESSOR_LOOK);
+            }
+            done => return done,
+        }
+    }
+}
 
 /// A socket that listens on `to`; port 0 lets the system choose.
 ///
 /// # Errors
 /// The OS error, such as [`io::ErrorKind::AddrInUse`] if the address is taken.
 pub fn listen(to: SocketAddr) -> io::Result<TcpListener> {
-    TcpListener::bind(to)
+    bind_when_free(|| TcpListener::bind(to))
 }
 
 /// A connection to `to`, with every later read and write bounded by `timeout`.

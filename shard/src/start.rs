@@ -9,7 +9,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -27,10 +26,6 @@ use crate::{host_bare, host_glommio};
 
 /// The listen backlog: how many connections may wait to be accepted on each listening socket.
 const LISTEN_BACKLOG: i32 = 1024;
-/// How long to retry binding a port that is in use, and how often.
-const PREDECESSOR_WAIT_MAX: Duration = Duration::from_millis(500);
-const PREDECESSOR_LOOK: Duration = Duration::from_millis(5);
-
 /// Why the shards did not start.
 #[derive(Debug)]
 pub enum StartError {
@@ -272,21 +267,8 @@ fn bound(addr: SocketAddr, shared: bool) -> io::Result<Socket> {
     }
     // Accepted connections inherit this.
     socket.set_tcp_nodelay(true)?;
-    bind_when_free(&socket, addr)?;
+    crate::net::bind_when_free(|| socket.bind(&addr.into()))?;
     Ok(socket)
-}
-
-/// Binds with retries: a killed process keeps its port until the kernel has torn down its ring.
-fn bind_when_free(socket: &Socket, addr: SocketAddr) -> io::Result<()> {
-    let until = Instant::now() + PREDECESSOR_WAIT_MAX;
-    loop {
-        match socket.bind(&addr.into()) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
-                std::thread::sleep(PREDECESSOR_LOOK);
-            }
-            done => return done,
-        }
-    }
 }
 
 fn shard_thread<S: Service>(
