@@ -75,7 +75,11 @@ impl ProcessStatus {
     /// Why this node's controller has stopped, if it is the only voter. Only a restart brings an
     /// active controller back then.
     pub fn final_failure(&self) -> Option<&str> {
-        self.controller.as_ref().filter(|it| it.has_failed && it.voters <= 1)?.problem.as_deref()
+        self.controller
+            .as_ref()
+            .filter(|it| it.has_failed && it.is_voter && it.voters == 1)?
+            .problem
+            .as_deref()
     }
 }
 

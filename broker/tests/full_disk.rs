@@ -205,6 +205,31 @@ fn a_broker_that_is_killed_on_a_full_disk_starts_on_it() {
 }
 
 #[test]
+fn metadata_changes_go_on_when_a_disk_without_any_reserve_has_space_again() {
+    let Some((mount, broker)) = start("metadata", 64) else { return };
+    let (mut client, filler) = (broker.client(), mount.at.join("filler"));
+    client.create("t", 1);
+    // Each of these changes needs a new block of the disk.
+    let change = |client: &mut Client, number: usize| {
+        let replicas =
+            format!("leader.replication.throttled.replicas={}0:{number}", "0:0,".repeat(2000));
+        crate::configs::set(client, crate::compaction::TOPIC, "t", &[&replicas]);
+    };
+    std::thread::scope(|scope| {
+        let (is_told, mut other) =
+            (|| !broker.lines_with("cannot be written: retrying").is_empty(), broker.client());
+        let changes = scope.spawn(move || (1..).find(|at| (change(&mut other, *at), is_told()).1));
+        eventually("the end of the reserve", || {
+            fill_up(&filler);
+            is_told().then_some(())
+        });
+        fs::remove_file(&filler).unwrap();
+        changes.join().unwrap();
+    });
+    client.create("afterwards", 1);
+}
+
+#[test]
 fn retention_frees_a_full_disk_without_its_usual_delays() {
     let Some((_mount, broker)) = start("retention", 64) else { return };
     let mut client = broker.client();

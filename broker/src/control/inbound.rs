@@ -26,9 +26,9 @@ const ALL_INPUT_BYTES_MAX: usize = 128 << 20;
 const INPUT_BYTES_GRANTED: usize = 4096;
 
 /// When all connections together have this many unsent bytes, large responses are not sent.
-const ALL_OUTPUT_BYTES_MAX: usize = 256 << 20;
+pub const ALL_OUTPUT_BYTES_MAX: usize = 256 << 20;
 /// A response of up to this many bytes is always sent.
-const OUTPUT_BYTES_GRANTED: usize = 16 << 10;
+pub const OUTPUT_BYTES_GRANTED: usize = 16 << 10;
 
 struct Connection {
     peer: IpAddr,

@@ -39,6 +39,10 @@ const DERIVED: [&str; 8] = [
     ".tmp",
     ".deleted",
 ];
+/// The advice for a controller that cannot trust its own files.
+pub const START_EMPTY: &str = "If a majority of the other controllers is healthy, move the data \
+    directory aside and start this node with an empty one. Keep the old directory, because \
+    partitions with a single replica exist only there.";
 const DAMAGED_SUFFIX: &str = ".damaged";
 const BOOTSTRAP_ID: SnapshotId = SnapshotId { end_offset: 0, epoch: 0 };
 
@@ -97,19 +101,24 @@ impl Loaded {
             initial: bootstrap::feature_levels().collect(),
             repairs: Repairs { entries, ..Repairs::default() },
         };
-        if loaded.repairs.entries.iter().any(|entry| entry.name == FLUSHED_FILE) {
+        // Only Apache Kafka and older single nodes write indexes, and neither maintains the mark.
+        let has = |end| loaded.repairs.entries.iter().any(|entry| entry.name.ends_with(end));
+        if has(FLUSHED_FILE) && !has(".index") {
             loaded.stored.flushed = recovery::parse_flushed(&read_file(data, FLUSHED_FILE)?);
         }
         loaded.read_bootstrap(data)?;
         loaded.read_snapshots(data)?;
         loaded.read_segments(data)?;
         let Loaded { stored, repairs, .. } = &mut loaded;
-        if stored.flushed.is_none() && !repairs.damaged.is_empty() {
+        let is_covered = |name: &&String| {
+            SnapshotId::parse(name).is_some_and(|id| id.end_offset <= stored.log.end_offset())
+        };
+        if let Some(name) = repairs.damaged.iter().find(|name| !is_covered(name))
+            && stored.flushed.is_none()
+        {
             return Err(format!(
-                "{METADATA_DIR}/{} is damaged. If a majority of the other controllers is healthy, \
-                 start this node with an empty data directory. Otherwise restore the file from a \
-                 backup. Nothing was touched",
-                repairs.damaged[0]
+                "{METADATA_DIR}/{name} is damaged. {START_EMPTY} Otherwise restore the file from a \
+                 backup. Nothing was touched"
             ));
         }
         (repairs.flushed, repairs.last) = (stored.flushed, Some(stored.log.last()));
@@ -189,7 +198,8 @@ impl Loaded {
         let start = self.image.applied;
         let first =
             segments.partition_point(|(base, _)| *base <= start.offset + 1).saturating_sub(1);
-        let mut scan = Scan::new(start, self.stored.election.map(|it| it.epoch));
+        let mut scan =
+            Scan::new(start, self.stored.election.map(|it| it.epoch), self.stored.flushed);
         for at in first..segments.len() {
             let name = |(base, _): &(i64, u64)| format!("{base:020}.log");
             let bytes = read_file(data, &name(&segments[at]))?;
@@ -217,7 +227,9 @@ impl Loaded {
         if self.stored.flushed.is_none() && flushed_end > Some(scan.log.end_offset()) {
             self.repairs.damaged.push(format!("{:020}.log", segments.last().map_or(0, |it| it.0)));
         }
-        self.repairs.restart_at = (!scan.reaches_snapshot()).then_some(start.offset + 1);
+        let can_continue =
+            scan.reaches_snapshot() || segments.last() == Some(&(start.offset + 1, 0));
+        self.repairs.restart_at = (!can_continue).then_some(start.offset + 1);
         (self.repairs.segments, self.stored.log) = (segments, scan.log);
         Ok(())
     }
@@ -245,8 +257,52 @@ impl Repairs {
             let metadata = PartitionMetadata { topic_id: METADATA_TOPIC_ID.to_string() };
             data.replace(path(PARTITION_METADATA), metadata.render().as_bytes())?;
         }
+        self.remove_unusable(data)?;
+        self.flush_segments(data)?;
+        data.sync_dir(METADATA_DIR)?;
+        let (last, number) =
+            (self.last.unwrap_or(Position::START), |name| config.defaults.number(name));
+        let snapshot_settings = SnapshotSettings {
+            bytes_between: number("metadata.log.max.record.bytes.between.snapshots") as u64,
+            interval_ms: number("metadata.log.max.snapshot.interval.ms"),
+            retention_bytes: number("metadata.max.retention.bytes"),
+            retention_ms: number("metadata.max.retention.ms"),
+        };
+        let mut store = Store {
+            data: data.clone(),
+            space: Arc::clone(space),
+            segments: self.segments,
+            end_offset: last.offset + 1,
+            rolling: Rolling {
+                bytes_max: number("metadata.log.segment.bytes") as u64,
+                age_ms_max: number("metadata.log.segment.ms"),
+                since_ms: None,
+                is_due: false,
+            },
+            marked_epoch: self.flushed.map(|it| it.epoch),
+            open_segment: None,
+            open_mark: None,
+            unfinished: None,
+            snapshots: SnapshotSchedule::new(snapshot_settings, self.snapshots),
+            failed_ms: None,
+        };
+        store.snapshots.appended(self.bytes_since_snapshot);
+        if let Some(offset) = self.restart_at {
+            store.remove_segments_above(-1)?;
+            store.add_segment(offset)?;
+        }
+        Ok(store)
+    }
+
+    /// Keeps a copy of each damaged file, and removes the files that the controller will not use.
+    fn remove_unusable(&self, data: &DataDir) -> io::Result<()> {
         if let Some(flushed) = self.flushed.filter(|_| !self.damaged.is_empty()) {
             data.replace(path(FLUSHED_FILE), &recovery::render_flushed(flushed))?;
+        }
+        if self.flushed.is_none() && data.exists(path(FLUSHED_FILE))? {
+            // The mark has to go before the indexes, which show that it is out of date.
+            data.remove(path(FLUSHED_FILE))?;
+            data.sync_dir(METADATA_DIR)?;
         }
         for name in &self.damaged {
             let copy = format!("{name}{DAMAGED_SUFFIX}");
@@ -271,40 +327,7 @@ impl Repairs {
                 }
             }
         }
-        self.flush_segments(data)?;
-        data.sync_dir(METADATA_DIR)?;
-        let (last, number) =
-            (self.last.unwrap_or(Position::START), |name| config.defaults.number(name));
-        let snapshot_settings = SnapshotSettings {
-            bytes_between: number("metadata.log.max.record.bytes.between.snapshots") as u64,
-            interval_ms: number("metadata.log.max.snapshot.interval.ms"),
-            retention_bytes: number("metadata.max.retention.bytes"),
-            retention_ms: number("metadata.max.retention.ms"),
-        };
-        let mut store = Store {
-            data: data.clone(),
-            space: Arc::clone(space),
-            segments: self.segments,
-            end_offset: last.offset + 1,
-            rolling: Rolling {
-                bytes_max: number("metadata.log.segment.bytes") as u64,
-                age_ms_max: number("metadata.log.segment.ms"),
-                since_ms: None,
-                is_due: false,
-            },
-            has_mark: self.flushed.is_some(),
-            open_segment: None,
-            open_mark: None,
-            unfinished: None,
-            snapshots: SnapshotSchedule::new(snapshot_settings, self.snapshots),
-            failed_ms: None,
-        };
-        store.snapshots.appended(self.bytes_since_snapshot);
-        if let Some(offset) = self.restart_at {
-            store.remove_segments_above(-1)?;
-            store.add_segment(offset)?;
-        }
-        Ok(store)
+        Ok(())
     }
 
     /// Cuts each segment after its last intact batch, and makes the end of the log durable.

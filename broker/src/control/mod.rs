@@ -1,9 +1,9 @@
 //! The controller thread. A single node has one too, as the only voter of its quorum.
 //!
-//! The thread has its own io_uring and its own listener, and runs a [`ControllerNode`]. The broker
-//! of the same process speaks Kafka's protocol with it, like any other broker. So a large decision
-//! of the controller never delays the broker's heartbeats, and the broker's side of the protocol is
-//! the same for Ringlog's controllers and for Apache Kafka's.
+//! The thread has its own io_uring, and in a cluster its own listener. It runs a
+//! [`ControllerNode`]. The broker of the same process speaks Kafka's protocol with it, like any
+//! other broker. So a large decision of the controller never delays the broker's heartbeats, and
+//! the broker's side of the protocol is the same for Ringlog's controllers and for Apache Kafka's.
 //!
 //! | file | what it does |
 //! |--|--|
@@ -71,16 +71,6 @@ enum Stop {
     HandingOver { until_ms: i64 },
 }
 
-/// What the quorum's writes are doing.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Writing {
-    No,
-    /// The helper thread carries them out.
-    Running,
-    /// They have found no file descriptor, and are resumed at the next tick.
-    Interrupted,
-}
-
 /// The state of the controller thread.
 pub struct ControllerThread {
     node: ControllerNode,
@@ -93,7 +83,9 @@ pub struct ControllerThread {
     probes: Probes,
     /// Whether the process has no broker, and so has nothing to do after a failure.
     is_alone: bool,
-    writing: Writing,
+    is_writing: bool,
+    /// Why the last write was interrupted. It is resumed at the next tick.
+    interruption: Option<String>,
     is_snapshotting: bool,
     /// The epoch, the leader and the voters' ids that were last logged.
     logged: (i32, Option<i32>, Vec<i32>),
@@ -129,7 +121,8 @@ impl ControllerThread {
             requests: Requests::default(),
             probes: Probes::default(),
             is_alone,
-            writing: Writing::No,
+            is_writing: false,
+            interruption: None,
             is_snapshotting: false,
             logged: Default::default(),
             was_active: false,
@@ -168,11 +161,11 @@ impl ControllerThread {
 
     fn write(&mut self, core: &mut ControllerCore, is_tick: bool) {
         let work = self.node.quorum.take_disk_work();
-        if work.is_none() && !(is_tick && self.writing == Writing::Interrupted) {
+        if work.is_none() && !(is_tick && self.interruption.is_some() && !self.is_writing) {
             return;
         }
         let store = Arc::clone(&self.store);
-        self.writing = Writing::Running;
+        self.is_writing = true;
         core.blocking(Box::new(move || {
             let mut store = store.lock().expect("jobs do not panic");
             ControllerMessage::Written(match work {
@@ -183,12 +176,23 @@ impl ControllerThread {
     }
 
     fn written(&mut self, core: &mut ControllerCore, result: io::Result<()>) {
-        self.writing = Writing::No;
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        self.is_writing = false;
+        let was_interrupted = self.interruption.take().is_some();
+        // A voter with a full disk leaves the work to the others, if there are any.
+        let waits_for_space = |error: &io::Error| {
+            matches!(error.kind(), StorageFull | QuotaExceeded) && self.node.quorum.is_only_voter()
+        };
         match result {
             Ok(()) => self.node.quorum.disk_done(core.steady_ms()),
-            Err(error) if is_out_of_descriptors(&error) => {
-                tracing::warn!(%error, "the metadata log cannot be written: retrying");
-                self.writing = Writing::Interrupted;
+            Err(error) if is_out_of_descriptors(&error) || waits_for_space(&error) => {
+                if !was_interrupted {
+                    tracing::warn!(%error, "the metadata log cannot be written: retrying");
+                }
+                self.interruption = Some(format!(
+                    "This controller cannot write its metadata log: {error}. It goes on by itself \
+                     when you have removed the cause."
+                ));
             }
             Err(error) => self.fail(core, format!("its metadata log cannot be written: {error}")),
         }
@@ -272,11 +276,13 @@ impl ControllerThread {
         });
         let voteless = (!quorum.is_voter() && quorum.has_live_leader()).then(|| {
             "This controller is not a voter. That is normal for some seconds after its first \
-             start. If it was removed, stop it, or let it join again with an empty data directory."
+             start. If another running node has its id, stop this one. If it was removed, stop it, \
+             or let it join again with an empty data directory."
                 .to_string()
         });
         self.failure
             .clone()
+            .or_else(|| self.interruption.clone())
             .or(lost)
             .or(leaderless)
             .or_else(|| self.peers.refusal.clone())
@@ -334,7 +340,7 @@ impl ControllerThread {
             }
             Stop::HandingOver { until_ms } => {
                 let is_told = now_ms >= until_ms || !self.node.quorum.is_handing_over();
-                if is_told && self.writing != Writing::Running && !self.is_snapshotting {
+                if is_told && !self.is_writing && !self.is_snapshotting {
                     core.stop();
                 }
                 Some(until_ms)

@@ -10,7 +10,7 @@ use ringlog_wire::{ErrorCode, frame};
 use rustc_hash::FxHashMap;
 
 use super::ControllerCore;
-use super::inbound::{Frame, Inbound, Parsed};
+use super::inbound::{ALL_OUTPUT_BYTES_MAX, Frame, Inbound, OUTPUT_BYTES_GRANTED, Parsed};
 use super::probes::Probes;
 use crate::api::controller::{Answer, Call};
 use crate::api::table::{self, ControllerHandler, Forwarding, ListenerKind, Row};
@@ -31,6 +31,15 @@ enum Waiting {
     Commit(Position, Vec<u8>),
     /// This fetch is answered when there is news, or at this time.
     Fetch(ReplyTo, Box<FetchRequest>, i64),
+}
+
+impl Waiting {
+    fn response_bytes(&self) -> usize {
+        match self {
+            Waiting::Ready(response) | Waiting::Commit(_, response) => response.len(),
+            Waiting::Fetch(..) => 0,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -78,7 +87,14 @@ impl Requests {
                     }
                 })
             });
+            let held = || self.waiting.values().map(Waiting::response_bytes).sum::<usize>();
             match waiting {
+                Ok(it)
+                    if it.response_bytes() > OUTPUT_BYTES_GRANTED
+                        && held() > ALL_OUTPUT_BYTES_MAX =>
+                {
+                    self.inbound.refuse(core, frame.conn, &"too many responses wait for the disk");
+                }
                 Ok(waiting) => drop(self.waiting.insert(frame.conn, waiting)),
                 Err(why) => self.inbound.refuse(core, frame.conn, &why),
             }
@@ -101,7 +117,9 @@ impl Requests {
                 },
                 Waiting::Fetch(to, request, until_ms) => {
                     let may_wait = core.steady_ms() < *until_ms;
-                    let Some(response) = node.quorum.answer_fetch(request, may_wait) else {
+                    let Some(response) =
+                        node.quorum.answer_fetch(core.steady_ms(), request, may_wait)
+                    else {
                         return true;
                     };
                     self.inbound.respond(core, *conn, &to.answer(&response).bytes);

@@ -4,8 +4,8 @@
 //! Only segments, snapshots and `quorum-state` are written. Apache Kafka rebuilds the indexes and
 //! the leader epochs of this log at each start.
 //!
-//! Invariant: a step that fails because the process has no file descriptor left has flushed nothing,
-//! and can be repeated. After any other error the files must not be written again.
+//! Invariant: a step that fails for lack of file descriptors or of space can be repeated. After any
+//! other error the files must not be written again. A failed flush is always such another error.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,7 +18,7 @@ use ringlog_machines::metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedu
 use ringlog_machines::metadata::{Image, Position};
 use ringlog_machines::quorum::recovery::{FLUSHED_FILE, render_flushed};
 use ringlog_machines::quorum::{DiskOp, DiskWork, Election};
-use ringlog_shard::fs::{DataDir, File, OpenMode};
+use ringlog_shard::fs::{DataDir, File, OpenMode, is_out_of_descriptors};
 use ringlog_storage::checkpoint::QuorumState;
 use ringlog_storage::checkpoint::quorum::QUORUM_STATE;
 use ringlog_wire::Uuid;
@@ -61,8 +61,8 @@ pub struct Store {
     /// The offset after the last record in the segments.
     pub(super) end_offset: i64,
     pub(super) rolling: Rolling,
-    /// Whether the file with the mark of what was flushed is intact.
-    pub(super) has_mark: bool,
+    /// The epoch in the mark of what was flushed, if that file is intact.
+    pub(super) marked_epoch: Option<i32>,
     /// The last segment and the mark. They stay open, so that appends need no new file descriptor.
     pub(super) open_segment: Option<File>,
     pub(super) open_mark: Option<File>,
@@ -77,7 +77,8 @@ impl Store {
     /// Carries out the quorum's writes, and flushes them.
     ///
     /// # Errors
-    /// The OS error. If it is a lack of file descriptors, call [`Store::resume`] later.
+    /// The OS error. If it is a lack of file descriptors or of space, you may call
+    /// [`Store::resume`] later.
     pub fn write(&mut self, work: DiskWork) -> io::Result<()> {
         self.unfinished = Some((work.ops.into(), work.flushed));
         self.resume()
@@ -107,8 +108,7 @@ impl Store {
             DiskOp::Append(_) => return self.append(ops),
             DiskOp::Store(election) => self.replace(QUORUM_STATE, &render(*election))?,
             DiskOp::Truncate { last, flushed } => {
-                self.open_mark = None;
-                self.replace(FLUSHED_FILE, &render_flushed(*flushed))?;
+                self.replace_mark(*flushed)?;
                 self.truncate(last.offset + 1)?;
             }
             DiskOp::Install(id, bytes) => self.install(*id, bytes)?,
@@ -116,15 +116,21 @@ impl Store {
         Ok(1)
     }
 
-    /// Updates the mark of what was flushed. Only its first version has to be durable, because a
-    /// mark that lags behind is still true.
+    /// Updates the mark of what was flushed. Only a change of its epoch has to be durable, because
+    /// a mark that lags behind within an epoch is still true.
     fn note_flushed(&mut self, flushed: Position) -> io::Result<()> {
-        let mark = render_flushed(flushed);
-        if !self.has_mark {
-            self.replace(FLUSHED_FILE, &mark)?;
-            self.has_mark = true;
+        if self.marked_epoch != Some(flushed.epoch) {
+            self.replace_mark(flushed)?;
         }
-        open(&self.data, &mut self.open_mark, path(FLUSHED_FILE))?.write_at(0, &mark)
+        let file = open(&self.data, &mut self.open_mark, path(FLUSHED_FILE))?;
+        self.space.with_reserve(|| file.write_at(0, &render_flushed(flushed)))
+    }
+
+    fn replace_mark(&mut self, flushed: Position) -> io::Result<()> {
+        (self.open_mark, self.marked_epoch) = (None, None);
+        self.replace(FLUSHED_FILE, &render_flushed(flushed))?;
+        self.marked_epoch = Some(flushed.epoch);
+        Ok(())
     }
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
@@ -155,7 +161,7 @@ impl Store {
         let file = open(&self.data, &mut self.open_segment, segment_path(base_offset))?;
         self.space.with_reserve(|| file.write_at(size, &bytes))?;
         if !Bug::PublishEarly.is_planted() {
-            file.sync_data()?;
+            file.sync_data().map_err(io::Error::other)?;
         }
         (self.last().1, self.end_offset) = (size + bytes.len() as u64, end_offset);
         self.snapshots.appended(bytes.len() as u64);
@@ -164,10 +170,13 @@ impl Store {
 
     pub(super) fn add_segment(&mut self, base_offset: i64) -> io::Result<()> {
         // If this fails halfway, no batch may go behind `base_offset` in the previous segment.
-        self.rolling.is_due = true;
+        (self.rolling.is_due, self.open_segment) = (true, None);
         let create = || self.data.open_buffered(segment_path(base_offset), OpenMode::Create);
         let file = self.space.with_reserve(create)?;
-        self.data.sync_dir(METADATA_DIR)?;
+        if let Err(error) = self.data.sync_dir(METADATA_DIR) {
+            // The next attempt must create the file anew, and may choose another offset.
+            return self.data.remove(segment_path(base_offset)).and(Err(error));
+        }
         self.segments.push((base_offset, 0));
         self.open_segment = Some(file);
         (self.end_offset, self.rolling.since_ms, self.rolling.is_due) = (base_offset, None, false);
@@ -202,7 +211,8 @@ impl Store {
         }
         self.data.truncate(&file, size as u64)?;
         (self.last().1, self.end_offset) = (size as u64, end_offset);
-        self.data.sync_file(&file)
+        let flush_failed = |it| if is_out_of_descriptors(&it) { it } else { io::Error::other(it) };
+        self.data.sync_file(&file).map_err(flush_failed)
     }
 
     fn install(&mut self, id: SnapshotId, bytes: &[u8]) -> io::Result<()> {

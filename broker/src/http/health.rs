@@ -312,7 +312,13 @@ mod tests {
     fn a_failed_controller_makes_a_node_unready_only_if_no_other_voter_can_lead() {
         for voters in [1, 3] {
             let problem = Some("The controller has stopped.".to_string());
-            let own = ControllerStatus { has_failed: true, voters, problem, ..Default::default() };
+            let own = ControllerStatus {
+                has_failed: true,
+                is_voter: true,
+                voters,
+                problem,
+                ..Default::default()
+            };
             let status = ProcessStatus { controller: Some(own), ..ProcessStatus::default() };
             let survey = Survey { shards: 1, snapshots: vec![shard(0)], status, was_ready: true };
             assert!(health(&survey).line().contains("The controller has stopped."));

@@ -21,7 +21,7 @@ use crate::clocks::Clocks;
 use crate::config::Config;
 use crate::config::cluster::ControllerConfig;
 use crate::control::founding::FoundingThread;
-use crate::control::load::Loaded;
+use crate::control::load::{Loaded, START_EMPTY};
 use crate::control::{ControllerMessage, ControllerThread};
 use crate::node::{BrokerMessage, OwnController, random_uuid};
 
@@ -214,9 +214,12 @@ pub(super) fn load(
     let quorum = Quorum::new(0, quorum_config(config, controller, root), loaded.stored.clone(), 0);
     let is_empty = loaded.stored.log.last().offset < 0 && !quorum.has_lost_records();
     let has_vanished = contents.has_own_log && loaded.repairs.is_empty();
-    if config.is_single_node()
-        && (has_vanished || is_empty && !contents.found.partitions.is_empty())
-    {
+    // `kafka-storage format` prepares the same files for a broker and for any static voter.
+    let is_meant_alone = quorum.is_dynamic()
+        || root.quorum_state.is_some()
+        || config.defaults.set.contains_key("process.roles");
+    let may_be_empty = is_meant_alone && contents.found.partitions.is_empty();
+    if config.is_single_node() && (has_vanished || is_empty && !may_be_empty) {
         return Err(format!(
             "{METADATA_DIR} is missing or has no records. If this is a broker of a cluster, start \
              it with --join. Otherwise restore a backup. Nothing was touched"
@@ -225,8 +228,7 @@ pub(super) fn load(
     if has_vanished || loaded.stored.has_lost_votes() && !quorum.is_only_voter() {
         return Err(format!(
             "{METADATA_DIR}/quorum-state is missing or damaged, so this controller could vote \
-             twice. If a majority of the other controllers is healthy, start this node with an \
-             empty data directory. Nothing was touched"
+             twice. {START_EMPTY} Nothing was touched"
         ));
     }
     let is_alone =
@@ -235,10 +237,10 @@ pub(super) fn load(
         let damaged = loaded.repairs.damaged.first().map(|name| format!(" ({name} is damaged)"));
         let damaged = damaged.unwrap_or_default();
         return Err(format!(
-            "{METADATA_DIR} lacks records that were flushed{damaged}, and names no other voter to fetch \
-             them from. If the cluster has other voters, list them in --voters and start with an \
-             empty data directory. Otherwise restore a backup, or give the records up with \
-             `ringlog force-quorum`. Nothing was touched"
+            "{METADATA_DIR} lacks records that were flushed{damaged}, and names no other voter to \
+             fetch them from. List the other voters in --voters, if there are any. {START_EMPTY} \
+             Otherwise restore a backup. As a last resort, `ringlog force-quorum` gives the \
+             records up, and with them the topics that they have created. Nothing was touched"
         ));
     }
     if config.is_single_node() {
@@ -340,8 +342,9 @@ pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> Resul
     if !is_confirmed {
         return Ok(format!(
             "{end}\nNothing was changed. With --yes, this node becomes the only voter. Changes of \
-             the metadata that it has missed are then lost, and the other voters must never start \
-             again on their old data directories.\n"
+             the metadata that it has missed are then lost. The brokers no longer serve the topics \
+             and moved replicas of those changes, and rename their directories to `…-stray`. The \
+             other voters must never start again on their old data directories.\n"
         ));
     }
     run_steps(&data, &controller_steps).map_err(in_dir(&config))?;

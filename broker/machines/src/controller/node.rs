@@ -267,7 +267,10 @@ impl ControllerNode {
             (Some(image.cluster_id.to_string()), vec![quorum.own_listener()]);
         let (voter_id, voter_directory_id) = (own.id, own.directory);
         let listed = quorum.voters().iter().find(|it| it.is(own.key()));
-        if quorum.is_dynamic() && self.joins_voters && !quorum.is_or_was_voter() {
+        // A node whose id belongs to a running broker is about to exit, and would be a dead voter.
+        let is_id_taken = (image.brokers.get(&own.id))
+            .is_some_and(|it| !it.fenced && it.incarnation != self.node.incarnation);
+        if quorum.is_dynamic() && self.joins_voters && !quorum.is_or_was_voter() && !is_id_taken {
             let (timeout_ms, ack_when_committed) = (quorum.config().fetch_timeout_ms as i32, true);
             return Some(OwnRequest::Join(AddRaftVoterRequest {
                 cluster_id,

@@ -125,6 +125,7 @@ pub struct PartitionImage {
     pub last_known_elr: Vec<i32>,
 }
 
+#[cfg(test)]
 impl PartitionImage {
     /// A partition whose only replica leads it.
     pub fn single(leader: i32, leader_epoch: i32) -> PartitionImage {

@@ -97,6 +97,8 @@ impl Quorum {
 
     pub(super) fn begin_campaign(&mut self, now_ms: i64) {
         self.following.doubt();
+        let has_failed = matches!(self.role, Role::Candidate { .. });
+        self.uses_configured_addresses = has_failed && !self.uses_configured_addresses;
         if self.may_campaign() {
             return self.ask_for_votes(now_ms, true);
         }

@@ -12,7 +12,7 @@ use crate::metadata::Position;
 use crate::metadata::batches::BATCH_BYTES_MAX;
 use crate::metadata::download::{Download, Progress};
 use crate::metadata::names::{METADATA_TOPIC, METADATA_TOPIC_ID};
-use crate::metadata::snapshot::{self, SnapshotId};
+use crate::metadata::snapshot::{self, SnapshotError, SnapshotId};
 use crate::planted::Bug;
 
 /// The pause after a fetch that did not reach the leader.
@@ -287,8 +287,17 @@ impl Quorum {
             }
             Progress::Whole(id, bytes) => (id, bytes),
         };
-        let image = snapshot::decode(&self.config.cluster_id, id, &bytes)
-            .map_err(|error| format!("the leader's snapshot cannot be used: {error}"))?;
+        let image = match snapshot::decode(&self.config.cluster_id, id, &bytes) {
+            Ok(image) => image,
+            Err(SnapshotError::Records(error)) => {
+                return Err(format!("the leader's snapshot cannot be used: {error}"));
+            }
+            // The leader's file is damaged. A later snapshot or another leader will do.
+            Err(_) => {
+                self.following.not_before_ms = now_ms + self.config.fetch_timeout_ms / 2;
+                return Ok(());
+            }
+        };
         self.heard_from_leader(now_ms, leader);
         self.log = MemoryLog::after(image.applied);
         self.voters.reset(image.applied.offset, image.quorum.voters.clone());

@@ -174,12 +174,29 @@ impl Quorum {
         // Before v18 a replica does not say which high watermark it knows.
         let known = asked.high_watermark.min(self.reported_high_watermark());
         request.topics[0].partitions[0].high_watermark = known;
-        let id = request.replica_id.max(request.replica_state.replica_id);
+        let id = fetcher_of(request);
         if id >= 0 && self.check_epoch(asked.current_leader_epoch).is_ok() {
             let matches = self.log.has(last_fetched(&asked)) || Bug::CountDiverged.is_planted();
             let key = ReplicaKey { id, directory: asked.replica_directory_id };
-            self.note_progress(now_ms, key, if matches { asked.fetch_offset } else { -1 });
+            if !self.is_duplicate(now_ms, request, &asked) {
+                self.note_progress(now_ms, key, if matches { asked.fetch_offset } else { -1 });
+            }
         }
+    }
+
+    /// Whether a fetch comes from an empty node that has the id of a running static voter. That
+    /// node would take itself for the voter as soon as it had a record, so it gets none.
+    fn is_duplicate(&self, now_ms: i64, request: &FetchRequest, asked: &FetchPartition) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let (id, since_ms) =
+            (fetcher_of(request), now_ms - TIMEOUTS_UNTIL_REPLACED * self.config.fetch_timeout_ms);
+        let is_rival = |(key, it): (&ReplicaKey, &Progress)| {
+            key.id == id && key.directory != asked.replica_directory_id && it.fetched_ms >= since_ms
+        };
+        asked.fetch_offset == 0
+            && !self.is_dynamic()
+            && self.voters().iter().any(|voter| voter.id == id)
+            && (id == self.config.me.id || leader.replicas.iter().any(is_rival))
     }
 
     fn note_progress(&mut self, now_ms: i64, key: ReplicaKey, end_offset: i64) {
@@ -203,7 +220,12 @@ impl Quorum {
 
     /// The response to a Fetch request. Returns `None` if the request `may_wait` and there is
     /// nothing new to tell.
-    pub fn answer_fetch(&self, request: &FetchRequest, may_wait: bool) -> Option<FetchResponse> {
+    pub fn answer_fetch(
+        &self,
+        now_ms: i64,
+        request: &FetchRequest,
+        may_wait: bool,
+    ) -> Option<FetchResponse> {
         let asked = match self.asked_partition(request) {
             Ok(asked) => asked,
             Err(error_code) => return Some(FetchResponse { error_code, ..Default::default() }),
@@ -219,6 +241,8 @@ impl Quorum {
         let is_before_start = last.offset < start.offset || last.epoch < start.epoch;
         if let Err(code) = self.check_epoch(asked.current_leader_epoch) {
             data.error_code = code;
+        } else if self.is_duplicate(now_ms, request, asked) {
+            data.error_code = ErrorCode::DuplicateVoter;
         } else if self.log.has(last) {
             let has_news = last != self.log.last() || asked.high_watermark < data.high_watermark;
             if may_wait && !has_news {
@@ -407,6 +431,10 @@ impl Quorum {
         }
         Ok(voters)
     }
+}
+
+fn fetcher_of(request: &FetchRequest) -> i32 {
+    request.replica_id.max(request.replica_state.replica_id)
 }
 
 fn last_fetched(asked: &FetchPartition) -> Position {

@@ -64,6 +64,7 @@ pub struct QuorumConfig {
     /// Where to look for the leader, in addition to the addresses of the voters.
     pub bootstrap: Vec<HostPort>,
     /// The configured voters, without directory ids. They count only under `kraft.version` 0.
+    /// Otherwise only their addresses are used, if those in the log do not answer.
     pub static_voters: Vec<Voter>,
     /// `controller.quorum.fetch.timeout.ms`: how long a follower waits for its leader.
     pub fetch_timeout_ms: i64,
@@ -125,6 +126,9 @@ pub struct Quorum {
     /// reached it again.
     lost_until: Option<Position>,
     is_stopping: bool,
+    /// Whether this campaign, or the leadership that it has won, uses the configured addresses. The
+    /// log's addresses cannot be updated without a leader, so failed campaigns try both in turn.
+    uses_configured_addresses: bool,
     disk: disk::DiskQueue,
     following: follower::Following,
     random: fastrand::Rng,
@@ -154,6 +158,7 @@ impl Quorum {
             lost_until: flushed
                 .filter(|it| rank(*it) > rank(last) && !Bug::ForgetLostRecords.is_planted()),
             is_stopping: false,
+            uses_configured_addresses: false,
             disk: disk::DiskQueue::new(last),
             following: follower::Following::default(),
             random: fastrand::Rng::with_seed(seed),
@@ -315,7 +320,10 @@ impl Quorum {
         if id == self.config.me.id {
             return Some(self.config.address.clone());
         }
-        let endpoints = &self.voters().iter().find(|voter| voter.id == id)?.endpoints;
+        let logged = self.voters().iter().find(|voter| voter.id == id)?;
+        let configured = self.config.static_voters.iter().find(|voter| voter.id == id);
+        let is_used = self.uses_configured_addresses && !matches!(self.role, Role::Follower);
+        let endpoints = &configured.filter(|_| is_used).unwrap_or(logged).endpoints;
         let named = endpoints.iter().find(|(name, ..)| *name == self.config.listener);
         named.or(endpoints.first()).map(|(_, host, port)| (host.clone(), *port))
     }

@@ -34,15 +34,18 @@ pub struct Scan {
     previous: Option<Position>,
     /// The epoch in `quorum-state`. No batch can have a higher one.
     epoch_max: i32,
+    /// The mark of what was flushed. No batch up to its offset can have a higher epoch.
+    flushed: Position,
 }
 
 impl Scan {
     /// Starts after the snapshot whose last record is at `start`.
-    pub fn new(start: Position, epoch_max: Option<i32>) -> Scan {
+    pub fn new(start: Position, epoch_max: Option<i32>, flushed: Option<Position>) -> Scan {
         Scan {
             log: MemoryLog::after(start),
             previous: None,
             epoch_max: epoch_max.unwrap_or(i32::MAX),
+            flushed: flushed.unwrap_or(Position::START),
         }
     }
 
@@ -55,6 +58,7 @@ impl Scan {
         while let Ok(entry) = Entry::parse(&bytes[intact..])
             && entry.follows(previous)
             && entry.last.epoch <= self.epoch_max
+            && (entry.last.offset > self.flushed.offset || entry.last.epoch <= self.flushed.epoch)
         {
             let (size, last) = (entry.bytes.len(), entry.last);
             if entry.follows(self.log.last())

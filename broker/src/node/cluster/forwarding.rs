@@ -136,7 +136,9 @@ impl Forwarding {
     pub fn poll(&mut self, core: &mut ControlCore, resolver: &Resolver, has_controller: bool) {
         // Send nothing without a controller: an unsent request is known to have changed nothing.
         // The link stays connected when idle, because the process may run out of descriptors.
+        let has_room = self.held.iter().map(|it| it.response.len()).sum::<usize>() < BYTES_MAX;
         if self.link.poll(core, resolver, has_controller)
+            && has_room
             && let Some(next) = self.queue.front_mut()
         {
             next.was_sent = true;

@@ -100,6 +100,7 @@ impl Shards {
     fn begin_serving(&mut self, image: &Image, is_unfenced: bool, applied_offset: i64) {
         self.unfenced_offset = self.unfenced_offset.or(is_unfenced.then_some(image.applied.offset));
         if self.unfenced_offset.is_some_and(|offset| offset <= applied_offset)
+            && !self.are_stopping
             && let Some(on_ready) = self.on_ready.take()
         {
             self.broadcast(|| Message::Ready);

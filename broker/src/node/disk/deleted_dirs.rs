@@ -110,7 +110,11 @@ impl DeletedDirs {
             entries => entries?,
         };
         for entry in entries.iter().filter(|it| it.name.ends_with(".log")) {
-            let segment = self.data.read_file(Path::new(METADATA_DIR).join(&entry.name))?;
+            let segment = match self.data.read_file(Path::new(METADATA_DIR).join(&entry.name)) {
+                // The controller has just deleted an expired segment.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                segment => segment?,
+            };
             removed.extend(datadir::removed_topics(&segment).into_iter().filter(is_unknown));
         }
         let is_removed = |dir: &String| ids.get(dir).is_some_and(|id| removed.contains(id));

@@ -71,7 +71,7 @@ fn every_flipped_bit_and_every_cut_ends_the_log_before_the_damage() {
         let mut flipped = whole.clone();
         flipped[at] ^= 1;
         for (bytes, is_cut) in [(&flipped[..], false), (&whole[..at], true)] {
-            let mut scan = Scan::new(Position::START, Some(2));
+            let mut scan = Scan::new(Position::START, Some(2), None);
             assert_eq!((scan.segment(0, bytes), scan.log.end_offset()), (size, 1), "byte {at}");
             assert_eq!(may_be_torn(&bytes[size..]), is_cut, "byte {at}");
         }
@@ -79,9 +79,18 @@ fn every_flipped_bit_and_every_cut_ends_the_log_before_the_damage() {
 }
 
 #[test]
+fn an_epoch_that_is_too_high_for_the_mark_ends_the_log() {
+    for (flipped, intact) in [([4, 4, 5], 2), ([4, 5, 4], 1)] {
+        let mut scan = Scan::new(Position::START, Some(5), Some(Position { offset: 2, epoch: 4 }));
+        scan.segment(0, &segment(&flipped));
+        assert_eq!(scan.log.end_offset(), intact);
+    }
+}
+
+#[test]
 fn a_log_continues_a_snapshot_only_if_it_has_the_snapshots_last_record() {
     let read = |offset, epoch| {
-        let mut scan = Scan::new(Position { offset, epoch }, None);
+        let mut scan = Scan::new(Position { offset, epoch }, None, None);
         scan.segment(0, &segment(&[1, 1, 3]));
         (scan.reaches_snapshot(), scan.log.end_offset())
     };

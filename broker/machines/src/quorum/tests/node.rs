@@ -95,6 +95,7 @@ pub struct Node {
     /// How long the next writes take.
     pub disk_ms: i64,
     pub paused_until_ms: i64,
+    pub static_voters: Vec<Voter>,
 }
 
 impl Node {
@@ -109,7 +110,7 @@ impl Node {
             listener: "CONTROLLER".into(),
             address: address(self.key.id),
             bootstrap: (1..=nodes).map(address).collect(),
-            static_voters: Vec::new(),
+            static_voters: self.static_voters.clone(),
             fetch_timeout_ms: FETCH_TIMEOUT_MS,
             election_timeout_ms: 1000,
         };
@@ -159,7 +160,7 @@ impl Node {
         if it.quorum.may_send() {
             out.append(&mut it.responses);
             it.fetches.retain(|(reply, request, until_ms)| {
-                let response = it.quorum.answer_fetch(request, now_ms < *until_ms);
+                let response = it.quorum.answer_fetch(now_ms, request, now_ms < *until_ms);
                 let message =
                     response.map(|it| Message { body: Body::Fetched(it), ..reply.clone() });
                 message.map(|message| out.push(message)).is_none()

@@ -1,10 +1,11 @@
 //! Written scenarios, among them the quorum's corner cases of `broker/KRAFT.md` E8.
 
-use ringlog_wire::ErrorCode;
 use ringlog_wire::api::vote::{Ballot, BallotTopic, VoteRequest};
+use ringlog_wire::{ErrorCode, Uuid};
 
-use super::node::FETCH_TIMEOUT_MS;
+use super::node::{FETCH_TIMEOUT_MS, Node};
 use super::world::World;
+use crate::metadata::image::Voter;
 use crate::metadata::names::METADATA_TOPIC;
 use crate::metadata::tests::id;
 use crate::quorum::{ReplicaKey, VoterChange};
@@ -150,6 +151,28 @@ fn a_voter_with_a_wiped_disk_does_not_vote_as_its_old_self() {
         let _ = it.change(leader, replacement.clone());
         it.quorum(others[1]).is_voter()
     });
+}
+
+#[test]
+fn a_static_voters_id_goes_to_another_directory_only_when_the_voter_is_silent() {
+    let mut world = World::new(1, 3, 0);
+    let is_static = |node: &Node| Voter { directory: Uuid::ZERO, ..node.as_voter() };
+    let voters: Vec<_> = world.nodes.iter().map(is_static).collect();
+    for id in 1..=3 {
+        world.kill(id);
+        world.node(id).static_voters.clone_from(&voters);
+        world.node(id).disk.stored.is_preformatted = true;
+        world.start(id);
+    }
+    world.commit_one();
+    world.run(1000);
+    let other = world.leader().unwrap() % 3 + 1;
+    world.wipe(other);
+    world.start(other);
+    world.run(FETCH_TIMEOUT_MS);
+    assert!(!world.quorum(other).is_voter());
+    world.run(2 * FETCH_TIMEOUT_MS);
+    assert!(world.quorum(other).is_voter());
 }
 
 #[test]

@@ -47,6 +47,7 @@ impl World {
             process: None,
             disk_ms: 0,
             paused_until_ms: 0,
+            static_voters: Vec::new(),
         };
         let mut world = World {
             now_ms: 0,
