@@ -236,6 +236,43 @@ fn one_survivor_brings_the_cluster_back_after_the_majority_is_lost() {
     cluster.kill(3);
     cluster.write(&topic, "after");
     cluster.assert_holds(&topic, &["before", "after"]);
+    // The lost records can have given a surviving replica any of the next leader epochs.
+    cluster.on_leaders("an epoch beyond those", |client, index| {
+        (client.offset_as(7, &topic, index, -1).leader_epoch >= 1000).then_some(())
+    });
+}
+
+#[test]
+fn a_forced_election_chooses_the_replica_with_the_most_records() {
+    let mut cluster = Cluster::of_three();
+    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    cluster.write(&topic, "before");
+    cluster.kill(1);
+    cluster.write(&topic, "not on node 1");
+    // The pause keeps node 3 in the ISR: without a majority, nobody can change it.
+    let pid = cluster.running[&3].id().to_string();
+    assert!(Command::new("kill").args(["-STOP", &pid]).status().unwrap().success());
+    [2, 3].into_iter().for_each(|id| cluster.kill(id));
+    cluster.session_ms = 3000;
+    [1, 2].into_iter().for_each(|id| cluster.start(id, &[1, 2, 3]));
+    cluster.await_status("the fencing of node 3", |it| {
+        (0..3).all(|at| it["brokers"][at]["is_fenced"] == (at == 2))
+    });
+    eventually("the election", || cluster.tool("force-leaders --yes").0.then_some(()));
+    cluster.assert_holds(&topic, &["before", "not on node 1"]);
+}
+
+#[test]
+fn a_cluster_starts_after_all_of_its_addresses_have_changed() {
+    let mut cluster = Cluster::of_three();
+    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    cluster.write(&topic, "before");
+    (1..=3).for_each(|id| cluster.kill(id));
+    (cluster.first_port, cluster.session_ms) = (free_ports(2 * NODES_MAX as usize).port(), 3000);
+    (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
+    cluster.await_healthy(3);
+    cluster.write(&topic, "after");
+    cluster.assert_holds(&topic, &["before", "after"]);
 }
 
 #[test]

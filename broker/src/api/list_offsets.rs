@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use ringlog_machines::partition::{Isolation, TopicPartition};
 use ringlog_wire::api::list_offsets::{
-    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED,
+    DEBUGGING_REPLICA, EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED,
     ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse, MAX_TIMESTAMP,
 };
@@ -62,6 +62,8 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
                 leader_epoch: partition.current_leader_epoch,
                 timestamp: partition.timestamp,
                 isolation,
+                is_for_any_replica: (view.replica_id, partition.timestamp)
+                    == (DEBUGGING_REPLICA, LATEST),
             });
             let place = known.and_then(|topic| topic.place(index));
             places.push(match place {

@@ -62,6 +62,8 @@ pub struct OffsetLookup {
     pub timestamp: i64,
     /// The isolation level, which limits the offsets that may be returned.
     pub isolation: Isolation,
+    /// Whether a follower answers too, with the end of its log and the epoch of its last record.
+    pub is_for_any_replica: bool,
 }
 
 /// The ListOffsets result for one partition.

@@ -12,6 +12,9 @@ use crate::message::messages;
 pub const API: Api =
     Api { key: 2, name: "ListOffsets", min: 1, max: 11, advertised_min: 1, flexible_from: 6 };
 
+/// The `replica_id` of a debugging tool, which a follower answers too.
+pub const DEBUGGING_REPLICA: i32 = -2;
+
 /// The `timestamp` that asks for the high watermark, or the last stable offset with read_committed.
 pub const LATEST: i64 = -1;
 /// The `timestamp` that asks for the log start offset.

@@ -104,6 +104,11 @@ impl OffsetLookups {
                     }
                     Err(code) => results[at] = OffsetFound::error(lookup, code),
                 },
+                Ok(Place::Follower(slot))
+                    if lookup.is_for_any_replica && cx.logs.get(slot).is_some() =>
+                {
+                    results[at] = OffsetFound::of(lookup, log_end(cx, slot));
+                }
                 Ok(Place::OtherShard(shard)) => remote.push(shard, *lookup),
                 Ok(Place::Opening | Place::Follower(_) | Place::NoReplica) => {
                     results[at] = OffsetFound::error(lookup, ErrorCode::NotLeaderOrFollower);
@@ -242,6 +247,13 @@ impl OffsetLookups {
         }
         self.offset_part_done(cx, request);
     }
+}
+
+/// The end of a log, with the leader epoch of its last record.
+fn log_end(cx: &Context<'_>, slot: Key) -> Found {
+    let log = &cx.logs.get(slot)?.partition.log;
+    let end = log.end_offset();
+    Some((end, -1, log.epochs().epoch_for_offset(end - 1).unwrap_or(-1)))
 }
 
 /// Whether a client may have seen more records at the previous leader than it can here (KIP-207).

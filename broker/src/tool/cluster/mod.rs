@@ -1,6 +1,7 @@
 //! `ringlog cluster …` shows the health of a cluster, and moves partitions between its brokers. It
 //! uses only Kafka's protocol, so it also works with Apache Kafka.
 
+mod forced;
 mod moves;
 mod plan;
 mod status;
@@ -55,8 +56,8 @@ pub enum ClusterCommand {
     },
     /// Cancel all moves of partitions that are in progress, and remove their throttle
     Cancel,
-    /// Give each partition without a leader one of its running replicas as the leader, even if that
-    /// replica lacks records. Those records are then lost
+    /// Give each partition without a leader the running replica with the newest records as its
+    /// leader. Records that this replica lacks are then lost
     ForceLeaders {
         /// Do not ask
         #[arg(long)]
@@ -78,7 +79,7 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode, String> {
         ClusterCommand::Decommission { node_id, moves } => {
             moves::decommission(bootstrap, *node_id, moves)
         }
-        ClusterCommand::ForceLeaders { yes } => moves::force_leaders(bootstrap, *yes),
+        ClusterCommand::ForceLeaders { yes } => forced::force_leaders(bootstrap, *yes),
         ClusterCommand::Cancel => moves::cancel(bootstrap),
     };
     done.map(|()| ExitCode::SUCCESS)

@@ -15,9 +15,7 @@ use ringlog_wire::api::alter_partition_reassignments::{
     self as alter, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     ReassignablePartition, ReassignableTopic,
 };
-use ringlog_wire::api::elect_leaders::{
-    self, ELECTION_UNCLEAN, ElectLeadersRequest, ElectLeadersResponse,
-};
+use ringlog_wire::api::elect_leaders::{self, ElectLeadersRequest, ElectLeadersResponse};
 use ringlog_wire::api::incremental_alter_configs::{
     self, AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
@@ -37,7 +35,7 @@ use crate::tool::client::Client;
 use crate::tool::table;
 
 /// How many moves of a plan are listed.
-const SHOWN_MAX: usize = 20;
+pub const SHOWN_MAX: usize = 20;
 /// The replicas that the internal topics should have, as in Kafka's defaults.
 const INTERNAL_REPLICAS: usize = 3;
 const TRANSACTION_LOG: &str = "__transaction_state";
@@ -93,11 +91,17 @@ pub fn balance(
             view.brokers.len()
         ));
     }
+    if min_isr.is_some_and(|count| usize::from(count) > view.brokers.len()) {
+        let count = view.brokers.len();
+        return Err(format!("--min-insync-replicas: the cluster has only {count} brokers"));
+    }
     let mut plan = Plan::new(&view.partitions, racks(&view));
     plan.replicate(|it| if it.is_internal { factor.max(INTERNAL_REPLICAS) } else { factor });
     plan.spread_replicas();
     plan.spread_leaders();
-    if carry_out(bootstrap, &view, plan.into_moves(), args)? {
+    let mut last_step = "At the end, all partitions get their preferred leaders".to_string();
+    last_step.extend(min_isr.map(|it| format!(", and min.insync.replicas becomes {it}")));
+    if carry_out(bootstrap, &view, plan.into_moves(), Some(&last_step), args)? {
         let everything = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
         let elected: ElectLeadersResponse =
             Client::connect(bootstrap)?.call(&elect_leaders::API, &everything)?;
@@ -147,7 +151,8 @@ pub fn decommission(bootstrap: &str, id: i32, args: &MoveArgs) -> Result<(), Str
     if let Some(lost) = view.partitions.iter().find(|it| it.leader < 0 && it.replicas.contains(&id))
     {
         return Err(format!(
-            "{} has no leader, so it cannot be copied. Start its brokers first",
+            "{} has no leader, so it cannot be copied. Start its brokers first. If its records \
+             are lost for good, delete the topic, or start node {id} with an empty directory",
             lost.name()
         ));
     }
@@ -155,7 +160,7 @@ pub fn decommission(bootstrap: &str, id: i32, args: &MoveArgs) -> Result<(), Str
     others.remove(&id);
     let mut plan = Plan::new(&view.partitions, others);
     plan.evacuate(id)?;
-    if !carry_out(bootstrap, &view, plan.into_moves(), args)? {
+    if !carry_out(bootstrap, &view, plan.into_moves(), None, args)? {
         return Ok(());
     }
     let is_gone = |view: &View| view.partitions.iter().all(|it| !it.replicas.contains(&id));
@@ -176,25 +181,23 @@ pub fn decommission(bootstrap: &str, id: i32, args: &MoveArgs) -> Result<(), Str
 /// Removes a stopped node from the voters and from the brokers.
 fn remove(bootstrap: &str, id: i32) -> Result<(), String> {
     let quorum = Quorum::read(&mut Client::connect(bootstrap)?)?;
-    let address =
-        quorum.address(quorum.state.leader_id).ok_or("the active controller has no address")?;
-    let mut controller = Client::connect(&address)?;
-    let status: StatusResponse =
-        controller.call(&unregister_broker::API, &UnregisterBrokerRequest { broker_id: id })?;
-    if status.error_code != ErrorCode::BrokerIdNotRegistered {
-        check(status.error_code, &status.error_message)?;
-    }
-    // This comes last, because the active controller resigns if it is the one that is removed.
+    // This comes first, because it may be refused.
     if let Some(voter) = quorum.state.current_voters.iter().find(|it| it.replica_id == id) {
         let request = RemoveRaftVoterRequest {
             cluster_id: None,
             voter_id: id,
             voter_directory_id: voter.replica_directory_id,
         };
-        let status: StatusResponse = controller.call(&remove_raft_voter::API, &request)?;
+        let status: StatusResponse =
+            Client::connect(bootstrap)?.call(&remove_raft_voter::API, &request)?;
         check(status.error_code, &status.error_message)?;
     }
-    Ok(())
+    let status: StatusResponse = Client::connect(bootstrap)?
+        .call(&unregister_broker::API, &UnregisterBrokerRequest { broker_id: id })?;
+    match status.error_code {
+        ErrorCode::BrokerIdNotRegistered => Ok(()),
+        code => check(code, &status.error_message),
+    }
 }
 
 /// Waits until a broker shows the result of the moves that have just ended.
@@ -211,40 +214,24 @@ fn await_view(bootstrap: &str, is_done: impl Fn(&View) -> bool) -> Result<View, 
 }
 
 pub fn cancel(bootstrap: &str) -> Result<(), String> {
+    let view = View::read(&mut Client::connect(bootstrap)?)?;
+    cancel_moves(bootstrap, &view, &view.partitions.iter().collect::<Vec<_>>())
+}
+
+/// Cancels the moves of these partitions, and removes their throttle even if that fails.
+fn cancel_moves(bootstrap: &str, view: &View, partitions: &[&Partition]) -> Result<(), String> {
     let mut client = Client::connect(bootstrap)?;
-    let (view, moving) = (View::read(&mut client)?, in_progress(&mut client)?);
-    reassign(&mut client, moving.iter().map(|it| (it.clone(), None)).collect())?;
-    set_throttle(bootstrap, &view, view.partitions.iter(), None)?;
-    say(&format!("The moves of {} partitions are cancelled. Finished moves stay.", moving.len()));
+    let wanted: BTreeSet<_> = partitions.iter().map(|it| (it.topic.clone(), it.index)).collect();
+    let moving = in_progress(&mut client)?.into_iter().filter(|it| wanted.contains(it));
+    let targets: Targets = moving.map(|it| (it, None)).collect();
+    let (count, cancelled) = (targets.len(), reassign(&mut client, targets));
+    cancelled.and(set_throttle(bootstrap, view, partitions.iter().copied(), None))?;
+    say(&format!("The moves of {count} partitions are cancelled. Finished moves stay."));
     Ok(())
 }
 
-pub fn force_leaders(bootstrap: &str, is_yes: bool) -> Result<(), String> {
-    let view = View::read(&mut Client::connect(bootstrap)?)?;
-    let offline = view.partitions.iter().filter(|it| it.leader < 0).count();
-    say(&format!("{offline} partitions have no leader."));
-    if offline == 0 || !is_confirmed("Elect replicas that may lack records?", is_yes) {
-        return Ok(());
-    }
-    let request = ElectLeadersRequest {
-        election_type: ELECTION_UNCLEAN,
-        topic_partitions: None,
-        ..Default::default()
-    };
-    let response: ElectLeadersResponse =
-        Client::connect(bootstrap)?.call(&elect_leaders::API, &request)?;
-    check(response.error_code, &None)?;
-    let results = response.replica_election_results.iter().flat_map(|it| &it.partition_result);
-    let elected = results.filter(|it| it.error_code.is_none()).count();
-    say(&format!("{elected} of them have a leader now."));
-    match offline.saturating_sub(elected) {
-        0 => Ok(()),
-        left => Err(format!("{left} partitions have no running replica")),
-    }
-}
-
 /// Asks the user, unless `--yes` was given. Without a terminal, the answer is no.
-fn is_confirmed(question: &str, is_yes: bool) -> bool {
+pub fn is_confirmed(question: &str, is_yes: bool) -> bool {
     let (input, mut answer) = (std::io::stdin(), String::new());
     if !is_yes && input.is_terminal() {
         eprint!("{question} [y/N] ");
@@ -257,17 +244,7 @@ fn is_confirmed(question: &str, is_yes: bool) -> bool {
     is_confirmed
 }
 
-/// Shows the moves, and makes them if the user agrees. Returns whether they are done.
-fn carry_out(
-    bootstrap: &str,
-    view: &View,
-    moves: Vec<(&Partition, Vec<i32>)>,
-    args: &MoveArgs,
-) -> Result<bool, String> {
-    let rate = parse_bytes(&args.throttle).map_err(|why| format!("--throttle: {why}"))?;
-    if moves.is_empty() {
-        return Ok(true);
-    }
+fn show(moves: &[(&Partition, Vec<i32>)], args: &MoveArgs) {
     let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let rows =
         moves.iter().take(SHOWN_MAX).map(|(it, to)| vec![it.name(), list(&it.replicas), list(to)]);
@@ -286,23 +263,45 @@ fn carry_out(
              its min.insync.replicas is 1.",
         );
     }
-    if !is_confirmed("Carry it out?", args.yes) {
-        return Ok(false);
+}
+
+/// Shows the moves and the caller's `last_step`, and makes the moves if the user agrees. Returns
+/// whether they are done.
+fn carry_out(
+    bootstrap: &str,
+    view: &View,
+    moves: Vec<(&Partition, Vec<i32>)>,
+    last_step: Option<&str>,
+    args: &MoveArgs,
+) -> Result<bool, String> {
+    let rate = parse_bytes(&args.throttle).map_err(|why| format!("--throttle: {why}"))?;
+    match (moves.is_empty(), last_step) {
+        (true, None) => return Ok(true),
+        (true, Some(_)) => say("No replica has to move."),
+        (false, _) => show(&moves, args),
     }
+    last_step.into_iter().for_each(|step| say(&format!("{step}.")));
+    let is_agreed = is_confirmed("Carry it out?", args.yes);
+    if !is_agreed || moves.is_empty() {
+        return Ok(is_agreed);
+    }
+    // The first signal cancels the moves. Afterwards, a signal ends the command as usual.
     let interrupted = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
-        signal_hook::flag::register(signal, Arc::clone(&interrupted))
+        signal_hook::flag::register_conditional_default(signal, Arc::clone(&interrupted))
+            .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&interrupted)))
             .map_err(|it| it.to_string())?;
     }
-    let partitions = || moves.iter().map(|(partition, _)| *partition);
-    set_throttle(bootstrap, view, partitions(), Some(rate))?;
+    let partitions: Vec<_> = moves.iter().map(|(partition, _)| *partition).collect();
     let targets = moves.iter().map(|(it, to)| ((it.topic.clone(), it.index), Some(to.clone())));
-    let started = reassign(&mut Client::connect(bootstrap)?, targets.collect());
-    if let Err(why) = started.and_then(|()| watch(bootstrap, moves.len(), &interrupted)) {
-        cancel(bootstrap)?;
-        return Err(why);
+    let moved = set_throttle(bootstrap, view, partitions.iter().copied(), Some(rate))
+        .and_then(|()| reassign(&mut Client::connect(bootstrap)?, targets.collect()))
+        .and_then(|()| watch(bootstrap, moves.len(), &interrupted));
+    interrupted.store(true, Ordering::Relaxed);
+    if let Err(why) = moved {
+        return cancel_moves(bootstrap, view, &partitions).and(Err(why));
     }
-    set_throttle(bootstrap, view, partitions(), None)?;
+    set_throttle(bootstrap, view, partitions.into_iter(), None)?;
     await_view(bootstrap, |now| {
         let now: BTreeMap<_, _> =
             now.partitions.iter().map(|it| (it.name(), &it.replicas)).collect();
@@ -343,7 +342,7 @@ fn in_progress(client: &mut Client) -> Result<Vec<(String, i32)>, String> {
     Ok(listed.topics.into_iter().flat_map(of_topic).collect())
 }
 
-fn reassign(client: &mut Client, targets: Targets) -> Result<(), String> {
+pub fn reassign(client: &mut Client, targets: Targets) -> Result<(), String> {
     let mut by_topic = BTreeMap::<String, Vec<_>>::new();
     for ((topic, partition_index), replicas) in targets {
         by_topic

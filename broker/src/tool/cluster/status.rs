@@ -88,7 +88,15 @@ impl Quorum {
                 "A controller with id {id} runs without a vote. If that lasts, see its /health."
             )
         });
-        silent.chain(voteless)
+        let is_behind = |it: &&ReplicaState| {
+            it.log_end_offset < self.state.high_watermark
+                && it.last_caught_up_timestamp < self.now_ms() - SILENT_MS
+        };
+        let behind = self.state.current_voters.iter().filter(|it| self.is_heard(it));
+        let behind = behind.filter(is_behind).map(|it| {
+            format!("Controller {} has not caught up. If that lasts, see its log.", it.replica_id)
+        });
+        silent.chain(behind).chain(voteless)
     }
 }
 

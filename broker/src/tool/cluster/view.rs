@@ -23,6 +23,7 @@ pub struct Partition {
     pub is_internal: bool,
     /// The leader's node id, or -1.
     pub leader: i32,
+    pub leader_epoch: i32,
     pub replicas: Vec<i32>,
     pub isr: Vec<i32>,
 }
@@ -69,6 +70,7 @@ impl View {
                 index: it.partition_index,
                 is_internal: topic.is_internal,
                 leader: it.leader_id,
+                leader_epoch: it.leader_epoch,
                 replicas: it.replica_nodes,
                 isr: it.isr_nodes,
             }));
