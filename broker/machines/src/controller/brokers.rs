@@ -292,7 +292,8 @@ impl Controller {
     ) -> Result<(), ErrorCode> {
         let broker_epoch =
             self.image().brokers.get(&id).ok_or(ErrorCode::BrokerIdNotRegistered)?.epoch;
-        let mut records = self.settled(Some(Leaving { is_unclean: true, ..Leaving::cleanly(id) }));
+        // As in Kafka, the broker stays in the ELRs. Its next registration counts as unclean.
+        let mut records = self.settled(Some(Leaving::cleanly(id)));
         records.push(UnregisterBrokerRecord { broker_id: id, broker_epoch }.into());
         self.append_split(now_ms, records, out);
         self.sessions.by_broker.remove(&id);
