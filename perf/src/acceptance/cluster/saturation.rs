@@ -18,7 +18,7 @@ use crate::load::Running;
 use crate::place::Place;
 use crate::process;
 
-const LOAD: &str = "--topic load --connections 1 --message-bytes 500 --batch-messages 20 \
+const LOAD: &str = "--topic load --connections 3 --message-bytes 500 --batch-messages 20 \
     --rate 400 --idempotent --duration 43200 --timeout 120";
 /// How often a topic is created or deleted, so that the controllers have to use the disk too.
 const CHANGE_INTERVAL: Duration = Duration::from_secs(20);
@@ -42,8 +42,8 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let mut cluster = Cluster::start(place, &topology, Options::default())?;
     cluster.create_topic("load", "--partitions 6")?;
     let (_, epoch) = cluster.await_quorum()?;
-    let load =
-        Running::start(&mut cluster.loadgen.command("produce", cluster.bootstrap(), &words(LOAD)))?;
+    let mut produce = cluster.loadgen.command("produce", cluster.bootstrap(), &words(LOAD));
+    let load = Running::start(&mut produce)?;
     let (is_over, before) = (AtomicBool::new(false), cpu_ticks()?);
     let is_running = || !is_over.load(Ordering::Relaxed);
     let (began, length) = (Instant::now(), Duration::from_secs(60 * arguments.minutes));
