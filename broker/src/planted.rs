@@ -47,7 +47,8 @@ pub enum Bug {
     LoadToHighWatermark,
     /// Break 10: a forwarded request lacks its client's principal.
     ForwardWithoutPrincipal,
-    /// A replica goes on serving although its reopened log lacks records.
+    /// A replica goes on serving although its reopened log lacks records. Random faults rarely
+    /// lead there, so a written scenario finds this bug.
     ServeAfterLoss,
 }
 
@@ -62,7 +63,6 @@ impl Bug {
         Bug::LoseRemoteMarker,
         Bug::LoadToHighWatermark,
         Bug::ForwardWithoutPrincipal,
-        Bug::ServeAfterLoss,
     ];
 
     /// Those that a single node shows.

@@ -64,20 +64,22 @@ fn last_committed(history: &History) -> BTreeMap<Partition, (i64, u32)> {
 /// Corrupts the first batch of the broker's last non-empty segment in each partition in use.
 pub fn rot(cluster: &Cluster, broker: &Broker) {
     for of in last_committed(&cluster.history.borrow()).keys() {
-        broker.machine.inspect(|| {
-            let (root, dir) = (
-                DataDir::create("/").expect("it exists"),
-                format!("{DATA_DIR}/{}-{}", of.topic, of.index),
-            );
-            let files = root.list(&dir).unwrap_or_default();
-            if let Some(file) = files.iter().rfind(|it| it.name.ends_with(".log") && it.bytes > 0) {
-                let path = format!("{dir}/{}", file.name);
-                root.write_at(&path, HEADER_BYTES as u64, b"rot")
-                    .and_then(|()| root.sync_file(&path))
-                    .expect("no fault strikes");
-            }
-        });
+        rot_log(broker, &format!("{}-{}", of.topic, of.index));
     }
+}
+
+/// Corrupts the first batch in the last segment of a replica such as `orders-0`.
+pub fn rot_log(broker: &Broker, name: &str) {
+    broker.machine.inspect(|| {
+        let (root, dir) = (DataDir::create("/").expect("it exists"), format!("{DATA_DIR}/{name}"));
+        let files = root.list(&dir).unwrap_or_default();
+        if let Some(file) = files.iter().rfind(|it| it.name.ends_with(".log") && it.bytes > 0) {
+            let path = format!("{dir}/{}", file.name);
+            root.write_at(&path, HEADER_BYTES as u64, b"rot")
+                .and_then(|()| root.sync_file(&path))
+                .expect("no fault strikes");
+        }
+    });
 }
 
 /// The offset below which DeleteRecords may have removed records.
