@@ -50,7 +50,10 @@ pub fn coordinator(broker: &Broker, group: &str) -> Client {
         found.error_code.is_none().then_some(found)
     });
     let address = format!("{}:{}", found.host, found.port);
-    Client::connect(address.parse().expect("an address"))
+    let mut client = Client::connect(address.parse().expect("an address"));
+    // This returns only when the coordinator has loaded its log.
+    committed(&mut client, group);
+    client
 }
 
 fn join(client: &mut Client, group: &str, member: &str) -> JoinGroupResponse {
