@@ -93,6 +93,9 @@ fn empty_frame(api: &Api, version: i16) -> Vec<u8> {
         list_partition_reassignments ListPartitionReassignmentsRequest
         describe_quorum DescribeQuorumRequest
         update_features UpdateFeaturesRequest
+        unregister_broker UnregisterBrokerRequest
+        add_raft_voter AddRaftVoterRequest
+        remove_raft_voter RemoveRaftVoterRequest
         sasl_handshake SaslHandshakeRequest
         sasl_authenticate SaslAuthenticateRequest
         describe_acls DescribeAclsRequest
