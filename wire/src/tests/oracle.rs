@@ -17,6 +17,8 @@ use crate::message::Message;
 use crate::records::control;
 
 const ROUNDS: u64 = 300;
+/// The tagged fields that only Ringlog has.
+const OWN: [&str; 1] = ["metadata_offset"];
 
 fn check<Ours, Theirs>(version: i16)
 where
@@ -43,6 +45,7 @@ where
         assert!(rest.is_empty(), "the oracle reads all of it");
         let (mut their_tree, mut our_tree) = (tree(&read), tree(&ours));
         our_tree.leave_out(&NEWER, &their_tree);
+        our_tree.leave_out(&OWN, &their_tree);
         if std::any::type_name::<Ours>().contains("FetchSnapshot") {
             their_tree.leave_out(&UNSPOKEN, &our_tree);
         }
@@ -53,6 +56,13 @@ where
         assert_eq!(written, bytes, "v{version} seed {seed}: {ours:?}");
         assert_eq!(Ours::read(version, &written), Ok(ours), "v{version} seed {seed}");
     }
+}
+
+#[test]
+fn envelope_agrees() {
+    check::<envelope::EnvelopeRequest, theirs::EnvelopeRequest>(0);
+    let without_own_field = |it: &mut envelope::EnvelopeResponse| it.metadata_offset = -1;
+    check_with::<_, theirs::EnvelopeResponse>(0, without_own_field);
 }
 
 macro_rules! apis {
@@ -85,9 +95,6 @@ apis! {
     allocate_producer_ids_agrees: allocate_producer_ids
         AllocateProducerIdsRequest AllocateProducerIdsResponse
         allocate_producer_ids::API.versions();
-    envelope_agrees: envelope
-        EnvelopeRequest EnvelopeResponse
-        envelope::API.versions();
     fetch_snapshot_agrees: fetch_snapshot
         FetchSnapshotRequest FetchSnapshotResponse
         fetch_snapshot::API.versions();
