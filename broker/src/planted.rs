@@ -47,9 +47,6 @@ pub enum Bug {
     LoadToHighWatermark,
     /// Break 10: a forwarded request lacks its client's principal.
     ForwardWithoutPrincipal,
-    /// A replica goes on serving although its reopened log lacks records. Random faults rarely
-    /// lead there, so a written scenario finds this bug.
-    ServeAfterLoss,
 }
 
 impl Bug {

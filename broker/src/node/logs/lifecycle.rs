@@ -207,8 +207,7 @@ impl Lifecycle {
             assert!(is_alone, "only one helper thread works on a log at a time");
             // If a replica that has lost records became leader, the other replicas would truncate
             // their copies.
-            let is_checked =
-                !cx.shared.config.is_single_node() && !Bug::ServeAfterLoss.is_planted();
+            let is_checked = !cx.shared.config.is_single_node();
             let expected = if is_checked { opening.promised_offset } else { 0 };
             let check = move |(log, report): (Log<LogMemory>, _)| match log.end_offset() {
                 end if end < expected => Err(OpenError::RecordsLost { end, expected }),
