@@ -129,7 +129,14 @@ async fn read_everything(client: &mut Client) {
     let partitions = eventually(client, "metadata", partitions).await;
     for &partition in &partitions {
         let mut consumer = Consumer::new(is_stable);
-        let read = async |client: &mut Client| read_to_end(client, &mut consumer, partition).await;
+        let read = async |client: &mut Client| {
+            // A DeleteTopics request that has timed out may take effect after its client has ended.
+            let is_listed = client.leaders().await?.contains_key(&partition);
+            if !is_listed && partition.topic.starts_with("churn") {
+                return Ok(());
+            }
+            read_to_end(client, &mut consumer, partition).await
+        };
         eventually(client, &format!("reading {partition:?} to its end"), read).await;
     }
     client.history().final_partitions = partitions.into_iter().collect();
