@@ -121,8 +121,11 @@ pub struct Config {
 /// environment.
 #[derive(Clone, Debug)]
 pub struct Machine {
-    /// The cores this process may run on.
+    /// One CPU of each physical core that this process may run on, in the order in which shards
+    /// get them.
     pub cpus: Vec<usize>,
+    /// The other hyperthreads that this process may run on.
+    pub siblings: Vec<usize>,
     /// The cgroup's CPU limit in cores, or `None` if there is no limit.
     pub cpu_quota: Option<usize>,
     /// Physical memory or the limit of the process's control group, whichever is less, bytes.
@@ -153,24 +156,23 @@ impl Machine {
     /// The number of shards, and the cores to pin them to.
     fn shards(&self, sources: &Sources, report: &mut Report) -> (usize, Option<Vec<usize>>) {
         let Sources { flags, origins, .. } = sources;
-        let cpus = match flags.cpus.as_deref() {
-            Some("none") => None,
-            Some(list) => report.check(origins.of("--cpus"), parse_cpus(list, &self.cpus)),
-            None => Some(self.cpus.clone()),
-        };
-        let usable = cpus.as_ref().map_or(self.cpus.len(), Vec::len);
+        let allowed = [&self.cpus[..], &self.siblings].concat();
+        let listed = flags.cpus.as_deref().filter(|list| *list != "none");
+        let listed =
+            listed.and_then(|list| report.check(origins.of("--cpus"), parse_cpus(list, &allowed)));
+        let usable = listed.as_ref().map_or(self.cpus.len(), Vec::len);
         let shards = flags.shards.unwrap_or(usable.min(self.cpu_quota.unwrap_or(usize::MAX)));
         if shards == 0 || shards > SHARDS_MAX {
             let why = format!("expected 1 to {SHARDS_MAX}, found {shards}");
             report.problem(origins.of("--shards"), why);
             return (1, None);
         }
-        // More shards than cores is legal (tests do it), but pinning two to one core would only
-        // hurt.
-        let cpus = cpus.filter(|cpus| cpus.len() >= shards);
         // With spare cores, pin only if `--cpus` was given: other processes may also pick the first
         // cores.
-        (shards, cpus.filter(|cpus| flags.cpus.is_some() || cpus.len() == shards))
+        let takes_all_cores = flags.cpus.is_none() && shards >= self.cpus.len();
+        let cpus = listed.or(takes_all_cores.then_some(allowed));
+        // More shards than CPUs is legal (tests do it), but pinning two to one CPU would only hurt.
+        (shards, cpus.filter(|cpus| cpus.len() >= shards))
     }
 
     /// The files that may hold the memory limit of a process whose `/proc/self/cgroup` is `text`.
@@ -525,7 +527,7 @@ mod tests {
     use super::*;
 
     fn machine() -> Machine {
-        Machine { cpus: vec![0, 1], cpu_quota: None, memory_bytes: 8 << 30 }
+        Machine { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 8 << 30 }
     }
 
     fn resolve(flags: Flags) -> Result<Config, String> {
@@ -578,6 +580,20 @@ mod tests {
         let v1 = ["a/", ""].map(|at| format!("/sys/fs/cgroup/memory/{at}memory.limit_in_bytes"));
         assert_eq!(files, v1);
         assert_eq!(Machine::memory_limit_files("1:memory:/").len(), 1);
+    }
+
+    #[test]
+    fn shards_share_a_core_only_on_request() {
+        let of = |shards, cpus: Option<&str>| {
+            let machine = Machine { cpus: vec![2, 0], siblings: vec![1, 3], ..machine() };
+            let flags = Flags { shards, cpus: cpus.map(String::from), ..Flags::default() };
+            let config = Config::resolve(flags, Flags::default(), &machine).unwrap();
+            config.cpus.map(|cpus| cpus[..config.shards].to_vec())
+        };
+        assert_eq!(of(None, None), Some(vec![2, 0]));
+        assert_eq!(of(Some(3), None), Some(vec![2, 0, 1]));
+        assert_eq!(of(None, Some("0-3")), Some(vec![0, 1, 2, 3]));
+        assert_eq!([of(Some(5), None), of(None, Some("none"))], [None, None]);
     }
 
     #[test]

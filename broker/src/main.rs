@@ -20,6 +20,7 @@ use ringlog_broker::config::{
 use ringlog_broker::tool::topic::{self, TopicArgs};
 use ringlog_broker::tool::{cluster, local, log};
 use ringlog_broker::{check, loggers, serve};
+use ringlog_shard::placement::Cpus;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -266,6 +267,7 @@ fn machine() -> Result<Machine, String> {
         line.map(|rest| rest.trim().to_string()).ok_or_else(|| format!("/proc has no {name}"))
     };
     let cpus = ringlog_broker::config::parse_list(&field(&status, "Cpus_allowed_list:")?)?;
+    let Cpus { cores, siblings } = Cpus::among(cpus);
     let memory = field(&meminfo, "MemTotal:")?;
     let kib = memory.split_whitespace().next().and_then(|n| n.parse::<u64>().ok());
     let memory_bytes = kib.ok_or_else(|| format!("MemTotal: {memory}"))? << 10;
@@ -277,5 +279,5 @@ fn machine() -> Result<Machine, String> {
     let memory_bytes = limits.fold(memory_bytes, u64::min);
     let quotas = Machine::cpu_quota_files(&groups).into_iter();
     let quotas = quotas.filter_map(|path| cores_of_quota(&std::fs::read_to_string(path).ok()?));
-    Ok(Machine { cpus, cpu_quota: quotas.min(), memory_bytes })
+    Ok(Machine { cpus: cores, siblings, cpu_quota: quotas.min(), memory_bytes })
 }

@@ -5,6 +5,10 @@ use std::time::Duration;
 
 /// The maximum number of shards in one process.
 pub const SHARDS_MAX: usize = 256;
+/// The most messages that fit into all lanes to one shard together. There is a lane for each pair
+/// of shards, so lanes of a fixed size would take memory by the square of the number of shards.
+/// Up to 8 shards get lanes of the default size, and [`SHARDS_MAX`] shards get 32 messages a lane.
+const INBOUND_MESSAGES_MAX: usize = 8192;
 
 /// What the loop of a shard runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,14 +52,22 @@ pub struct ShardConfig {
     pub send_zero_copy: bool,
     /// The maximum number of connections per shard. Further ones are accepted and closed at once.
     pub connections_max: usize,
-    /// Messages that fit into one lane between two shards.
+    /// The most messages that fit into one lane between two shards, a power of two. Lanes are
+    /// smaller if there are many shards.
     pub lane_messages: usize,
     /// The bytes of chunk memory per shard that may be registered with the ring, which saves the
     /// kernel from pinning pages for every write. 0 disables registration.
     pub registered_bytes_max: usize,
-    /// The threads for [`crate::Core::blocking_unordered`], for all shards together. They mostly
-    /// wait for flushes, and a file system completes concurrent flushes together.
+    /// The most threads for [`crate::Core::blocking_unordered`], for all shards together. They
+    /// mostly wait for flushes, and a file system completes concurrent flushes together.
     pub unordered_helpers: usize,
+}
+
+impl ShardConfig {
+    /// The messages that fit into each lane, a power of two.
+    pub(crate) fn lane_capacity(&self) -> usize {
+        self.lane_messages.min(INBOUND_MESSAGES_MAX / self.shards.next_power_of_two())
+    }
 }
 
 impl Default for ShardConfig {
@@ -78,5 +90,16 @@ impl Default for ShardConfig {
             registered_bytes_max: 256 << 20,
             unordered_helpers: 16,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_memory_of_all_lanes_grows_no_faster_than_the_number_of_shards() {
+        let capacity = |shards| ShardConfig { shards, ..ShardConfig::default() }.lane_capacity();
+        assert_eq!([2, 8, 9, 64, SHARDS_MAX].map(capacity), [1024, 1024, 512, 128, 32]);
     }
 }

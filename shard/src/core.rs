@@ -112,7 +112,7 @@ pub struct Core<M> {
     pub(crate) sockets_to_close: Vec<Socket>,
     pool: Pool,
     helper: Helper,
-    helpers: Arc<Helper>,
+    helpers: Helper,
     background: Helper,
     pub(crate) clock: Clock,
 }
@@ -122,10 +122,10 @@ pub(crate) struct Parts<M> {
     pub(crate) ring: Ring,
     pub(crate) bus: Bus<M>,
     pub(crate) mailbox: Arc<Mailbox<M>>,
-    /// This shard's own helper thread, which runs jobs in order.
+    /// The helper that runs this shard's jobs in order.
     pub(crate) helper: Helper,
     /// The thread pool that all shards share, which runs jobs in any order.
-    pub(crate) helpers: Arc<Helper>,
+    pub(crate) helpers: Helper,
     /// This shard's thread of low CPU priority.
     pub(crate) background: Helper,
     pub(crate) pool: Pool,
@@ -197,13 +197,14 @@ impl<M: Send + 'static> Core<M> {
 
     /// The shard's counters. This costs a system call.
     pub fn stats(&self) -> CoreStats {
-        let Counts { turns, turns_busy, messages, connections_refused } = self.counts;
+        let Counts { turns, turns_busy, messages, wakeups, connections_refused } = self.counts;
         CoreStats {
             cpu: stats::thread_cpu(),
             turns,
             turns_busy,
             submissions: self.ring.submissions(),
             messages,
+            wakeups,
             messages_waiting: self.bus.waiting(),
             connections: self.connections(),
             connections_refused,
@@ -359,7 +360,7 @@ impl<M: Send + 'static> Core<M> {
         self.bus.post(to, message)
     }
 
-    /// Runs a job on this shard's helper thread, after all earlier jobs. The result arrives as a
+    /// Runs a job on a helper thread, after this shard's earlier jobs. The result arrives as a
     /// message from this shard itself. A job must not panic.
     pub fn blocking(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
         self.helper.give(&self.mailbox, job);

@@ -1,103 +1,286 @@
 //! Helper threads for blocking work: opening files, recovery, small files.
 //!
-//! Each shard has one helper thread that runs jobs in order, and one of low CPU priority for
-//! background work. All shards also share a pool of threads for jobs that may run in any order,
-//! because a disk completes many concurrent small flushes in the time of one. No helper is pinned.
-//! Each result reaches its shard through the shard's mailbox.
+//! The threads are in pools that all shards share. A pool grows while all of its threads are busy
+//! and shrinks afterwards, so the number of threads follows the blocking work and not the number of
+//! shards. No helper is pinned. Each result reaches its shard through the shard's mailbox.
+//!
+//! Invariants:
+//! - A pool below its limit has an idle thread, which starts its successor when it takes a job. A
+//!   shard never starts a thread: that is slow, and the thread would inherit the shard's pinning.
+//! - The jobs of an ordered helper run one after another, in the order in which they were given.
 
+use std::collections::VecDeque;
 use std::io;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
-use std::thread::JoinHandle;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use crate::bus::Mailbox;
 
+/// A pool shrinks when it has had idle threads all the time for this long. The time is longer than
+/// the intervals of recurring jobs, such as checkpoints, which would otherwise start threads anew.
+const SHRINK_AFTER: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
+/// The idle threads that a pool keeps. With 2, a single job starts no thread.
+const IDLE_THREADS_KEPT: usize = 2;
+
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Runs blocking jobs for shards.
+/// Runs blocking jobs for one shard.
 pub(crate) enum Helper {
-    Threads(Threads),
+    /// Runs one job at a time. A pool with a thread for each such helper never makes one of them
+    /// wait for another.
+    Ordered(Arc<Threads>, Arc<Sequence>),
+    /// Runs jobs at the same time, as far as the pool has threads.
+    Unordered(Arc<Threads>),
     #[cfg(feature = "sim")]
     Simulated(crate::sim::Helper),
 }
 
-/// Threads that take jobs from one queue. Dropping this value waits for the queued jobs. The jobs
-/// of a stopped shard are skipped.
-pub(crate) struct Threads {
-    jobs: Option<Sender<Job>>,
-    threads: Vec<JoinHandle<()>>,
-}
-
 impl Helper {
-    /// Starts `threads` threads. With a single thread, jobs run in the order of their submission.
-    pub(crate) fn start(name: &str, threads: usize) -> io::Result<Helper> {
-        Helper::start_with(name, threads, || {})
+    /// A helper that runs its jobs on `threads`, in order.
+    pub(crate) fn ordered(threads: &Arc<Threads>) -> Helper {
+        Helper::Ordered(threads.clone(), Arc::default())
     }
 
-    /// One thread of low CPU priority.
-    pub(crate) fn start_background(name: &str) -> io::Result<Helper> {
-        Helper::start_with(name, 1, crate::uring::run_in_background)
-    }
-
-    fn start_with(name: &str, threads: usize, prepare: fn()) -> io::Result<Helper> {
-        let (jobs, queue) = channel::<Job>();
-        let queue = Arc::new(Mutex::new(queue));
-        let mut helper = Threads { jobs: Some(jobs), threads: Vec::new() };
-        for _ in 0..threads {
-            let queue = queue.clone();
-            let thread = std::thread::Builder::new().name(name.to_owned());
-            helper.threads.push(thread.spawn(move || {
-                prepare();
-                while let Some(job) = next(&queue) {
-                    job();
-                }
-            })?);
-        }
-        Ok(Helper::Threads(helper))
-    }
-
-    /// Queues `job`. Its result is posted to `mailbox`.
+    /// Queues `job`. Its result is posted to `mailbox`. The jobs of a stopped shard are skipped.
     pub(crate) fn give<M: Send + 'static>(
         &self,
         mailbox: &Arc<Mailbox<M>>,
         job: Box<dyn FnOnce() -> M + Send>,
     ) {
+        let posting = |job: Box<dyn FnOnce() -> M + Send>| -> Job {
+            let mailbox = mailbox.clone();
+            Box::new(move || {
+                if !mailbox.is_stopped() {
+                    mailbox.post(job());
+                }
+            })
+        };
         match self {
-            Helper::Threads(threads) => threads.give(mailbox.clone(), job),
+            Helper::Ordered(threads, sequence) => sequence.push(threads, posting(job)),
+            Helper::Unordered(threads) => threads.push(posting(job)),
             #[cfg(feature = "sim")]
             Helper::Simulated(helper) => helper.give(mailbox.clone(), job),
         }
     }
 }
 
-impl Threads {
-    fn give<M: Send + 'static>(
-        &self,
-        mailbox: Arc<Mailbox<M>>,
-        job: Box<dyn FnOnce() -> M + Send>,
-    ) {
-        let job = move || {
-            if !mailbox.is_stopped() {
-                mailbox.post(job());
-            }
-        };
-        let jobs = self.jobs.as_ref().expect("a helper takes jobs until it is dropped");
-        assert!(jobs.send(Box::new(job)).is_ok(), "a blocking job panicked");
+/// The waiting jobs of an ordered helper. `None` means that no thread works for the helper.
+#[derive(Default)]
+pub(crate) struct Sequence(Mutex<Option<VecDeque<Job>>>);
+
+impl Sequence {
+    fn push(self: &Arc<Self>, threads: &Threads, job: Job) {
+        let mut waiting = lock(&self.0);
+        let needs_thread = waiting.is_none();
+        waiting.get_or_insert_default().push_back(job);
+        drop(waiting);
+        if needs_thread {
+            let own = self.clone();
+            threads.push(Box::new(move || std::iter::from_fn(|| own.next()).for_each(|job| job())));
+        }
+    }
+
+    fn next(&self) -> Option<Job> {
+        let mut waiting = lock(&self.0);
+        let job = waiting.as_mut()?.pop_front();
+        if job.is_none() {
+            *waiting = None;
+        }
+        job
     }
 }
 
-/// Waits for a job; `None` when there will be none.
-fn next(queue: &Mutex<Receiver<Job>>) -> Option<Job> {
-    // The lock is held only to wait for a job, so a poisoned queue is still consistent.
-    queue.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).recv().ok()
+/// A pool of threads that take jobs from one queue. Dropping it waits for the queued jobs.
+pub(crate) struct Threads(Arc<Pool>);
+
+struct Pool {
+    name: &'static str,
+    threads_max: usize,
+    /// Runs first on each new thread.
+    prepare: fn(),
+    state: Mutex<State>,
+    /// Signals a new job, or that the pool was dropped.
+    work: Condvar,
+    /// Signals that a thread has ended.
+    ended: Condvar,
+}
+
+struct State {
+    jobs: VecDeque<Job>,
+    threads: usize,
+    /// The threads that run a job.
+    busy: usize,
+    /// When all threads were last busy.
+    exhausted_at: Instant,
+    is_dropped: bool,
+    has_panicked: bool,
+}
+
+impl Threads {
+    /// Starts a pool with 1 thread, which may grow to `threads_max`. Call this from a thread that
+    /// is not pinned.
+    pub(crate) fn start(
+        name: &'static str,
+        threads_max: usize,
+        prepare: fn(),
+    ) -> io::Result<Arc<Threads>> {
+        let state = Mutex::new(State {
+            jobs: VecDeque::new(),
+            threads: 1,
+            busy: 0,
+            exhausted_at: Instant::now(),
+            is_dropped: false,
+            has_panicked: false,
+        });
+        let (work, ended) = (Condvar::new(), Condvar::new());
+        let pool = Arc::new(Pool { name, threads_max, prepare, state, work, ended });
+        pool.spawn()?;
+        Ok(Arc::new(Threads(pool)))
+    }
+
+    fn push(&self, job: Job) {
+        let mut state = lock(&self.0.state);
+        assert!(!state.has_panicked, "a blocking job panicked");
+        state.jobs.push_back(job);
+        drop(state);
+        self.0.work.notify_one();
+    }
 }
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.jobs = None;
-        for thread in self.threads.drain(..) {
-            // A panic of a job was reported by the panic hook already.
-            let _ = thread.join();
+        let mut state = lock(&self.0.state);
+        state.is_dropped = true;
+        self.0.work.notify_all();
+        drop(self.0.ended.wait_while(state, |state| state.threads > 0));
+    }
+}
+
+impl Pool {
+    /// Starts a thread that [`State::threads`] already counts.
+    fn spawn(self: &Arc<Self>) -> io::Result<()> {
+        let pool = self.clone();
+        let run = move || {
+            (pool.prepare)();
+            while let Some(job) = pool.next() {
+                // The panic hook reports a panic. The pool must still count the thread correctly.
+                let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job));
+                let mut state = lock(&pool.state);
+                state.busy -= 1;
+                state.has_panicked |= outcome.is_err();
+            }
+        };
+        std::thread::Builder::new().name(self.name.into()).spawn(run).map(drop)
+    }
+
+    /// Waits for a job. `None` tells the calling thread to end.
+    fn next(self: &Arc<Self>) -> Option<Job> {
+        let mut state = lock(&self.state);
+        loop {
+            let is_spare = state.threads - state.busy > IDLE_THREADS_KEPT;
+            let is_done = state.is_dropped && state.jobs.is_empty();
+            if is_done || is_spare && state.exhausted_at.elapsed() >= SHRINK_AFTER {
+                state.threads -= 1;
+                // This thread may have been woken for a job, which another thread must take now.
+                self.work.notify_one();
+                self.ended.notify_all();
+                return None;
+            }
+            if let Some(job) = state.jobs.pop_front() {
+                state.busy += 1;
+                self.grow_if_exhausted(state);
+                return Some(job);
+            }
+            state = if is_spare {
+                let woken = self.work.wait_timeout(state, SHRINK_AFTER);
+                woken.unwrap_or_else(PoisonError::into_inner).0
+            } else {
+                self.work.wait(state).unwrap_or_else(PoisonError::into_inner)
+            };
         }
+    }
+
+    fn grow_if_exhausted(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
+        if state.busy < state.threads {
+            return;
+        }
+        state.exhausted_at = Instant::now();
+        if state.threads < self.threads_max {
+            state.threads += 1;
+            drop(state);
+            if let Err(error) = self.spawn() {
+                lock(&self.state).threads -= 1;
+                tracing::warn!(%error, "cannot start another helper thread; jobs may wait longer");
+            }
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // No lock holder can panic halfway through a change, so a poisoned value is consistent.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(all(test, not(miri)))]
+mod tests {
+    use std::sync::Barrier;
+    use std::sync::mpsc::channel;
+
+    use super::*;
+
+    /// Only ends a test that hangs.
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    fn count(threads: &Threads) -> usize {
+        lock(&threads.0.state).threads
+    }
+
+    #[test]
+    fn a_pool_grows_to_its_limit_while_jobs_block_and_shrinks_afterwards() {
+        let threads = Threads::start("test", 8, || {}).unwrap();
+        assert_eq!(count(&threads), 1);
+        let (release, (started, starts)) = (Arc::new(Barrier::new(9)), channel());
+        for _ in 0..8 {
+            let (release, started) = (release.clone(), started.clone());
+            let job = move || {
+                started.send(()).unwrap();
+                release.wait();
+            };
+            Arc::new(Sequence::default()).push(&threads, Box::new(job));
+        }
+        (0..8).for_each(|_| starts.recv_timeout(TIMEOUT).unwrap());
+        let grown = count(&threads);
+        release.wait();
+        assert_eq!(grown, 8);
+        let began = Instant::now();
+        while count(&threads) > IDLE_THREADS_KEPT {
+            assert!(began.elapsed() < TIMEOUT, "the pool did not shrink");
+            // A trickle of jobs must neither keep the threads alive nor get lost.
+            let started = started.clone();
+            threads.push(Box::new(move || started.send(()).unwrap()));
+            starts.recv_timeout(TIMEOUT).unwrap();
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    #[test]
+    fn each_sequence_keeps_its_order_and_dropping_the_pool_waits_for_all_jobs() {
+        let threads = Threads::start("test", 4, || {}).unwrap();
+        let helpers =
+            [(); 4].map(|()| (Arc::new(Sequence::default()), Arc::new(Mutex::new(Vec::new()))));
+        for number in 0..5_000 {
+            for (sequence, done) in &helpers {
+                let done = done.clone();
+                let job = move || {
+                    if number % 100 == 0 {
+                        std::thread::sleep(Duration::from_micros(50));
+                    }
+                    lock(&done).push(number);
+                };
+                sequence.push(&threads, Box::new(job));
+            }
+        }
+        drop(threads);
+        assert!(helpers.iter().all(|(_, done)| lock(done).iter().copied().eq(0..5_000)));
     }
 }

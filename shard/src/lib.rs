@@ -33,6 +33,7 @@ mod idle;
 pub mod lane;
 pub mod net;
 mod output;
+pub mod placement;
 pub mod probe;
 pub mod process;
 mod seam;

@@ -16,13 +16,13 @@ use crate::buf::Pool;
 use crate::bus::{self, Bus, Mailbox};
 use crate::config::{Host, SHARDS_MAX, ShardConfig};
 use crate::core::{Core, Limits, Listening, Parts};
-use crate::helper::Helper;
+use crate::helper::{Helper, Threads};
 use crate::probe::{self, Finding, Level};
 use crate::seam::{self, simulated};
 use crate::service::{Service, ShardId};
 use crate::turn::Shard;
-use crate::uring::{Ring, RingConfig};
-use crate::{host_bare, host_glommio};
+use crate::uring::{Ring, RingConfig, run_in_background};
+use crate::{host_bare, host_glommio, placement};
 
 /// The listen backlog: how many connections may wait to be accepted on each listening socket.
 const LISTEN_BACKLOG: i32 = 1024;
@@ -142,7 +142,7 @@ struct ShardSetup<M> {
     bus: Bus<M>,
     mailbox: Arc<Mailbox<M>>,
     helper: Helper,
-    helpers: Arc<Helper>,
+    helpers: Helper,
     background: Helper,
     listening: Vec<Listening>,
 }
@@ -164,19 +164,18 @@ where
     let mailboxes = (0..config.shards).map(|_| Mailbox::new().map(Arc::new));
     let mailboxes: Arc<[_]> = mailboxes.collect::<Result<Vec<_>, _>>().map_err(first_shard)?.into();
     let make = Arc::new(make);
-    let helpers = Helper::start("ringlog-help", config.unordered_helpers.max(1));
-    let helpers = Arc::new(helpers.map_err(first_shard)?);
+    let pool = |name, threads, prepare| Threads::start(name, threads, prepare).map_err(first_shard);
+    let ordered = pool("ringlog-ordered", config.shards, || {})?;
+    let unordered = pool("ringlog-help", config.unordered_helpers.max(1), || {})?;
+    let low_priority = pool("ringlog-back", config.shards, run_in_background)?;
     let (told, reports) = channel();
     let (mut threads, mut gates) = (Vec::new(), Vec::new());
-    for bus in bus::connect::<S::Message>(config.shards, config.lane_messages) {
+    for bus in bus::connect::<S::Message>(config.shards, config.lane_capacity()) {
         let id = bus.me();
         let mailbox = mailboxes[id.index()].clone();
-        let helper = Helper::start(&format!("ringlog-help-{id}"), 1);
-        let helper = helper.map_err(|error| StartError::Shard(id, error))?;
-        let background = Helper::start_background(&format!("ringlog-back-{id}"));
-        let background = background.map_err(|error| StartError::Shard(id, error))?;
+        let (helper, background) = (Helper::ordered(&ordered), Helper::ordered(&low_priority));
         let listening = std::mem::take(&mut listening[id.index()]);
-        let (config, helpers) = (config.clone(), helpers.clone());
+        let (config, helpers) = (config.clone(), Helper::Unordered(unordered.clone()));
         let setup = ShardSetup { id, config, bus, mailbox, helper, helpers, background, listening };
         let (gate, opened) = channel();
         let (make, told) = (make.clone(), told.clone());
@@ -313,7 +312,7 @@ fn shard_thread<S: Service>(
 fn pin(config: &ShardConfig, id: ShardId) {
     let Some(cpus) = &config.cpus else { return };
     let cpu = cpus[id.index() % cpus.len()];
-    if !core_affinity::set_for_current(core_affinity::CoreId { id: cpu }) {
+    if !placement::pin(cpu) {
         tracing::warn!(shard = %id, cpu, "the shard cannot be pinned to its cpu; it runs unpinned");
     }
 }

@@ -11,6 +11,8 @@ pub(crate) struct Counts {
     pub(crate) turns_busy: u64,
     /// Messages taken from other shards, from outside, and from its own helper.
     pub(crate) messages: u64,
+    /// Times that this shard woke another one, which slept when it was sent a message.
+    pub(crate) wakeups: u64,
     /// Connections that were accepted and closed without being reported to the service.
     pub(crate) connections_refused: u64,
 }
@@ -28,6 +30,8 @@ pub struct CoreStats {
     pub submissions: u64,
     /// Messages taken from other shards, from outside, and from its own helper.
     pub messages: u64,
+    /// Times that this shard woke another one, which slept when it was sent a message.
+    pub wakeups: u64,
     /// Messages of other shards that wait to be taken.
     pub messages_waiting: usize,
     /// The number of connections, including those that are still closing.

@@ -95,8 +95,11 @@ impl<S: Service> Shard<S> {
         self.core.stop_paused();
         self.core.flush_output();
         self.core.rearm_starved();
-        let Core { bus, ring, .. } = &mut self.core;
-        bus.bells(|descriptor| ring.kernel().ring_doorbell(descriptor));
+        let Core { bus, ring, counts, .. } = &mut self.core;
+        bus.bells(|descriptor| {
+            counts.wakeups += 1;
+            ring.kernel().ring_doorbell(descriptor);
+        });
         ring.submit()?;
         self.core.sockets_to_close.clear();
         if self.core.stopping || self.core.mailbox.is_stopped() {

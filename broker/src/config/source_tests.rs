@@ -34,7 +34,7 @@ fn resolve_with(path: &str, file: &str, words: &str) -> Result<Config, String> {
     sources.add_flags(Flags::from_arg_matches(&command.get_matches_from(flags)).unwrap());
     Config::from_sources(
         sources,
-        &Machine { cpus: vec![0], cpu_quota: None, memory_bytes: 1 << 30 },
+        &Machine { cpus: vec![0], siblings: vec![], cpu_quota: None, memory_bytes: 1 << 30 },
     )
 }
 

@@ -60,6 +60,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     }
     cleaner(&mut text, &shards);
     loops(&mut text, &shards);
+    shard_memory(&mut text, &shards);
     disks(&mut text, &shards);
     if let Some(snapshot) = snapshots.first() {
         space(&mut text, snapshot.space);
@@ -470,7 +471,7 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
     for shard in shards {
         text.sample(&[("shard", &shard.name)], shard.figures.core.cpu.as_secs_f64());
     }
-    let each: [Row<Figures>; 6] = [
+    let each: [Row<Figures>; 7] = [
         (
             "ringlog_shard_turns_total",
             Kind::Counter,
@@ -496,6 +497,12 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
             |figures| figures.core.messages,
         ),
         (
+            "ringlog_shard_bus_wakeups_total",
+            Kind::Counter,
+            "Times that the shard woke a sleeping shard to deliver messages.",
+            |figures| figures.core.wakeups,
+        ),
+        (
             "ringlog_shard_bus_waiting",
             Kind::Gauge,
             "Messages from other shards that wait to be processed.",
@@ -514,6 +521,9 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
             text.sample(&[("shard", &shard.name)], figure(shard.figures));
         }
     }
+}
+
+fn shard_memory(text: &mut Text, shards: &[Shard<'_>]) {
     for (name, help) in [
         ("ringlog_memory_used_bytes", "Memory that a shard uses, by purpose."),
         ("ringlog_memory_budget_bytes", "Memory that a shard may use, by purpose."),

@@ -225,7 +225,8 @@ fn resolve(path: &Path, options: &Options) -> Config {
         set: [NO_RETENTION_CHECK].iter().chain(&options.set).map(|line| line.to_string()).collect(),
         ..Flags::default()
     };
-    let machine = Machine { cpus: vec![0, 1], cpu_quota: None, memory_bytes: 1 << 30 };
+    let machine =
+        Machine { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 1 << 30 };
     Config::resolve(flags, Flags::default(), &machine).expect("a good configuration")
 }
 

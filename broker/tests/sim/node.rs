@@ -106,7 +106,8 @@ impl Node {
     /// Starts the broker with a random number of shards. Only a fault may make the start fail.
     pub async fn start(&self) {
         let cpus = (0..sim::random().range(1..4) as usize).collect();
-        let hardware = config::Machine { cpus, cpu_quota: None, memory_bytes: 512 << 20 };
+        let hardware =
+            config::Machine { cpus, siblings: vec![], cpu_quota: None, memory_bytes: 512 << 20 };
         let config = Config::resolve(self.flags.clone(), Flags::default(), &hardware).unwrap();
         let clocks = Clocks { wall_ms: sim::wall_ms, now: sim::now };
         self.errors_at_start.set(self.machine.disk_errors());

@@ -81,7 +81,7 @@ pub(crate) fn start_shards<S: Service>(
         let buffer_bytes = [config.receive_small_buffer_bytes, config.receive_buffer_bytes];
         let ring = seam::Ring::Simulated(Ring::new(index, buffer_bytes));
         let background = helper(true);
-        let (helper, helpers, limits) = (helper(true), Arc::new(helper(false)), Limits::of(config));
+        let (helper, helpers, limits) = (helper(true), helper(false), Limits::of(config));
         let parts =
             Parts { ring, bus, mailbox, helper, helpers, background, pool, listening, limits };
         let mut shard = Shard::new(make(id), Core::new(parts));

@@ -149,7 +149,8 @@ impl Broker {
         let cpus = (0..shards).collect();
         self.exit_error.take();
         tracing::info!(broker = self.id, ?cpus, "start");
-        let hardware = config::Machine { cpus, cpu_quota: None, memory_bytes: 512 << 20 };
+        let hardware =
+            config::Machine { cpus, siblings: vec![], cpu_quota: None, memory_bytes: 512 << 20 };
         let config =
             Config::resolve(self.flags.borrow().clone(), Flags::default(), &hardware).unwrap();
         let clocks = Clocks { wall_ms: sim::wall_ms, now: sim::now };
