@@ -6,8 +6,8 @@
 /// The CPUs that a process may use, in the order in which to give them to threads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cpus {
-    /// One CPU of each physical core. The first N of them are spread as evenly as possible over
-    /// the NUMA nodes and the L3 caches, for every N.
+    /// One CPU of each physical core. The NUMA nodes and the L3 caches take turns, so the first N
+    /// cores are spread over them for every N.
     pub cores: Vec<usize>,
     /// The other hyperthreads of those cores.
     pub siblings: Vec<usize>,
@@ -33,22 +33,31 @@ pub fn pin(cpu: usize) -> bool {
     core_affinity::set_for_current(core_affinity::CoreId { id: cpu })
 }
 
-/// The first of `cpus` on each physical core, in the order of glommio's `MaxSpread`.
+/// The first of `cpus` on each physical core. The L3 caches take turns, in the order of glommio's
+/// `MaxSpread`. glommio gets only one CPU of each cache, because it reads the whole topology again
+/// for each CPU that it is given: for 64 cores that delayed the start by 0.7 s.
 #[cfg(feature = "glommio")]
 fn spread(cpus: &[usize]) -> Option<Vec<usize>> {
-    use glommio::{CpuSet, PoolPlacement};
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use glommio::{CpuLocation, CpuSet, PoolPlacement};
 
     let online = CpuSet::online().ok()?;
-    let mut seen = std::collections::BTreeSet::new();
-    // `MaxSpread` alone would pick a sibling on one NUMA node while another has a free core.
-    let cores: CpuSet = (cpus.iter())
-        .filter_map(|cpu| online.iter().find(|location| location.cpu == *cpu))
-        .filter(|location| seen.insert((location.package, location.core)))
-        .cloned()
-        .collect();
-    let count = cores.len();
-    let mut order = PoolPlacement::MaxSpread(count, Some(cores)).generate_cpu_set().ok()?;
-    Some((0..count).flat_map(|_| order.next()).map(|location| location.cpu).collect())
+    let cache_of = |it: &CpuLocation| (it.numa_node, it.package, it.cache_domain);
+    let (mut seen, mut caches) = (BTreeSet::new(), BTreeMap::<_, Vec<&CpuLocation>>::new());
+    for location in cpus.iter().filter_map(|cpu| online.iter().find(|it| it.cpu == *cpu)) {
+        if seen.insert((location.package, location.core)) {
+            caches.entry(cache_of(location)).or_default().push(location);
+        }
+    }
+    let firsts = caches.values().map(|cores| cores[0].clone()).collect();
+    let mut next = PoolPlacement::MaxSpread(caches.len(), Some(firsts)).generate_cpu_set().ok()?;
+    let order = (0..caches.len()).flat_map(|_| next.next());
+    // glommio renumbers the caches in what it returns, so only the CPU identifies one.
+    let cores_of = |first: CpuLocation| caches.values().find(|cores| cores[0].cpu == first.cpu);
+    let order: Vec<_> = order.filter_map(cores_of).collect();
+    let turn = |turn: usize| order.iter().filter_map(move |cores| cores.get(turn));
+    Some((0..seen.len()).flat_map(turn).map(|location| location.cpu).collect())
 }
 
 #[cfg(not(feature = "glommio"))]
