@@ -24,7 +24,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 pub const PARTITIONS_DEFAULT: i32 = 4;
 
 /// What Metadata says of one topic.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Cluster {
     bootstrap: Vec<String>,
     topic: String,
@@ -32,6 +32,8 @@ pub struct Cluster {
     leaders: Vec<i32>,
     brokers: BTreeMap<i32, String>,
     refreshed: Option<Instant>,
+    /// Only the partitions that leave the first number when divided by the second are used.
+    share: (usize, usize),
 }
 
 impl Cluster {
@@ -45,6 +47,7 @@ impl Cluster {
             leaders: Vec::new(),
             brokers: BTreeMap::new(),
             refreshed: None,
+            share: (0, 1),
         };
         let begun = Instant::now();
         let deadline = begun + common.timeout();
@@ -107,10 +110,23 @@ impl Cluster {
         self.leaders.len()
     }
 
+    /// The same topic with only the partitions of worker `index` of `count`.
+    pub fn share(&self, index: usize, count: usize) -> Result<Cluster, Error> {
+        if self.partitions() < count {
+            return Err(Error::Usage(format!(
+                "--cores {count} needs at least {count} partitions to read, and {} has {}",
+                self.topic,
+                self.partitions()
+            )));
+        }
+        Ok(Cluster { share: (index, count), ..self.clone() })
+    }
+
     /// The partitions of each leader, in the order of the leaders' ids.
     pub fn by_leader(&self) -> BTreeMap<i32, Vec<i32>> {
         let mut by_leader: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
-        for (partition, leader) in self.leaders.iter().enumerate() {
+        let (index, count) = self.share;
+        for (partition, leader) in self.leaders.iter().enumerate().skip(index).step_by(count) {
             by_leader.entry(*leader).or_default().push(partition as i32);
         }
         by_leader

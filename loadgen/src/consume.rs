@@ -23,15 +23,14 @@ use crate::cluster::Cluster;
 use crate::control::CLIENT_ID;
 use crate::drive::{self, Engine, TICK};
 use crate::error::Error;
-use crate::hdr_log;
 use crate::interrupt;
 use crate::lane::{self, Backoff};
-use crate::live::Row;
-use crate::meter::{Intended, WallClock};
+use crate::meter::Intended;
 use crate::options::{Common, ConsumeOptions, Consuming, From};
 use crate::produce::flow::Outcome;
 use crate::report::Report;
 use crate::tally::Tally;
+use crate::workers::{self, Worker};
 use fetches::{Lane, Slot, assign_partitions, request};
 use reader::{Checks, Reader, Taken, Watch};
 
@@ -39,9 +38,19 @@ use reader::{Checks, Reader, Taken, Watch};
 /// recorded in the report.
 pub fn run(options: &ConsumeOptions) -> Result<Report<ConsumeOptions>, Error> {
     options.check()?;
+    let cluster = Cluster::open(&options.common)?;
+    workers::run(&options.common, |worker| read(options, &cluster, worker))
+}
+
+/// Reads the worker's share of the partitions.
+fn read(
+    options: &ConsumeOptions,
+    cluster: &Cluster,
+    worker: &Worker<'_>,
+) -> Result<Report<ConsumeOptions>, Error> {
     let mut poll = Poll::new().map_err(|error| Error::io("poll", error))?;
     let registry = poll.registry().try_clone().map_err(|error| Error::io("poll", error))?;
-    let cluster = Cluster::open(&options.common)?;
+    let cluster = cluster.share(worker.index, worker.count)?;
     let mut acks = options.check_acks.as_deref().map(AckCheck::read).transpose()?;
     let checks = |_| Checks { checker: Checker::new(true), acks: acks.take() };
     let checked = if options.common.verify { options.consumers } else { 0 };
@@ -49,7 +58,7 @@ pub fn run(options: &ConsumeOptions) -> Result<Report<ConsumeOptions>, Error> {
     let plan = Plan {
         name: "fetch",
         consumers: options.consumers,
-        connections: options.common.connections,
+        connections: worker.part_of(options.common.connections),
         from: options.from,
         to_end: options.common.duration.is_none() && options.common.messages.is_none(),
         repeat: options.repeat,
@@ -59,9 +68,7 @@ pub fn run(options: &ConsumeOptions) -> Result<Report<ConsumeOptions>, Error> {
     };
     let mut consumer =
         Consumer::open(&options.common, &options.consuming, plan, cluster, registry, watch)?;
-    let log = hdr_log::open(&options.common, &WallClock::start())?;
-    consumer.tally.meter.track = hdr_log::track(&log, "fetch");
-    let mut result = drive::drive(&mut poll, &mut consumer, &options.common);
+    let mut result = drive::drive(&mut poll, &mut consumer, worker);
     consumer.leave();
     if result.is_ok() && options.common.verify && !interrupt::was_asked() {
         result = consumer.check_count();
@@ -69,13 +76,13 @@ pub fn run(options: &ConsumeOptions) -> Result<Report<ConsumeOptions>, Error> {
     let mut report = consumer.tally.report("consume", 0, consumer.retries, options.clone());
     report.failure = result.err().map(|error| error.to_string());
     consumer.conclude(&mut report);
-    Ok(report.finish(&log))
+    Ok(report)
 }
 
 /// How the topic is read.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// The name of this work in the live view.
+    /// The name of this work in the live view and in the histogram log.
     pub name: &'static str,
     /// How many consumers there are, each of which reads everything.
     pub consumers: usize,
@@ -154,10 +161,6 @@ impl Consumer {
             consumer.connect(index)?;
         }
         consumer.tally.versions.insert(API.name, consumer.version);
-        let now = Instant::now();
-        consumer.begin_at = now + Duration::from_secs_f64(common.warmup);
-        let duration = common.duration.map(Duration::from_secs_f64);
-        consumer.stop_at = duration.map(|duration| consumer.begin_at + duration);
         Ok(consumer)
     }
 
@@ -517,6 +520,14 @@ fn aborted(version: i16, body: &[u8], partition: i32) -> Result<Vec<AbortedTrans
 }
 
 impl Engine for Consumer {
+    fn start(&mut self, now: Instant, worker: &Worker<'_>) {
+        self.tally.meter.track = worker.track(self.plan.name);
+        self.arrived_at = now;
+        self.begin_at = now + Duration::from_secs_f64(self.common.warmup);
+        let duration = self.common.duration.map(Duration::from_secs_f64);
+        self.stop_at = duration.map(|duration| self.begin_at + duration);
+    }
+
     fn ready(&mut self, index: usize, ready: Readiness) -> Result<(), Error> {
         self.tally.now = Instant::now();
         if let Some(connection) = &mut self.lanes[index].connection {
@@ -554,9 +565,5 @@ impl Engine for Consumer {
 
     fn stop(&mut self) {
         self.stopping = true;
-    }
-
-    fn progress(&mut self) -> Vec<Row> {
-        self.tally.row(self.plan.name).into_iter().collect()
     }
 }

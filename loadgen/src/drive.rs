@@ -1,5 +1,4 @@
-//! The single-threaded event loop. It polls the sockets, steps the engine, shows the live view and
-//! handles Ctrl-C.
+//! The event loop of one worker. It polls the sockets, steps the engine and handles Ctrl-C.
 //!
 //! If the engine's next step is less than `SPIN` away, the loop polls without sleeping. The poll's
 //! timeout has a resolution of 1 ms, and an open-loop run must not send that late. While it spins,
@@ -15,8 +14,7 @@ use mio::{Events, Poll};
 use crate::client::Readiness;
 use crate::error::Error;
 use crate::interrupt;
-use crate::live::{Live, Row};
-use crate::options::Common;
+use crate::workers::Worker;
 
 /// The longest sleep of the loop, and the interval at which deadlines and backoffs are checked.
 pub const TICK: Duration = Duration::from_millis(10);
@@ -28,6 +26,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A workload that is stepped by the loop.
 pub trait Engine {
+    /// Begins the warm-up at `now`. The loop calls this once, before anything else.
+    fn start(&mut self, now: Instant, worker: &Worker<'_>);
     /// Handles the poll's events for connection `index`.
     fn ready(&mut self, index: usize, ready: Readiness) -> Result<(), Error>;
     /// Handles the passing of time, and returns when the engine wants its next step. The loop calls
@@ -37,30 +37,21 @@ pub trait Engine {
     fn is_finished(&self) -> bool;
     /// Stops issuing new requests. The run ends when the requests in flight are answered.
     fn stop(&mut self);
-    /// The live view's rows for the seconds that have ended since the last call.
-    fn progress(&mut self) -> Vec<Row>;
 }
 
-/// Runs the engine to its end, or until Ctrl-C.
-pub fn drive(poll: &mut Poll, engine: &mut impl Engine, common: &Common) -> Result<(), Error> {
+/// Waits for the other workers, and runs the engine to its end or until the worker must stop.
+pub fn drive(poll: &mut Poll, engine: &mut impl Engine, worker: &Worker<'_>) -> Result<(), Error> {
     interrupt::watch()?;
-    let mut live = Live::new(common);
-    let result = turns(poll, engine, &mut live);
-    live.end();
-    result
-}
-
-fn turns(poll: &mut Poll, engine: &mut impl Engine, live: &mut Live) -> Result<(), Error> {
+    engine.start(worker.wait_for_all(), worker);
     let mut events = Events::with_capacity(EVENTS_MAX);
     let mut give_up_at = None;
     loop {
         let now = Instant::now();
-        if give_up_at.is_none() && interrupt::was_asked() {
+        if give_up_at.is_none() && worker.must_stop() {
             give_up_at = Some(now + STOP_TIMEOUT);
             engine.stop();
         }
         let next = engine.tick(now)?;
-        live.show(now, || engine.progress());
         if engine.is_finished() || give_up_at.is_some_and(|at| now >= at) {
             return Ok(());
         }

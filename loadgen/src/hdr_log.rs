@@ -1,5 +1,5 @@
-//! Writes HdrHistogram's standard interval log, with one line per second for each kind of latency.
-//! HistogramLogAnalyzer, hdr-plot and the HdrHistogram libraries can read it.
+//! Writes and reads HdrHistogram's standard interval log, with one line per second for each kind of
+//! latency. HistogramLogAnalyzer, hdr-plot and the HdrHistogram libraries can read it too.
 //!
 //! ```text
 //! #[Histogram log format version 1.3]
@@ -8,20 +8,20 @@
 //! Tag=produce,0.000,1.000,12.345,HISTFAAA...        start s, length s, max ms, histogram of ns
 //! ```
 
-use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use hdrhistogram::Histogram;
-use hdrhistogram::serialization::V2DeflateSerializer;
-use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
+use hdrhistogram::serialization::interval_log::{
+    IntervalLogIterator, IntervalLogWriterBuilder, LogEntry, Tag,
+};
+use hdrhistogram::serialization::{Deserializer, V2DeflateSerializer};
 
 use crate::error::Error;
-use crate::meter::{Track, WallClock};
-use crate::options::Common;
+use crate::meter::WallClock;
 
 const VERSION: &str = "[Histogram log format version 1.3]";
 const LEGEND: &str =
@@ -116,22 +116,41 @@ impl HdrLog {
     }
 }
 
-/// Creates the log if `--hdr-log` is given. All meters of a run share it.
-pub fn open(common: &Common, clock: &WallClock) -> Result<Option<Rc<RefCell<HdrLog>>>, Error> {
-    let log = |path: &PathBuf| HdrLog::create(path, clock).map(|log| Rc::new(RefCell::new(log)));
-    common.hdr_log.as_ref().map(log).transpose()
+/// One line of a log.
+#[derive(Debug)]
+pub struct Interval<'a> {
+    /// The kind of latency. It is empty if the line has no tag.
+    pub tag: &'a str,
+    /// How long the interval lasted.
+    pub length: Duration,
+    /// The latencies, in nanoseconds.
+    pub latencies: Histogram<u64>,
 }
 
-/// A handle for writing one kind of latency to the log, under `tag`.
-pub fn track(log: &Option<Rc<RefCell<HdrLog>>>, tag: &'static str) -> Option<Track> {
-    log.as_ref().map(|log| Track { tag, log: Rc::clone(log) })
+/// Calls `take` for each interval of the log at `path`, in order.
+///
+/// # Errors
+/// The file cannot be read, or it is not such a log.
+pub fn read(path: &Path, mut take: impl FnMut(Interval<'_>)) -> Result<(), Error> {
+    let what = || format!("read {}", path.display());
+    let bytes = std::fs::read(path).map_err(|error| Error::io(what(), error))?;
+    let mut deserializer = Deserializer::new();
+    for (entry, number) in IntervalLogIterator::new(&bytes).zip(1..) {
+        let damaged = || {
+            let why = format!("entry {number} is not an interval of an HdrHistogram log");
+            Error::io(what(), io::Error::other(why))
+        };
+        let LogEntry::Interval(line) = entry.map_err(|_| damaged())? else { continue };
+        let raw = BASE64_STANDARD.decode(line.encoded_histogram()).map_err(|_| damaged())?;
+        let latencies = deserializer.deserialize(&mut &raw[..]).map_err(|_| damaged())?;
+        let tag = line.tag().map_or("", |tag| tag.as_str());
+        take(Interval { tag, length: line.duration(), latencies });
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use hdrhistogram::serialization::Deserializer;
-    use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
-
     use super::*;
     use crate::meter::histogram;
 
@@ -147,6 +166,12 @@ mod tests {
         log.write("end-to-end", &histogram(), began, Duration::from_millis(500));
         log.finish().unwrap();
         let bytes = std::fs::read(&path).unwrap();
+        let mut read_back = Vec::new();
+        read(&path, |interval| read_back.push(interval.latencies)).unwrap();
+        std::fs::write(&path, [&bytes[..], b"Tag=produce,2.000,1.000,1.000,HISTFAAA\n"].concat())
+            .unwrap();
+        let damaged = read(&path, |_| ()).unwrap_err().to_string();
+        assert!(damaged.contains("entry 4 is not an interval"), "{damaged}");
         std::fs::remove_file(&path).unwrap();
         assert!(bytes.starts_with(b"#[Histogram log format version 1.3]\n#[StartTime: "));
         let entries: Vec<LogEntry<'_>> =
@@ -163,37 +188,12 @@ mod tests {
         assert_eq!(intervals[0].start_timestamp(), Duration::from_secs(1));
         assert_eq!(intervals[0].duration(), Duration::from_secs(1));
         assert!((intervals[0].max() - 50.0).abs() < 0.1, "milliseconds: {}", intervals[0].max());
-        let raw = base64(intervals[0].encoded_histogram());
-        let mut reader = hdrhistogram::serialization::Deserializer::new();
-        let read: Histogram<u64> = Deserializer::deserialize(&mut reader, &mut &raw[..]).unwrap();
-        assert_eq!(read.len(), 100);
-        assert_eq!(read.value_at_quantile(0.5), latencies.value_at_quantile(0.5));
+        assert_eq!(read_back, [latencies, histogram()]);
     }
 
     #[test]
     fn a_file_that_cannot_be_made_is_named() {
         let error = HdrLog::create(Path::new("/nowhere/x"), &WallClock::start()).unwrap_err();
         assert!(error.to_string().contains("create /nowhere/x"), "{error}");
-    }
-
-    /// Decodes standard base64.
-    fn base64(text: &str) -> Vec<u8> {
-        let value = |byte: u8| match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'+' => 62,
-            _ => 63,
-        };
-        let digits = text.bytes().filter(|byte| *byte != b'=').map(value);
-        let (mut out, mut bits, mut held) = (Vec::new(), 0_u32, 0);
-        for digit in digits {
-            (bits, held) = (bits << 6 | u32::from(digit), held + 6);
-            if held >= 8 {
-                held -= 8;
-                out.push((bits >> held) as u8);
-            }
-        }
-        out
     }
 }

@@ -13,10 +13,10 @@ static ASKED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
 /// Installs the handlers for SIGINT and SIGTERM. Later calls do nothing.
 pub fn watch() -> Result<(), Error> {
-    if ASKED.get().is_some() {
+    let asked = &Arc::default();
+    if ASKED.set(Arc::clone(asked)).is_err() {
         return Ok(());
     }
-    let asked = ASKED.get_or_init(Arc::default);
     for signal in [SIGINT, SIGTERM] {
         // Order matters: the handler that exits must test the flag before the other one sets it.
         flag::register_conditional_default(signal, Arc::clone(asked))

@@ -52,8 +52,8 @@ pub fn check_connections(connections: usize, leaders: usize) -> Result<(), Error
         return Ok(());
     }
     Err(Error::Usage(format!(
-        "the topic has {leaders} leaders: expected at least as many --connections, \
-         found {connections}"
+        "the topic has {leaders} leaders: expected at least as many --connections on each \
+         core, found {connections}"
     )))
 }
 

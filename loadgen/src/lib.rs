@@ -1,10 +1,10 @@
 //! A fast Kafka client that generates load, measures latency and verifies what it reads.
 //!
-//! One thread, non-blocking sockets, requests that are built before the run (unless it is asked to
-//! build them as a producer does). The workloads are [`produce::run`], [`consume::run`],
-//! [`end_to_end::run`], [`mix::run`] and [`sweep::run`]; their options are those of the command
-//! line ([`options`]), their result is a [`report::Report`] or a [`sweep::Sweep`]. What a producer
-//! stamped into its messages ([`payload`]) a consumer checks ([`checker`]).
+//! Each of its [`workers`] is a thread with non-blocking sockets. Requests are built before the
+//! run, unless the options ask to build them as a producer does. The workloads are
+//! [`produce::run`], [`consume::run`], [`end_to_end::run`], [`mix::run`] and [`sweep::run`]. They
+//! take the [`options`] of the command line, and return a [`report::Report`] or a [`sweep::Sweep`].
+//! A consumer checks ([`checker`]) what a producer has stamped into its messages ([`payload`]).
 #![forbid(unsafe_code)]
 // This program is a client, so it uses clocks, sockets and files directly.
 #![allow(clippy::disallowed_methods)]
@@ -16,6 +16,7 @@ pub mod arrivals;
 pub mod checker;
 pub mod client;
 pub mod cluster;
+pub mod collector;
 pub mod consume;
 pub mod control;
 pub mod drive;
@@ -37,6 +38,7 @@ pub mod raw;
 pub mod report;
 pub mod sweep;
 pub mod tally;
+pub mod workers;
 
 pub use error::Error;
 

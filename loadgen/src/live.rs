@@ -2,14 +2,11 @@
 //! kind of work.
 
 use std::io::{IsTerminal, Write};
-use std::time::{Duration, Instant};
 
 use crate::meter::Second;
 use crate::options::Common;
 use crate::report::{grouped, time};
 
-/// How often the view checks for a completed second to show.
-const INTERVAL: Duration = Duration::from_millis(250);
 /// How many seconds the small graph of rates covers.
 const GRAPH_SECONDS: usize = 24;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
@@ -26,12 +23,11 @@ pub struct Row {
 }
 
 /// The view on stderr.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Live {
     is_shown: bool,
     is_terminal: bool,
     duration: Option<f64>,
-    next: Instant,
     table: Table,
 }
 
@@ -43,26 +39,17 @@ impl Live {
             is_shown: is_terminal || common.progress || !common.json,
             is_terminal,
             duration: common.duration,
-            next: Instant::now() + INTERVAL,
             table: Table::default(),
         }
     }
 
-    /// Shows the newly completed seconds, at most once per `INTERVAL`.
-    pub fn show(&mut self, now: Instant, rows: impl FnOnce() -> Vec<Row>) {
-        if now < self.next || !self.is_shown {
+    /// Shows a second that has ended.
+    pub fn show(&mut self, row: Row) {
+        if !self.is_shown {
             return;
         }
-        self.next = now + INTERVAL;
-        let rows = rows();
-        if rows.is_empty() {
-            return;
-        }
-        let text = if self.is_terminal {
-            self.table.redraw(&rows, self.duration)
-        } else {
-            rows.iter().map(plain).collect()
-        };
+        let text =
+            if self.is_terminal { self.table.redraw(&[row], self.duration) } else { plain(&row) };
         let _ = std::io::stderr().write_all(text.as_bytes());
     }
 

@@ -40,19 +40,16 @@ enum Workload {
 
 fn main() -> ExitCode {
     match Cli::parse().workload {
-        Workload::Produce(options) => run(&options.common, || produce::run(&options)),
-        Workload::Consume(options) => run(&options.common, || consume::run(&options)),
-        Workload::Mix(options) => run(&options.common, || mix::run(&options)),
-        Workload::EndToEnd(options) => run(&options.common, || end_to_end::run(&options)),
+        Workload::Produce(options) => run(&options.common, produce::run(&options)),
+        Workload::Consume(options) => run(&options.common, consume::run(&options)),
+        Workload::Mix(options) => run(&options.common, mix::run(&options)),
+        Workload::EndToEnd(options) => run(&options.common, end_to_end::run(&options)),
         Workload::Sweep(options) => find_knee(&options),
     }
 }
 
-fn run<Options: Serialize>(
-    common: &Common,
-    workload: impl FnOnce() -> Result<Report<Options>, Error>,
-) -> ExitCode {
-    match pin(common).and_then(|()| workload()) {
+fn run<Options: Serialize>(common: &Common, workload: Result<Report<Options>, Error>) -> ExitCode {
+    match workload {
         Ok(report) => {
             tell(if common.json { report.json() } else { report.text() }, report.is_success())
         }
@@ -62,7 +59,7 @@ fn run<Options: Serialize>(
 
 fn find_knee(options: &SweepOptions) -> ExitCode {
     let common = &options.produce.common;
-    match pin(common).and_then(|()| sweep::run(options)) {
+    match sweep::run(options) {
         Ok(sweep) => {
             tell(if common.json { sweep.json() } else { sweep.text() }, sweep.is_success())
         }
@@ -73,15 +70,6 @@ fn find_knee(options: &SweepOptions) -> ExitCode {
 fn tell(text: String, is_success: bool) -> ExitCode {
     println!("{text}");
     if is_success { ExitCode::SUCCESS } else { ExitCode::from(1) }
-}
-
-fn pin(common: &Common) -> Result<(), Error> {
-    match common.cpu {
-        Some(id) if !core_affinity::set_for_current(core_affinity::CoreId { id }) => {
-            Err(Error::Usage(format!("--cpu {id}: this process may not run on that processor")))
-        }
-        _ => Ok(()),
-    }
 }
 
 fn refuse(error: &Error) -> ExitCode {

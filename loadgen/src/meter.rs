@@ -3,21 +3,16 @@
 //! Invariant: `total` counts everything; the measured figures count what was answered after
 //! `begin` was called.
 
-use std::cell::RefCell;
-use std::rc::Rc;
+use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant, SystemTime};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-use crate::hdr_log::HdrLog;
 use crate::report::Latency;
 
 /// The highest latency that can be recorded. Higher latencies are clamped to it.
 pub const LATENCY_MAX: Duration = Duration::from_secs(3600);
-/// How many seconds (1 day) the per-second series keeps. Later seconds go only to the HdrHistogram
-/// log.
-pub const SECONDS_MAX: usize = 86_400;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -43,6 +38,14 @@ impl Count {
         self.messages += messages;
         self.requests += 1;
         self.bytes += bytes;
+    }
+
+    fn plus(self, other: Count) -> Count {
+        Count {
+            messages: self.messages + other.messages,
+            requests: self.requests + other.requests,
+            bytes: self.bytes + other.bytes,
+        }
     }
 }
 
@@ -101,13 +104,77 @@ impl Intended {
     }
 }
 
-/// Where a meter's seconds are logged.
+/// The place of a second in a run. The warm-up's seconds sort before the measured ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position {
+    /// Whether the warm-up is over.
+    pub is_measured: bool,
+    /// How many seconds of the warm-up, or of the measurement, came before.
+    pub number: u64,
+}
+
+/// A second that a meter has closed, with all its latencies.
 #[derive(Clone, Debug)]
-pub struct Track {
+pub struct Closed {
     /// The kind of latency.
     pub tag: &'static str,
-    /// The log, which the meters of a run share.
-    pub log: Rc<RefCell<HdrLog>>,
+    /// Which second this is.
+    pub position: Position,
+    /// When the second began.
+    pub opened: Instant,
+    /// How long the second lasted.
+    pub length: Duration,
+    /// Whether the end of the run cut the second short.
+    pub is_last: bool,
+    /// The latencies, in nanoseconds.
+    pub latencies: Histogram<u64>,
+    /// The time from the beginning of the warm-up, or of the measurement, to the second's end.
+    end: Duration,
+    count: Count,
+    errors: u64,
+}
+
+impl Closed {
+    /// Adds the same second of another worker.
+    pub fn plus(mut self, other: Closed) -> Closed {
+        self.latencies.add(&other.latencies).expect("both have the same bounds");
+        Closed {
+            opened: self.opened.min(other.opened),
+            length: self.length.max(other.length),
+            is_last: self.is_last && other.is_last,
+            end: self.end.max(other.end),
+            count: self.count.plus(other.count),
+            errors: self.errors + other.errors,
+            ..self
+        }
+    }
+
+    /// The second's figures, for reports.
+    pub fn second(&self) -> Second {
+        let at = |quantile: f64| self.latencies.value_at_quantile(quantile) as f64 / 1e3;
+        Second {
+            t: self.end.as_secs_f64(),
+            seconds: self.length.as_secs_f64(),
+            messages: self.count.messages,
+            bytes: self.count.bytes,
+            p50_us: at(0.5),
+            p99_us: at(0.99),
+            p999_us: at(0.999),
+            max_us: self.latencies.max() as f64 / 1e3,
+            errors: self.errors,
+        }
+    }
+}
+
+/// Where a meter sends its seconds.
+#[derive(Clone, Debug)]
+pub struct Track {
+    /// The kind of latency, without commas and spaces.
+    pub tag: &'static str,
+    /// The number of the meter's worker.
+    pub worker: usize,
+    /// The queue of the run's collector.
+    pub collector: Sender<(usize, Option<Closed>)>,
 }
 
 /// Counts and latencies. Latencies go into a histogram for the current second, which is added to
@@ -118,7 +185,7 @@ pub struct Meter {
     pub total: Count,
     /// What was answered since `begin`.
     pub measured: Count,
-    /// The log, if there is one.
+    /// Where the closed seconds go.
     pub track: Option<Track>,
     begun: Option<(Instant, f64)>,
     last: Option<Instant>,
@@ -128,8 +195,7 @@ pub struct Meter {
     opened: Instant,
     started: Instant,
     errors: u64,
-    series: Vec<Second>,
-    closed: Option<Second>,
+    position: Position,
 }
 
 impl Default for Meter {
@@ -147,8 +213,7 @@ impl Default for Meter {
             opened: now,
             started: now,
             errors: 0,
-            series: Vec::new(),
-            closed: None,
+            position: Position::default(),
         }
     }
 }
@@ -158,6 +223,7 @@ impl Meter {
     pub fn begin(&mut self, now: Instant) {
         self.begun = Some((now, cpu_seconds()));
         self.measured = Count::default();
+        self.position = Position { is_measured: true, number: 0 };
         self.open.reset();
         self.open_count = Count::default();
         self.opened = now;
@@ -222,30 +288,27 @@ impl Meter {
     }
 
     fn close(&mut self, now: Instant, errors: u64) {
-        let length = now.saturating_duration_since(self.opened);
-        let at = |quantile: f64| self.open.value_at_quantile(quantile) as f64 / 1e3;
-        let since = self.begun.map_or(self.started, |(begun, _)| begun);
-        let second = Second {
-            t: now.saturating_duration_since(since).as_secs_f64(),
-            seconds: length.as_secs_f64(),
-            messages: self.open_count.messages,
-            bytes: self.open_count.bytes,
-            p50_us: at(0.5),
-            p99_us: at(0.99),
-            p999_us: at(0.999),
-            max_us: self.open.max() as f64 / 1e3,
-            errors: errors.saturating_sub(self.errors),
-        };
         if self.begun.is_some() {
             self.latencies.add(&self.open).expect("both have the same bounds");
-            if let Some(Track { tag, log }) = &self.track {
-                log.borrow_mut().write(tag, &self.open, self.opened, length);
-            }
-            if self.series.len() < SECONDS_MAX {
-                self.series.push(second.clone());
-            }
         }
-        self.closed = Some(second);
+        if let Some(Track { tag, worker, collector }) = &self.track {
+            let length = now.saturating_duration_since(self.opened);
+            let since = self.begun.map_or(self.started, |(begun, _)| begun);
+            let closed = Closed {
+                tag,
+                position: self.position,
+                opened: self.opened,
+                length,
+                is_last: length < SECOND,
+                latencies: self.open.clone(),
+                end: now.saturating_duration_since(since),
+                count: self.open_count,
+                errors: errors.saturating_sub(self.errors),
+            };
+            // The collector outlives the workers.
+            let _ = collector.send((*worker, Some(closed)));
+        }
+        self.position.number += 1;
         self.open.reset();
         self.open_count = Count::default();
         (self.opened, self.errors) = (now, errors);
@@ -267,16 +330,6 @@ impl Meter {
     /// The measured latencies of the seconds that have ended.
     pub fn latency(&self) -> Option<Latency> {
         (!self.latencies.is_empty()).then(|| Latency::of(&self.latencies))
-    }
-
-    /// The measured seconds that have ended.
-    pub fn series(&self) -> &[Second] {
-        &self.series
-    }
-
-    /// The second that has ended since the last call.
-    pub fn take_closed(&mut self) -> Option<Second> {
-        self.closed.take()
     }
 }
 
@@ -344,25 +397,28 @@ mod tests {
     fn seconds_add_up_to_the_run() {
         let start = Instant::now();
         let after = |millis| start + Duration::from_millis(millis);
-        let mut meter = Meter::default();
+        let (collector, closed) = std::sync::mpsc::channel::<(usize, Option<Closed>)>();
+        let closed = || closed.try_iter().filter_map(|it| it.1).map(|it| it.second());
+        let track = Some(Track { tag: "produce", worker: 0, collector });
+        let mut meter = Meter { track, ..Meter::default() };
         meter.answered(after(500), &Intended::at(start), 7, 70);
         meter.begin(after(1_000));
         meter.answered(after(1_100), &Intended::at(after(1_090)), 1, 10);
         meter.tick(after(1_999), 0);
-        assert!(meter.take_closed().is_none());
+        assert!(closed().next().is_none());
         meter.tick(after(2_000), 2);
         meter.answered(after(2_500), &Intended::at(after(2_400)), 2, 20);
         meter.end(after(2_500), 3);
-        let seconds: Vec<_> = meter.series().iter().collect();
+        let seconds: Vec<_> = closed().collect();
         let of = |second: &Second| (second.t, second.seconds, second.messages, second.errors);
-        assert_eq!(of(seconds[0]), (1.0, 1.0, 1, 2));
-        assert_eq!(of(seconds[1]), (1.5, 0.5, 2, 1));
+        assert_eq!(of(&seconds[0]), (1.0, 1.0, 1, 2));
+        assert_eq!(of(&seconds[1]), (1.5, 0.5, 2, 1));
         assert!((seconds[1].max_us - 100_000.0).abs() < 100.0, "{:?}", seconds[1]);
         assert_eq!(seconds.len(), 2);
         assert_eq!(meter.latency().unwrap().count, 2);
         // Nothing has happened since: nothing more to end.
         meter.end(after(2_600), 3);
-        assert_eq!(meter.series().len(), 2);
+        assert!(closed().next().is_none());
     }
 
     #[test]

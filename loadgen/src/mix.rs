@@ -1,5 +1,6 @@
-//! Runs producers and consumers together on one thread. Each *tail consumer* reads all new
-//! messages, and *catch-up readers* read older data at the same time.
+//! Runs producers and consumers together. Each *tail consumer* reads all new messages, and
+//! *catch-up readers* read older data at the same time. Each worker writes and reads its own share
+//! of the partitions, so a message is sent and received on the same thread.
 //!
 //! The run ends when the producers have finished and the tail consumers have read all acknowledged
 //! messages. The catch-up readers reread their data until then.
@@ -18,13 +19,10 @@ use crate::consume::reader::{Checks, Watch};
 use crate::consume::{Consumer, Plan};
 use crate::drive::{self, Engine};
 use crate::error::Error;
-use crate::hdr_log;
-use crate::lane;
-use crate::live::Row;
-use crate::meter::WallClock;
 use crate::options::{Common, Consuming, From, MixOptions, Producing};
-use crate::produce::{Producer, Run};
+use crate::produce::Producer;
 use crate::report::{Report, Side};
+use crate::workers::{self, Worker};
 
 /// Runs `ringlog-loadgen mix`. Returns `Err` if the run could not start. A later failure is
 /// recorded in the report.
@@ -69,7 +67,7 @@ pub struct CatchUp<'a> {
 }
 
 /// Runs producers and readers to their end.
-pub fn measure<O: serde::Serialize>(
+pub fn measure<O: serde::Serialize + Clone + Send + Sync>(
     workload: &'static str,
     common: &Common,
     producing: &Producing,
@@ -77,22 +75,21 @@ pub fn measure<O: serde::Serialize>(
     catch_up: Option<&CatchUp<'_>>,
     options: O,
 ) -> Result<Report<O>, Error> {
-    let mut poll = Poll::new().map_err(|error| Error::io("poll", error))?;
-    let run = Run { id: lane::run_id(), clock: WallClock::start() };
-    let log = hdr_log::open(common, &run.clock)?;
-    let arrivals = Rc::new(RefCell::new(Arrivals::new(tail.consumers)));
-    arrivals.borrow_mut().meter.track = hdr_log::track(&log, "end-to-end");
-    let mut engines =
-        Engines::open(common, producing, tail, catch_up, poll.registry(), run, &arrivals)?;
-    engines.producer.log(&log);
-    for (consumer, tag) in [(&mut engines.tail, "fetch"), (&mut engines.catch_up, "catch-up")] {
-        if let Some(consumer) = consumer {
-            consumer.tally.meter.track = hdr_log::track(&log, tag);
+    let cluster = Cluster::open(common)?;
+    let catch_up = match catch_up.filter(|catch_up| catch_up.reading.consumers > 0) {
+        Some(it) => {
+            Some((it, Cluster::open(&Common { topic: it.topic.clone(), ..common.clone() })?))
         }
-    }
-    let result = drive::drive(&mut poll, &mut engines, common);
-    let report = engines.report(workload, options, result.err());
-    Ok(report.finish(&log))
+        None => None,
+    };
+    workers::run(common, |worker| {
+        let mut poll = Poll::new().map_err(|error| Error::io("poll", error))?;
+        let (tail, catch_up) = ((tail, &cluster), catch_up.as_ref());
+        let mut engines =
+            Engines::open(common, producing, tail, catch_up, poll.registry(), worker)?;
+        let result = drive::drive(&mut poll, &mut engines, worker);
+        Ok(engines.report(workload, options.clone(), result.err()))
+    })
 }
 
 /// The producer and consumer engines of a run.
@@ -114,14 +111,15 @@ impl Engines {
     fn open(
         common: &Common,
         producing: &Producing,
-        tail: &Reading<'_>,
-        catch_up: Option<&CatchUp<'_>>,
+        (tail, cluster): (&Reading<'_>, &Cluster),
+        catch_up: Option<&(&CatchUp<'_>, Cluster)>,
         registry: &Registry,
-        run: Run,
-        arrivals: &Rc<RefCell<Arrivals>>,
+        worker: &Worker<'_>,
     ) -> Result<Engines, Error> {
+        let cluster = cluster.share(worker.index, worker.count)?;
+        let arrivals = Rc::new(RefCell::new(Arrivals::new(tail.consumers)));
         let registry = || registry.try_clone().map_err(|error| Error::io("poll", error));
-        let tail_from = Producer::tokens(common, producing);
+        let tail_from = Producer::tokens(&worker.common(common), producing);
         // Open the consumers first, so that they start before the first produced message.
         let mut reading = common.clone();
         (reading.duration, reading.messages) = (None, None);
@@ -130,28 +128,30 @@ impl Engines {
         if tail.consumers > 0 {
             let checked = if common.verify { tail.consumers } else { 0 };
             let checks = |_| Checks { checker: Checker::new(true), acks: None };
-            let watch = Watch::new((0..checked).map(checks).collect(), Some(Rc::clone(arrivals)));
-            let plan = plan("fetch", tail, From::Latest, tail_from);
-            let consumer = open(&reading, tail, plan, registry()?, watch)?;
+            let watch = Watch::new((0..checked).map(checks).collect(), Some(Rc::clone(&arrivals)));
+            let plan = plan("fetch", tail, From::Latest, tail_from, &cluster, worker);
+            let consumer =
+                Consumer::open(&reading, tail.options, plan, cluster.clone(), registry()?, watch)?;
+            arrivals.borrow_mut().meter.track = worker.track("end-to-end");
             catch_up_from += consumer.connections();
             tail_consumer = Some(consumer);
         }
         let mut catch_up_consumer = None;
-        if let Some(CatchUp { reading: readers, from, topic }) = catch_up
-            && readers.consumers > 0
-        {
-            reading.topic.clone_from(topic);
-            let plan = Plan { repeat: true, ..plan("catch-up", readers, *from, catch_up_from) };
-            catch_up_consumer = Some(open(&reading, readers, plan, registry()?, Watch::default())?);
+        if let Some((CatchUp { reading: readers, from, .. }, older)) = catch_up {
+            let older = older.share(worker.index, worker.count)?;
+            let plan = plan("catch-up", readers, *from, catch_up_from, &older, worker);
+            let (plan, watch) = (Plan { repeat: true, ..plan }, Watch::default());
+            let consumer =
+                Consumer::open(&reading, readers.options, plan, older, registry()?, watch)?;
+            catch_up_consumer = Some(consumer);
         }
-        let cluster = Cluster::open(common)?;
-        let mut producer = Producer::open(common, producing, Some(cluster), registry()?, run)?;
-        producer.tally.arrivals = Some(Rc::clone(arrivals));
+        let mut producer = Producer::open(common, producing, Some(cluster), registry()?, worker)?;
+        producer.tally.arrivals = Some(Rc::clone(&arrivals));
         Ok(Engines {
             producer,
             tail: tail_consumer,
             catch_up: catch_up_consumer,
-            arrivals: Rc::clone(arrivals),
+            arrivals,
             tail_from,
             catch_up_from,
             deadline: None,
@@ -197,6 +197,13 @@ impl Engines {
 }
 
 impl Engine for Engines {
+    fn start(&mut self, now: Instant, worker: &Worker<'_>) {
+        self.producer.start(now, worker);
+        for consumer in self.tail.iter_mut().chain(&mut self.catch_up) {
+            consumer.start(now, worker);
+        }
+    }
+
     fn ready(&mut self, index: usize, ready: Readiness) -> Result<(), Error> {
         if index < self.tail_from {
             return self.producer.ready(index, ready);
@@ -247,25 +254,21 @@ impl Engine for Engines {
     fn stop(&mut self) {
         self.producer.stop();
     }
-
-    fn progress(&mut self) -> Vec<Row> {
-        let mut rows = self.producer.progress();
-        for consumer in self.tail.iter_mut().chain(&mut self.catch_up) {
-            rows.extend(consumer.progress());
-        }
-        let meter = &mut self.arrivals.borrow_mut().meter;
-        let is_warm_up = !meter.is_measuring();
-        let arrived = meter.take_closed().filter(|_| self.tail.is_some());
-        rows.extend(arrived.map(|second| Row { name: "end-to-end", is_warm_up, second }));
-        rows
-    }
 }
 
-fn plan(name: &'static str, reading: &Reading<'_>, from: From, first_token: usize) -> Plan {
+fn plan(
+    name: &'static str,
+    reading: &Reading<'_>,
+    from: From,
+    first_token: usize,
+    cluster: &Cluster,
+    worker: &Worker<'_>,
+) -> Plan {
+    let connections = reading.connections.map(|all| all.div_ceil(worker.count));
     Plan {
         name,
         consumers: reading.consumers,
-        connections: reading.connections.unwrap_or(0),
+        connections: connections.unwrap_or_else(|| cluster.by_leader().len()),
         from,
         to_end: false,
         repeat: false,
@@ -273,18 +276,4 @@ fn plan(name: &'static str, reading: &Reading<'_>, from: From, first_token: usiz
         fresh: true,
         first_token,
     }
-}
-
-fn open(
-    common: &Common,
-    reading: &Reading<'_>,
-    mut plan: Plan,
-    registry: Registry,
-    watch: Watch,
-) -> Result<Consumer, Error> {
-    let cluster = Cluster::open(common)?;
-    if reading.connections.is_none() {
-        plan.connections = cluster.by_leader().len();
-    }
-    Consumer::open(common, reading.options, plan, cluster, registry, watch)
 }

@@ -194,6 +194,10 @@ pub struct Common {
     /// Run on this processor only
     #[arg(long, value_name = "N")]
     pub cpu: Option<usize>,
+    /// Run this many workers, each pinned to a physical core of its own. They divide the
+    /// connections, the rate and the messages among them, and consumers divide the partitions
+    #[arg(long, value_name = "N", conflicts_with = "cpu")]
+    pub cores: Option<usize>,
     /// Print one JSON object instead of the report
     #[arg(long)]
     pub json: bool,
@@ -220,8 +224,9 @@ pub struct Producing {
     /// 0, 1 or all
     #[arg(long, value_enum, default_value = "all")]
     pub acks: Acks,
-    /// Send at this fixed rate (open loop); latency counts from the intended send time
-    #[arg(long, value_name = "MESSAGES_PER_SECOND")]
+    /// Send at this fixed rate (open loop), such as 500k or 2M; latency counts from the intended
+    /// send time
+    #[arg(long, value_name = "MESSAGES_PER_SECOND", value_parser = parse_rate)]
     pub rate: Option<f64>,
     /// Each connection is an idempotent producer: nothing is lost, repeated or reordered by retries
     #[arg(long)]
@@ -382,10 +387,11 @@ pub struct SweepOptions {
     #[allow(missing_docs)]
     pub produce: ProduceOptions,
     /// First rate to try
-    #[arg(long, default_value_t = 10_000.0, value_name = "MESSAGES_PER_SECOND")]
+    #[arg(long, default_value = "10k", value_name = "MESSAGES_PER_SECOND")]
+    #[arg(value_parser = parse_rate)]
     pub from_rate: f64,
     /// Highest rate to try
-    #[arg(long, value_name = "MESSAGES_PER_SECOND")]
+    #[arg(long, value_name = "MESSAGES_PER_SECOND", value_parser = parse_rate)]
     pub to_rate: Option<f64>,
     /// Factor by which the rate grows, until a rate fails
     #[arg(long, default_value_t = 2.0)]
@@ -449,8 +455,24 @@ impl Common {
         Duration::from_secs_f64(self.timeout)
     }
 
+    /// How many workers run.
+    pub fn workers(&self) -> usize {
+        self.cores.unwrap_or(1)
+    }
+
+    /// Checks that each worker gets at least one of the `connections` of the option `name`.
+    fn check_divides(&self, name: &str, connections: usize) -> Result<(), Error> {
+        match self.workers() {
+            workers if connections >= workers => Ok(()),
+            workers => Err(Error::Usage(format!(
+                "--cores {workers} needs {name} of at least {workers}, found {connections}"
+            ))),
+        }
+    }
+
     fn check(&self) -> Result<(), Error> {
         within("--connections", self.connections, 1, CONNECTIONS_MAX)?;
+        within("--cores", self.workers(), 1, CONNECTIONS_MAX)?;
         within("--inflight", self.inflight, 1, INFLIGHT_MAX)?;
         for (name, seconds) in
             [("--duration", self.duration.unwrap_or(1.0)), ("--timeout", self.timeout)]
@@ -595,6 +617,7 @@ impl ProduceOptions {
     /// Whether the options make sense together.
     pub fn check(&self) -> Result<(), Error> {
         self.common.check()?;
+        self.common.check_divides("--connections", self.common.connections)?;
         self.producing.check(&self.common, self.bare)?;
         bounded(&self.common)
     }
@@ -606,6 +629,16 @@ impl ConsumeOptions {
         self.common.check()?;
         self.consuming.check()?;
         within("--consumers", self.consumers, 1, CONNECTIONS_MAX)?;
+        self.common.check_divides("--connections", self.common.connections)?;
+        if self.common.workers() > 1
+            && (self.check_acks.is_some() || self.common.messages.is_some())
+        {
+            return Err(Error::Usage(
+                "consume --cores cannot be combined with --check-acks or --messages: each worker \
+                 reads only some of the partitions"
+                    .into(),
+            ));
+        }
         if self.check_acks.is_some() && self.consumers > 1 {
             return Err(Error::Usage("--check-acks needs --consumers 1".into()));
         }
@@ -627,6 +660,7 @@ impl EndToEndOptions {
         self.common.check()?;
         self.producing.check(&self.common, false)?;
         self.consuming.check()?;
+        self.common.check_divides("--connections", self.common.connections)?;
         within("--message-bytes", self.producing.message_bytes, STAMP_BYTES, REQUEST_BYTES_MAX)?;
         if self.producing.acks == Acks::None {
             return Err(Error::Usage(
@@ -647,6 +681,10 @@ impl MixOptions {
         self.producing.check(&self.common, false)?;
         self.consuming.check()?;
         within("--producers", self.producers.unwrap_or(1), 1, CONNECTIONS_MAX)?;
+        match self.producers {
+            Some(producers) => self.common.check_divides("--producers", producers)?,
+            None => self.common.check_divides("--connections", self.common.connections)?,
+        }
         within("--consumers", self.consumers, 0, CONNECTIONS_MAX)?;
         within("--readers", self.readers(), 0, CONNECTIONS_MAX)?;
         within(
@@ -678,6 +716,18 @@ impl MixOptions {
         let is_in_flight = self.readers_from.is_some() || self.readers_topic.is_some();
         self.readers.unwrap_or(usize::from(is_in_flight))
     }
+}
+
+/// Reads a number that may end in `k` (thousand) or `M` (million).
+fn parse_rate(text: &str) -> Result<f64, String> {
+    let (digits, factor) = match (text.strip_suffix(['k', 'K']), text.strip_suffix('M')) {
+        (Some(digits), _) => (digits, 1e3),
+        (_, Some(digits)) => (digits, 1e6),
+        _ => (text, 1.0),
+    };
+    let number =
+        digits.parse::<f64>().map_err(|_| "expected a number such as 800, 500k or 1.5M")?;
+    Ok(number * factor)
 }
 
 fn bounded(common: &Common) -> Result<(), Error> {

@@ -26,15 +26,14 @@ use crate::cluster::{Cluster, PARTITIONS_DEFAULT};
 use crate::control::{self, Control};
 use crate::drive::{self, Engine, TICK};
 use crate::error::Error;
-use crate::hdr_log::{self, HdrLog};
 use crate::keys::Keys;
 use crate::lane::{self, Backoff};
-use crate::live::Row;
 use crate::meter::{Intended, Meter, WallClock};
 use crate::options::{Acks, Codec, Common, Making, ProduceOptions, Producing};
 use crate::rate::Schedule;
 use crate::report::{Commits, Report};
 use crate::tally::Tally;
+use crate::workers::{self, Worker};
 use coordination::{Coordination, transactional_id};
 use flow::{Flow, Setup};
 use frames::{Frame, Framing, Pattern};
@@ -54,16 +53,15 @@ const PRODUCE_ZSTD: i16 = 7;
 /// recorded in the report.
 pub fn run(options: &ProduceOptions) -> Result<Report<ProduceOptions>, Error> {
     options.check()?;
-    let mut poll = Poll::new().map_err(|error| Error::io("poll", error))?;
-    let registry = poll.registry().try_clone().map_err(|error| Error::io("poll", error))?;
-    let run = Run { id: lane::run_id(), clock: WallClock::start() };
     let cluster = if options.bare { None } else { Some(Cluster::open(&options.common)?) };
-    let log = hdr_log::open(&options.common, &run.clock)?;
-    let mut producer = Producer::open(&options.common, &options.producing, cluster, registry, run)?;
-    producer.log(&log);
-    let result = drive::drive(&mut poll, &mut producer, &options.common);
-    let report = producer.report(options.clone(), result.err());
-    Ok(report.finish(&log))
+    workers::run(&options.common, |worker| {
+        let mut poll = Poll::new().map_err(|error| Error::io("poll", error))?;
+        let registry = poll.registry().try_clone().map_err(|error| Error::io("poll", error))?;
+        let mut producer =
+            Producer::open(&options.common, &options.producing, cluster.clone(), registry, worker)?;
+        let result = drive::drive(&mut poll, &mut producer, worker);
+        Ok(producer.report(options.clone(), result.err()))
+    })
 }
 
 /// The identity and clock of a run. The id distinguishes its messages from those of other runs.
@@ -125,14 +123,17 @@ pub struct Producer {
 }
 
 impl Producer {
-    /// Opens all connections. Without a `cluster`, the producer uses the bare protocol.
+    /// Opens the connections for the worker's part of the load. Without a `cluster`, the producer
+    /// uses the bare protocol.
     pub fn open(
         common: &Common,
         options: &Producing,
         cluster: Option<Cluster>,
         registry: Registry,
-        run: Run,
+        worker: &Worker<'_>,
     ) -> Result<Producer, Error> {
+        let (common, options) = (&worker.common(common), &worker.producing(options));
+        let run = Run { id: worker.id, clock: WallClock::start() };
         let by_leader = match &cluster {
             Some(cluster) => cluster.by_leader(),
             None => {
@@ -170,16 +171,9 @@ impl Producer {
             look_at: now,
         };
         producer.connect_all(&by_leader)?;
-        producer.start();
+        producer.tally.meter.track = worker.track("produce");
+        producer.commits.track = options.transactional.and_then(|_| worker.track("end-txn"));
         Ok(producer)
-    }
-
-    /// Attaches the HdrHistogram log to the producer's meters.
-    pub fn log(&mut self, log: &Option<Rc<RefCell<HdrLog>>>) {
-        self.tally.meter.track = hdr_log::track(log, "produce");
-        if self.options.transactional.is_some() {
-            self.commits.track = hdr_log::track(log, "end-txn");
-        }
     }
 
     /// How many poll tokens the producer uses, starting at 0.
@@ -220,20 +214,6 @@ impl Producer {
             self.connect(index)?;
         }
         Ok(())
-    }
-
-    fn start(&mut self) {
-        let now = Instant::now();
-        self.begin_at = now + Duration::from_secs_f64(self.common.warmup);
-        let duration = self.common.duration.map(Duration::from_secs_f64);
-        self.stop_at = duration.map(|duration| self.begin_at + duration);
-        let requests = self.lanes.iter().map(|lane| lane.flow.mean_messages());
-        let mean = match self.options.linger_ms {
-            Some(_) => 1.0,
-            None => requests.sum::<f64>() / self.lanes.len() as f64,
-        };
-        self.schedule = self.options.rate.map(|rate| Schedule::new(now, rate, mean));
-        self.again = (0..self.lanes.len()).collect();
     }
 
     /// Opens the connection of a lane to its leader.
@@ -497,6 +477,20 @@ impl Producer {
 }
 
 impl Engine for Producer {
+    fn start(&mut self, now: Instant, worker: &Worker<'_>) {
+        self.begin_at = now + Duration::from_secs_f64(self.common.warmup);
+        let duration = self.common.duration.map(Duration::from_secs_f64);
+        self.stop_at = duration.map(|duration| self.begin_at + duration);
+        let requests = self.lanes.iter().map(|lane| lane.flow.mean_messages());
+        let mean = match self.options.linger_ms {
+            Some(_) => 1.0,
+            None => requests.sum::<f64>() / self.lanes.len() as f64,
+        };
+        let shift = worker.index as f64 / worker.count as f64;
+        self.schedule = self.options.rate.map(|rate| Schedule::new(now, rate, mean).shifted(shift));
+        self.again = (0..self.lanes.len()).collect();
+    }
+
     fn ready(&mut self, index: usize, ready: Readiness) -> Result<(), Error> {
         self.tally.now = Instant::now();
         if let Some(index) = index.checked_sub(self.lanes.len()) {
@@ -548,10 +542,6 @@ impl Engine for Producer {
 
     fn stop(&mut self) {
         self.stopping = true;
-    }
-
-    fn progress(&mut self) -> Vec<Row> {
-        self.tally.row("produce").into_iter().collect()
     }
 }
 

@@ -21,6 +21,13 @@ impl Schedule {
         Schedule { start, interval_ns: messages_per_request / rate * 1e9 }
     }
 
+    /// The same schedule, later by `fraction` of an interval. Workers use different fractions, so
+    /// that their requests interleave and do not arrive in bursts.
+    pub fn shifted(self, fraction: f64) -> Schedule {
+        let delay = Duration::from_nanos((self.interval_ns * fraction) as u64);
+        Schedule { start: self.start + delay, ..self }
+    }
+
     /// When request `n` is meant to be sent.
     pub fn at(&self, n: u64) -> Instant {
         self.start + Duration::from_nanos((n as f64 * self.interval_ns) as u64)

@@ -1,17 +1,14 @@
 //! The results of a run, as text and as one JSON object.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::rc::Rc;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
 use crate::checker::Verdict;
-use crate::hdr_log::HdrLog;
 use crate::machine::{Build, Host};
-use crate::meter::{Count, Meter, Second};
+use crate::meter::{self, Count, Meter, Second};
 
 /// The points of the percentile curve per decade, such as from 99 % to 99.9 %.
 const POINTS_PER_DECADE: i32 = 12;
@@ -40,6 +37,9 @@ pub struct Latency {
     /// The percentile curve, as (percentile, latency) pairs from 0 to 99.999. The points are evenly
     /// spaced on a logarithmic scale of `100 - percentile`.
     pub percentiles: Vec<(f64, f64)>,
+    /// All samples, in nanoseconds.
+    #[serde(skip)]
+    pub histogram: Option<Histogram<u64>>,
 }
 
 impl Latency {
@@ -59,7 +59,17 @@ impl Latency {
                 .map(|place| 1.0 - 10_f64.powf(-f64::from(place) / f64::from(POINTS_PER_DECADE)))
                 .map(|quantile| ((quantile * 1e7).round() / 1e5, at(quantile)))
                 .collect(),
+            histogram: Some(histogram.clone()),
         }
+    }
+
+    /// The percentiles of the samples of both.
+    fn plus(self, other: Latency) -> Latency {
+        let mut all = meter::histogram();
+        for samples in self.histogram.iter().chain(&other.histogram) {
+            all.add(samples).expect("all have the same bounds");
+        }
+        Latency::of(&all)
     }
 
     /// The percentiles in one line.
@@ -103,16 +113,30 @@ impl Side {
     pub fn of(meter: &Meter) -> Side {
         let seconds = meter.seconds();
         let Count { messages, requests, bytes } = meter.measured;
-        let rate = |count: f64| if seconds > 0.0 { count / seconds } else { 0.0 };
         Side {
             messages,
             requests,
             bytes,
             seconds,
-            messages_per_second: rate(messages as f64),
-            megabytes_per_second: rate(bytes as f64 / 1e6),
+            messages_per_second: per_second(messages, seconds),
+            megabytes_per_second: per_second(bytes, seconds) / 1e6,
             latency: meter.latency(),
-            series: meter.series().to_vec(),
+            series: Vec::new(),
+        }
+    }
+
+    fn plus(self, other: Side) -> Side {
+        let (messages, bytes) = (self.messages + other.messages, self.bytes + other.bytes);
+        let seconds = self.seconds.max(other.seconds);
+        Side {
+            messages,
+            requests: self.requests + other.requests,
+            bytes,
+            seconds,
+            messages_per_second: per_second(messages, seconds),
+            megabytes_per_second: per_second(bytes, seconds) / 1e6,
+            latency: combined(self.latency, other.latency, Latency::plus),
+            ..self
         }
     }
 
@@ -168,7 +192,7 @@ pub struct Report<Options> {
     pub series: Vec<Second>,
     /// Messages acknowledged (or read) in all, the warm-up included.
     pub messages_total: u64,
-    /// CPU seconds of this thread while measuring.
+    /// CPU seconds of all workers while measuring.
     pub cpu_seconds: f64,
     /// Connections made again after one was lost.
     pub reconnections: u64,
@@ -222,11 +246,49 @@ impl<Options: Serialize> Report<Options> {
         self.failure.is_none() && self.verification.as_ref().is_none_or(Verdict::is_clean)
     }
 
-    /// Closes the histogram log and returns the final report. An error of the log becomes the
-    /// run's failure, unless the run has already failed.
-    pub fn finish(self, log: &Option<Rc<RefCell<HdrLog>>>) -> Self {
-        let failed = log.as_ref().and_then(|log| log.borrow_mut().finish().err());
-        Report { failure: self.failure.or_else(|| failed.map(|error| error.to_string())), ..self }
+    /// Adds the report of another worker of the same run. The series are left to the collector.
+    pub fn plus(self, other: Self) -> Self {
+        let mut errors = self.errors;
+        for (name, count) in other.errors {
+            *errors.entry(name).or_default() += count;
+        }
+        let (messages, bytes) = (self.messages + other.messages, self.bytes + other.bytes);
+        let seconds = self.seconds.max(other.seconds);
+        let latencies = |one, other| combined(one, other, Latency::plus);
+        Report {
+            messages,
+            requests: self.requests + other.requests,
+            bytes,
+            seconds,
+            messages_per_second: per_second(messages, seconds),
+            megabytes_per_second: per_second(bytes, seconds) / 1e6,
+            latency: latencies(self.latency, other.latency),
+            end_to_end_latency: latencies(self.end_to_end_latency, other.end_to_end_latency),
+            messages_total: self.messages_total + other.messages_total,
+            cpu_seconds: self.cpu_seconds + other.cpu_seconds,
+            reconnections: self.reconnections + other.reconnections,
+            retries: self.retries + other.retries,
+            served_least: combined(self.served_least, other.served_least, u64::min),
+            served_most: self.served_most.max(other.served_most),
+            unsent: self.unsent + other.unsent,
+            unanswered: self.unanswered + other.unanswered,
+            errors,
+            verification: combined(self.verification, other.verification, |mut sum, verdict| {
+                sum.add(verdict);
+                sum
+            }),
+            transactions: combined(self.transactions, other.transactions, |one, other| Commits {
+                committed: one.committed + other.committed,
+                latency: latencies(one.latency, other.latency),
+            }),
+            produce: combined(self.produce, other.produce, Side::plus),
+            fetch: combined(self.fetch, other.fetch, Side::plus),
+            end_to_end: combined(self.end_to_end, other.end_to_end, Side::plus),
+            catch_up: combined(self.catch_up, other.catch_up, Side::plus),
+            stopped: self.stopped || other.stopped,
+            failure: self.failure.or(other.failure),
+            ..self
+        }
     }
 
     /// One JSON object on one line.
@@ -303,6 +365,16 @@ impl<Options: Serialize> Report<Options> {
         }
         text
     }
+}
+
+/// A count divided by the seconds in which it was counted, or 0 if no time has passed.
+pub fn per_second(count: u64, seconds: f64) -> f64 {
+    if seconds > 0.0 { count as f64 / seconds } else { 0.0 }
+}
+
+/// `plus` of both values if there are two, and otherwise the one that there is.
+fn combined<T>(one: Option<T>, other: Option<T>, plus: impl FnMut(T, T) -> T) -> Option<T> {
+    one.into_iter().chain(other).reduce(plus)
 }
 
 /// A time with a unit that fits it.

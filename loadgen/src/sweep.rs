@@ -37,7 +37,7 @@ pub struct Step {
     pub max_us: f64,
     /// The full latency distribution.
     pub latency: Latency,
-    /// CPU seconds of this program's thread.
+    /// CPU seconds of all workers.
     pub cpu_seconds: f64,
     /// Whether the rate was held.
     pub is_held: bool,

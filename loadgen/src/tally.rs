@@ -12,11 +12,10 @@ use crate::ack_log::{AckLog, Acknowledged};
 use crate::arrivals::Arrivals;
 use crate::error::Error;
 use crate::interrupt;
-use crate::live::Row;
 use crate::machine::{self, Host};
 use crate::meter::{Intended, Meter};
 use crate::produce::flow::Outcome;
-use crate::report::{Report, Side};
+use crate::report::{Report, Side, per_second};
 
 /// Counts of one engine.
 #[derive(Debug)]
@@ -95,12 +94,6 @@ impl Tally {
         self.meter.tick(now, self.errors_count());
     }
 
-    /// The second that has ended since the last call, for the live view.
-    pub fn row(&mut self, name: &'static str) -> Option<Row> {
-        let second = self.meter.take_closed()?;
-        Some(Row { name, is_warm_up: !self.meter.is_measuring(), second })
-    }
-
     /// What was counted, as a part of a report.
     pub fn side(&mut self) -> Side {
         self.meter.end(Instant::now(), self.errors_count());
@@ -118,7 +111,6 @@ impl Tally {
         self.meter.end(Instant::now(), self.errors_count());
         let seconds = self.meter.seconds();
         let measured = self.meter.measured;
-        let rate = |count: f64| if seconds > 0.0 { count / seconds } else { 0.0 };
         Report {
             workload,
             run: format!("{run:x}"),
@@ -126,11 +118,11 @@ impl Tally {
             requests: measured.requests,
             bytes: measured.bytes,
             seconds,
-            messages_per_second: rate(measured.messages as f64),
-            megabytes_per_second: rate(measured.bytes as f64 / 1e6),
+            messages_per_second: per_second(measured.messages, seconds),
+            megabytes_per_second: per_second(measured.bytes, seconds) / 1e6,
             latency: self.meter.latency(),
             end_to_end_latency: None,
-            series: self.meter.series().to_vec(),
+            series: Vec::new(),
             messages_total: self.meter.total.messages,
             cpu_seconds: self.meter.cpu_seconds(),
             reconnections: self.reconnections,

@@ -10,7 +10,7 @@ use ringlog_loadgen::options::{
     ConsumeOptions, EndToEndOptions, MixOptions, ProduceOptions, SweepOptions,
 };
 use ringlog_loadgen::report::Report;
-use ringlog_loadgen::{Error, consume, end_to_end, mix, produce, sweep};
+use ringlog_loadgen::{Error, consume, end_to_end, hdr_log, mix, produce, sweep};
 
 mod broker;
 
@@ -208,6 +208,30 @@ fn a_mix_counts_each_kind_of_work() {
 }
 
 #[test]
+fn workers_divide_the_load_and_their_results_are_merged() {
+    let cores = std::thread::available_parallelism().unwrap().get().min(2);
+    let broker = Broker::start(5, 2);
+    let path = std::env::temp_dir().join(format!("ringlog-cores-{}", std::process::id()));
+    let load = format!("--cores {cores} --verify --messages 6000 --batch-messages 10 --rate 50k");
+    let began = std::time::Instant::now();
+    let produced = produce(&broker, &format!("{load} --idempotent --hdr-log {}", path.display()));
+    assert_eq!((produced.messages, produced.latency.unwrap().count), (6000, 600));
+    assert!(began.elapsed() > Duration::from_millis(119), "the workers share the rate");
+    assert_eq!(produced.series.iter().map(|second| second.messages).sum::<u64>(), 6000);
+    let mut logged = Vec::new();
+    hdr_log::read(&path, |interval| logged.push(interval.latencies.len())).unwrap();
+    std::fs::remove_file(&path).unwrap();
+    assert_eq!((logged.len(), logged.iter().sum()), (produced.series.len(), 600));
+
+    let read = consume(&broker, &format!("--cores {cores} --verify"));
+    assert_eq!((read.messages, read.verification.unwrap().verified), (6000, 6000));
+    let line = format!("{load} --max-wait-ms 20");
+    let both = whole(end_to_end::run(&options::<EndToEndOptions>(&broker, &line)));
+    assert_eq!(both.verification.unwrap().verified, 6000);
+    assert_eq!(both.end_to_end_latency.unwrap().count, 6000);
+}
+
+#[test]
 fn end_to_end_waits_for_commits_and_for_lingering_producers() {
     for line in [
         "--transactional 2 --isolation read_committed",
@@ -272,6 +296,8 @@ fn options_that_contradict_each_other_are_refused() {
         assert!(text.contains(expected), "{line}: {text}");
     }
     for (line, expected) in [
+        ("--cores 5", "--cores 5 needs --connections of at least 5, found 4"),
+        ("--cores 2 --messages 9", "consume --cores cannot be combined with"),
         ("--consumers 0", "--consumers: expected 1 to"),
         ("--verify --consumers 2 --check-acks x", "--check-acks needs --consumers 1"),
     ] {
