@@ -5,25 +5,30 @@
 //! |--|--|
 //! | `run NAME…` | runs the named files as one experiment |
 //! | `first` | `run first`: compares Ringlog with Apache Kafka and the bare server (`ceiling`) |
-//! | `matrix` | measures every broker option, with one file (slice) per group of options |
 //! | `quick` | gives a rough result for this machine in about 3 minutes |
 //! | `report FOLDER` | regenerates the reports from saved results |
-//! | `compare A B` | shows what changed between two results |
+//! | `compare --vary KEY=A,B` | runs each configuration, and compares their latencies on one page |
+//! | `compare LOG…` | makes the same page from logs of `ringlog-loadgen --hdr-log` |
+//! | `compare FOLDER FOLDER` | shows what changed between two results |
 
 pub mod beside;
+pub mod changes;
 pub mod charts;
 pub mod clients;
-pub mod compare;
 pub mod counters;
 pub mod disk;
 pub mod figures;
 pub mod fleet;
+pub mod latencies;
+pub mod page;
 pub mod plot;
+pub mod progress;
 pub mod report;
 pub mod results;
 pub mod runner;
 pub mod spec;
 pub mod stats;
+pub mod vary;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -34,9 +39,10 @@ use crate::kafka::{self, Kafka};
 use crate::machine::{Machine, WithoutAutogroups};
 use crate::place::Place;
 use crate::process;
-use crate::results_folder::results_folder;
+use crate::results_folder::{results_folder, unused_folder};
 use clients::{Clients, Pace};
 use fleet::Fleet;
+use page::Page;
 use results::{Head, Results};
 use runner::{RunPolicy, Runner};
 use spec::{Experiment, Kind};
@@ -114,13 +120,30 @@ pub struct RunArguments {
     options: Options,
 }
 
-/// `cargo perf matrix`.
+/// `cargo perf compare`.
 #[derive(clap::Args)]
-pub struct MatrixArguments {
-    /// Only these slices: perf/experiments/matrix-SLICE.toml
-    slices: Vec<String>,
+pub struct CompareArguments {
+    /// Instead of --vary: logs of `ringlog-loadgen --hdr-log`, each as FILE or LABEL=FILE; or two
+    /// folders of results, to see what changed between them
+    #[arg(value_name = "LOG", required_unless_present = "vary", conflicts_with = "vary")]
+    inputs: Vec<String>,
     #[command(flatten)]
-    options: Options,
+    variation: vary::Variation,
+    /// How often each configuration runs [default: 3]
+    #[arg(long)]
+    rounds: Option<u32>,
+    /// Seconds measured in each run [default: 5]
+    #[arg(long)]
+    seconds: Option<f64>,
+    /// Seconds of warm-up in each run [default: 1]
+    #[arg(long)]
+    warmup: Option<f64>,
+    /// Where the page and its data go [default: a new folder in target/perf]
+    #[arg(long, value_name = "FOLDER")]
+    into: Option<PathBuf>,
+    /// For two folders of results: also show the figures that did not change
+    #[arg(long)]
+    all: bool,
 }
 
 /// `cargo perf report`.
@@ -144,20 +167,34 @@ pub fn run_named(place: &Place, name: &str, options: &Options) -> Result<(), Fai
     carry_out(place, Experiment::read(place.root(), name)?, options)
 }
 
-/// Runs the slices of the matrix.
-pub fn run_matrix(place: &Place, arguments: &MatrixArguments) -> Result<(), Failure> {
-    let names: Vec<String> = if arguments.slices.is_empty() {
-        let known = spec::names(&place.root().join("perf/experiments"));
-        known.into_iter().filter(|name| name.starts_with("matrix-")).collect()
+/// Compares configurations, histogram logs, or two folders of results.
+pub fn run_compare(place: &Place, arguments: &CompareArguments) -> Result<(), Failure> {
+    let CompareArguments { ref inputs, rounds, seconds, warmup, .. } = *arguments;
+    let folder_of = |name: &String| {
+        let known = place.root().join("perf/results").join(name);
+        [name.into(), known].into_iter().find(|path: &PathBuf| path.is_dir())
+    };
+    if let [Some(before), Some(after)] = &inputs.iter().map(folder_of).collect::<Vec<_>>()[..] {
+        return changes::print(&Results::read(before)?, &Results::read(after)?, arguments.all);
+    }
+    let folder = match &arguments.into {
+        Some(folder) => folder.clone(),
+        None => unused_folder(place.work(), "compare")?,
+    };
+    let page = if inputs.is_empty() {
+        let into = Some(folder.clone());
+        let options =
+            Options { rounds, seconds, warmup, into, without_syscalls: true, ..Options::default() };
+        let experiment = narrowed(arguments.variation.experiment()?, &options)?;
+        let measured = measure(place, experiment, &options, true)?;
+        measured.outcome?;
+        Page::of_results(&folder, &measured.results)?
     } else {
-        arguments.slices.iter().map(|slice| format!("matrix-{slice}")).collect()
+        Page::of_logs(inputs)?
     };
-    let name = match &arguments.slices[..] {
-        [single] => format!("matrix-{single}"),
-        _ => "matrix".to_string(),
-    };
-    let experiment = all_of(place, &name, "Every option of the broker, one at a time.", &names)?;
-    carry_out(place, experiment, &arguments.options)
+    let path = page.write(&folder)?;
+    println!("\n{}\nThe pictures are in {}", page.summary(), path.display());
+    Ok(())
 }
 
 /// Runs `cargo perf quick`: a rough measurement that takes about 3 minutes.
@@ -250,6 +287,34 @@ fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result
         println!("{}", toml::to_string(&experiment)?);
         return Ok(());
     }
+    let Measured { folder, results, outcome, caveat } = measure(place, experiment, options, false)?;
+    if results.rows.is_empty() {
+        return outcome;
+    }
+    report::write(&folder, &results)?;
+    report::headline(&results).into_iter().chain(caveat).for_each(|line| println!("{line}"));
+    println!("\n{}\n{}", report::summary(&results), folder.join("README.md").display());
+    outcome
+}
+
+/// An experiment that has run.
+struct Measured {
+    folder: PathBuf,
+    results: Results,
+    /// The workloads that failed. The results have the rows of the others.
+    outcome: Result<(), Failure>,
+    /// Why the results are imprecise, if they are.
+    caveat: Option<String>,
+}
+
+/// Builds the programs, runs an experiment and saves its rows. With `keeps_logs`, it also saves an
+/// HdrHistogram log of each run.
+fn measure(
+    place: &Place,
+    experiment: Experiment,
+    options: &Options,
+    keeps_logs: bool,
+) -> Result<Measured, Failure> {
     if experiment.workloads.is_empty() {
         return Err("nothing is left to run".into());
     }
@@ -261,6 +326,9 @@ fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result
     let mut programs = PROGRAMS.to_vec();
     if has(Kind::Ceiling) {
         programs.push("ceiling");
+    }
+    if !place.is_built() {
+        eprintln!("Building the programs. The first build takes several minutes.");
     }
     place.build(&programs)?;
     let kafka = if has(Kind::Kafka) { Kafka::fetch(place)? } else { Kafka::absent() };
@@ -285,6 +353,7 @@ fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result
         windows_max: if options.quick { QUICK_WINDOWS_MAX } else { WINDOWS_MAX },
         window: if options.quick { QUICK_WINDOW } else { WINDOW },
         counts_syscalls: !options.without_syscalls,
+        keeps_logs,
         time_max: is_short.then_some(left),
     };
     let _fair = WithoutAutogroups::begin();
@@ -294,19 +363,9 @@ fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result
     let mut runner = Runner::new(fleet, clients, run_policy, &folder, results);
     let outcome = runner.run();
     let results = runner.results;
-    if results.rows.is_empty() {
-        return outcome;
-    }
-    report::write(&folder, &results)?;
-    if let Some(line) = report::headline(&results) {
-        println!("{line}");
-    }
-    if is_short && !place.is_built() {
-        let is_cold = warm < KAFKA_WARM && kafka.is_there();
-        println!("{}", quick_caveat(is_cold.then_some(warm)));
-    }
-    println!("\n{}\n{}", report::summary(&results), folder.join("README.md").display());
-    outcome
+    let is_cold = warm < KAFKA_WARM && kafka.is_there();
+    let caveat = (is_short && !place.is_built()).then(|| quick_caveat(is_cold.then_some(warm)));
+    Ok(Measured { folder, results, outcome, caveat })
 }
 
 /// Explains why the result of `cargo perf quick` is imprecise. `kafka_warm` is the length of Apache

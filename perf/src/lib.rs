@@ -2,8 +2,9 @@
 //!
 //! | command | what it does |
 //! |--|--|
-//! | `run`, `first`, `matrix`, `quick` | run benchmarks from files, compared with Apache Kafka |
-//! | `report`, `compare` | regenerate reports, and show what changed between two results |
+//! | `run`, `first`, `quick` | run benchmarks from files, compared with Apache Kafka |
+//! | `compare` | compares the latencies of configurations on one page, or two results |
+//! | `report` | regenerates the reports of a folder of results |
 //! | `crash` | kills the broker at random moments; no acknowledged record may be lost |
 //! | `hostile` | runs malicious and overloading clients alongside well-behaved ones |
 //! | `exactly-once` | runs transactions, Kafka Streams and Kafka Connect while killing the broker |
@@ -15,7 +16,7 @@
 //! | `clients` | runs third-party clients and `kafka-dump-log` against each Ringlog configuration |
 //! | `cluster` | runs Ringlog and Apache brokers in one KRaft cluster: clients, migration, faults |
 //!
-//! This crate is only a client. The only Ringlog code that it links is `loadgen` and `wire`.
+//! This crate is only a client. The only Ringlog code that it calls is `loadgen` and `wire`.
 
 #![forbid(unsafe_code)]
 // This lint keeps clocks and I/O out of the broker's state machines. Experiments need real time,
@@ -64,14 +65,12 @@ enum Experiment {
     Run(bench::RunArguments),
     /// Compare Ringlog, Apache Kafka and a bare server that shows this machine's limit
     First(bench::Options),
-    /// Measure the effect of every broker option
-    Matrix(bench::MatrixArguments),
     /// Compare throughput and p99.9 latency with Apache Kafka, in about three minutes
     Quick(bench::Options),
     /// Regenerate the reports of a folder of results
     Report(bench::ReportArguments),
-    /// What changed between two folders of results, and whether it is more than noise
-    Compare(bench::compare::Arguments),
+    /// Compare the latencies of configurations (--vary) or of histogram logs on one page
+    Compare(bench::CompareArguments),
     /// Kill the broker at random moments under load; no acknowledged record may be lost
     Crash(crash::Arguments),
     /// Run third-party clients and kafka-dump-log against each Ringlog configuration
@@ -103,10 +102,9 @@ pub fn main() -> ExitCode {
     let outcome = place.and_then(|place| match arguments.experiment {
         Experiment::Run(arguments) => bench::run(&place, &arguments),
         Experiment::First(options) => bench::run_named(&place, "first", &options),
-        Experiment::Matrix(arguments) => bench::run_matrix(&place, &arguments),
         Experiment::Quick(options) => bench::run_quick(&place, &options),
         Experiment::Report(arguments) => bench::run_report(&arguments),
-        Experiment::Compare(arguments) => bench::compare::run(&place, &arguments),
+        Experiment::Compare(arguments) => bench::run_compare(&place, &arguments),
         Experiment::Crash(arguments) => crash::run(&place, &arguments),
         Experiment::Clients(arguments) => clients::run(&place, &arguments),
         Experiment::Cluster(experiment) => cluster::run(&place, &experiment),

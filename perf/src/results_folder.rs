@@ -1,7 +1,7 @@
 //! Chooses the folder for the results of a benchmark or an acceptance suite.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::Failure;
 use crate::machine::Machine;
@@ -21,9 +21,12 @@ pub fn results_folder(
         }
         return Ok(folder);
     }
-    let results = place.root().join("perf/results");
-    let name = format!("{}-{name}", machine.date);
-    let numbered = (2..).map(|number| results.join(format!("{name}-{number}")));
-    let mut all = std::iter::once(results.join(&name)).chain(numbered);
+    unused_folder(&place.root().join("perf/results"), &format!("{}-{name}", machine.date))
+}
+
+/// Returns `name` in `parent`, numbered if it exists.
+pub fn unused_folder(parent: &Path, name: &str) -> Result<PathBuf, Failure> {
+    let numbered = (2..).map(|number| parent.join(format!("{name}-{number}")));
+    let mut all = std::iter::once(parent.join(name)).chain(numbered);
     all.find(|folder| !folder.exists()).ok_or_else(|| "no name is free for the results".into())
 }

@@ -1,4 +1,4 @@
-//! Markdown tables, and the simple statistics that they show.
+//! Tables, and the simple statistics that they show.
 
 /// Rows of text under a heading, printed with aligned columns.
 pub struct Table {
@@ -37,6 +37,16 @@ impl Table {
             }
         }
         text
+    }
+
+    /// The table as HTML. `escaped` makes a cell's text safe for it.
+    pub fn html(&self, escaped: fn(&str) -> String) -> String {
+        let row = |(index, cells): (usize, &Vec<String>)| {
+            let tag = if index == 0 { "th" } else { "td" };
+            let cells = cells.iter().map(|cell| format!("<{tag}>{}</{tag}>", escaped(cell)));
+            format!("<tr>{}</tr>\n", cells.collect::<String>())
+        };
+        format!("<table>\n{}</table>", self.rows.iter().enumerate().map(row).collect::<String>())
     }
 }
 

@@ -10,8 +10,9 @@
 //! - A command in [`SERVERS`] keeps its terminal until the page says "Ctrl-C".
 //! - Where the page says "new terminal", the suite waits for the shell's jobs and opens another.
 //!
-//! With `--binaries`, the `cargo` commands are not run: those programs stand in for their results.
-//! Without it, the pages run unchanged in a fresh clone. They use fixed ports, such as 9092.
+//! With `--binaries`, the `cargo` commands are not run: those programs stand in for their results,
+//! and `cargo perf` makes only one short run of each configuration. Without `--binaries`, the pages
+//! run unchanged in a fresh clone. They use fixed ports, such as 9092.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -33,6 +34,14 @@ const SERVERS: [&str; 4] = [
     "target/release/ringlog local --nodes 3",
     "ringlog local --nodes 3",
 ];
+/// Stands in for `cargo` under `--binaries`.
+const CARGO: &str = "#!/bin/bash
+case $1 in
+run) exec target/release/ringlog ;;
+perf) exec target/release/perf --binaries target/release --work target/perf \"${@:2}\" \\
+    --rounds 1 --warmup 0.2 --seconds 1 ;;
+esac
+";
 /// The shell prints this line after each block.
 const BLOCK_DONE: &str = "-- the block is done --";
 /// How long one block may take. This only ends a run that hangs; a block can include a full build.
@@ -163,7 +172,7 @@ fn prepare(place: &Place, folder: &Path) -> Result<(), Failure> {
     fs::create_dir_all(clone.join("target"))?;
     std::os::unix::fs::symlink(place.binaries(), clone.join("target/release"))?;
     let cargo = folder.join("bin/cargo");
-    fs::write(&cargo, "#!/bin/bash\n[[ $1 != run ]] || exec target/release/ringlog\n")?;
+    fs::write(&cargo, CARGO)?;
     Ok(fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755))?)
 }
 

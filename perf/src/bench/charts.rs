@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::figures::{self, Better};
-use super::plot::{self, Plot, Ratio, Scale, Series};
+use super::plot::{self, Marks, Plot, Ratio, Scale, Series};
 use super::results::{Results, Row};
 use super::spec::{Kind, Workload};
 use crate::table::{Spread, significant};
@@ -108,9 +108,9 @@ fn curves(
     Plot {
         title: format!("{} · {name}", workload.title),
         x_label: "percentile".into(),
-        y_label: "ms".into(),
+        y_label: "latency".into(),
         x: Scale::Percentile,
-        y: Scale::Log,
+        y: Scale::Millis,
         series: all,
     }
 }
@@ -129,7 +129,9 @@ fn curve(latency: Option<&Value>) -> Vec<(f64, f64)> {
         let known = |(x, name): &(f64, &str)| Some((*x, number(latency.get(name))? / 1e3));
         points = FEW.iter().filter_map(known).collect();
     }
-    points.retain(|(x, y)| (0.0..100.0).contains(x) && *y > 0.0);
+    // N samples say nothing about a tail that is smaller than 1/N.
+    let last = 100.0 - 100.0 / number(latency.get("count")).unwrap_or(f64::MAX);
+    points.retain(|(x, y)| (0.0..100.0).contains(x) && *x <= last + SAME && *y > 0.0);
     points.sort_by(|a, b| a.0.total_cmp(&b.0));
     points
 }
@@ -148,9 +150,9 @@ fn merged(rounds: &[Vec<(f64, f64)>], name: String, colour: usize) -> Option<Ser
             range.push((spread.low, spread.high));
         }
     }
-    let has_dots = points.len() <= FEW.len();
+    let marks = if points.len() <= FEW.len() { Marks::Dots } else { Marks::Line };
     let dash = colour;
-    (points.len() > 1).then_some(Series { name, colour, dash, points, range, has_dots })
+    (points.len() > 1).then_some(Series { name, colour, dash, points, range, marks })
 }
 
 /// Plots latency against throughput for the steps of a sweep, from the round with the median knee.
@@ -171,16 +173,16 @@ fn sweep(results: &Results, workload: &Workload) -> Plot {
             points.sort_by(|a, b| a.0.total_cmp(&b.0));
             let name = format!("{} {name}", results.title_of(broker));
             let (colour, range) = (colour_of(results, broker), Vec::new());
-            all.push(Series { name, colour, dash: index, points, range, has_dots: true });
+            all.push(Series { name, colour, dash: index, points, range, marks: Marks::Dots });
         }
     }
     all.retain(|series| series.points.len() > 1);
     Plot {
         title: format!("{} · latency against throughput", workload.title),
         x_label: "messages a second".into(),
-        y_label: "ms".into(),
+        y_label: "latency".into(),
         x: Scale::Log,
-        y: Scale::Log,
+        y: Scale::Millis,
         series: all,
     }
 }

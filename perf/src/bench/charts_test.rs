@@ -36,6 +36,8 @@ fn curves_are_medians_of_the_rounds() {
 fn reports_without_a_curve_have_a_few_points() {
     let latency = json!({"p50_us": 1000.0, "p99_us": 4000.0, "max_us": 1.0});
     assert_eq!(curve(Some(&latency)), [(50.0, 1.0), (99.0, 4.0)]);
+    let few = json!({"count": 99, "p50_us": 1000.0, "p99_us": 4000.0});
+    assert_eq!(curve(Some(&few)), [(50.0, 1.0)]);
     assert!(curve(None).is_empty() && curve(Some(&json!({"percentiles": "no"}))).is_empty());
 }
 

@@ -1,6 +1,7 @@
 //! Runs `ringlog-loadgen` and reads its report.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::{Command as Process, Stdio};
 
 use serde_json::Value;
@@ -42,6 +43,8 @@ pub struct Target<'a> {
     pub topic: &'a str,
     /// The client's cores, in `taskset -c` syntax. Empty means no pinning.
     pub cpus: &'a str,
+    /// Where [`Clients::run`] writes an HdrHistogram log, if it should.
+    pub hdr_log: Option<&'a Path>,
 }
 
 /// Runs the load generator, which must already be built.
@@ -60,7 +63,10 @@ impl Clients<'_> {
         pace: Pace,
     ) -> Result<Outcome, Failure> {
         let name = workload.command.loadgen().ok_or("this workload runs no load generator")?;
-        let mut words = words_of(&workload.options);
+        let mut words = words_of(&format!("{} {}", workload.options, broker.load));
+        if let Some(path) = target.hdr_log {
+            words.extend(["--hdr-log".into(), path.display().to_string()]);
+        }
         // Add no duration to a sweep, which times its own steps, or to a run with `--messages`.
         let is_counted = words.iter().any(|word| word == "--messages");
         if workload.command != Command::Sweep && !is_counted {

@@ -66,12 +66,12 @@ impl<'a> Fleet<'a> {
 
     /// Whether this broker was kept from an earlier run.
     pub fn is_kept(&self, broker: &Broker) -> bool {
-        self.kept.contains_key(&broker.name)
+        self.kept.contains_key(&process_of(broker))
     }
 
     /// Resumes the broker if it was kept, and otherwise starts a new one.
     pub fn obtain(&mut self, broker: &Broker) -> Result<Served, Failure> {
-        if let Some(mut served) = self.kept.remove(&broker.name) {
+        if let Some(mut served) = self.kept.remove(&process_of(broker)) {
             if let Some(server) = &mut served.server {
                 server.check_alive()?;
                 signal(server, "-CONT")?;
@@ -178,7 +178,7 @@ impl<'a> Fleet<'a> {
                 if let Some(server) = &served.server {
                     signal(server, "-STOP")?;
                 }
-                self.kept.insert(broker.name.clone(), served);
+                self.kept.insert(process_of(broker), served);
                 return Ok(());
             }
             Kind::Address => self.delete_topic(served.address, topic),
@@ -195,8 +195,9 @@ impl<'a> Fleet<'a> {
         settle()
     }
 
-    /// Shuts down the kept brokers that are not in `names`.
-    pub fn keep_only(&mut self, names: &[String]) -> Result<(), Failure> {
+    /// Shuts down the kept brokers that are not among `brokers`.
+    pub fn keep_only(&mut self, brokers: &[Broker]) -> Result<(), Failure> {
+        let names: Vec<String> = brokers.iter().map(process_of).collect();
         let is_idle = |name: &&String| !names.contains(name);
         let idle: Vec<String> = self.kept.keys().filter(is_idle).cloned().collect();
         for name in idle {
@@ -233,6 +234,11 @@ impl<'a> Fleet<'a> {
         command.args(["--topic", topic]);
         command
     }
+}
+
+/// The key under which a broker's process is kept. Brokers that differ only in their load share it.
+fn process_of(broker: &Broker) -> String {
+    format!("{:?} {:?} {:?}", broker.kind, broker.cpus, broker.settings)
 }
 
 fn signal(server: &Server, name: &str) -> Result<(), Failure> {

@@ -1,18 +1,21 @@
 //! Draws charts as self-contained SVG, without scripts, embedded fonts or external resources.
 //!
 //! Colours are CSS variables (`--c0` …), which [`STYLE`] defines for light and dark mode. Lines
-//! also differ in their dash patterns, for colour-blind readers.
+//! also differ in their dash patterns, for colour-blind readers. No line is red or green, because
+//! those colours would suggest a verdict. Only [`ratios`], which gives one, uses them.
 
 use std::fmt::Write;
 
 /// The style sheet of every picture.
 const STYLE: &str = "\
-:root{--ink:#1c1e21;--soft:#6b7280;--line:#e3e5e8;--ground:#fff;--c0:#d9480f;--c1:#1c6dd0;\
---c2:#6b7280;--c3:#2b8a3e;--c4:#9c36b5;--c5:#0b7285;--c6:#b08900;--c7:#c2255c}\
+:root{--ink:#1c1e21;--soft:#6b7280;--line:#e3e5e8;--ground:#fff;--c0:#1c6dd0;--c1:#d18b00;\
+--c2:#4b5563;--c3:#a23fc4;--c4:#17a9c9;--c5:#8c5a3c;--c6:#e07bc0;--c7:#2b2d8f;\
+--better:#2b8a3e;--worse:#c2255c}\
 @media(prefers-color-scheme:dark){:root{--ink:#e8eaed;--soft:#9aa2ad;--line:#343a42;\
---ground:#15181c;--c0:#ff8a4c;--c1:#6cb2ff;--c2:#a5adb8;--c3:#69db7c;--c4:#da9bee;--c5:#4fd1e0;\
---c6:#ffd43b;--c7:#ff8fb1}}\
+--ground:#15181c;--c0:#5aa5ff;--c1:#ffc247;--c2:#c3c9d1;--c3:#c77dee;--c4:#4fd8ec;--c5:#c49a7c;\
+--c6:#ffb0e4;--c7:#8486ff;--better:#69db7c;--worse:#ff8fb1}}\
 svg text{font:12px system-ui,sans-serif;fill:var(--ink)}svg text.soft{fill:var(--soft)}\
+svg text.title{font-size:14px;font-weight:600}svg .area{stroke:none;opacity:.12}\
 svg .grid{stroke:var(--line);stroke-width:1;fill:none}svg .ground{fill:var(--ground)}\
 svg .band{stroke:none;opacity:.16}svg .curve{fill:none;stroke-width:2}\
 svg .whisker{stroke-width:1.5}";
@@ -21,25 +24,48 @@ svg .whisker{stroke-width:1.5}";
 const COLOURS: usize = 8;
 const DASHES: [&str; 4] = ["", "7 4", "2 3", "9 3 2 3"];
 const WIDTH: f64 = 640.0;
-const HEIGHT: f64 = 320.0;
-const LEFT: f64 = 62.0;
-const RIGHT: f64 = 28.0;
-const TOP: f64 = 44.0;
+/// The height of the area between the axes, in pixels.
+const AREA_HEIGHT: f64 = 240.0;
+const LEFT: f64 = 76.0;
+const RIGHT: f64 = 36.0;
+/// The room for the title and the first line of the legend.
+const TOP: f64 = 54.0;
 const BOTTOM: f64 = 44.0;
+/// A generous estimate of a character's width, in pixels. SVG cannot measure text without a script.
+const CHARACTER_WIDTH: f64 = 7.2;
+/// The width of a legend entry without its text.
+const LEGEND_MARK_WIDTH: f64 = 38.0;
 /// The line height of the legend, in pixels.
-const LEGEND_STEP: f64 = 16.0;
+const LEGEND_STEP: f64 = 18.0;
+/// More dots than this would run into each other and hide their line.
+const DOTS_MAX: usize = 60;
 /// Smaller values, including 0, are clamped to this on a logarithmic axis.
 const LEAST: f64 = 1e-9;
-/// The smallest tail fraction on a percentile axis, which therefore ends at 99.999 %.
-const TAIL_MIN: f64 = 1e-5;
+/// The smallest tail fraction on a percentile axis, which therefore ends at 99.9999999 %.
+const TAIL_MIN: f64 = 1e-9;
 
 /// The scale of an axis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scale {
     /// Logarithmic.
     Log,
+    /// Logarithmic milliseconds. Each tick is labelled in the unit that suits it.
+    Millis,
+    /// Linear from 0. The text follows the number of each tick.
+    Linear(&'static str),
     /// Percentiles, logarithmic in the tail: 0, 90, 99 and 99.9 are evenly spaced.
     Percentile,
+}
+
+/// How a series is drawn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Marks {
+    /// A line.
+    Line,
+    /// A line with a dot at each point, if there are few enough to see them.
+    Dots,
+    /// A solid outline, shaded inside.
+    Area,
 }
 
 /// A line in a plot.
@@ -55,8 +81,8 @@ pub struct Series {
     pub points: Vec<(f64, f64)>,
     /// The lowest and highest y at each point. It has the same length as `points`, or is empty.
     pub range: Vec<(f64, f64)>,
-    /// Whether the points themselves are drawn.
-    pub has_dots: bool,
+    /// How the series is drawn.
+    pub marks: Marks,
 }
 
 /// A plot.
@@ -66,7 +92,7 @@ pub struct Plot {
     pub title: String,
     /// The label below the x axis.
     pub x_label: String,
-    /// The label of the y axis, shown next to the title.
+    /// The label beside the y axis.
     pub y_label: String,
     /// The scale of the x axis.
     pub x: Scale,
@@ -79,43 +105,63 @@ pub struct Plot {
 /// A value's position on an axis, before scaling to pixels.
 fn place(scale: Scale, value: f64) -> f64 {
     match scale {
-        Scale::Log => value.max(LEAST).log10(),
+        Scale::Log | Scale::Millis => value.max(LEAST).log10(),
+        Scale::Linear(_) => value,
         Scale::Percentile => -(1.0 - value / 100.0).max(TAIL_MIN).log10(),
     }
 }
 
 /// The lowest and highest position of an axis, in the unit of `place`.
 fn ends(scale: Scale, values: impl Iterator<Item = f64>) -> Option<(f64, f64)> {
-    let values = values.filter(|value| value.is_finite() && (scale != Scale::Log || *value > 0.0));
+    let is_log = matches!(scale, Scale::Log | Scale::Millis);
+    let values = values.filter(|value| value.is_finite() && (!is_log || *value > 0.0));
     let places: Vec<f64> = values.map(|value| place(scale, value)).collect();
     let low = places.iter().copied().reduce(f64::min)?;
     let high = places.iter().copied().reduce(f64::max)?;
     Some(match scale {
         Scale::Percentile => (0.0, high.max(1.0)),
-        Scale::Log if high - low < 0.5 => (low - 0.25, high + 0.25),
-        Scale::Log => (low - 0.05, high + 0.05),
+        Scale::Linear(_) => (0.0, high.max(LEAST) * 1.04),
+        Scale::Log | Scale::Millis if high - low < 0.5 => (low - 0.25, high + 0.25),
+        // A curve that ends shortly below a power of 10 is easier to read with that tick above it.
+        Scale::Millis if high.ceil() - high < 0.3 => (low - 0.05, high.ceil() + 0.02),
+        Scale::Log | Scale::Millis => (low - 0.05, high + 0.05),
     })
 }
 
 /// The tick values of an axis, with their labels.
 fn ticks(scale: Scale, low: f64, high: f64) -> Vec<(f64, String)> {
     match scale {
-        Scale::Percentile => [0.0, 50.0, 90.0, 99.0, 99.9, 99.99, 99.999]
-            .iter()
-            .filter(|value| place(scale, **value) <= high + 1e-9)
-            .map(|value| (*value, format!("{value}")))
-            .collect(),
-        Scale::Log => {
+        Scale::Percentile => {
+            let nines = (1..=(high + 1e-6) as i32).map(|nines| 100.0 - 10f64.powi(2 - nines));
+            // A long axis has no room for a label of 0 beside that of the median.
+            let first = [0.0, 50.0].into_iter().skip(usize::from(high > 4.0));
+            first.chain(nines).map(|value| (value, format!("p{}", trimmed(value)))).collect()
+        }
+        Scale::Linear(unit) => {
+            let decade = 10f64.powf((high / 8.0).log10().floor());
+            let steps = [1.0, 2.0, 5.0].map(|step| step * decade);
+            let step = steps.into_iter().find(|step| high / step <= 8.0).unwrap_or(10.0 * decade);
+            let values = (0..=(high / step) as u32).map(|count| f64::from(count) * step);
+            values.map(|value| (value, format!("{}{unit}", trimmed(value)))).collect()
+        }
+        Scale::Log | Scale::Millis => {
             let steps: &[f64] = match high - low {
                 span if span < 0.7 => &[1.0, 1.5, 2.0, 3.0, 4.0, 5.0, 7.0],
-                span if span < 1.5 => &[1.0, 2.0, 5.0],
+                span if span < 2.5 => &[1.0, 2.0, 5.0],
+                span if span < 4.0 => &[1.0, 3.0],
                 _ => &[1.0],
             };
             let decades = low.floor() as i32..=high.ceil() as i32;
             let all = decades
                 .flat_map(|exponent| steps.iter().map(move |step| step * 10f64.powi(exponent)));
             let is_inside = |value: &f64| (low..=high).contains(&value.log10());
-            all.filter(is_inside).map(|value| (value, short(value))).collect()
+            let label = |value: f64| match scale {
+                Scale::Millis if value < 1.0 => format!("{} µs", trimmed(value * 1e3)),
+                Scale::Millis if value < 1e3 => format!("{} ms", trimmed(value)),
+                Scale::Millis => format!("{} s", trimmed(value / 1e3)),
+                _ => short(value),
+            };
+            all.filter(is_inside).map(|value| (value, label(value))).collect()
         }
     }
 }
@@ -128,13 +174,16 @@ pub fn short(value: f64) -> String {
         a if a >= 1e3 => (value / 1e3, " k"),
         _ => (value, ""),
     };
-    let text = format!("{scaled:.3}");
-    let text = text.trim_end_matches('0').trim_end_matches('.');
-    format!("{text}{unit}")
+    format!("{}{unit}", trimmed((scaled * 1e3).round() / 1e3))
 }
 
-/// Escapes text for SVG.
-fn escaped(text: &str) -> String {
+/// Formats a number without trailing zeros and without the rounding errors of its last digits.
+fn trimmed(value: f64) -> String {
+    format!("{value:.7}").trim_end_matches('0').trim_end_matches('.').to_string()
+}
+
+/// Escapes text for SVG and HTML.
+pub fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
@@ -144,18 +193,20 @@ struct Frame {
     y: (Scale, f64, f64),
     /// The y coordinate of the top of the plot area, below the title and the legend.
     head: f64,
+    /// The width of the whole picture.
+    width: f64,
 }
 
 impl Frame {
     fn left(&self, value: f64) -> f64 {
         let (scale, low, high) = self.x;
-        LEFT + (place(scale, value) - low) / (high - low) * (WIDTH - LEFT - RIGHT)
+        LEFT + (place(scale, value) - low) / (high - low) * (self.width - LEFT - RIGHT)
     }
 
     fn top(&self, value: f64) -> f64 {
         let (scale, low, high) = self.y;
         let share = ((place(scale, value) - low) / (high - low)).clamp(0.0, 1.0);
-        HEIGHT - BOTTOM - share * (HEIGHT - self.head - BOTTOM)
+        self.head + (1.0 - share) * AREA_HEIGHT
     }
 }
 
@@ -171,10 +222,11 @@ impl Plot {
         let legend = self.legend();
         let lines = legend.iter().map(|place| place.1 + 1).max().unwrap_or_default();
         let head = TOP + LEGEND_STEP * lines.saturating_sub(1) as f64;
-        let frame = Frame { x: (self.x, left, right), y: (self.y, low, high), head };
-        let mut svg = opened(WIDTH, HEIGHT, &self.title);
+        let frame =
+            Frame { x: (self.x, left, right), y: (self.y, low, high), head, width: self.width() };
+        let mut svg = opened(frame.width, head + AREA_HEIGHT + BOTTOM, &self.title);
         self.draw_axes(&mut svg, &frame);
-        for series in &self.series {
+        for series in self.series.iter().filter(|series| !series.points.is_empty()) {
             draw_series(&mut svg, &frame, series);
         }
         self.draw_legend(&mut svg, &legend);
@@ -183,7 +235,7 @@ impl Plot {
     }
 
     fn draw_axes(&self, svg: &mut String, frame: &Frame) {
-        let (bottom, right, head) = (HEIGHT - BOTTOM, WIDTH - RIGHT, frame.head);
+        let (bottom, right, head) = (frame.head + AREA_HEIGHT, frame.width - RIGHT, frame.head);
         for (value, text) in ticks(self.x, frame.x.1, frame.x.2) {
             let x = frame.left(value);
             let _ = write!(
@@ -206,36 +258,42 @@ impl Plot {
         }
         let _ = write!(
             svg,
-            "<text x=\"{LEFT}\" y=\"15\" font-weight=\"600\">{}</text>\
-             <text class=\"soft\" x=\"{right}\" y=\"15\" text-anchor=\"end\">{}</text>\
+            "<text class=\"title\" x=\"{LEFT}\" y=\"18\">{}</text>\
+             <text class=\"soft\" transform=\"translate(14 {:.1})rotate(-90)\" \
+             text-anchor=\"middle\">{}</text>\
              <text class=\"soft\" x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{}</text>",
             escaped(&self.title),
+            f64::midpoint(head, bottom),
             escaped(&self.y_label),
             f64::midpoint(LEFT, right),
-            HEIGHT - 8.0,
+            bottom + BOTTOM - 8.0,
             escaped(&self.x_label)
         );
     }
 
+    /// The width of the widest entry of the legend.
+    fn entry_width(&self) -> f64 {
+        let longest = self.series.iter().map(|series| series.name.chars().count()).max();
+        LEGEND_MARK_WIDTH + longest.unwrap_or_default() as f64 * CHARACTER_WIDTH
+    }
+
+    /// The picture's width. A long title or name widens the picture, so that it is not clipped.
+    fn width(&self) -> f64 {
+        let title = self.title.chars().count() as f64 * CHARACTER_WIDTH * 1.2;
+        WIDTH.max(LEFT + title.max(self.entry_width())).ceil()
+    }
+
     /// The position of each series in the legend: its x coordinate and its line number.
     fn legend(&self) -> Vec<(f64, usize)> {
-        let (mut x, mut line) = (LEFT, 0);
-        let mut places = Vec::new();
-        for series in &self.series {
-            // Estimate the text width from the number of characters.
-            let width = 42.0 + series.name.chars().count() as f64 * 6.6;
-            if x > LEFT && x + width > WIDTH {
-                (x, line) = (LEFT, line + 1);
-            }
-            places.push((x, line));
-            x += width;
-        }
-        places
+        let step = self.entry_width();
+        let columns = (((self.width() - LEFT) / step) as usize).max(1);
+        let place = |index: usize| (LEFT + (index % columns) as f64 * step, index / columns);
+        (0..self.series.len()).map(place).collect()
     }
 
     fn draw_legend(&self, svg: &mut String, places: &[(f64, usize)]) {
         for (series, &(x, line)) in self.series.iter().zip(places) {
-            let y = 30.0 + LEGEND_STEP * line as f64;
+            let y = 38.0 + LEGEND_STEP * line as f64;
             let (colour, dash) = look(series);
             let _ = write!(
                 svg,
@@ -251,7 +309,9 @@ impl Plot {
 }
 
 fn look(series: &Series) -> (usize, &'static str) {
-    (series.colour % COLOURS, DASHES[series.dash % DASHES.len()])
+    // Dashes would blur the steps of an outline. Once the colours repeat, the dashes must differ.
+    let dash = if series.marks == Marks::Area { 0 } else { series.dash };
+    (series.colour % COLOURS, DASHES[(dash + series.colour / COLOURS) % DASHES.len()])
 }
 
 fn draw_series(svg: &mut String, frame: &Frame, series: &Series) {
@@ -269,6 +329,10 @@ fn draw_series(svg: &mut String, frame: &Frame, series: &Series) {
         );
     }
     let corners: Vec<String> = series.points.iter().copied().map(at).collect();
+    if series.marks == Marks::Area {
+        let fill = format!("style=\"fill:var(--c{colour})\"");
+        let _ = write!(svg, "<path class=\"area\" {fill} d=\"M{}Z\"/>", corners.join("L"));
+    }
     let _ = write!(
         svg,
         "<path class=\"curve\" style=\"stroke:var(--c{colour})\" stroke-dasharray=\"{dash}\" \
@@ -276,10 +340,11 @@ fn draw_series(svg: &mut String, frame: &Frame, series: &Series) {
         corners.join("L"),
         escaped(&series.name)
     );
-    for &(x, y) in series.points.iter().filter(|_| series.has_dots) {
+    let has_dots = series.marks == Marks::Dots && series.points.len() <= DOTS_MAX;
+    for &(x, y) in series.points.iter().filter(|_| has_dots) {
         let _ = write!(
             svg,
-            "<circle cx=\"{:.1}\" cy=\"{:.1}\" r=\"3.5\" style=\"fill:var(--c{colour})\"><title>\
+            "<circle cx=\"{:.1}\" cy=\"{:.1}\" r=\"3\" style=\"fill:var(--c{colour})\"><title>\
              {}: {}, {}</title></circle>",
             frame.left(x),
             frame.top(y),
@@ -335,7 +400,7 @@ pub fn ratios(title: &str, rows: &[Ratio]) -> Option<String> {
     );
     for (index, row) in rows.iter().enumerate() {
         let (end, low, high) = (x(row.spread.median), x(row.spread.low), x(row.spread.high));
-        let colour = if row.spread.median < 1.0 { "c7" } else { "c3" };
+        let colour = if row.spread.median < 1.0 { "worse" } else { "better" };
         let _ = write!(
             svg,
             "<g transform=\"translate(0 {})\"><path class=\"grid\" d=\"M0 0H{FULL_WIDTH}\"/>\

@@ -9,7 +9,7 @@ fn plot(x: Scale, y: Scale, points: &[(f64, f64)]) -> Plot {
         dash: 0,
         points: points.to_vec(),
         range: points.iter().map(|(_, y)| (y * 0.5, y * 2.0)).collect(),
-        has_dots: true,
+        marks: Marks::Dots,
     };
     Plot {
         title: "A & B".into(),
@@ -27,11 +27,14 @@ fn texts(ticks: &[(f64, String)]) -> Vec<&str> {
 
 #[test]
 fn axes_are_divided_as_people_count() {
-    assert_eq!(texts(&ticks(Scale::Log, -1.0, 2.0)), ["0.1", "1", "10", "100"]);
+    assert_eq!(texts(&ticks(Scale::Log, -1.0, 3.0)), ["0.1", "1", "10", "100", "1 k"]);
+    let latencies = ticks(Scale::Millis, -1.0, 3.0);
+    assert_eq!(texts(&latencies), ["100 µs", "1 ms", "10 ms", "100 ms", "1 s"]);
+    assert_eq!(texts(&ticks(Scale::Linear(" s"), 0.0, 17.0)), ["0 s", "5 s", "10 s", "15 s"]);
     assert_eq!(texts(&ticks(Scale::Log, 0.0, 1.0)), ["1", "2", "5", "10"]);
     assert_eq!(texts(&ticks(Scale::Log, 3.0, 3.5)), ["1 k", "1.5 k", "2 k", "3 k"]);
     let percentiles = ticks(Scale::Percentile, 0.0, 3.0);
-    assert_eq!(texts(&percentiles), ["0", "50", "90", "99", "99.9"]);
+    assert_eq!(texts(&percentiles), ["p0", "p50", "p90", "p99", "p99.9"]);
 }
 
 #[test]
@@ -40,7 +43,7 @@ fn percentiles_stand_by_what_lies_above_them() {
     assert_eq!(at(0.0), 0.0);
     assert!((at(99.0) - 2.0).abs() < 1e-9 && (at(99.9) - 3.0).abs() < 1e-9);
     // The 100th percentile is clamped to a finite position.
-    assert!((at(100.0) - 5.0).abs() < 1e-9);
+    assert!((at(100.0) - 9.0).abs() < 1e-9);
 }
 
 #[test]
@@ -70,12 +73,14 @@ fn a_long_legend_takes_several_lines() {
     // The plot area moves down to make room for the legend.
     let svg = long.svg().unwrap();
     assert!(svg.contains(&format!(" {}V", TOP + 2.0 * LEGEND_STEP)), "{svg}");
+    long.series[0].name = "x".repeat(100);
+    assert!(long.width() > LEFT + 100.0 * CHARACTER_WIDTH, "a long name widens the picture");
 }
 
 #[test]
 fn nothing_that_is_drawn_is_no_number() {
     for points in [&[(1.0, 5.0), (1.0, 5.0)][..], &[(0.0, 0.0), (1.0, 0.0)], &[(2.0, 3.0)]] {
-        for scale in [Scale::Percentile, Scale::Log] {
+        for scale in [Scale::Percentile, Scale::Log, Scale::Linear("")] {
             let svg = plot(scale, Scale::Log, points).svg().unwrap_or_default();
             assert!(!svg.contains("NaN") && !svg.contains("inf"), "{points:?} {svg}");
         }

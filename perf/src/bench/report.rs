@@ -45,7 +45,7 @@ pub fn write(folder: &Path, results: &Results) -> Result<(), Failure> {
 }
 
 /// Replaces the characters that are unsafe in file names and URLs.
-fn file_name(name: &str) -> String {
+pub fn file_name(name: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
     name.chars().map(|c| if is_plain(c) { c } else { '-' }).collect()
 }

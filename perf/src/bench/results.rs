@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -162,6 +162,11 @@ fn remove_retired_keys(head: &mut Value) {
             work.retain(|key, _| !matches!(key.as_str(), "operation" | "rate"));
         }
     }
+}
+
+/// The HdrHistogram log of a broker's run, in an experiment with one workload that keeps such logs.
+pub fn log_of(folder: &Path, broker: &str, round: u32) -> PathBuf {
+    folder.join(format!("{broker}.{round}.hlog"))
 }
 
 /// Fails if a folder already has rows, so that the rows of two experiments are never mixed.

@@ -14,7 +14,8 @@ use super::clients::{Clients, Outcome, Pace, Target};
 use super::counters::{self, Counters, SyscallCount};
 use super::figures::Figures;
 use super::fleet::{Fleet, Served, drop_page_cache, settle};
-use super::results::{Results, Row};
+use super::progress::Progress;
+use super::results::{self, Results, Row};
 use super::spec::{Broker, Command, Kind, Workload};
 use crate::Failure;
 
@@ -46,8 +47,18 @@ pub struct RunPolicy {
     pub window: Pace,
     /// Whether system calls are counted.
     pub counts_syscalls: bool,
+    /// Whether each measured run leaves an HdrHistogram log in the folder of the results.
+    pub keeps_logs: bool,
     /// The time limit. After it, no round or workload starts, except the first one.
     pub time_max: Option<Duration>,
+}
+
+/// Why a workload is run.
+#[derive(Clone, Copy, PartialEq)]
+enum Purpose {
+    WarmUp,
+    CountSyscalls,
+    Round(u32),
 }
 
 /// The state of a running experiment.
@@ -58,6 +69,7 @@ pub struct Runner<'a> {
     folder: &'a Path,
     topics: u32,
     begun: Instant,
+    progress: Progress,
     /// What was measured so far.
     pub results: Results,
 }
@@ -71,7 +83,8 @@ impl<'a> Runner<'a> {
         folder: &'a Path,
         results: Results,
     ) -> Self {
-        Self { fleet, clients, run_policy, folder, topics: 0, begun: Instant::now(), results }
+        let (begun, progress) = (Instant::now(), Progress::new(&results.head.experiment));
+        Self { fleet, clients, run_policy, folder, topics: 0, begun, progress, results }
     }
 
     /// Runs all workloads. If a workload fails, the runner continues with the next one.
@@ -86,9 +99,9 @@ impl<'a> Runner<'a> {
                 eprintln!("no time is left for {}", workload.title);
                 continue;
             }
-            eprintln!("{} of {}: {}", index + 1, workloads.len(), workload.title);
+            eprintln!("{} {}", self.progress.text(), workload.title);
             if let Err(failure) = self.run_workload(workload) {
-                eprintln!("  the workload failed: {failure}");
+                eprintln!("  the workload failed; the reason follows at the end");
                 self.results.head.failures.push(format!("{}: {failure}", workload.name));
             }
             self.results.write_head(self.folder)?;
@@ -100,11 +113,11 @@ impl<'a> Runner<'a> {
     }
 
     fn run_workload(&mut self, workload: &Workload) -> Result<(), Failure> {
-        self.fleet.keep_only(&workload.brokers)?;
         let mut brokers = Vec::new();
         for name in &workload.brokers {
             brokers.push(self.results.head.experiment.broker(name)?.clone());
         }
+        self.fleet.keep_only(&brokers)?;
         self.prepare_rounds(workload, &brokers)?;
         for round in 1..=workload.rounds {
             if round > 1 && self.is_out_of_time() {
@@ -144,8 +157,9 @@ impl<'a> Runner<'a> {
         let half = f64::from(workload.kafka_warmup) / f64::from(windows) / 2.0;
         for _ in 0..windows {
             let pace = Pace { warmup: half, seconds: half };
-            let (figures, _) = self.sample(&workload.alone(), broker, pace, false)?;
-            eprintln!("  {} warms up: {}", broker.title, line(&figures));
+            let (figures, _) = self.sample(&workload.alone(), broker, pace, Purpose::WarmUp)?;
+            self.progress.warmed_up(2.0 * half);
+            eprintln!("{} {} warms up: {}", self.progress.text(), broker.title, line(&figures));
         }
         Ok(())
     }
@@ -162,7 +176,7 @@ impl<'a> Runner<'a> {
         let windows_min = if self.fleet.is_kept(broker) { 0 } else { FRESH_WINDOWS_MIN };
         for window in 1..=windows_max {
             let plain = workload.alone();
-            let (figures, outcome) = self.sample(&plain, broker, pace, false)?;
+            let (figures, outcome) = self.sample(&plain, broker, pace, Purpose::WarmUp)?;
             eprintln!("  {} warms up: {}", broker.title, line(&figures));
             if std::mem::take(&mut self.run_policy.first_window_counts) {
                 return self.keep(workload, broker, 1, figures, outcome);
@@ -178,7 +192,7 @@ impl<'a> Runner<'a> {
 
     fn count(&mut self, workload: &Workload, broker: &Broker) -> Result<(), Failure> {
         let plain = workload.alone();
-        let (mut figures, _) = self.sample(&plain, broker, COUNTING, true)?;
+        let (mut figures, _) = self.sample(&plain, broker, COUNTING, Purpose::CountSyscalls)?;
         figures.retain(|name, _| name.starts_with("syscalls_"));
         if figures.is_empty() {
             eprintln!("  cannot count system calls on this machine; omitting those figures");
@@ -189,15 +203,19 @@ impl<'a> Runner<'a> {
     }
 
     fn measure(&mut self, workload: &Workload, broker: &Broker, round: u32) -> Result<(), Failure> {
+        let (began, load) = (Instant::now(), workload.warmup + workload.seconds);
         if self.results.rows_of(&workload.name, &broker.name).any(|row| row.round == round) {
-            return Ok(()); // The warm-up already counted as this round.
+            // The warm-up already counted as this round.
+            self.progress.ran(load, load);
+            return Ok(());
         }
         let pace = Pace { warmup: workload.warmup, seconds: workload.seconds };
         let (figures, outcome) = match workload.command {
             Command::Rest => (self.rest(workload, broker, pace)?, Outcome::default()),
-            _ => self.sample(workload, broker, pace, false)?,
+            _ => self.sample(workload, broker, pace, Purpose::Round(round))?,
         };
-        eprintln!("  {round} {}: {}", broker.title, line(&figures));
+        self.progress.ran(load, began.elapsed().as_secs_f64());
+        eprintln!("{} round {round}, {}: {}", self.progress.text(), broker.title, line(&figures));
         self.keep(workload, broker, round, figures, outcome)
     }
 
@@ -231,13 +249,20 @@ impl<'a> Runner<'a> {
         workload: &Workload,
         broker: &Broker,
         pace: Pace,
-        is_counted: bool,
+        purpose: Purpose,
     ) -> Result<(Figures, Outcome), Failure> {
         self.topics += 1;
         let topic = format!("perf-{}", self.topics);
         let mut served = self.obtain(broker)?;
         let cpus = broker.load_cpus.clone().unwrap_or_default();
-        let target = Target { address: served.address, topic: &topic, cpus: &cpus };
+        let log = match purpose {
+            Purpose::Round(round) if self.run_policy.keeps_logs => {
+                Some(results::log_of(self.folder, &broker.name, round))
+            }
+            _ => None,
+        };
+        let (address, hdr_log) = (served.address, log.as_deref());
+        let target = Target { address, topic: &topic, cpus: &cpus, hdr_log };
         std::thread::sleep(Duration::from_secs(workload.idle_seconds));
         if workload.partitions > 0 {
             self.fleet.create_topic(served.address, &topic, workload.partitions)?;
@@ -257,7 +282,9 @@ impl<'a> Runner<'a> {
             drop_page_cache()?;
         }
         let counting = match &served.server {
-            Some(server) if is_counted => SyscallCount::start(server, self.fleet.folder()),
+            Some(server) if purpose == Purpose::CountSyscalls => {
+                SyscallCount::start(server, self.fleet.folder())
+            }
             _ => None,
         };
         let beside = Beside::start(workload, &self.clients, &target, pace, self.fleet.folder())?;
@@ -297,7 +324,8 @@ impl<'a> Runner<'a> {
         let mut served = self.obtain(broker)?;
         if !workload.prepare.is_empty() {
             let cpus = broker.load_cpus.clone().unwrap_or_default();
-            let target = Target { address: served.address, topic: "perf-rest", cpus: &cpus };
+            let target =
+                Target { address: served.address, topic: "perf-rest", cpus: &cpus, hdr_log: None };
             self.clients.prepare(broker, &workload.prepare, &target)?;
             settle()?;
         }

@@ -76,6 +76,9 @@ pub struct Broker {
     /// The cores to pin this broker's load to. Defaults to the experiment's `load-cpus`.
     #[serde(default)]
     pub load_cpus: Option<String>,
+    /// Arguments for the load client that apply only to this broker, after the workload's.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub load: String,
     /// The path of the program, if it is not the one built together with `perf`.
     #[serde(default)]
     pub program: Option<PathBuf>,

@@ -102,10 +102,8 @@ fn every_file_in_the_repository_is_right() {
         assert_eq!(serde_json::from_str::<Experiment>(&text).unwrap(), experiment);
         assert!(toml::to_string(&experiment).is_ok(), "{name}");
     }
-    let slices = names.iter().filter(|name| name.starts_with("matrix-"));
-    let slices: Vec<_> = slices.map(|name| Experiment::read(root, name).unwrap()).collect();
-    assert!(slices.len() > 5);
-    Experiment::merged("matrix", "All slices.", slices).unwrap();
+    let both = ["rates", "reads"].map(|name| Experiment::read(root, name).unwrap());
+    Experiment::merged("run", "Two files.", both.into()).unwrap();
     let nowhere = Experiment::read(root, "nowhere").err().unwrap().to_string();
     assert!(nowhere.contains("there are ab, first"), "{nowhere}");
 }

@@ -4,26 +4,12 @@
 //! result does not show that variation. So each figure is divided by a control: the same figure in
 //! the same round for Apache Kafka or the bare server, if that program is the same in both results.
 
-use std::path::PathBuf;
-
 use super::figures::{self, Better, FIGURES};
 use super::results::Results;
 use super::spec::{Kind, Workload};
 use super::stats::{self, Verdict};
 use crate::Failure;
 use crate::table::{Spread, Table, significant};
-
-/// The options of `cargo perf compare`.
-#[derive(clap::Args)]
-pub struct Arguments {
-    /// Folder of results, or its name in perf/results
-    before: PathBuf,
-    /// Folder of results to compare with the first
-    after: PathBuf,
-    /// Also show the figures that did not change
-    #[arg(long)]
-    all: bool,
-}
 
 /// One figure of one workload on one broker.
 struct Line {
@@ -39,15 +25,10 @@ struct Line {
     ranges_overlap: bool,
 }
 
-/// Prints the table.
-pub fn run(place: &crate::place::Place, arguments: &Arguments) -> Result<(), Failure> {
-    let find = |given: &PathBuf| {
-        let known = place.root().join("perf/results").join(given);
-        Results::read(if given.is_dir() { given } else { &known })
-    };
-    let (before, after) = (find(&arguments.before)?, find(&arguments.after)?);
+/// Prints the table. `is_whole` includes the figures that did not change.
+pub fn print(before: &Results, after: &Results, is_whole: bool) -> Result<(), Failure> {
     println!("before: {}\nafter:  {}\n", before.head.machine.line(), after.head.machine.line());
-    print!("{}", text(&before, &after, arguments.all)?);
+    print!("{}", text(before, after, is_whole)?);
     Ok(())
 }
 
