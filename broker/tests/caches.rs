@@ -1,15 +1,18 @@
-//! The cache of written records fills `--memory` and is evicted when the memory is needed. Indexes
-//! stay within their budget.
+//! The caches of written and of read records fill `--memory` and are evicted when the memory is
+//! needed. Indexes stay within their budget.
 
 use std::ops::Range;
 
 use ringlog_broker::config::Io;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::fetch::{self, FetchResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 
-use crate::common::client::{Client, Topic, produce_request};
+use crate::common::client::{Client, Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_fresh;
 use crate::common::records::{self, batch, batch_of_size};
 use crate::common::{Broker, Options, eventually};
+use crate::deleting::delete;
 
 const BATCH_BYTES: usize = 1_000_000;
 
@@ -34,6 +37,114 @@ fn consume(client: &mut Client, topic: &Topic, index: i32, offsets: Range<i64>) 
 
 fn bytes_read(broker: &Broker) -> f64 {
     scrape_fresh(broker).sum("ringlog_disk_bytes_total", &[("op", "read")])
+}
+
+fn read_cache_bytes(broker: &Broker) -> f64 {
+    scrape_fresh(broker).sum("ringlog_memory_used_bytes", &[("use", "read_cache")])
+}
+
+/// Restarts the broker, which empties its caches.
+fn restart(broker: Broker) -> (Broker, Client) {
+    let broker = broker.restart();
+    let client = broker.client();
+    (broker, client)
+}
+
+#[test]
+fn with_the_default_memory_nothing_is_evicted_while_there_is_room() {
+    let (broker, mut client) = start(Options { memory: "", ..Options::default() });
+    let topic = client.create("t", 4);
+    fill(&mut client, &topic, 0..4, 100);
+    (0..4).for_each(|index| consume(&mut client, &topic, index, 0..100));
+    assert_eq!(bytes_read(&broker), 0.0);
+}
+
+#[test]
+fn what_was_read_from_the_disk_serves_every_later_fetch_within_its_limits() {
+    let (broker, mut client) = start(Options::default());
+    let topic = client.create("t", 1);
+    let values: Vec<_> = (0..100).map(|n| vec![n; 10_000]).collect();
+    for pair in values.chunks(2) {
+        client.append(&topic, 0, batch(&[&pair[0], &pair[1]]));
+    }
+    let (broker, mut client) = restart(broker);
+    let mut fetch = |from: usize, bytes_max| {
+        let mut request = fetch_request(&topic, &[(0, from as i64)]);
+        request.topics[0].partitions[0].partition_max_bytes = bytes_max;
+        records::values(&client.fetch_as(12, &request).records.unwrap())
+    };
+    let mut next = 0;
+    while next < values.len() {
+        next += fetch(next, 50_000).len();
+    }
+    let first_pass = bytes_read(&broker);
+    assert!(first_pass > 1_000_000.0 && read_cache_bytes(&broker) > 1_000_000.0);
+    for (bytes_max, batches) in [(1, 1), (70_000, 3), (1 << 20, 50)] {
+        for from in 0..values.len() {
+            let expected = values[from / 2 * 2..].iter().take(2 * batches);
+            assert!(fetch(from, bytes_max).iter().eq(expected), "{bytes_max} bytes at {from}");
+        }
+    }
+    assert_eq!(bytes_read(&broker), first_pass);
+}
+
+#[test]
+fn consumers_of_the_same_records_share_their_disk_reads() {
+    // The log is twice as large as the memory, so the consumers cannot all find it cached.
+    const BATCHES: i64 = 64;
+    let (broker, mut client) = start(Options { memory: "32M", ..Options::default() });
+    let topic = client.create("t", 1);
+    fill(&mut client, &topic, 0..1, BATCHES as usize);
+    let broker = broker.restart();
+    let mut clients: Vec<_> = (0..8).map(|_| broker.client()).collect();
+    for offset in 0..BATCHES {
+        let request = fetch_request(&topic, &[(0, offset)]);
+        let ids: Vec<_> = clients.iter_mut().map(|it| it.send(&fetch::API, 12, &request)).collect();
+        for (client, id) in clients.iter_mut().zip(ids) {
+            let response: FetchResponse = client.receive(&fetch::API, 12, id);
+            let batch = response.responses[0].partitions[0].records.as_ref().unwrap();
+            // A slow disk may cut a fetch short.
+            assert!(records::read(batch).iter().all(|record| record.offset == offset));
+        }
+    }
+    let ratio = bytes_read(&broker) / (BATCHES as f64 * BATCH_BYTES as f64);
+    assert!((0.9..1.1).contains(&ratio), "the log was read {ratio} times");
+}
+
+#[test]
+fn a_long_scan_evicts_neither_recent_writes_nor_what_is_read_repeatedly() {
+    let (broker, mut client) = start(Options { memory: "32M", ..Options::default() });
+    let [old, popular, live] = ["old", "popular", "live"].map(|name| client.create(name, 1));
+    fill(&mut client, &old, 0..1, 60);
+    fill(&mut client, &popular, 0..1, 3);
+    let (broker, mut client) = restart(broker);
+    fill(&mut client, &live, 0..1, 30);
+    (0..2).for_each(|_| consume(&mut client, &popular, 0, 0..3));
+    consume(&mut client, &old, 0, 0..60);
+    let after_the_scan = bytes_read(&broker);
+    consume(&mut client, &popular, 0, 0..3);
+    consume(&mut client, &live, 0, 20..30);
+    assert_eq!(bytes_read(&broker), after_the_scan);
+    // New records need the memory more than records that nobody has read for a long time.
+    fill(&mut client, &live, 0..1, 30);
+    assert_eq!(read_cache_bytes(&broker), 0.0);
+}
+
+#[test]
+fn deleted_records_leave_the_read_cache() {
+    let (broker, mut client) = start(Options::default());
+    let topic = client.create("t", 1);
+    (0..3).for_each(|_| client.append_to_all(&topic, 0..1, &batch(&[b"old"])));
+    let (broker, mut client) = restart(broker);
+    consume(&mut client, &topic, 0, 0..3);
+    assert!(read_cache_bytes(&broker) > 0.0);
+    assert_eq!(delete(&mut client, &topic, 0, 2), (2, ErrorCode::None));
+    assert_eq!(client.fetch(&topic, 0, 1).error_code, ErrorCode::OffsetOutOfRange);
+    client.delete("t");
+    let topic = client.create("t", 1);
+    client.append(&topic, 0, batch(&[b"new"]));
+    assert_eq!(records::values(&client.fetch(&topic, 0, 0).records.unwrap()), [b"new"]);
+    eventually("the memory to be free", || (read_cache_bytes(&broker) == 0.0).then_some(()));
 }
 
 #[test]

@@ -122,6 +122,19 @@ fn rule_67_the_latest_values_stay_in_merged_segments_across_a_restart() {
 }
 
 #[test]
+fn the_read_cache_does_not_bring_compacted_records_back() {
+    let broker = start(&[]);
+    let mut table = Table::create(&broker, "t", "delete");
+    table.put_all(&["aa", "bca", "ab", "a"]);
+    let broker = broker.restart();
+    table.client = broker.client();
+    assert_eq!(table.read(0), "aabcaaba", "the read cache now has every record");
+    table.set_policy("compact");
+    wait_until("the checkpoint", || checkpoint(&broker) == "0\n1\nt 0 7\n");
+    assert_eq!(table.read(0), "...c.aba");
+}
+
+#[test]
 fn a_reader_sees_every_key_while_a_small_map_cleans_in_passes() {
     let broker = start(&["log.cleaner.dedupe.buffer.size=100"]);
     let mut table = Table::create(&broker, "t", "compact");

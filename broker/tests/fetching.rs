@@ -345,57 +345,49 @@ fn the_disk_reads_no_more_than_an_answer_takes() {
     assert!(bytes < 140_000.0, "{bytes}");
 }
 
-/// Fetches partition 0 with a size limit that fits 4 records, and asserts that those 4 arrive.
-fn fetch_four(client: &mut Client, topic: &Topic, from: i64) {
-    let mut request = fetch_request(topic, &[(0, from)]);
-    request.topics[0].partitions[0].partition_max_bytes = 210_000;
-    let read = records::read(&client.fetch_as(12, &request).records.unwrap());
-    assert!(read.iter().map(|record| record.offset).eq(from..from + 4));
-}
-
 #[test]
-fn what_is_read_ahead_is_read_once() {
+fn a_sequential_reader_is_read_ahead_and_nothing_is_read_twice() {
     let (broker, topic) = cold_partitions(1);
     let mut client = broker.client();
-    fetch_four(&mut client, &topic, 0);
+    let mut fetch = |from| {
+        let mut request = fetch_request(&topic, &[(0, from)]);
+        request.topics[0].partitions[0].partition_max_bytes = 210_000;
+        let read = records::read(&client.fetch_as(12, &request).records.unwrap());
+        assert!(read.len() <= 4 && read[0].offset == from, "{} from {from}", read.len());
+        from + read.len() as i64
+    };
+    assert_eq!(fetch(0), 4);
     assert_eq!(disk_reads(&broker).0, 1.0, "one read is no reader who catches up");
-    fetch_four(&mut client, &topic, 4);
+    assert_eq!(fetch(4), 8);
     eventually("the next part to be read", || (disk_reads(&broker).0 == 3.0).then_some(()));
-    for from in (8..40).step_by(4) {
-        fetch_four(&mut client, &topic, from);
+    let mut next = 8;
+    while next < 40 {
+        next = fetch(next);
     }
-    assert_eq!(disk_reads(&broker).0, 10.0);
-}
-
-#[test]
-fn what_is_read_ahead_for_nobody_is_given_back() {
-    let (broker, topic) = cold_partitions(1);
-    let mut client = broker.client();
-    fetch_four(&mut client, &topic, 0);
-    fetch_four(&mut client, &topic, 4);
-    let used = || scrape_fresh(&broker).sum("ringlog_memory_used_bytes", &[("use", "reads")]);
-    assert!(used() >= 200_000.0, "a part waits for its reader");
-    eventually("its memory to be free", || (used() == 0.0).then_some(()));
-    fetch_four(&mut client, &topic, 8);
+    // Each read of 256 KiB holds 5 batches, and begins in the block where the last batch ended.
+    let (reads, bytes) = disk_reads(&broker);
+    assert!(reads == 9.0 && bytes < 2_150_000.0, "{reads} reads of {bytes} bytes");
 }
 
 #[test]
 fn readers_who_read_nothing_leave_the_disk_to_others() {
-    let (broker, topic) = cold_partitions(10);
+    let (broker, topic) = cold_partitions(60);
     let share = |name: &str| scrape_fresh(&broker).sum(name, &[("use", "reads")]);
-    let all: Vec<_> = (0..10).map(|index| (index, 0)).collect();
     let mut lazy = Vec::new();
-    // Add clients that never read, until the read budget has no room for another one.
-    while share("ringlog_memory_used_bytes") + (1 << 20) as f64
-        <= share("ringlog_memory_budget_bytes")
-    {
+    // Add clients that never read, until their replies hold the whole read budget.
+    let pinned = || {
+        let page = scrape_fresh(&broker);
+        let used = |name| page.sum("ringlog_memory_used_bytes", &[("use", name)]);
+        used("reads") - used("read_cache")
+    };
+    while pinned() + (1 << 20) as f64 <= share("ringlog_memory_budget_bytes") {
         assert!(lazy.len() < 100, "they take what there is");
         let mut client = broker.client();
-        // Send slowly: the next read needs the memory that is freed as the socket buffer fills.
-        for _ in 0..3 {
-            client.send(&fetch::API, 12, &fetch_request(&topic, &all));
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        // Clients that read the same partitions would share their memory.
+        let first = lazy.len() as i32 % 6 * 10;
+        let ten: Vec<_> = (first..first + 10).map(|index| (index, 0)).collect();
+        client.send(&fetch::API, 12, &fetch_request(&topic, &ten));
+        std::thread::sleep(Duration::from_millis(50));
         lazy.push(client);
     }
     let mut client = broker.client();

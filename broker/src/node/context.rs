@@ -193,16 +193,17 @@ impl Context<'_> {
         self.post(shard, message);
     }
 
-    /// Frees at least `bytes` of chunk memory by evicting the oldest cached chunks and then
-    /// read-ahead data. Returns whether enough is free now. The cache fills the pool, so this must
-    /// be called before every allocation.
+    /// Frees at least `bytes` of chunk memory by evicting from the caches of written and of read
+    /// records. Returns whether enough is free now. The caches fill the pool, so this must be
+    /// called before every allocation.
     pub fn make_room(&mut self, bytes: usize) -> bool {
-        while !self.core.pool().has_room(bytes) {
-            if !self.logs.evict_oldest() {
-                if self.core.pool().free_bytes() < bytes {
-                    self.disk.read_ahead.give_up();
-                }
-                return self.core.pool().free_bytes() >= bytes;
+        let (pool, reads) = (self.core.pool(), &mut self.disk.read_cache);
+        while !pool.has_room(bytes) {
+            let has_evicted = reads.evict(pool.budget_bytes(), self.logs.oldest_serial())
+                || self.logs.evict_oldest()
+                || reads.evict(pool.budget_bytes(), None);
+            if !has_evicted {
+                return pool.free_bytes() >= bytes;
             }
         }
         true

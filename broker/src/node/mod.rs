@@ -149,6 +149,7 @@ impl Service for NodeShard {
     fn start(&mut self, core: &mut ShardCore) {
         let Startup { logs, ends } = std::mem::take(&mut self.startup);
         self.run(core, |cx, _, parts| {
+            disk::caches::claim_granted_memory(cx);
             cx.disk.handles.reserve(cx.shared, logs.len());
             parts.producers.round_ms = cx.core.steady_ms();
             parts.retention.start(cx);
@@ -254,7 +255,6 @@ impl Service for NodeShard {
             parts.producers.evict_producers(cx);
             parts.space.poll(cx);
             cx.outbox.flush(cx.core);
-            disk::caches::pace_cache(cx);
         });
         let cx = &mut self.common.context(core);
         if cx.world.stopping {

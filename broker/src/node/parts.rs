@@ -23,7 +23,7 @@ use crate::node::data::offsets::OffsetLookups;
 use crate::node::data::partition_calls::PartitionCalls;
 use crate::node::data::produce::{Produces, fail_unacked};
 use crate::node::disk::caches;
-use crate::node::disk::read::{ColdRead, ReadFor, ReadOwner};
+use crate::node::disk::read::{ColdRead, ReadFor};
 use crate::node::disk::reader::DiskReader;
 use crate::node::disk::scheduler::Class;
 use crate::node::disk::space_monitor::SpaceMonitor;
@@ -321,10 +321,8 @@ impl Parts {
                 let (now, bytes) = (cx.core.now(), result.as_ref().ok().copied().map(u64::from));
                 cx.counters.disk_ended(begun, now, bytes);
                 cx.disk.scheduler.end(now, &cx.shared.volume_load, ticket, bytes.unwrap_or(0));
-                match by {
-                    ReadOwner::Request(read) => self.reader.read_done(cx, read, result, buffer),
-                    ReadOwner::Ahead(key) => self.reader.on_prefetch_done(cx, key, result, buffer),
-                }
+                let buffer = result.map(|_| buffer.expect("a read on the ring has a buffer"));
+                self.reader.read_done(cx, by, buffer);
             }
             None => tracing::error!(token, "internal error: an unknown disk operation completed"),
         }
@@ -449,7 +447,7 @@ impl Parts {
         self.lifecycle.reopen_failed_logs(cx);
         self.lifecycle.outages.tick(cx);
         caches::limit_indexes(cx);
-        cx.disk.read_ahead.expire(cx.core.now());
+        cx.disk.read_cache.free_segments(|segment| cx.logs.is_retired(segment));
         self.publisher.change_log.tick();
         cx.lines.report();
     }

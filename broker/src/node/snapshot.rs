@@ -172,16 +172,18 @@ fn memory(
     let share = |name, used, budget| MemoryUse { name, used, budget };
     let (used, budget) = (cx.core.pool().used_bytes() as u64, cx.core.pool().budget_bytes() as u64);
     let reading = cx.core.pool().reading_bytes() as u64;
+    let reading_budget = budget / READING_SHARE as u64;
     vec![
         share("frames", clients.input_held(cx) as u64, clients.input_budget(cx) as u64),
         share("chunks", used, budget),
         share("tail_cache", cached, budget),
+        share("read_cache", cx.disk.read_cache.memory_bytes() as u64, reading_budget),
         share(
             "indexes",
             cx.logs.index_bytes as u64,
             cx.shared.config.index_memory_per_shard() as u64,
         ),
-        share("reads", reading, budget / READING_SHARE as u64),
+        share("reads", reading, reading_budget),
         parts.produces.bus_memory(&cx.shared.config),
         ProducerUpkeep::memory(cx),
         parts.coordinator_calls.memory(&cx.shared.config),

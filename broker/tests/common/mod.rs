@@ -89,6 +89,7 @@ const NO_RETENTION_CHECK: &str = "log.initial.task.delay.ms=86400000";
 #[derive(Clone, Debug)]
 pub struct Options {
     pub shards: usize,
+    /// The value of `--memory`. If it is empty, the broker has the default of a 4 GiB machine.
     pub memory: &'static str,
     pub set: Vec<&'static str>,
     pub http: &'static str,
@@ -220,13 +221,13 @@ fn resolve(path: &Path, options: &Options) -> Config {
         shards: Some(options.shards),
         cpus: Some("none".into()),
         http_listen: Some(options.http.into()),
-        memory: Some(options.memory.into()),
+        memory: (!options.memory.is_empty()).then(|| options.memory.into()),
         io: Some(options.io),
         set: [NO_RETENTION_CHECK].iter().chain(&options.set).map(|line| line.to_string()).collect(),
         ..Flags::default()
     };
     let machine =
-        Machine { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 1 << 30 };
+        Machine { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
     Config::resolve(flags, Flags::default(), &machine).expect("a good configuration")
 }
 

@@ -15,8 +15,10 @@ use super::region::Region;
 use super::returns::Returns;
 use super::{AppendChunk, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SIZES, Landing, ReadBuf};
 
-/// How many megabytes a pool keeps pre-faulted beyond those in use.
+/// How many megabytes a pool keeps pre-faulted beyond those in use, at least.
 const READY: usize = 16;
+/// A large pool keeps 1/4 as many megabytes pre-faulted as it uses, for its next burst.
+const READY_SHARE: usize = 4;
 
 /// State that the pieces share with their pool. It lives until the pool and all pieces are dropped.
 #[derive(Debug)]
@@ -132,16 +134,6 @@ impl Pool {
         }
     }
 
-    /// Whether pre-faulting has fallen so far behind that the next allocations may fault.
-    pub fn is_about_to_fault(&mut self) -> bool {
-        if self.prefaulter.is_none() || self.untouched < READY {
-            return false;
-        }
-        self.reclaim();
-        self.collect_touched();
-        self.empty.len() < READY / 2
-    }
-
     /// Whether `bytes` are free in whole megabytes, which can serve chunks of any size.
     pub fn has_room(&mut self, bytes: usize) -> bool {
         // The pre-faulting thread may hold one megabyte, and a busy core starves that thread.
@@ -151,6 +143,11 @@ impl Pool {
             self.reclaim();
             self.empty.len() >= wanted
         }
+    }
+
+    /// A logical clock for comparing ages: the [`AppendChunk::serial`] of the latest piece.
+    pub fn clock(&self) -> u64 {
+        self.taken
     }
 
     /// The name given at the start.
@@ -251,7 +248,7 @@ impl Pool {
         let taken = self.empty.pop_back().or_else(|| self.take_untouched());
         if let Some(prefaulter) = &mut self.prefaulter {
             let in_use = self.supers.len() - self.untouched - self.empty.len();
-            prefaulter.touch_up_to(in_use + READY);
+            prefaulter.touch_up_to(in_use + READY.max(in_use / READY_SHARE));
         }
         taken
     }

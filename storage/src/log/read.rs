@@ -55,6 +55,8 @@ pub struct DiskPlan {
     pub bytes: usize,
     /// How many bytes into the range the first batch begins.
     pub skip: usize,
+    /// The lowest offset that this batch may have.
+    pub lowest_offset: i64,
     /// The position past the last batch that may be looked at.
     pub end_position: u64,
     /// The offset after that batch.
@@ -121,6 +123,20 @@ pub enum ReadError {
 }
 
 impl DiskPlan {
+    /// Where in the file the first batch begins.
+    pub fn position(&self) -> u64 {
+        self.at + self.skip as u64
+    }
+
+    /// A copy of this plan that continues an earlier read, whose verified batches ended at
+    /// `position` and before `offset`. It reads at most `bytes`, a multiple of the block size.
+    /// Returns `None` if this plan begins behind `position`, or has no batch there.
+    pub fn continuing(&self, position: u64, offset: i64, bytes: usize) -> Option<DiskPlan> {
+        let bytes = bytes as u64 - (position - block_floor(position));
+        let is_within = (self.position()..self.end_position).contains(&position);
+        is_within.then(|| DiskPlan { lowest_offset: offset, ..self.moved(position, bytes) })
+    }
+
     /// A copy of this plan that begins with the batch at `position` and covers `bytes` from there.
     fn moved(&self, position: u64, bytes: u64) -> DiskPlan {
         let at = block_floor(position);
@@ -219,7 +235,7 @@ impl<M: Memory> Log<M> {
             let end = position + header.size() as u64;
             Err(ReadError::BadBatch { base_offset, position, end, what })
         };
-        let (mut at, mut lowest, mut skipped) = (plan.skip, base_offset, None);
+        let (mut at, mut lowest, mut skipped) = (plan.skip, plan.lowest_offset, None);
         let first = loop {
             if plan.at + at as u64 >= plan.end_position {
                 let behind = plan.end_offset > from;
@@ -316,6 +332,7 @@ impl<M: Memory> Log<M> {
             at: 0,
             bytes: 0,
             skip: 0,
+            lowest_offset: segment.base_offset,
             end_position,
             end_offset,
         };

@@ -291,8 +291,8 @@ impl Fetches {
     /// Answers a fetch whose pass is still open at its deadline. A partition whose disk read is
     /// open gets no records, and one whose shard has not answered gets REPLICA_NOT_AVAILABLE.
     ///
-    /// The open reads are lost. So that a consumer still makes progress on a disk that is always
-    /// this slow, the next fetch of the connection waits for [`PARTS_WAIT_MAX`].
+    /// The open reads no longer serve this fetch. So that a consumer still makes progress on a disk
+    /// that is always this slow, the next fetch of the connection waits for [`PARTS_WAIT_MAX`].
     fn cut_short(&mut self, cx: &mut Context<'_>, key: Key) {
         let Some(pending) = self.pending.get_mut(key) else { return };
         let Origin::Client(to) = pending.origin else { return };

@@ -1,10 +1,9 @@
-//! Controls how fast the cache of written chunks grows, and keeps indexes within their share of
-//! `--memory`.
+//! Claims the memory of the caches, and keeps indexes within their share of `--memory`.
 //!
 //! The first access to a page can cost more CPU than producing into it, so a thread pre-faults the
 //! pool while the core is idle. If the operator has set `--memory`, that memory is claimed from the
-//! start and the cache uses all of it. The default is only a guess at what the machine can spare,
-//! so then the cache grows as records arrive, and no faster than memory is pre-faulted.
+//! start. The default is only a guess at what the machine can spare, so then the pool is claimed as
+//! the caches grow. Either way, nothing is evicted before the pool is full.
 
 use std::cmp::Reverse;
 
@@ -13,27 +12,19 @@ use ringlog_machines::slab::Key;
 use crate::node::context::Context;
 use crate::node::logs::table::Hosted;
 
-/// Bytes of the pool that a shard may use without waiting for pre-faulting: about 0.1 seconds of
-/// records at full speed. With less, even consumers at the tail would read from the disk.
-const ON_DEMAND_BYTES: usize = 256 << 20;
+/// A pool of at most this many bytes is always claimed as it is used. Its page faults add up to a
+/// fraction of a second, and small brokers often share their machine.
+const SMALL_POOL_BYTES: usize = 256 << 20;
 
 /// A segment is rolled to free index memory only if its indexes take at least this many bytes. At
 /// Kafka's default index interval, such a segment has at least 5 MiB. Without this minimum, a shard
 /// with many logs would create tiny files.
 const ROLL_INDEX_BYTES_MIN: usize = 64 << 10;
 
-/// At the end of each turn: recycles old chunks where the cache may not grow yet.
-pub fn pace_cache(cx: &mut Context<'_>) {
+/// At the start: begins to pre-fault the whole pool if the operator has set `--memory`.
+pub fn claim_granted_memory(cx: &mut Context<'_>) {
     let pool = cx.core.pool();
-    if cx.shared.config.is_memory_granted {
-        if pool.budget_bytes() > ON_DEMAND_BYTES {
-            pool.touch_all();
-        }
-        return;
-    }
-    while pool.is_about_to_fault() && pool.used_bytes() > ON_DEMAND_BYTES && cx.logs.evict_oldest()
-    {
-        // A shard this busy will use its whole budget.
+    if cx.shared.config.is_memory_granted && pool.budget_bytes() > SMALL_POOL_BYTES {
         pool.touch_all();
     }
 }

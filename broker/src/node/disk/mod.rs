@@ -7,7 +7,7 @@ pub mod corruption;
 pub mod deleted_dirs;
 pub mod handles;
 pub mod read;
-pub mod read_ahead;
+pub mod read_cache;
 pub mod reader;
 pub mod scheduler;
 pub mod segment_file;

@@ -8,8 +8,11 @@ use ringlog_shard::fs::File;
 use ringlog_storage::{DiskPlan, FileId, ReadPlan, TimeAnswer};
 use ringlog_wire::batch::BatchError;
 
-/// Read buffers may use 1/2 of the pool, so that clients that fetch a lot and never read their
-/// responses cannot block producers.
+use crate::node::disk::read_cache::SegmentOffset;
+
+/// Read buffers, including those of the read cache, may use 1/2 of the pool. So clients that fetch
+/// a lot and never read their responses cannot block producers, and the records that were written
+/// last stay cached whatever is read.
 pub const READING_SHARE: usize = 2;
 
 /// The most bytes in one disk read, which is the capacity of a read buffer.
@@ -50,13 +53,40 @@ pub struct ColdRead {
     pub plan: ReadPlan<Slice>,
 }
 
+impl ColdRead {
+    /// Where the wanted records begin. Returns `None` for a timestamp search, and if the plan needs
+    /// no file.
+    pub fn start(&self) -> Option<SegmentOffset> {
+        Some(((self.slot, self.file()?), self.purpose.range()?.0))
+    }
+
+    /// The segment that the plan reads, if it needs a file.
+    pub fn file(&self) -> Option<FileId> {
+        match &self.plan {
+            ReadPlan::Disk(plan) => Some(plan.file),
+            ReadPlan::Index(plan) => Some(plan.file),
+            ReadPlan::Memory { .. } | ReadPlan::Empty => None,
+        }
+    }
+}
+
 /// The recipient of a disk read.
 #[derive(Debug)]
 pub enum ReadOwner {
     /// A request is waiting for the read.
     Request(ColdRead),
     /// A read-ahead that no request has asked for yet.
-    Ahead(Key),
+    Ahead(SegmentOffset, DiskPlan),
+}
+
+impl ReadOwner {
+    /// See [`ColdRead::start`].
+    pub fn start(&self) -> Option<SegmentOffset> {
+        match self {
+            ReadOwner::Request(read) => read.start(),
+            ReadOwner::Ahead(start, _) => Some(*start),
+        }
+    }
 }
 
 /// The result of a read step on the helper thread.

@@ -3,19 +3,20 @@
 //!
 //! Invariant: a read that was begun ends exactly once, with slices or with Kafka's code.
 
-mod ahead;
+mod cached;
 mod search;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
 use ringlog_machines::partition::read_error;
 use ringlog_machines::slab::Key;
-use ringlog_shard::buf::{Pool, ReadBuf, Slice};
+use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_shard::fs::{self, File, OpenMode};
 use ringlog_storage::{DiskPlan, FileId, IndexPlan, ReadError, ReadPlan};
 use ringlog_wire::error::ErrorCode;
 
+use self::cached::{SharedRead, sequential_plan};
 use crate::metrics::DiskKindOf;
 use crate::node::context::Context;
 use crate::node::disk::caches;
@@ -23,6 +24,7 @@ use crate::node::disk::corruption::Corruptions;
 use crate::node::disk::read::{
     BlockingRead, ColdRead, READ_BYTES_MAX, READING_SHARE, ReadFor, ReadOwner, within_a_read,
 };
+use crate::node::disk::read_cache::SegmentOffset;
 use crate::node::disk::scheduler::Class;
 use crate::node::disk::segment_file::open_segment;
 use crate::node::disk::state::{DiskWork, Queued};
@@ -37,26 +39,37 @@ pub struct DiskReader {
     /// Searches that wait for their turn. Bounded by the partitions of the requests in flight.
     searches_waiting: VecDeque<ColdRead>,
     corruptions: Corruptions,
+    /// The reads of records on the ring, by the offset at which they begin.
+    in_flight: BTreeMap<SegmentOffset, SharedRead>,
 }
 
 impl DiskReader {
-    /// Whether reads may use this much more memory. A single read always may, so that the largest
-    /// batch can be fetched.
+    /// Whether reads may use this much more memory, after evicting from the read cache if needed. A
+    /// single read always may, so that the largest batch can be fetched.
     fn may_read(&mut self, cx: &mut Context<'_>, bytes: usize) -> bool {
-        let is_allowed = |pool: &mut Pool| {
-            let reading = pool.reading_bytes();
-            reading == 0 || reading + bytes <= pool.budget_bytes() / READING_SHARE
-        };
-        let may_read = is_allowed(cx.core.pool()) || {
-            cx.disk.read_ahead.give_up();
-            is_allowed(cx.core.pool())
-        };
-        cx.disk.has_refused_reads |= !may_read;
-        may_read
+        let pool = cx.core.pool();
+        let budget = pool.budget_bytes();
+        while pool.reading_bytes() > (budget / READING_SHARE).saturating_sub(bytes) {
+            if !cx.disk.read_cache.evict(budget, None) {
+                cx.disk.has_refused_reads = true;
+                return false;
+            }
+        }
+        true
+    }
+
+    /// A buffer for a read of `bytes`, unless unsent replies hold all read memory.
+    fn read_buffer(&mut self, cx: &mut Context<'_>, bytes: usize) -> Option<ReadBuf> {
+        if !self.may_read(cx, bytes) {
+            return None;
+        }
+        cx.make_room(bytes);
+        cx.core.pool().read_buf(bytes)
     }
 
     /// Takes the next step of a read.
     pub fn start_read(&mut self, cx: &mut Context<'_>, read: ColdRead) {
+        let Some(read) = self.share(cx, read) else { return };
         if let Some(hosted) = cx.logs.get_mut(read.slot) {
             hosted.read_at = Some(cx.core.now());
         }
@@ -82,9 +95,8 @@ impl DiskReader {
         }
     }
 
-    fn read_on_ring(&mut self, cx: &mut Context<'_>, read: ColdRead, has_turn: bool) {
-        let ReadPlan::Disk(plan) = &read.plan.clone() else { unreachable!("it needs the disk") };
-        let Some(read) = self.find_ahead(cx, read, plan) else { return };
+    fn read_on_ring(&mut self, cx: &mut Context<'_>, mut read: ColdRead, has_turn: bool) {
+        let ReadPlan::Disk(mut plan) = read.plan.clone() else { unreachable!("it needs the disk") };
         let Some(hosted) = cx.logs.get(read.slot) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
@@ -98,18 +110,20 @@ impl DiskReader {
         if !has_turn {
             return cx.disk.scheduler.push(cx.core.now(), class_of(&read), Queued::Read(read));
         }
-        cx.make_room(plan.bytes);
-        let may_read = self.may_read(cx, plan.bytes);
-        let Some(buffer) = may_read.then(|| cx.core.pool().read_buf(plan.bytes)).flatten() else {
+        if let Some(start) = read.start() {
+            plan = sequential_plan(cx, start, plan);
+            read.plan = ReadPlan::Disk(plan.clone());
+        }
+        let Some(buffer) = self.read_buffer(cx, plan.bytes) else {
             // Unsent replies hold all read memory. A fetch returns empty and a search fails with a
             // retriable error.
             return end_read(cx, read.purpose, Ok(Vec::new()));
         };
-        self.read_file(cx, ReadOwner::Request(read), &file, plan, buffer);
+        self.read_file(cx, ReadOwner::Request(read), &file, &plan, buffer);
     }
 
     /// Hands a read to the ring.
-    pub fn read_file(
+    fn read_file(
         &mut self,
         cx: &mut Context<'_>,
         by: ReadOwner,
@@ -120,6 +134,10 @@ impl DiskReader {
         let begun = cx.counters.disk_begun(DiskKindOf::Read, cx.core.now());
         let class = if let ReadOwner::Request(read) = &by { class_of(read) } else { Class::Read };
         let ticket = cx.disk.scheduler.begin(cx.core.now(), class, plan.bytes);
+        if let Some(start) = by.start() {
+            let earlier = self.in_flight.insert(start, SharedRead::of(plan));
+            assert!(earlier.is_none(), "reads from the same offset share one disk read");
+        }
         let token = cx.disk.in_flight.insert(DiskWork::Read { by, ticket, begun }).to_u64();
         cx.core.read(file, plan.at, buffer, plan.bytes, token);
     }
@@ -198,9 +216,7 @@ impl DiskReader {
                 caches::index_loaded(cx, read.slot, index.len() + timeindex.len());
                 self.read_again(cx, read);
             }
-            BlockingRead::Large(plan, Ok(bytes)) => {
-                self.on_bytes_read(cx, read, &plan, &bytes, None)
-            }
+            BlockingRead::Large(plan, Ok(bytes)) => self.on_large_read(cx, read, &plan, &bytes),
             BlockingRead::File(_, Err(error))
             | BlockingRead::Index(_, Err(error))
             | BlockingRead::Large(_, Err(error)) => {
@@ -209,26 +225,9 @@ impl DiskReader {
         }
     }
 
-    /// A read on the ring has ended.
-    pub fn read_done(
-        &mut self,
-        cx: &mut Context<'_>,
-        read: ColdRead,
-        result: io::Result<u32>,
-        buffer: Option<ReadBuf>,
-    ) {
-        match (result, buffer, &read.plan) {
-            (Ok(_), Some(buffer), ReadPlan::Disk(plan)) => {
-                let (plan, whole) = (plan.clone(), buffer.freeze());
-                self.on_bytes_read(cx, read, &plan, &whole, Some(&whole));
-            }
-            (Err(error), ..) => self.read_failed(cx, &read, &error),
-            _ => panic!("a read on the ring has a plan and a buffer"),
-        }
-    }
-
     pub fn read_failed(&mut self, cx: &mut Context<'_>, read: &ColdRead, error: &io::Error) {
-        if error.kind() == io::ErrorKind::NotFound && self.is_retired(cx, read) {
+        let is_retired = read.file().is_some_and(|file| cx.logs.is_retired((read.slot, file)));
+        if error.kind() == io::ErrorKind::NotFound && is_retired {
             // The segment was deleted after the read was planned, so ask the log for a new plan.
             return self.read_again(cx, read.clone());
         }
@@ -239,57 +238,40 @@ impl DiskReader {
         end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
     }
 
-    /// Whether the segment to be read has been deleted from the log.
-    fn is_retired(&self, cx: &Context<'_>, read: &ColdRead) -> bool {
-        let Some(hosted) = cx.logs.get(read.slot) else { return false };
-        let file = match &read.plan {
-            ReadPlan::Disk(plan) => plan.file,
-            ReadPlan::Index(plan) => plan.file,
-            ReadPlan::Memory { .. } | ReadPlan::Empty => return false,
-        };
-        hosted.partition.log.is_retired(file)
-    }
-
-    /// Handles the bytes that a plan requested: completes the read or plans the next step.
-    pub fn on_bytes_read(
-        &mut self,
-        cx: &mut Context<'_>,
-        mut read: ColdRead,
-        plan: &DiskPlan,
-        raw: &[u8],
-        whole: Option<&Slice>,
-    ) {
+    /// Handles the bytes of [`DiskReader::read_large`]. They are not cached, because the kernel has
+    /// read them through its page cache.
+    fn on_large_read(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: &DiskPlan, raw: &[u8]) {
         let Some(hosted) = cx.logs.get(read.slot) else {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
-        let log = &hosted.partition.log;
         let Some((from, upto, bytes_max)) = read.purpose.range() else {
             return self.on_search_bytes_read(cx, read, plan, raw);
         };
-        match log.finish_read(plan, from, upto, bytes_max, true, raw) {
+        match hosted.partition.log.finish_read(plan, from, upto, bytes_max, true, raw) {
             Ok(found) => {
-                let slices = match whole {
-                    Some(whole) => {
-                        self.read_ahead(cx, &read, found.next_offset);
-                        Ok(vec![whole.slice(found.range)])
-                    }
-                    None => self.copied(cx, &raw[found.range]),
-                };
+                let slices = self.copied(cx, &raw[found.range]);
                 end_read(cx, read.purpose, slices);
             }
-            Err(ReadError::NeedMore(plan)) => {
+            Err(error) => self.nothing_found(cx, read, error),
+        }
+    }
+
+    /// The bytes that were read do not hold the wanted batch. Takes the next step, or fails.
+    fn nothing_found(&mut self, cx: &mut Context<'_>, mut read: ColdRead, error: ReadError) {
+        match error {
+            ReadError::NeedMore(plan) => {
                 read.plan = ReadPlan::Disk(plan);
                 self.start_read(cx, read);
             }
-            Err(ReadError::Continue { from: next }) => {
+            ReadError::Continue { from: next } => {
                 if let ReadFor::Fetch { from, .. } | ReadFor::Load { from, .. } = &mut read.purpose
                 {
                     *from = next;
                 }
                 self.read_again(cx, read);
             }
-            Err(ReadError::Stale) => self.read_again(cx, read),
-            Err(error) => {
+            ReadError::Stale => self.read_again(cx, read),
+            error => {
                 self.corruptions.report(cx, read.slot, &error);
                 end_read(cx, read.purpose, Err(read_error(error)));
             }
@@ -298,11 +280,11 @@ impl DiskReader {
 
     /// Slices with a copy of `bytes`, for what did not fit a read buffer.
     fn copied(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Result<Vec<Slice>, ErrorCode> {
-        cx.make_room(bytes.len() + READ_BYTES_MAX);
         let mut slices = Vec::new();
         if !self.may_read(cx, bytes.len()) {
             return Ok(slices);
         }
+        cx.make_room(bytes.len() + READ_BYTES_MAX);
         for piece in bytes.chunks(READ_BYTES_MAX) {
             let Some(mut chunk) = cx.core.pool().take_for_reading(READ_BYTES_MAX) else {
                 return Ok(Vec::new());
@@ -332,7 +314,9 @@ impl DiskReader {
 
     /// Starts a read that has waited in the scheduler.
     pub fn resume(&mut self, cx: &mut Context<'_>, read: ColdRead) {
-        self.read_on_ring(cx, read, true);
+        if let Some(read) = self.share(cx, read) {
+            self.read_on_ring(cx, read, true);
+        }
     }
 }
 

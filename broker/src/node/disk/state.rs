@@ -6,7 +6,7 @@ use ringlog_storage::{DiskOp, FileId};
 use crate::metrics::DiskBegun;
 use crate::node::disk::handles::Handles;
 use crate::node::disk::read::{ColdRead, ReadOwner};
-use crate::node::disk::read_ahead::ReadAhead;
+use crate::node::disk::read_cache::ReadCache;
 use crate::node::disk::scheduler::{Class, Scheduler, Ticket};
 use crate::node::disk::segment_file::WriteRates;
 use crate::node::disk::space::SpaceAccount;
@@ -62,7 +62,7 @@ pub struct DiskState {
     pub space: SpaceAccount,
     pub rates: WriteRates,
     pub scheduler: Scheduler<Queued>,
-    pub read_ahead: ReadAhead,
+    pub read_cache: ReadCache,
     /// A read was refused for lack of memory since the last tick.
     pub has_refused_reads: bool,
 }

@@ -130,6 +130,11 @@ impl Logs {
         self.slots.get_mut(slot)
     }
 
+    /// Whether a segment was deleted or compacted, or its log has left the slot.
+    pub fn is_retired(&self, (slot, file): (Key, FileId)) -> bool {
+        self.get(slot).is_none_or(|hosted| hosted.partition.log.is_retired(file))
+    }
+
     pub fn keys(&self) -> impl Iterator<Item = Key> + '_ {
         self.slots.keys()
     }
@@ -184,6 +189,11 @@ impl Logs {
             hosted.eviction_key = Some(oldest.serial());
             self.by_age.insert(oldest.serial(), slot);
         }
+    }
+
+    /// The serial number of the chunk that is next in the eviction queue.
+    pub fn oldest_serial(&self) -> Option<u64> {
+        self.by_age.first_key_value().map(|(serial, _)| *serial)
     }
 
     /// Evicts the oldest written chunk of all logs; returns false if there is none.

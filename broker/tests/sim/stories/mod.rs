@@ -13,6 +13,7 @@
 
 mod compaction;
 mod deadlines;
+mod fetching;
 mod files;
 mod health;
 mod listeners;

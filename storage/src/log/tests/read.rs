@@ -92,6 +92,27 @@ fn what_is_read_again_fits_a_read_if_it_can() {
 }
 
 #[test]
+fn a_read_that_continues_another_knows_the_offset_of_its_first_batch() {
+    let mut bench = Bench::new(config());
+    bench.append(20, 1000);
+    bench.settle();
+    bench.log().evict(u64::MAX);
+    let plan = disk_plan(&mut bench, 0);
+    let mut raw = bench.file(&plan.path);
+    let first = bench.log().finish_read(&plan, 0, 5, 1 << 20, true, &raw).expect("five batches");
+    let next = plan.continuing(first.range.end as u64, 5, 8192).expect("more follows");
+    assert_eq!((next.position(), next.bytes), (first.range.end as u64, 8192));
+    assert_eq!(plan.continuing(plan.end_position, 20, 8192), None);
+    let mut finish = |raw: &[u8]| {
+        bench.log().finish_read(&next, 5, 6, 1 << 20, true, &raw[next.at as usize..][..next.bytes])
+    };
+    assert_eq!(finish(&raw).map(|found| found.next_offset), Ok(6));
+    // No checksum covers the base offset. This batch must not be skipped as an earlier one.
+    raw[first.range.end + 7] = 1;
+    assert!(matches!(finish(&raw), Err(ReadError::BadBatch { .. })));
+}
+
+#[test]
 fn a_slice_outlives_the_chunk() {
     let mut bench = Bench::new(config());
     bench.append(1, 100);

@@ -1,0 +1,42 @@
+//! What consumers get from a broker whose log changes under its read cache.
+
+use ringlog_shard::sim::{self, DiskFault};
+
+use super::records::record;
+use super::{Setup, Story, seconds, tell};
+
+#[test]
+fn the_read_cache_does_not_bring_truncated_records_back() {
+    tell(Setup { shards: 1, ..Setup::DEFAULT }, async |story| {
+        story.create_topic("orders", 1, &[1, 2, 3], &[]);
+        story.produce("orders", "first").await;
+        // Only broker 1 gets the second record. It then reopens its log, which empties the caches.
+        for follower in [2, 3] {
+            let (one, other) = (story.broker(1).machine, story.broker(follower).machine);
+            sim::partition(one.ip(), other.ip(), seconds(8));
+        }
+        story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("lost"))).await;
+        reopen_log(&story).await;
+        // This disk read also caches the record behind the high watermark.
+        assert_eq!(story.consume("orders", 0).await, ["first"]);
+        assert_eq!(story.stored(1, "orders-0")[..2], ["first", "lost"]);
+        let cached = r#"ringlog_memory_used_bytes{shard="0",use="read_cache"}"#;
+        assert!(story.metric(1, cached).await > 0);
+
+        story.elect("orders", 2);
+        story.produce("orders", "second").await;
+        story.wait_for_isr("orders", &[1, 2, 3]).await;
+        story.elect("orders", 1);
+        story.produce("orders", "third").await;
+        assert_eq!(story.consume("orders", 0).await, ["first", "second", "third"]);
+    });
+}
+
+/// Makes a write to `orders` fail on broker 1, and waits until the broker has reopened the log.
+async fn reopen_log(story: &Story) {
+    let machine = story.broker(1).machine;
+    machine.fail_disk(DiskFault::Write, 100, seconds(1) / 10);
+    let codes = story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("refused"))).await;
+    assert!(!codes[0].is_none(), "the write fails");
+    sim::sleep(seconds(3)).await;
+}
