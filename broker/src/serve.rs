@@ -34,7 +34,7 @@ use ringlog_machines::metadata::{Image, placement};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::probe::{self, Level};
-use ringlog_shard::{ShardConfig, ShardId};
+use ringlog_shard::{ShardConfig, ShardId, ZeroCopy};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{Log, LookBack, RecoveryHint};
@@ -424,7 +424,11 @@ fn run_shards(
         listeners: config.listeners.iter().map(|listener| listener.address).collect(),
         spin: config.spin,
         memory: config.pool_memory_per_shard(),
-        send_zero_copy: config.fetch_path == FetchPath::Zerocopy,
+        zero_copy: match config.fetch_path {
+            FetchPath::Auto => ZeroCopy::UntilCopied,
+            FetchPath::Copy => ZeroCopy::Never,
+            FetchPath::Zerocopy => ZeroCopy::Always,
+        },
         // The limit is on all shards together (`Shared::connections`).
         connections_max: usize::MAX,
         ..ShardConfig::default()

@@ -20,6 +20,18 @@ pub enum Host {
     Bare,
 }
 
+/// When large sends lend their memory to the kernel, so that the kernel need not copy it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ZeroCopy {
+    /// The kernel copies every send.
+    Never,
+    /// On each connection, until the kernel reports that it has copied the bytes anyway. It does
+    /// that on loopback, where the attempt only costs time.
+    UntilCopied,
+    /// Whatever the kernel reports.
+    Always,
+}
+
 /// The startup configuration of a set of shards.
 #[derive(Clone, Debug)]
 pub struct ShardConfig {
@@ -47,9 +59,8 @@ pub struct ShardConfig {
     pub ring_entries: u32,
     /// What the loop runs on.
     pub host: Host,
-    /// Send slices without copying them into the kernel (for real network cards; slower on
-    /// loopback).
-    pub send_zero_copy: bool,
+    /// When to send without a copy.
+    pub zero_copy: ZeroCopy,
     /// The maximum number of connections per shard. Further ones are accepted and closed at once.
     pub connections_max: usize,
     /// The most messages that fit into one lane between two shards, a power of two. Lanes are
@@ -84,7 +95,7 @@ impl Default for ShardConfig {
             receive_small_buffer_bytes: 16 << 10,
             ring_entries: 1024,
             host: if cfg!(feature = "glommio") { Host::Glommio } else { Host::Bare },
-            send_zero_copy: false,
+            zero_copy: ZeroCopy::Never,
             connections_max: 16_384,
             lane_messages: 1024,
             registered_bytes_max: 256 << 20,

@@ -63,6 +63,12 @@ pub(crate) struct Conn {
     pub(crate) output: Output,
     /// The size of the send in flight; 0 if there is none.
     pub(crate) sending: usize,
+    /// The bytes of the zero-copy sends whose memory the kernel has not released yet.
+    pub(crate) lent: usize,
+    /// The bytes of all sends that the kernel has finished with.
+    pub(crate) sent: u64,
+    /// Whether the kernel has copied or refused a zero-copy send of this connection.
+    pub(crate) is_copied: bool,
     pub(crate) connecting: bool,
     /// Whether the connection is in the list of connections with new output.
     pub(crate) dirty: bool,
@@ -84,6 +90,9 @@ impl Conn {
             stash: Vec::new(),
             output: Output::default(),
             sending: 0,
+            lent: 0,
+            sent: 0,
+            is_copied: false,
             connecting: phase == Phase::Connecting,
             dirty: false,
         }
@@ -96,7 +105,12 @@ impl Conn {
     /// Whether the ring holds an operation of this connection.
     pub(crate) fn in_ring(&self) -> bool {
         let receives = matches!(self.receiving, Receiving::On | Receiving::Stopping);
-        receives || self.sending > 0 || self.connecting
+        receives || self.sending > 0 || self.lent > 0 || self.connecting
+    }
+
+    /// Whether all output is sent, and the kernel has released its memory.
+    pub(crate) fn is_flushed(&self) -> bool {
+        self.output.bytes() + self.sending + self.lent == 0
     }
 
     /// Whether the service may use it.

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use crate::buf::{Landing, Pool, ReadBuf, Slice, WriteRange};
 use crate::bus::{Bus, Mailbox};
 use crate::clock::Clock;
-use crate::config::ShardConfig;
+use crate::config::{ShardConfig, ZeroCopy};
 use crate::conn::{Conn, Conns, Phase, Receiving};
 use crate::fs::File;
 use crate::helper::Helper;
@@ -60,7 +60,7 @@ pub(crate) struct Limits {
     pub(crate) connections_max: usize,
     pub(crate) small_buffer_bytes: usize,
     pub(crate) large_buffers: usize,
-    pub(crate) zero_copy: bool,
+    pub(crate) zero_copy: ZeroCopy,
     pub(crate) spin: Duration,
 }
 
@@ -70,7 +70,7 @@ impl Limits {
             connections_max: config.connections_max,
             small_buffer_bytes: config.receive_small_buffer_bytes,
             large_buffers: usize::from(config.receive_buffers),
-            zero_copy: config.send_zero_copy,
+            zero_copy: config.zero_copy,
             spin: config.spin,
         }
     }
@@ -197,7 +197,7 @@ impl<M: Send + 'static> Core<M> {
 
     /// The shard's counters. This costs a system call.
     pub fn stats(&self) -> CoreStats {
-        let Counts { turns, turns_busy, messages, wakeups, connections_refused } = self.counts;
+        let Counts { turns, turns_busy, messages, wakeups, connections_refused, sent } = self.counts;
         CoreStats {
             cpu: stats::thread_cpu(),
             turns,
@@ -208,6 +208,7 @@ impl<M: Send + 'static> Core<M> {
             messages_waiting: self.bus.waiting(),
             connections: self.connections(),
             connections_refused,
+            sent,
         }
     }
 
@@ -230,6 +231,17 @@ impl<M: Send + 'static> Core<M> {
     /// Bytes of a connection's output that the kernel has not taken yet.
     pub fn queued_bytes(&self, conn: ConnId) -> usize {
         self.conns.get(conn).map_or(0, |found| found.output.bytes() + found.sending)
+    }
+
+    /// Bytes of a connection's zero-copy sends whose memory the kernel still holds. The kernel
+    /// releases them when the peer has acknowledged them.
+    pub fn lent_bytes(&self, conn: ConnId) -> usize {
+        self.conns.get(conn).map_or(0, |found| found.lent)
+    }
+
+    /// All bytes that a connection has sent, apart from [`Core::lent_bytes`].
+    pub fn sent_bytes(&self, conn: ConnId) -> u64 {
+        self.conns.get(conn).map_or(0, |found| found.sent)
     }
 
     /// Receives a connection's next bytes into `landing`, without a copy if possible, and then
@@ -286,15 +298,14 @@ impl<M: Send + 'static> Core<M> {
     /// and output queued after this call is dropped.
     pub fn close(&mut self, conn: ConnId) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) else { return };
-        let unsent = found.output.bytes() + found.sending > 0;
-        if unsent && found.phase == Phase::Open {
+        if !found.is_flushed() && found.phase == Phase::Open {
             found.phase = Phase::Flushing;
         } else {
             self.end(conn, CloseReason::Local);
         }
     }
 
-    /// Closes at once; output not yet sent is dropped.
+    /// Closes at once. Output that is not sent yet, or still lent to the kernel, is dropped.
     pub fn abort(&mut self, conn: ConnId) {
         self.end(conn, CloseReason::Local);
     }
@@ -465,6 +476,10 @@ impl<M> Core<M> {
             // 6.18). Shutting the socket down ends that send.
             found.socket.shut_down();
         }
+        if found.lent > 0 {
+            // A closed socket would keep the lent memory for minutes if its peer reads nothing.
+            found.socket.reset();
+        }
         if let Some(why) = why {
             self.deferred.closed.push((conn, why));
         }
@@ -491,7 +506,13 @@ impl<M> Core<M> {
             }
             if let Some(batch) = found.output.take(&mut self.spares) {
                 found.sending = batch.bytes();
-                let zero_copy = self.limits.zero_copy && batch.bytes() >= ZERO_COPY_BYTES_MIN;
+                let is_allowed = match self.limits.zero_copy {
+                    ZeroCopy::Never => false,
+                    ZeroCopy::UntilCopied => !found.is_copied,
+                    ZeroCopy::Always => true,
+                };
+                let zero_copy = is_allowed && batch.bytes() >= ZERO_COPY_BYTES_MIN;
+                found.lent += if zero_copy { batch.bytes() } else { 0 };
                 self.ring.send(Conns::key(conn), found.descriptor(), batch, zero_copy);
             }
         }

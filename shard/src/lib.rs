@@ -50,9 +50,9 @@ pub mod uring;
 #[cfg(not(feature = "glommio"))]
 use host_absent as host_glommio;
 
-pub use config::{Host, ShardConfig};
+pub use config::{Host, ShardConfig, ZeroCopy};
 pub use core::{Core, Pipe};
 pub use seam::is_planted;
 pub use service::{CloseReason, ConnId, Service, ShardId};
 pub use start::{Handle, Remote, StartError, run};
-pub use stats::CoreStats;
+pub use stats::{CoreStats, SentBytes};

@@ -105,6 +105,16 @@ impl Socket {
             Socket::Simulated(socket) => socket.shut_down(),
         }
     }
+
+    /// Resets the connection, so that the kernel drops the output that it has not delivered yet.
+    pub(crate) fn reset(&self) {
+        match self {
+            Socket::Kernel(socket) => uring::disconnect(socket.as_raw_fd()),
+            // The simulated network releases lent memory without the peer's help.
+            #[cfg(feature = "sim")]
+            Socket::Simulated(_) => {}
+        }
+    }
 }
 
 impl From<OwnedFd> for Socket {

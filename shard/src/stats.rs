@@ -2,6 +2,17 @@
 
 use std::time::Duration;
 
+/// The bytes that a shard has sent, by the way in which they reached the network.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SentBytes {
+    /// Bytes of ordinary sends, which the kernel copies.
+    pub copy: u64,
+    /// Bytes that the kernel has sent directly from the shard's memory.
+    pub zero_copy: u64,
+    /// Bytes of zero-copy sends that the kernel has copied anyway.
+    pub zero_copy_copied: u64,
+}
+
 /// Counts since the shard started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
@@ -15,6 +26,8 @@ pub(crate) struct Counts {
     pub(crate) wakeups: u64,
     /// Connections that were accepted and closed without being reported to the service.
     pub(crate) connections_refused: u64,
+    /// The bytes of all finished sends.
+    pub(crate) sent: SentBytes,
 }
 
 /// A shard's figures, as [`crate::Core::stats`] gives them.
@@ -38,6 +51,8 @@ pub struct CoreStats {
     pub connections: usize,
     /// Connections that were accepted and closed without being reported to the service.
     pub connections_refused: u64,
+    /// The bytes of all finished sends.
+    pub sent: SentBytes,
 }
 
 /// Processor time of the calling thread.

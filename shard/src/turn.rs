@@ -15,7 +15,7 @@ use crate::conn::{Conn, Conns, Phase, Receiving};
 use crate::core::Core;
 use crate::seam::{self, Buffer, Socket};
 use crate::service::{CloseReason, ConnId, Service, ShardId};
-use crate::uring::{Completion, Group, RawCompletion, SendBatch};
+use crate::uring::{Completion, Group, RawCompletion, Released, SendBatch};
 
 /// The most connections accepted per listener and turn, so that existing ones are not starved.
 const ACCEPTS_ARMED: usize = 8;
@@ -188,7 +188,15 @@ impl<S: Service> Shard<S> {
             }
             Completion::Sent { conn, result, batch } => {
                 let conn = self.core.conns.by_key(conn);
+                if let (Ok(bytes), Some(_)) = (&result, &batch) {
+                    self.core.counts.sent.copy += *bytes as u64;
+                    self.core.conns.get_mut(conn).expect("it was just found").sent += *bytes as u64;
+                }
                 self.sent(conn, result, batch);
+            }
+            Completion::Released { conn, released } => {
+                let conn = self.core.conns.by_key(conn);
+                self.released(conn, released);
             }
             Completion::Disk { token, result, read } => {
                 self.service.disk_done(&mut self.core, token, result, read);
@@ -342,9 +350,36 @@ impl<S: Service> Shard<S> {
                 core.end(conn, CloseReason::Error(code));
             }
             Ok(_) if found.output.bytes() > 0 => core.mark_dirty(conn),
-            Ok(_) if found.phase == Phase::Flushing => core.end(conn, CloseReason::Local),
-            Ok(_) => self.service.drained(core, conn),
+            Ok(_) if found.phase != Phase::Flushing => self.service.drained(core, conn),
+            Ok(_) if found.is_flushed() => core.end(conn, CloseReason::Local),
+            // The connection is closed when the kernel has released the lent memory.
+            Ok(_) => {}
         }
+    }
+
+    /// The kernel has finished with the memory of a zero-copy send.
+    fn released(&mut self, conn: ConnId, released: Released) {
+        let Released { batch, result, was_copied, is_reported } = released;
+        let core = &mut self.core;
+        let found = core.conns.get_mut(conn).expect("kept until the ring is done");
+        // A lack of lockable memory passes, so the next send tries again.
+        found.is_copied |= result.as_ref().map_or_else(|it| !out_of_resources(it), |_| was_copied);
+        let bytes = result.unwrap_or(0);
+        found.lent -= batch.bytes();
+        found.sent += bytes as u64;
+        match was_copied {
+            true => core.counts.sent.zero_copy_copied += bytes as u64,
+            false => core.counts.sent.zero_copy += bytes as u64,
+        }
+        if !is_reported {
+            // An ordinary send takes the rest. It fails too if the connection is broken.
+            return self.sent(conn, Ok(bytes), Some(batch));
+        }
+        core.spares.put_back(batch);
+        if found.phase == Phase::Flushing && found.is_flushed() {
+            core.end(conn, CloseReason::Local);
+        }
+        core.free_if_done(conn);
     }
 
     fn connected(&mut self, conn: ConnId, result: io::Result<()>) {

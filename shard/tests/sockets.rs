@@ -4,12 +4,13 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use ringlog_shard::buf::{Landing, ReadBuf, Slice};
 use ringlog_shard::{CloseReason, ConnId, Core, Handle, Host, Service, ShardConfig, ShardId, run};
+use ringlog_shard::{SentBytes, ZeroCopy};
 
 /// First byte of a command; anything else is echoed.
 const COMMAND_CLOSE: u8 = b'C';
@@ -19,6 +20,12 @@ const COMMAND_PAUSE: u8 = b'P';
 /// A u32 length follows, which exceeds a receive buffer. The service receives that many bytes into
 /// a `Landing` and echoes them in one piece.
 const COMMAND_LAND: u8 = b'L';
+/// The service sends [`LENT_BYTES`] copies of the next byte from a new chunk, and drops the chunk.
+const COMMAND_LEND: u8 = b'Z';
+/// More than a peer's receive buffer takes, so that the kernel keeps a part while nobody reads.
+const LENT_BYTES: usize = 512 << 10;
+/// The service aborts all of its connections.
+const COMMAND_ABORT_ALL: u8 = b'X';
 const LAND_HEAD_BYTES: usize = 5;
 const LAND_START: usize = 100;
 
@@ -32,6 +39,9 @@ struct Counts {
     closed: AtomicUsize,
     drained: AtomicUsize,
     bytes: AtomicUsize,
+    /// The pool's bytes in use, and the bytes sent, at the end of the last turn.
+    pool_bytes: AtomicUsize,
+    sent: Mutex<SentBytes>,
 }
 
 struct Echo {
@@ -83,6 +93,12 @@ impl Service for Echo {
                 }
                 assert_eq!(core.queued_bytes(conn), BULK_SLICES * (BULK_SLICE_BYTES + 4));
             }
+            COMMAND_LEND => {
+                let mut chunk = core.pool().take(1 << 20).unwrap();
+                chunk.append(&vec![bytes[1]; LENT_BYTES]);
+                core.send_slice(conn, chunk.slice(0..LENT_BYTES));
+            }
+            COMMAND_ABORT_ALL => self.live.iter().for_each(|conn| core.abort(*conn)),
             COMMAND_PAUSE => {
                 core.pause(conn);
                 self.paused.push((conn, core.now() + PAUSE));
@@ -140,7 +156,10 @@ impl Service for Echo {
         core.wake_at(self.paused.iter().map(|(_, at)| *at).min());
     }
 
-    fn turn_end(&mut self, _: &mut Core<()>) {}
+    fn turn_end(&mut self, core: &mut Core<()>) {
+        self.counts.pool_bytes.store(core.pool().used_bytes(), Ordering::Relaxed);
+        *self.counts.sent.lock().unwrap() = core.stats().sent;
+    }
 }
 
 fn serve(change: impl FnOnce(&mut ShardConfig)) -> (Handle<()>, Arc<Counts>, SocketAddr) {
@@ -229,8 +248,8 @@ fn closing_sends_what_was_queued_before() {
     finish(handle);
 }
 
-fn bulk_in_order(zero_copy: bool) {
-    let (handle, _, addr) = serve(|config| config.send_zero_copy = zero_copy);
+fn bulk_in_order(zero_copy: ZeroCopy) {
+    let (handle, _, addr) = serve(|config| config.zero_copy = zero_copy);
     let mut stream = connect(addr);
     stream.write_all(&[COMMAND_BULK]).unwrap();
     // The socket fills while nobody reads.
@@ -247,12 +266,69 @@ fn bulk_in_order(zero_copy: bool) {
 
 #[test]
 fn copied_and_referenced_output_keeps_its_order() {
-    bulk_in_order(false);
+    bulk_in_order(ZeroCopy::Never);
 }
 
 #[test]
 fn zero_copy_output_keeps_its_order() {
-    bulk_in_order(true);
+    bulk_in_order(ZeroCopy::Always);
+    bulk_in_order(ZeroCopy::UntilCopied);
+}
+
+#[test]
+fn each_connection_falls_back_when_the_kernel_reports_a_copy() {
+    for (zero_copy, tries) in
+        [(ZeroCopy::Never, 0), (ZeroCopy::UntilCopied, 1), (ZeroCopy::Always, 3)]
+    {
+        let (handle, counts, addr) = serve(|config| config.zero_copy = zero_copy);
+        let mut expected = SentBytes::default();
+        for mut stream in [connect(addr), connect(addr)] {
+            for round in 0..3 {
+                stream.write_all(&[COMMAND_LEND, round]).unwrap();
+                expect(&mut stream, &vec![round; LENT_BYTES]);
+                match round < tries {
+                    true => expected.zero_copy_copied += LENT_BYTES as u64,
+                    false => expected.copy += LENT_BYTES as u64,
+                }
+                wait_until("the report", || *counts.sent.lock().unwrap() == expected);
+            }
+        }
+        finish(handle);
+    }
+}
+
+/// Opens a connection whose zero-copy send has completed, although its peer has read nothing.
+fn lend(addr: SocketAddr, counts: &Counts, byte: u8) -> TcpStream {
+    let drained = counts.drained.load(Ordering::Relaxed);
+    let mut stream = connect(addr);
+    stream.write_all(&[COMMAND_LEND, byte]).unwrap();
+    wait_until("the send", || counts.drained.load(Ordering::Relaxed) > drained);
+    stream
+}
+
+#[test]
+fn lent_memory_is_not_reused_and_is_delivered_before_a_close() {
+    let (handle, counts, addr) = serve(|config| config.zero_copy = ZeroCopy::Always);
+    // The pool hands out the most recently freed chunk first, so reuse would overwrite the bytes.
+    let streams = [1, 2, 3].map(|byte| (byte, lend(addr, &counts, byte)));
+    for (byte, mut stream) in streams {
+        stream.write_all(&[COMMAND_CLOSE]).unwrap();
+        expect(&mut stream, &vec![byte; LENT_BYTES]);
+        expect(&mut stream, b"bye");
+    }
+    wait_until("the closes", || counts.closed.load(Ordering::Relaxed) == 3);
+    finish(handle);
+}
+
+#[test]
+fn an_abort_takes_lent_memory_back_from_a_peer_that_reads_nothing() {
+    let (handle, counts, addr) = serve(|config| config.zero_copy = ZeroCopy::Always);
+    let _stuck = lend(addr, &counts, 1);
+    let pool_bytes = || counts.pool_bytes.load(Ordering::Relaxed);
+    wait_until("the loan", || pool_bytes() > LENT_BYTES);
+    connect(addr).write_all(&[COMMAND_ABORT_ALL]).unwrap();
+    wait_until("the release", || pool_bytes() == BULK_SLICE_BYTES);
+    finish(handle);
 }
 
 #[test]

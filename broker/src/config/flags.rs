@@ -54,11 +54,12 @@ pub enum Io {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FetchPath {
-    /// Let Ringlog choose. At present it always chooses `copy`.
+    /// Send large replies without a copy. A connection changes to `copy` when the kernel reports
+    /// that it has copied them anyway, as it does on loopback.
     Auto,
     /// Use ordinary sends, in which the kernel copies the records once.
     Copy,
-    /// Send without a copy (MSG_ZEROCOPY). This helps only with a real network card.
+    /// Always try to send large replies without a copy, whatever the kernel reports.
     Zerocopy,
 }
 

@@ -59,6 +59,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
         quorum(&mut text, controller);
     }
     cleaner(&mut text, &shards);
+    sends(&mut text, &shards);
     loops(&mut text, &shards);
     shard_memory(&mut text, &shards);
     disks(&mut text, &shards);
@@ -460,6 +461,20 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>]) {
     let rounds = total(shards, |figures| figures.cleanup.rounds_keeping_tombstones);
     let help = "Rounds of compaction that kept all tombstones because a replica was not in sync.";
     text.single("ringlog_cleaner_rounds_keeping_tombstones_total", Kind::Counter, help, rounds);
+}
+
+fn sends(text: &mut Text, shards: &[Shard<'_>]) {
+    let help = "Bytes sent to clients and other brokers: with a copy in the kernel, without one, \
+                or with a copy although the broker asked for none.";
+    text.family("ringlog_sent_bytes_total", Kind::Counter, help);
+    let sent = || shards.iter().map(|shard| shard.figures.core.sent);
+    for (path, bytes) in [
+        ("copy", sent().map(|it| it.copy).sum::<u64>()),
+        ("zerocopy", sent().map(|it| it.zero_copy).sum()),
+        ("zerocopy_copied", sent().map(|it| it.zero_copy_copied).sum()),
+    ] {
+        text.sample(&[("path", path)], bytes);
+    }
 }
 
 fn loops(text: &mut Text, shards: &[Shard<'_>]) {

@@ -72,7 +72,9 @@ impl Shutdown {
         let unsent = cx.shared.answering.load(Ordering::Acquire) > 0
             || parts.publisher.is_applying()
             || cx.outbox.messages_held() > 0
-            || clients.connections().any(|conn| cx.core.queued_bytes(conn) > 0);
+            || clients
+                .connections()
+                .any(|it| cx.core.queued_bytes(it) + cx.core.lent_bytes(it) > 0);
         let unsent = unsent && cx.core.now() < deadline;
         if !idle || unsent || self.is_done {
             return;

@@ -56,7 +56,8 @@ pub(super) struct SocketState {
     /// When the last packet that was sent will arrive.
     last_arrival: Micros,
     pub(super) reader: Option<Reader>,
-    pub(super) sender: Option<(Owner, Box<SendBatch>)>,
+    /// The send in flight, and whether it is a zero-copy send.
+    pub(super) sender: Option<(Owner, Box<SendBatch>, bool)>,
     pub(super) connector: Option<Owner>,
 }
 

@@ -10,11 +10,14 @@ use std::os::fd::RawFd;
 
 use super::disk::{Disk, DiskFault};
 use super::net::{Reader, Socket, SocketId};
-use super::{NOW, World, current, error, with};
+use super::{Micros, NOW, World, current, error, with};
 use crate::buf::{Landing, ReadBuf, WriteRange};
 use crate::fs::File;
 use crate::seam;
-use crate::uring::{self, Group, SendBatch};
+use crate::uring::{self, Group, Released, SendBatch};
+
+/// How long the network keeps the memory of a zero-copy send.
+const RELEASE_DELAY: Micros = 200;
 
 pub(super) type Completion = uring::Completion<Accepted, Buffer>;
 
@@ -167,11 +170,12 @@ impl Ring {
         });
     }
 
-    pub(crate) fn send(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>, _zero_copy: bool) {
+    pub(crate) fn send(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool) {
         with(|world| {
             // A process that crashed earlier in this turn sends nothing more.
             if world.machine(current()).disk.crashed().is_none() {
-                world.net.sockets[fd as SocketId].sender = Some((self.owner(conn), batch));
+                world.net.sockets[fd as SocketId].sender =
+                    Some((self.owner(conn), batch, zero_copy));
                 world.continue_send(fd as SocketId);
             }
         });
@@ -277,15 +281,24 @@ impl World {
         let socket = &mut self.net.sockets[id];
         let room = self.net.window_bytes.saturating_sub(socket.unread_bytes);
         let goes_on = room > 0 || socket.failure.is_some();
-        let Some((owner, batch)) = socket.sender.take_if(|_| goes_on) else { return };
+        let Some((owner, batch, zero_copy)) = socket.sender.take_if(|_| goes_on) else { return };
         let result = socket.failure.map_or(Ok(room.min(batch.bytes())), error);
         if let Ok(bytes) = result {
             self.send(id, batch.copy_front(bytes));
         }
-        self.complete(
-            owner.shard,
-            Completion::Sent { conn: owner.key, result, batch: Some(batch) },
-        );
+        let Owner { shard, key: conn } = owner;
+        if !zero_copy {
+            return self.complete(shard, Completion::Sent { conn, result, batch: Some(batch) });
+        }
+        // Like a network card, the simulated network copies nothing and releases the memory later.
+        let is_reported = result.as_ref().is_ok_and(|bytes| *bytes == batch.bytes());
+        if is_reported {
+            self.complete(shard, Completion::Sent { conn, result: Ok(batch.bytes()), batch: None });
+        }
+        let released = Released { batch, result, was_copied: false, is_reported };
+        self.at(NOW.get() + RELEASE_DELAY, move || {
+            with(|world| world.complete(shard, Completion::Released { conn, released }));
+        });
     }
 
     /// Delivers a socket's received bytes to the task or shard that waits for them.

@@ -27,9 +27,9 @@ use crate::fs::File;
 
 pub use receive::Received;
 pub use registered::Registered;
-pub use send::{OutPiece, SendBatch};
+pub use send::{OutPiece, Released, SendBatch};
 pub use setup::{RingConfig, try_out, unsupported};
-pub use sys::{EventFd, run_in_background, write_back};
+pub use sys::{EventFd, disconnect, run_in_background, write_back};
 
 use receive::BufferGroup;
 
@@ -102,8 +102,15 @@ pub enum Completion<Socket = OwnedFd, Buffer = Received> {
         conn: u64,
         /// Bytes sent.
         result: io::Result<usize>,
-        /// The batch that was sent, or `None` if the kernel still needs its memory.
+        /// The batch that was sent, or `None` for a complete zero-copy send.
         batch: Option<Box<SendBatch>>,
+    },
+    /// The last completion of every zero-copy send, whether the send has succeeded or not.
+    Released {
+        /// The key given to [`Ring::send`].
+        conn: u64,
+        /// The batch, and what became of it.
+        released: Released,
     },
     /// A connection attempt has ended.
     Connected {
@@ -135,13 +142,13 @@ pub enum Completion<Socket = OwnedFd, Buffer = Received> {
 enum Op {
     Send {
         conn: u64,
-        fd: RawFd,
         batch: Box<SendBatch>,
         zero_copy: bool,
     },
-    /// A zero-copy send that was already reported, but whose memory the kernel still uses.
-    SendTail {
-        _batch: Box<SendBatch>,
+    /// A zero-copy send that has ended, but whose memory the kernel still uses.
+    Lent {
+        conn: u64,
+        released: Released,
     },
     Land {
         conn: u64,
@@ -283,7 +290,7 @@ impl Ring {
     pub fn send(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool) {
         let slot = self.reserve();
         let entry = batch.entry(fd, zero_copy).user_data(user_data(OPERATION, slot));
-        self.ops[slot as usize] = Some(Op::Send { conn, fd, batch, zero_copy });
+        self.ops[slot as usize] = Some(Op::Send { conn, batch, zero_copy });
         self.push(entry);
     }
 
@@ -392,8 +399,9 @@ fn user_data(kind: u64, payload: u64) -> u64 {
     kind << KIND_SHIFT | payload
 }
 
+/// The result of a completion. For a notification, which has flags there, it is meaningless.
 fn outcome(result: i32) -> io::Result<u32> {
-    if result < 0 { Err(io::Error::from_raw_os_error(-result)) } else { Ok(result as u32) }
+    u32::try_from(result).map_err(|_| io::Error::from_raw_os_error(result.wrapping_neg()))
 }
 
 impl Ring {
@@ -473,15 +481,20 @@ impl Ring {
             return self.zero_copy_reported(slot, result);
         }
         match self.release(slot) {
-            Op::Send { conn, mut batch, zero_copy, .. } => {
-                let notified = cqueue::notif(entry.flags());
-                assert!(!notified || zero_copy, "only zero-copy sends notify");
-                let result = if notified { Ok(batch.reported as u32) } else { result };
-                batch.reported = 0;
+            Op::Send { conn, batch, zero_copy } => {
                 let result = result.map(|bytes| bytes as usize);
-                Some(Completion::Sent { conn, result, batch: Some(batch) })
+                if !zero_copy {
+                    return Some(Completion::Sent { conn, result, batch: Some(batch) });
+                }
+                // No notification follows, because the kernel has refused the send.
+                let released = Released { batch, result, was_copied: false, is_reported: false };
+                Some(Completion::Released { conn, released })
             }
-            Op::SendTail { .. } => None,
+            Op::Lent { conn, mut released } => {
+                assert!(cqueue::notif(entry.flags()), "a notification ends a zero-copy send");
+                released.was_copied = entry.result() as u32 & send::USAGE_COPIED != 0;
+                Some(Completion::Released { conn, released })
+            }
             Op::Land { conn, mut landing } => {
                 let result = result.map(|bytes| bytes as usize);
                 // SAFETY: the kernel has written that many bytes there, and the receive is over.
@@ -505,17 +518,14 @@ impl Ring {
     /// complete send is reported now. A partial send is reported when the memory is released.
     fn zero_copy_reported(&mut self, slot: u64, result: io::Result<u32>) -> Option<Completion> {
         let op = self.ops[slot as usize].take().expect("an operation completes once");
-        let Op::Send { conn, fd, mut batch, zero_copy } = op else {
+        let Op::Send { conn, batch, .. } = op else {
             unreachable!("only sends complete in two steps")
         };
-        let bytes = result.as_ref().map_or(0, |bytes| *bytes as usize);
-        if bytes == batch.bytes() {
-            self.ops[slot as usize] = Some(Op::SendTail { _batch: batch });
-            return Some(Completion::Sent { conn, result: Ok(bytes), batch: None });
-        }
-        batch.reported = bytes;
-        self.ops[slot as usize] = Some(Op::Send { conn, fd, batch, zero_copy });
-        None
+        let (result, bytes) = (result.map(|bytes| bytes as usize), batch.bytes());
+        let is_reported = result.as_ref().is_ok_and(|sent| *sent == bytes);
+        let released = Released { batch, result, was_copied: false, is_reported };
+        self.ops[slot as usize] = Some(Op::Lent { conn, released });
+        is_reported.then_some(Completion::Sent { conn, result: Ok(bytes), batch: None })
     }
 
     fn write_done(

@@ -1,5 +1,6 @@
 //! The buffers of one send operation.
 
+use std::io;
 use std::os::fd::RawFd;
 
 use io_uring::types::Fd;
@@ -15,6 +16,26 @@ pub const SEND_BYTES: usize = 2 << 20;
 
 /// The flags of every send. With `MSG_WAITALL`, the kernel continues a partial send by itself.
 const FLAGS: i32 = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
+
+/// `IORING_SEND_ZC_REPORT_USAGE`: asks the kernel to say in the notification of a zero-copy send
+/// whether it has copied the bytes. A kernel that does not know this flag refuses the send.
+const REPORT_USAGE: u16 = 1 << 3;
+/// `IORING_NOTIF_USAGE_ZC_COPIED`: the bit of the notification's result that says so.
+pub(super) const USAGE_COPIED: u32 = 1 << 31;
+
+/// The end of a zero-copy send: the kernel no longer reads the batch's memory.
+#[derive(Debug)]
+pub struct Released {
+    /// The batch, as it was given to the ring.
+    pub batch: Box<SendBatch>,
+    /// Bytes sent.
+    pub result: io::Result<usize>,
+    /// Whether the kernel has copied some of these bytes after all.
+    pub was_copied: bool,
+    /// Whether [`Completion::Sent`](super::Completion::Sent) has reported this send before. If not,
+    /// the send may be incomplete.
+    pub is_reported: bool,
+}
 
 /// A piece of a connection's output.
 #[derive(Debug)]
@@ -45,8 +66,6 @@ pub struct SendBatch {
     header: libc::msghdr,
     first: usize,
     bytes: usize,
-    /// The bytes that a partial zero-copy send has sent, kept until its notification arrives.
-    pub(super) reported: usize,
 }
 
 impl Default for SendBatch {
@@ -58,7 +77,6 @@ impl Default for SendBatch {
             header: unsafe { std::mem::zeroed() },
             first: 0,
             bytes: 0,
-            reported: 0,
         }
     }
 }
@@ -140,7 +158,8 @@ impl SendBatch {
 
     pub(super) fn entry(&self, fd: RawFd, zero_copy: bool) -> squeue::Entry {
         if zero_copy {
-            return opcode::SendMsgZc::new(Fd(fd), &self.header).flags(FLAGS as u32).build();
+            let send = opcode::SendMsgZc::new(Fd(fd), &self.header).ioprio(REPORT_USAGE);
+            return send.flags(FLAGS as u32).build();
         }
         if let [only] = &self.vectors[self.first..] {
             let address = only.iov_base.cast_const().cast();

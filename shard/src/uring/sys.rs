@@ -100,3 +100,11 @@ pub fn write_back(file: BorrowedFd<'_>) -> io::Result<()> {
         _ => Err(io::Error::last_os_error()),
     }
 }
+
+/// Resets a TCP connection and frees its queues, but keeps the descriptor open. On Linux, this is
+/// what connecting to `AF_UNSPEC` does. It fails only for other sockets, which lend no memory.
+pub fn disconnect(socket: RawFd) {
+    let nowhere = libc::sockaddr { sa_family: libc::AF_UNSPEC as _, sa_data: [0; 14] };
+    // SAFETY: the kernel reads the address, which has this size, and nothing else of ours.
+    unsafe { libc::connect(socket, &raw const nowhere, size_of_val(&nowhere) as libc::socklen_t) };
+}

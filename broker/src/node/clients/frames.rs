@@ -403,10 +403,11 @@ impl Clients {
         for (conn, session) in &mut self.sessions {
             // A few small replies behind a slow write hold too little memory to matter.
             let ready = Some(session.ready_bytes()).filter(|bytes| *bytes > READY_SMALL);
-            let held = cx.core.queued_bytes(*conn) + ready.unwrap_or(0);
+            let held = cx.core.queued_bytes(*conn) + cx.core.lent_bytes(*conn) + ready.unwrap_or(0);
+            let output = (held, cx.core.sent_bytes(*conn));
             let (seen, ticks) = session.output_seen;
-            let ticks = if held > 0 && held == seen { ticks + 1 } else { 0 };
-            session.output_seen = (held, ticks);
+            let ticks = if held > 0 && output == seen { ticks + 1 } else { 0 };
+            session.output_seen = (output, ticks);
             if short && ticks >= STUCK_TICKS {
                 stuck.push(*conn);
             }

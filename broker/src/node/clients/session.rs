@@ -88,9 +88,9 @@ pub struct Session<S> {
     /// it is answered.
     alone: Option<u64>,
 
-    /// Bytes of output that were held at the last tick, and for how many ticks that did not
-    /// change.
-    pub output_seen: (usize, u32),
+    /// The bytes of output that were held and that had been sent at the last tick, and for how many
+    /// ticks neither has changed.
+    pub output_seen: ((usize, u64), u32),
     /// The bytes of an incomplete request at the last tick, and the number of consecutive ticks in
     /// which the client sent slowly.
     pub input_seen: (usize, u32),
@@ -119,7 +119,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             closing: false,
             alone: None,
 
-            output_seen: (0, 0),
+            output_seen: ((0, 0), 0),
             input_seen: (0, 0),
             reserved: 0,
             peer,

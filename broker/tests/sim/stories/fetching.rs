@@ -1,4 +1,4 @@
-//! What consumers get from a broker whose log changes under its read cache.
+//! The fetch path: a log that changes under the read cache, and sends without a copy.
 
 use ringlog_shard::sim::{self, DiskFault};
 
@@ -39,4 +39,22 @@ async fn reopen_log(story: &Story) {
     let codes = story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("refused"))).await;
     assert!(!codes[0].is_none(), "the write fails");
     sim::sleep(seconds(3)).await;
+}
+
+#[test]
+fn large_replies_are_sent_without_a_copy_by_default() {
+    tell(Setup::DEFAULT, async |story| {
+        story.create_topic("orders", 1, &[1, 2, 3], &[]);
+        let value = "x".repeat(100_000);
+        for _ in 0..5 {
+            story.produce("orders", &value).await;
+        }
+        assert_eq!(story.consume("orders", 0).await.len(), 5);
+        let sent = async |path: &str| {
+            story.metric(1, &format!("ringlog_sent_bytes_total{{path=\"{path}\"}}")).await
+        };
+        // Two followers and one consumer have fetched the records.
+        assert!(sent("zerocopy").await > 3 * 500_000);
+        assert!((1..100_000).contains(&sent("copy").await), "small replies are copied");
+    });
 }
