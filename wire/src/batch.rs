@@ -28,6 +28,7 @@ mod inflate;
 pub mod legacy;
 mod marker;
 mod record;
+mod slices;
 mod stream;
 
 pub use builder::{BatchBuilder, BatchOptions};
@@ -36,6 +37,7 @@ pub use error::BatchError;
 pub use inflate::{Codecs, INFLATED_BYTES_MAX};
 pub use marker::TransactionEnd;
 pub use record::{Record, RecordHeaderIter, RecordIter, WalkSummary};
+pub use slices::end_offset;
 pub use stream::Seen;
 
 use deflate::Encoder;

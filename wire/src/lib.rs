@@ -5,6 +5,7 @@
 //!   metadata log and of the coordinators' topics; [`consumer_protocol`]: the subscriptions and
 //!   assignments of classic consumer groups.
 //! * [`batch`]: the record batch (format v2), the same bytes on the wire and on disk.
+//! * [`link`]: Ringlog's own protocol, over which a leader pushes records to a follower.
 //! * [`codec`]: the primitives; [`message`]: the macro that declares messages; [`error`]: Kafka's
 //!   error codes; [`value`]: messages as trees, for printing.
 //!
@@ -23,6 +24,7 @@ pub mod consumer_protocol;
 pub mod error;
 pub mod frame;
 pub mod header;
+pub mod link;
 pub mod records;
 #[cfg(test)]
 mod tests;

@@ -18,6 +18,7 @@ use ringlog_wire::api::{API_LIST, Api, fetch, produce};
 use ringlog_wire::batch::Batch;
 use ringlog_wire::client::encode_request;
 use ringlog_wire::header::{RequestHeader, begin_response};
+use ringlog_wire::link::{Action, Entry, Push, Report, StreamId};
 use ringlog_wire::records::{GroupRecord, MetadataRecord, TransactionRecord};
 
 /// The maximum size of one corpus input, in bytes.
@@ -27,12 +28,13 @@ const CORPUS_BYTES_MAX: u64 = 900 << 10;
 
 type Check = fn(&[u8]);
 
-const TARGETS: [(&str, Check); 5] = [
+const TARGETS: [(&str, Check); 6] = [
     ("frame", checks::frame),
     ("request", checks::request),
     ("response", checks::response),
     ("batch", checks::batch),
     ("records", checks::records),
+    ("link", checks::link),
 ];
 
 fn folder(target: &str) -> PathBuf {
@@ -125,7 +127,7 @@ fn add_batches() {
     for input in inputs("request") {
         let Some((api, version, body)) = good(Side::Request, &input) else { continue };
         if *api == produce::API {
-            let view = produce::RequestView::parse(version, body).unwrap();
+            let Ok(view) = produce::RequestView::parse(version, body) else { continue };
             let partitions = view.topics().flat_map(|topic| topic.partitions());
             partitions.filter_map(|partition| partition.records).for_each(|it| add("batch", it));
         }
@@ -133,7 +135,7 @@ fn add_batches() {
     for input in inputs("response") {
         let Some((api, version, body)) = good(Side::Response, &input) else { continue };
         if *api == fetch::API {
-            let view = fetch::ResponseView::parse(version, body).unwrap();
+            let Ok(view) = fetch::ResponseView::parse(version, body) else { continue };
             let partitions = view.topics().flat_map(|topic| topic.partitions());
             partitions.for_each(|partition| add("batch", partition.records));
         }
@@ -208,6 +210,18 @@ fn add_frames() {
     }
 }
 
+/// Adds a report, and a push with and without its checksum.
+fn add_link_messages() {
+    let (stream, mut report, mut push) = (StreamId::default(), Vec::new(), Vec::new());
+    let actions = [Action::Confirm { offset: 1, log_start: 0 }, Action::Stop];
+    let entries = actions.map(|action| Entry { stream, action }).to_vec();
+    Report { entries, ..Report::default() }.encode(&mut report);
+    Push::Diverged { stream, epoch: 1, end_offset: 2 }.encode(&mut push);
+    for input in [&report, &push, &push[..push.len() - size_of::<u32>()]] {
+        add("link", input);
+    }
+}
+
 #[test]
 fn every_api_has_its_line() {
     let mut keys: Vec<i16> = API_LIST.iter().map(|api| api.key).collect();
@@ -225,6 +239,7 @@ fn the_corpus_passes_and_is_complete() {
         add_batches();
         add_records();
         add_frames();
+        add_link_messages();
     }
     let mut bytes = 0;
     for (target, check) in TARGETS {

@@ -12,6 +12,7 @@
 //! | `request`  | a request frame's content: key i16, version i16, … |
 //! | `response` | key i16, version i16, then a response frame's content |
 //! | `batch`    | record batches, one after the other |
+//! | `link`     | a peer link's report, one header without its checksum, or a run of pushes |
 //! | `records`  | first byte 0: a metadata record's value; n: a control record of type n - 1; |
 //! |            | [`GROUP`] or [`TRANSACTION`]: a coordinator record (u8 key length, key, value); |
 //! |            | [`SUBSCRIPTION`] or [`ASSIGNMENT`]: a message of the consumer protocol |
@@ -33,8 +34,27 @@ use ringlog_wire::consumer_protocol::{
 };
 use ringlog_wire::frame::{FRAME_BYTES_MAX, SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader};
+use ringlog_wire::link::{ENTRIES_MAX, Push, PushDecoder, Report};
 use ringlog_wire::records::{ControlRecord, GroupRecord, MetadataRecord, TransactionRecord};
 use ringlog_wire::{DecodeError, Reader};
+
+/// Decodes the bytes as each kind of input that a peer link has.
+pub fn link(bytes: &[u8]) {
+    let mut out = Vec::new();
+    if let Ok(report) = Report::decode(bytes) {
+        assert!(report.entries.len() <= ENTRIES_MAX);
+        report.encode(&mut out);
+        assert_eq!(Report::decode(&out), Ok(report));
+    }
+    // A fuzzer cannot guess checksums, so a header is also tried without one.
+    if let Ok(push) = Push::decode(bytes) {
+        out.clear();
+        push.encode(&mut out);
+        assert_eq!(PushDecoder::default().next(&mut &out[..]), Ok(Some(push)));
+    }
+    let (mut decoder, mut rest) = (PushDecoder::default(), bytes);
+    while let Ok(Some(_)) = decoder.next(&mut rest) {}
+}
 
 /// Splits a connection's bytes into frames as the broker does, and checks their headers.
 pub fn frame(bytes: &[u8]) {
