@@ -24,6 +24,11 @@ impl<M: Memory> Log<M> {
             {
                 freed += chunk;
             }
+            // A later segment's write may have ended first. Its chunks stay too, so that everything
+            // from the written offset on is in memory.
+            if clean < segment.size {
+                break;
+            }
         }
         freed
     }

@@ -264,3 +264,22 @@ fn a_recovery_point_that_cannot_be_written_is_tried_with_the_next() {
         assert_eq!(bench.log().recovery_point(), bench.log().end_offset());
     }
 }
+
+/// A leader needs these batches again if the earlier write fails.
+#[test]
+fn nothing_after_an_unwritten_batch_is_evicted() {
+    let mut bench = Bench::new(config());
+    bench.append(1, 100);
+    bench.settle();
+    bench.append(1, 100);
+    let held = bench.take();
+    assert!(!held.is_empty());
+    bench.log().roll_now();
+    bench.append(3, 100_000);
+    while let ops @ [_, ..] = &bench.take()[..] {
+        ops.iter().for_each(|op| bench.done(op.id));
+    }
+    assert_eq!((bench.log().written_offset(), bench.log().unwritten_bytes() < 200), (1, true));
+    bench.log().evict(u64::MAX);
+    assert!(matches!(bench.log().read(2, 5, 1 << 20, true), Ok(ReadPlan::Memory { .. })));
+}
