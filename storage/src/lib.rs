@@ -44,8 +44,9 @@ pub use config::{
     SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX,
 };
 pub use log::{
-    AbortedPlan, AbortedSearch, AppendError, Appended, Batches, Cut, CutReason, DiskPlan, Expired,
-    FailedOperation, Failure, IndexPlan, Log, LookBack, OpenBatch, OpenError, ReadError, ReadPlan,
-    RecoveryHint, RecoveryReport, SEALED_INDEXES_MAX, TimeAnswer, TimePlan, TimeStep, Truncation,
+    AbortedPlan, AbortedSearch, AppendError, Appended, Batches, CHECK_STEP_BYTES, Checked, Cut,
+    CutReason, DiskPlan, Expired, FailedOperation, Failure, IndexPlan, Log, LookBack, OpenBatch,
+    OpenError, ReadError, ReadPlan, RecoveryHint, RecoveryReport, SEALED_INDEXES_MAX, SegmentCheck,
+    TimeAnswer, TimePlan, TimeStep, Truncation,
 };
 pub use ops::*;

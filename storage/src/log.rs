@@ -9,7 +9,7 @@
 //! commit), `settle` (completed disk operations), `read`, `time`,
 //! `transactions`, `open` and `scan` (recovery), `close`,
 //! `truncate` (cutting the end), `retire` (deleting from the start),
-//! `follow`, `retention`, `compact`, `flush`.
+//! `follow`, `retention`, `compact`, `repair`, `flush`.
 //!
 //! Invariants: there is always a last segment, the active one, and only it is appended to. Each
 //! segment ends where the next begins, although a compacted log may have gaps. The segments with a
@@ -28,6 +28,7 @@ mod open;
 mod read;
 mod recover;
 mod recover_swap;
+mod repair;
 mod retention;
 mod retire;
 mod roll;
@@ -50,6 +51,7 @@ pub use failure::{FailedOperation, Failure};
 pub use look_back::LookBack;
 pub use open::{Cut, CutReason, OpenError, RecoveryHint, RecoveryReport};
 pub use read::{Batches, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};
+pub use repair::{CHECK_STEP_BYTES, Checked, SegmentCheck};
 pub use retention::Expired;
 pub use time::{OpenBatch, TimeAnswer, TimePlan, TimeStep};
 pub use transactions::{AbortedPlan, AbortedSearch};

@@ -6,6 +6,7 @@ mod compact;
 mod follow;
 mod open;
 mod read;
+mod repair;
 mod retention;
 mod transactions;
 mod write;
