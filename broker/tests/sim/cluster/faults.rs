@@ -145,10 +145,13 @@ async fn strike(cluster: &Cluster, fault: Fault, random: &mut Random) {
         }
         Fault::Wipe => return broker.wipe(),
         Fault::BitRot => {
+            cluster.awaits_new_disk.set(true);
             replicas::rot(cluster, broker);
             machine.fail_disk(DiskFault::Write, random.pick(&[0, 100, 100]), span / 4);
             sim::sleep(span + span / 2).await;
             // The operator replaces the disk.
+            cluster.awaits_new_disk.set(false);
+            cluster.damaged_process.set(machine.crashes());
             return broker.wipe();
         }
         Fault::Restart => return broker.stop().await,

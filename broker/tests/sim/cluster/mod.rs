@@ -37,6 +37,8 @@ pub struct Cluster {
     clients: Cell<usize>,
     /// The last process of broker [`Controller::damaged`] that may lose data, as a crash count.
     damaged_process: Cell<u64>,
+    /// Whether the damaged broker's disk is still to be replaced, which loses its data once more.
+    awaits_new_disk: Cell<bool>,
     /// Until this time, requests to the controller are delayed and reordered.
     slow_until: Cell<Duration>,
     verified: RefCell<replicas::Verified>,
@@ -87,6 +89,7 @@ impl Cluster {
             }),
             clients: Cell::new(0),
             damaged_process: Cell::new(0),
+            awaits_new_disk: Cell::new(false),
             slow_until: Cell::default(),
             verified: RefCell::default(),
         }
@@ -131,7 +134,9 @@ impl Cluster {
         let damaged = self.controller.borrow().damaged;
         let is_repaired =
             |id| !self.is_damage_unreported(self.broker(id)) && self.defect().is_none();
-        let is_allowed = self.controller.borrow().is_modern && damaged.is_none_or(is_repaired);
+        let is_allowed = self.controller.borrow().is_modern
+            && !self.awaits_new_disk.get()
+            && damaged.is_none_or(is_repaired);
         if is_allowed {
             self.controller.borrow_mut().damaged = Some(broker.id);
             self.damaged_process.set(broker.machine.crashes());
