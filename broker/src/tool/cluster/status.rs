@@ -279,3 +279,31 @@ pub fn run(bootstrap: &str, args: &StatusArgs) -> Result<ExitCode, String> {
     say(&if args.json { status.json() } else { status.text() });
     Ok(if status.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_that_is_silent_or_stays_behind_is_a_problem() {
+        let voter = |replica_id, log_end_offset, (fetched, caught_up)| ReplicaState {
+            replica_id,
+            log_end_offset,
+            last_fetch_timestamp: fetched,
+            last_caught_up_timestamp: caught_up,
+            ..ReplicaState::default()
+        };
+        let mut quorum = Quorum { state: Default::default(), nodes: Vec::new() };
+        quorum.state.high_watermark = 100;
+        quorum.state.current_voters = vec![
+            voter(1, 100, (10_000, 10_000)),
+            voter(2, 99, (9900, 9800)),
+            voter(3, 100, (5000, 5000)),
+            voter(4, 50, (9900, 1000)),
+        ];
+        let problems: Vec<String> = quorum.problems().collect();
+        assert!(problems[0].starts_with("Controller 3 does not answer"), "{problems:?}");
+        assert!(problems[1].starts_with("Controller 4 has not caught up"), "{problems:?}");
+        assert_eq!(problems.len(), 2);
+    }
+}

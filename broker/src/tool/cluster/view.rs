@@ -88,7 +88,7 @@ impl View {
 /// The state of the controller quorum.
 pub struct Quorum {
     pub state: PartitionData,
-    nodes: Vec<describe_quorum::Node>,
+    pub nodes: Vec<describe_quorum::Node>,
 }
 
 impl Quorum {
