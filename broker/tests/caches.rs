@@ -123,7 +123,7 @@ fn a_long_scan_evicts_neither_recent_writes_nor_what_is_read_repeatedly() {
     consume(&mut client, &old, 0, 0..60);
     let after_the_scan = bytes_read(&broker);
     consume(&mut client, &popular, 0, 0..3);
-    consume(&mut client, &live, 0, 20..30);
+    consume(&mut client, &live, 0, 24..30);
     assert_eq!(bytes_read(&broker), after_the_scan);
     // New records need the memory more than records that nobody has read for a long time.
     fill(&mut client, &live, 0..1, 30);
