@@ -30,7 +30,7 @@ use ringlog_machines::rules;
 use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
-pub use self::flags::{DurabilityFlag, FetchPath, Flags, Io, LogFormat};
+pub use self::flags::{DurabilityFlag, FetchPath, Flags, Io, LogFormat, Replication};
 pub use self::listeners::{Listener, ListenerId};
 pub use self::origin::Origins;
 use self::origin::Report;

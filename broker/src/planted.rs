@@ -47,6 +47,16 @@ pub enum Bug {
     LoadToHighWatermark,
     /// Break 10: a forwarded request lacks its client's principal.
     ForwardWithoutPrincipal,
+    /// A follower confirms records on a peer link before it has written them.
+    ConfirmUnwritten,
+    /// A leader whose write has failed gives the offsets that it has pushed to new records.
+    ReuseOffsets,
+    /// A stream starts without the follower's last epoch, so no divergence is found.
+    StreamForgetsEpoch,
+    /// A follower outside the ISR confirms its offset only when that offset moves.
+    NeverConfirmAgain,
+    /// The streams of a link that has broken do not start again.
+    ForgetStreams,
 }
 
 impl Bug {
@@ -60,6 +70,11 @@ impl Bug {
         Bug::LoseRemoteMarker,
         Bug::LoadToHighWatermark,
         Bug::ForwardWithoutPrincipal,
+        Bug::ConfirmUnwritten,
+        Bug::ReuseOffsets,
+        Bug::StreamForgetsEpoch,
+        Bug::NeverConfirmAgain,
+        Bug::ForgetStreams,
     ];
 
     /// Those that a single node shows.

@@ -197,7 +197,8 @@ impl<M: Send + 'static> Core<M> {
 
     /// The shard's counters. This costs a system call.
     pub fn stats(&self) -> CoreStats {
-        let Counts { turns, turns_busy, messages, wakeups, connections_refused, sent } = self.counts;
+        let Counts { turns, turns_busy, messages, wakeups, connections_refused, sent } =
+            self.counts;
         CoreStats {
             cpu: stats::thread_cpu(),
             turns,

@@ -1,5 +1,10 @@
 //! One replica of a partition as a state machine: its log, its [`Role`], its high watermark and the
-//! requests that wait for them. Replication is in `leader.rs` and `follower.rs`.
+//! requests that wait for them.
+//!
+//! All rules of replication are in this folder. `leader.rs` and `follower.rs` have the rules for
+//! one replica, and [`schedule`] decides which partitions a follower asks about. Two transports
+//! carry the records: Kafka's Fetch ([`session`]), and peer links ([`pusher`] and [`receiver`]).
+//! [`lifecycle`] tracks the logs that are being opened, truncated or removed.
 //!
 //! Invariants: only the owning shard touches a partition. Only a leader accepts writes. The high
 //! watermark is the smallest durable offset of the in-sync replicas, and goes back only when a
@@ -9,6 +14,11 @@
 pub mod early;
 mod follower;
 mod leader;
+pub mod lifecycle;
+pub mod pusher;
+pub mod receiver;
+pub mod schedule;
+pub mod session;
 #[cfg(test)]
 mod tests;
 mod verification;
@@ -25,6 +35,7 @@ use ringlog_wire::Uuid;
 use ringlog_wire::api::delete_records::HIGH_WATERMARK;
 use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 use ringlog_wire::error::ErrorCode;
+use ringlog_wire::link::StreamId;
 
 use crate::metadata::PartitionImage;
 use crate::metadata::image::NO_LEADER;
@@ -32,7 +43,7 @@ use crate::rules::TopicRules;
 use crate::slab::Key;
 use follower::Follower;
 
-pub use follower::{FetchPosition, FollowerError};
+pub use follower::{FetchPosition, FollowerError, WRITE_WAIT_MAX};
 pub use leader::{FollowerFetch, IsrChange, Leader, Replica};
 pub use verification::{Guard, VERIFICATIONS_MAX, Verifications};
 
@@ -52,6 +63,19 @@ pub struct TopicPartition {
     pub topic: Uuid,
     /// The partition's index.
     pub index: i32,
+}
+
+impl TopicPartition {
+    /// The id of this partition's stream with the number `serial` on a peer link.
+    pub fn stream(self, serial: u32) -> StreamId {
+        StreamId { topic: self.topic.0, index: self.index, serial }
+    }
+}
+
+impl From<StreamId> for TopicPartition {
+    fn from(stream: StreamId) -> TopicPartition {
+        TopicPartition { topic: Uuid(stream.topic), index: stream.index }
+    }
 }
 
 /// A node's role for one partition, according to the metadata.

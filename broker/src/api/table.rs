@@ -4,6 +4,7 @@
 //! The connections, the answer to ApiVersions and `docs/reference/apis.md` all read this table.
 
 use ringlog_wire::api::{self as wire, Api};
+use ringlog_wire::link;
 
 use self::Forwarding::{AfterChecks, Always, Never};
 use self::Handler::{Fetch, Plain, Produce, Stateless};
@@ -27,6 +28,8 @@ pub enum Handler {
     Produce,
     /// `node/data` runs the request, because it borrows from the receive buffer.
     Fetch,
+    /// `node/replication` runs the request, which is a report on a peer link and gets no response.
+    Link,
     /// A function of the request and of the shard's view of the cluster.
     Plain(fn(&World, &Request<'_>) -> Outcome),
     /// A function of the request alone.
@@ -147,6 +150,12 @@ impl Row {
         self.handler.expect("a broker serves this row")
     }
 
+    /// Whether a request is a report on a peer link.
+    #[inline]
+    pub fn is_link(&self) -> bool {
+        matches!(self.handler, Some(Handler::Link))
+    }
+
     /// Whether a request has to wait until the shard has memory for its records. All other requests
     /// are served even when memory is short.
     #[inline]
@@ -239,6 +248,9 @@ pub static TABLE: &[Row] = &[
     only_controllers(&wire::update_raft_voter::API, controller::update_voter),
 ];
 
+/// Ringlog's own API for peer links. It is not in [`TABLE`], because clients are not told of it.
+static LINK: Row = row(&link::API, Handler::Link);
+
 /// One more than the largest key that the table has room for.
 const KEYS: usize = 128;
 
@@ -258,7 +270,10 @@ static BY_KEY: [Option<&Row>; KEYS] = {
 /// The row of an API key, if this kind of listener serves it.
 #[inline]
 pub fn find(listener: ListenerKind, key: i16) -> Option<&'static Row> {
-    let row = (*BY_KEY.get(usize::try_from(key).ok()?)?)?;
+    let row = match BY_KEY.get(usize::try_from(key).ok()?) {
+        Some(row) => (*row)?,
+        None => Some(&LINK).filter(|row| row.api.key == key)?,
+    };
     row.is_served_by(listener).then_some(row)
 }
 
@@ -267,7 +282,11 @@ fn served_by(listener: ListenerKind) -> impl Iterator<Item = &'static Api> {
 }
 
 fn answer_api_versions(world: &World, request: &Request<'_>) -> Outcome {
-    api_versions::handle(world, request, served_by(ListenerKind::Broker))
+    // A broker's client id is `ringlog-NODE-PURPOSE`.
+    let node_id = request.client_id.and_then(|id| id.strip_prefix("ringlog-")?.split_once('-'));
+    let is_ringlog = node_id.is_some_and(|(node_id, _)| node_id.parse::<i32>().is_ok());
+    let link = (is_ringlog && world.config.cluster.pushes).then_some(LINK.api);
+    api_versions::handle(world, request, served_by(ListenerKind::Broker).chain(link))
 }
 
 fn answer_controller_versions(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
@@ -281,7 +300,7 @@ mod tests {
     #[test]
     fn every_api_that_wire_lists_has_a_row_and_no_other_key_has_one() {
         assert!(served_by(ListenerKind::Broker).eq(wire::API_LIST));
-        for key in i16::MIN..=i16::MAX {
+        for key in (i16::MIN..=i16::MAX).filter(|key| *key != link::API.key) {
             assert_eq!(find(ListenerKind::Broker, key).map(|row| row.api), wire::find(key));
         }
         assert!(find(ListenerKind::Controller, wire::produce::API.key).is_none());

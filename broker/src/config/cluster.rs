@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ringlog_machines::defaults::BrokerDefaults;
 
+use super::flags::Replication;
 use super::origin::Report;
 use super::sources::Sources;
 
@@ -77,6 +78,8 @@ pub struct ClusterConfig {
     pub socket_timeout: Duration,
     /// Whether `replica.selector.class` sends consumers to a replica in their rack.
     pub selects_by_rack: bool,
+    /// Whether this broker offers and uses peer links (`--replication push`).
+    pub pushes: bool,
 }
 
 /// The configuration of a node's controller.
@@ -173,5 +176,6 @@ pub(super) fn resolve(
         partition_bytes_max: defaults.number("replica.fetch.max.bytes") as i32,
         socket_timeout: span("replica.socket.timeout.ms"),
         selects_by_rack: selector.is_some(),
+        pushes: sources.flags.replication != Some(Replication::Fetch),
     }
 }

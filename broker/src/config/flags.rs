@@ -63,6 +63,16 @@ pub enum FetchPath {
     Zerocopy,
 }
 
+/// How records get from a leader to its followers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Replication {
+    /// Leaders push records over peer links. With a broker that has none, Fetch is used.
+    Push,
+    /// Followers always send Kafka's Fetch requests.
+    Fetch,
+}
+
 /// How log lines look.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -126,6 +136,9 @@ pub struct Flags {
     #[arg(long, env = "RINGLOG_CLUSTER_ID", allow_hyphen_values = true, value_name = "ID")]
     #[arg(help_heading = CLUSTER)]
     pub cluster_id: Option<String>,
+    /// How this broker exchanges records with other replicas [default: push]
+    #[arg(long, env = "RINGLOG_REPLICATION", help_heading = CLUSTER)]
+    pub replication: Option<Replication>,
     /// The directory that holds the data. The broker locks it, so that no other process can use it
     /// [default: ./ringlog-data]
     #[arg(long, env = "RINGLOG_DATA_DIR", value_name = "DIR", help_heading = STORAGE)]
@@ -188,6 +201,7 @@ impl Flags {
             controller_listen: self.controller_listen.or(weaker.controller_listen),
             join: self.join.or(weaker.join),
             cluster_id: self.cluster_id.or(weaker.cluster_id),
+            replication: self.replication.or(weaker.replication),
             shards: self.shards.or(weaker.shards),
             cpus: self.cpus.or(weaker.cpus),
             durability: self.durability.or(weaker.durability),

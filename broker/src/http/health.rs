@@ -53,6 +53,7 @@ const HEALTH_CHECKS: &[Check] = &[
     missing_controller,
     fenced,
     offline_replicas,
+    damaged_replicas,
     full_disk,
     configuration_problems,
     leaderless_partitions,
@@ -179,6 +180,18 @@ fn offline_replicas(survey: &Survey) -> Vec<String> {
     by_cause.into_iter().map(problem).collect()
 }
 
+fn damaged_replicas(survey: &Survey) -> Vec<String> {
+    let mut damaged = PartitionList::default();
+    survey.snapshots.iter().flat_map(|shard| &shard.unrepaired).for_each(|it| damaged.push(it));
+    let text = format!(
+        "Replicas have damaged records that could not be repaired from another replica ({} in all: \
+         {damaged}). Start the other replicas' brokers, and the repair is tried again. If the log \
+         shows another cause, move these replicas to other brokers.",
+        damaged.count()
+    );
+    problem_if(damaged.count() > 0, &text)
+}
+
 fn configuration_problems(survey: &Survey) -> Vec<String> {
     survey.snapshots.first().map(|shard| shard.configuration_problems.clone()).unwrap_or_default()
 }
@@ -260,6 +273,7 @@ mod tests {
             logs_lost: 0,
             logs_open: 3,
             offline: Vec::new(),
+            unrepaired: Vec::new(),
             unavailable: Default::default(),
             configuration_problems: Vec::new(),
             space: Default::default(),

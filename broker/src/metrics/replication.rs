@@ -12,7 +12,17 @@ pub struct ReplicationFigures {
     pub bytes_in: u64,
     /// Bytes of records sent to followers.
     pub bytes_out: u64,
-    /// Times that a follower's fetch has looked at a partition led here.
+    /// The part of `bytes_out` that was pushed over peer links.
+    pub bytes_pushed: u64,
+    /// The peer links that are open to leaders now.
+    pub links: u64,
+    /// Connections to leaders that have failed while they had partitions.
+    pub connection_failures: u64,
+    /// Damaged places in segments that were repaired.
+    pub repairs: u64,
+    /// Attempts at such a repair that have failed.
+    pub repairs_failed: u64,
+    /// Times that a follower's fetch or stream has looked at a partition led here.
     pub partition_reads: u64,
     /// Times that the ISR of a partition led here became smaller.
     pub isr_shrinks: u64,
@@ -42,7 +52,7 @@ type Metric = (&'static str, Kind, &'static str, fn(&ReplicationFigures) -> u64)
 
 /// The metrics that are sums over the shards.
 #[rustfmt::skip]
-const SUMS: [Metric; 10] = [
+const SUMS: [Metric; 15] = [
     ("kafka_server_replicamanager_leadercount", Kind::Gauge,
      "Partitions led here.", |it| it.leaders),
     ("kafka_server_replicamanager_underreplicatedpartitions", Kind::Gauge,
@@ -62,8 +72,19 @@ const SUMS: [Metric; 10] = [
     ("kafka_server_brokertopicmetrics_replicationbytesout_total", Kind::Counter,
      "Bytes of records sent to followers.", |it| it.bytes_out),
     ("ringlog_replication_partition_reads_total", Kind::Counter,
-     "Partition reads for followers' fetches, including repeats while a fetch waits.",
+     "Partition reads for followers, including repeats while a fetch waits.",
      |it| it.partition_reads),
+    ("ringlog_replication_pushed_bytes_total", Kind::Counter,
+     "Bytes of records sent to followers over peer links.", |it| it.bytes_pushed),
+    ("ringlog_replication_links", Kind::Gauge,
+     "Peer links that are open from this broker to leaders.", |it| it.links),
+    ("ringlog_replication_connection_failures_total", Kind::Counter,
+     "Times that a connection to a leader broke, stalled or carried invalid bytes.",
+     |it| it.connection_failures),
+    ("ringlog_repairs_total", Kind::Counter,
+     "Damaged places in segments that were repaired from another replica.", |it| it.repairs),
+    ("ringlog_repairs_failed_total", Kind::Counter,
+     "Attempts to repair a damaged segment that failed.", |it| it.repairs_failed),
 ];
 
 /// Writes the figures of all shards.

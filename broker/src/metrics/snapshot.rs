@@ -139,6 +139,8 @@ pub struct Snapshot {
     pub logs_open: usize,
     /// The partitions that take no writes, each with the cause and its directory name.
     pub offline: Vec<(crate::offline::Cause, String)>,
+    /// The directories of the logs with damage that could not be repaired.
+    pub unrepaired: Vec<String>,
     /// The partitions that lack replicas. Only shard 0 looks for them.
     pub unavailable: Unavailable,
     /// Where the broker's configuration falls short of its cluster's. All shards say the same.

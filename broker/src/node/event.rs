@@ -54,6 +54,12 @@ pub enum Event {
     Read(ColdRead),
     /// A read from the disk has ended. No slices mean that there was no memory for them.
     ReadDone(ReadFor, Result<Vec<Slice>, ErrorCode>),
+    /// A read of the log in this slot has found a damaged batch at this offset. The read has ended.
+    Damaged(Key, i64, ReadFor),
+    /// The log in this slot may be damaged, and should be checked.
+    Verify(Key),
+    /// A damaged segment of the log in this slot was repaired.
+    Repaired(Key),
     /// Asks for the next step of a timestamp search, if its client is still connected.
     Search(ColdRead),
     /// A search by time has ended, for entry `at` of that lookup.

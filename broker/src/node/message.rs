@@ -1,9 +1,9 @@
 //! The messages that reach a shard from other threads: from other shards over the bus, and from
 //! helper threads when its jobs complete.
 //!
-//! Invariant: every request between shards is answered exactly once, with the key that it carried.
-//! An answer whose key is no longer in use is ignored. The number of such messages in flight is
-//! bounded by connections × requests in flight.
+//! Invariant: except for the one-way messages of peer links, every request between shards is
+//! answered exactly once, with the key that it carried. An answer whose key is no longer in use is
+//! ignored. The number of such messages in flight is bounded by connections × requests in flight.
 
 use std::io;
 use std::ops::{Deref, Range};
@@ -16,14 +16,19 @@ use ringlog_machines::cluster::holds::Holds;
 use ringlog_machines::coordinator;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::Delta;
+use ringlog_machines::partition::pusher::LinkId;
 use ringlog_machines::partition::{Acks, Isolation, IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::validate::ProduceError;
 use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Swap, Traffic};
-use ringlog_storage::{AbortedPlan, AbortedSearch, DiskError, Log, OpenError, RecoveryReport};
+use ringlog_storage::{
+    AbortedPlan, AbortedSearch, Checked, DiskError, Log, OpenError, RecoveryReport, SegmentCheck,
+};
 use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::error::ErrorCode;
+use ringlog_wire::link::{Push, Report};
 
 use crate::api::fetch::{Fetched, PartitionFetch, Requester};
 use crate::api::outcome::Failure;
@@ -196,6 +201,17 @@ pub enum CoordinatorCaller {
 /// The end of an attempt to open a partition's log.
 pub type Opened = Result<(Log<LogMemory>, RecoveryReport), OpenError>;
 
+/// A message between the shard that has a peer link's connection and a shard that owns some of its
+/// partitions.
+pub enum LinkMessage {
+    /// For an owner: its part of a follower's report. The token counts the reports on the bus.
+    Report(Report, Arc<()>),
+    /// For the connection's shard: headers to send, each with its records.
+    Pushes(Vec<(Push, Vec<Slice>)>),
+    /// For an owner: the connection has ended.
+    Closed,
+}
+
 /// A message for a shard.
 #[allow(missing_docs, reason = "each variant says what its fields are for")]
 pub enum Message {
@@ -215,6 +231,8 @@ pub enum Message {
     Wake { request: Key },
     /// The partitions at these positions of a fetch session have changed.
     Moved { session: Key, places: Vec<u32> },
+    /// Something that concerns a peer link.
+    Link(LinkId, LinkMessage),
     /// Asks the owner to look up offsets. The lookup is abandoned once `wanted` has no holder.
     Offsets { request: Key, lookups: Vec<OffsetLookup>, wanted: Weak<()> },
     /// The answer to [`Message::Offsets`].
@@ -278,6 +296,8 @@ pub enum Completion {
     },
     /// A job of log compaction.
     Cleaner(CleanerJob),
+    /// A job of a repair, with the check as the job has left it.
+    Repair(SegmentCheck, RepairJob),
     /// An attempt to open a partition's log.
     LogOpened(TopicPartition, Box<Opened>),
     /// A step in removing the files of deleted segments has ended. The paths are the files that
@@ -305,4 +325,12 @@ pub enum CleanerJob {
     Swapped(Box<Cleaner>, Swap, Result<Vec<PathBuf>, DiskError>),
     /// The round has cleaned the log up to this offset, was cancelled (`None`), or has failed.
     Ended(Result<Option<i64>, CleanError>),
+}
+
+/// The result of a job that checks or repairs a segment.
+pub enum RepairJob {
+    /// A step of the check has ended.
+    Checked(Result<Checked, DiskError>),
+    /// Whether the damage was overwritten.
+    Patched(Result<bool, DiskError>),
 }

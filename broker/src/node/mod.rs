@@ -7,7 +7,8 @@
 //! | `data` | produces, fetches and other requests for partitions, across shards |
 //! | `coordinators` | the group and transaction coordinators of this shard's partitions |
 //! | `cluster` | the control thread, which talks to the controllers |
-//! | `peers` | connections to other brokers: replica fetchers, transaction markers |
+//! | `peers` | connections to other brokers: transaction markers, and one follower for each |
+//! | `replication` | both ends of replication, by Fetch or over peer links; repair |
 //! | `publish` | changes of metadata, applied to this shard |
 //! | `change_log` | the log lines about changes of brokers, leaders and in-sync replicas |
 //! | `logs` | opening, checkpointing and closing logs; retention |
@@ -35,6 +36,7 @@ mod own_controller;
 mod parts;
 mod peers;
 mod publish;
+mod replication;
 mod shared;
 mod shutdown;
 mod snapshot;
@@ -175,6 +177,9 @@ impl Service for NodeShard {
     fn received(&mut self, core: &mut ShardCore, conn: ConnId, bytes: &[u8]) {
         self.run(core, |cx, clients, parts| match parts.peers.owns(conn) {
             true => parts.peers.received(cx, conn, bytes),
+            false if parts.replication.repairs.owns(conn) => {
+                parts.replication.repairs.received(cx, bytes)
+            }
             false => clients.received(cx, parts, conn, bytes),
         });
     }
@@ -195,7 +200,11 @@ impl Service for NodeShard {
             if parts.peers.owns(conn) {
                 return parts.peers.closed(cx, conn, why);
             }
+            if parts.replication.repairs.owns(conn) {
+                return parts.replication.repairs.closed(cx.core.now(), why);
+            }
             clients.closed(cx, conn, why);
+            parts.replication.links.disconnected(cx, conn);
             parts.fetches.disconnected(cx, conn);
             parts.offsets.disconnected(conn);
         });
@@ -242,6 +251,7 @@ impl Service for NodeShard {
                 parts.retention.step(cx);
                 parts.flushes.step(cx);
             }
+            parts.replication.repairs.poll(cx);
             parts.commit(cx);
             clients.send_replies(cx);
             // The commit may have freed memory and descriptors that others wait for.

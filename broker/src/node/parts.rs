@@ -35,11 +35,11 @@ use crate::node::logs::cleaner::LogCleaner;
 use crate::node::logs::flushes::FlushTimers;
 use crate::node::logs::lifecycle::Lifecycle;
 use crate::node::logs::producers::ProducerUpkeep;
-use crate::node::logs::replication;
 use crate::node::logs::retention::RetentionChecks;
-use crate::node::message::{Answered, Completion, CoordinatorCaller, Message};
+use crate::node::message::{Answered, Completion, CoordinatorCaller, LinkMessage, Message};
 use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
+use crate::node::replication::{Replication, upkeep};
 use crate::offline::Cause;
 use crate::planted::Bug;
 
@@ -56,6 +56,7 @@ pub struct Parts {
     pub forwarded: Slab<(ReplyTo, AfterForward)>,
     pub publisher: Publisher,
     pub peers: Peers,
+    pub replication: Replication,
     pub lifecycle: Lifecycle,
     pub retention: RetentionChecks,
     pub cleaner: LogCleaner,
@@ -90,6 +91,7 @@ impl Parts {
                 Ok(view) => self.fetches.begin(cx, to, &view),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
+            Handler::Link => self.replication.links.report(cx, request),
             Handler::Plain(handle) => self.carry_out(cx, to, handle(cx.world, request)),
             Handler::Stateless(handle) => self.carry_out(cx, to, handle(request)),
         }
@@ -127,6 +129,8 @@ impl Parts {
                 self.message(cx, cx.world.shard, message);
             } else if let Some(slot) = cx.logs.next_dirty() {
                 self.commit_log(cx, slot);
+            } else if self.replication.pushing.has_work() {
+                self.replication.pushing.push(cx);
             } else if self.fetches.has_woken() {
                 // Run fetches after all logs, so that one pass covers all partitions that have
                 // changed.
@@ -162,9 +166,13 @@ impl Parts {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let mut advanced = std::mem::take(&mut self.advanced);
         hosted.partition.advance(&mut advanced);
+        self.replication.pushing.partition_changed(hosted.of);
+        if let Some(leader) = hosted.partition.followed() {
+            self.peers.log_changed(hosted.of, leader);
+        }
         self.notify(cx, slot, &mut advanced);
         self.advanced = advanced;
-        replication::propose_isr(cx, slot);
+        upkeep::propose_isr(cx, slot);
         self.partition_calls.check_deletions(cx, slot);
         self.coordinators.progress(cx, slot);
         self.writer.commit(cx, slot);
@@ -210,6 +218,13 @@ impl Parts {
             Message::Wake { .. } if Bug::DropRemoteWake.is_planted() => {}
             Message::Wake { request } => fetches.wake_fetch(cx, request),
             Message::Moved { session, places } => fetches.session_moved(cx, session, &places),
+            Message::Link(link, LinkMessage::Report(report, _)) => {
+                self.replication.pushing.report(cx, link, report)
+            }
+            Message::Link(link, LinkMessage::Pushes(pushes)) => {
+                self.replication.links.pushed(cx, link, pushes)
+            }
+            Message::Link(link, LinkMessage::Closed) => self.replication.pushing.link_closed(link),
             Message::Offsets { request, lookups, wanted } => {
                 offsets.serve_shard(cx, from, (request, wanted), lookups);
             }
@@ -248,9 +263,7 @@ impl Parts {
                     self.carry_out(cx, to, after(cx.world, &envelope, result));
                 }
             }
-            Message::IsrChangeRefused(of, change) => {
-                replication::isr_change_refused(cx, of, &change)
-            }
+            Message::IsrChangeRefused(of, change) => upkeep::isr_change_refused(cx, of, &change),
             Message::CheckpointsSaved(of, is_saved) => {
                 lifecycle.checkpoints_saved(cx, of, is_saved)
             }
@@ -292,6 +305,7 @@ impl Parts {
                 self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
             }
             Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
+            Completion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
             Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
             Completion::FilesRemoved(paths, result) => self.retention.removed(cx, paths, result),
             Completion::LogRemoved => self.lifecycle.log_removed(),
@@ -345,6 +359,14 @@ impl Parts {
                 Event::LogFailed(slot) => self.produces.log_failed(cx, slot),
                 Event::Read(read) => self.reader.start_read(cx, read),
                 Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
+                Event::Damaged(slot, offset, purpose) => {
+                    let waits = self.replication.repairs.found(cx, slot, offset);
+                    let slices =
+                        if waits { Ok(Vec::new()) } else { Err(ErrorCode::CorruptMessage) };
+                    self.read_done(cx, purpose, slices);
+                }
+                Event::Verify(slot) => self.replication.repairs.verify(cx, slot),
+                Event::Repaired(slot) => self.cleaner.repaired(slot),
                 Event::Search(read) => self.search(cx, read),
                 Event::SearchDone { request, at, found } => {
                     self.offsets.offset_search_done(cx, request, at, Ok(found));
@@ -372,6 +394,9 @@ impl Parts {
             ReadFor::Fetch { request, pass, at, .. } => {
                 self.fetches.fetch_read_done(cx, (request, pass, at), slices);
             }
+            ReadFor::Push { link, stream, slot, .. } => {
+                self.replication.pushing.read_done(cx, (link, stream, slot), slices);
+            }
             ReadFor::Load { slot, incarnation, from, .. } => {
                 self.coordinators.load_read_done(cx, (slot, incarnation), from, slices);
             }
@@ -396,6 +421,7 @@ impl Parts {
     fn is_wanted(&self, purpose: &ReadFor) -> bool {
         match *purpose {
             ReadFor::Fetch { request, .. } => self.fetches.contains(request),
+            ReadFor::Push { .. } => true,
             ReadFor::Offsets { request, .. } => self.offsets.contains(request),
             ReadFor::Load { slot, incarnation, .. } => {
                 self.coordinators.incarnation_of(slot) == Some(incarnation)
@@ -408,6 +434,8 @@ impl Parts {
         let requests = [
             self.fetches.deadline(),
             self.peers.deadline(cx.core.now()),
+            self.replication.pushing.deadline(),
+            self.replication.repairs.deadline(cx.core.now()),
             self.coordinators.deadline(cx),
         ];
         let disk = [cx.disk.scheduler.deadline(cx.core.now(), &cx.shared.volume_load)];
@@ -426,6 +454,7 @@ impl Parts {
     /// Does what is due.
     pub fn timer(&mut self, cx: &mut Context<'_>) {
         self.fetches.timer(cx);
+        self.replication.pushing.timer(cx.core.now());
         self.coordinators.timer(cx);
         self.cleaner.resume(cx);
     }
@@ -435,7 +464,9 @@ impl Parts {
         self.produces.expire(cx);
         self.offsets.tick(cx);
         self.partition_calls.tick(cx, &mut self.coordinators);
-        replication::tick(cx);
+        upkeep::tick(cx);
+        self.replication.links.tick(cx);
+        self.replication.repairs.tick(cx);
         self.space.tick(cx);
         self.writer.tick(cx);
         self.producers.tick(cx);

@@ -72,6 +72,7 @@ pub fn snapshot(
         logs_lost,
         logs_open,
         offline: parts.lifecycle.outages.offline_partitions(cx),
+        unrepaired: parts.replication.repairs.unrepaired(cx),
         unavailable,
         configuration_problems: cx.world.configuration_problems(),
         space: cx.shared.space.figures(),

@@ -5,7 +5,6 @@ pub mod admission;
 pub mod availability;
 pub mod changes;
 pub mod directories;
-pub mod follower_session;
 pub mod holds;
 pub mod isr_changes;
 pub mod membership;

@@ -5,12 +5,18 @@
 //! An answer is applied only while leader epoch and log end are those of its request.
 
 use std::fmt;
+use std::time::Duration;
 
+use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::{AppendError, Memory, Truncation};
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader};
 
 use super::{Partition, State};
 use crate::metadata::image::NO_LEADER;
+
+/// How long the other partitions of a leader wait for one partition's write. After that time they
+/// continue without it.
+pub const WRITE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// A follower's state, for one leader epoch.
 #[derive(Debug)]
@@ -114,14 +120,14 @@ impl<M: Memory> Partition<M> {
         follower.leader_high_watermark.saturating_sub(self.log.end_offset()).max(0) as u64
     }
 
-    /// Whether the answer to a fetch at `position` still applies. An empty log may have fetched
-    /// ahead of its end: see [`FollowerError::StartsAt`].
+    /// Whether the leader's records after `position` still continue this log. An empty log may have
+    /// asked for an offset after its end: see [`FollowerError::StartsAt`].
     pub fn is_at(&self, position: FetchPosition) -> bool {
-        self.next_fetch().is_some_and(|now| {
-            let is_ahead = now.offset < position.offset && now.offset == now.log_start;
-            (now.leader_epoch, now.last_epoch) == (position.leader_epoch, position.last_epoch)
-                && (now.offset == position.offset || is_ahead)
-        })
+        let now = self.position();
+        let is_ahead = now.offset < position.offset && now.offset == now.log_start;
+        self.followed().is_some()
+            && (now.leader_epoch, now.last_epoch) == (position.leader_epoch, position.last_epoch)
+            && (now.offset == position.offset || is_ahead)
     }
 
     /// Notes the leader's offsets from its answer to the fetch at `position`, which found no
@@ -185,8 +191,51 @@ impl<M: Memory> Partition<M> {
         (self.is_at(position) && self.log.can_adopt(now_ms, &headers, start)).then_some(headers)
     }
 
+    /// Requests the truncation that follows from the leader's report that the logs diverge.
+    pub fn truncate_diverged(&mut self, diverging: EpochEnd) {
+        self.request_truncation(self.log.truncation_for(diverging));
+    }
+
+    /// Handles OFFSET_OUT_OF_RANGE for `position`, given the leader's log start offset. A log that
+    /// ends before that offset restarts there. Returns whether a truncation was requested.
+    pub fn truncate_to_leaders_start(&mut self, position: FetchPosition, start: i64) -> bool {
+        let is_behind = start > position.offset;
+        if is_behind {
+            self.request_truncation(Truncation::RestartAt(start));
+        }
+        is_behind
+    }
+
+    /// Handles OFFSET_OUT_OF_RANGE for `position`, given the leader's log end offset. A longer log
+    /// without an epoch that locates the divergence is cut there. Returns whether a truncation was
+    /// requested.
+    pub fn truncate_to_leaders_end(&mut self, position: FetchPosition, end: i64) -> bool {
+        let is_ahead = (0..position.offset).contains(&end);
+        if is_ahead {
+            self.request_truncation(Truncation::To(end));
+        }
+        is_ahead
+    }
+
+    /// Requests the truncation after which the batch that failed with `error` can be appended.
+    /// Returns false if no truncation helps.
+    pub fn truncate_for(&mut self, error: &FollowerError) -> bool {
+        self.request_truncation(match *error {
+            FollowerError::StartsAt(base_offset) => Truncation::RestartAt(base_offset),
+            // An empty segment cannot index a batch after such a wide offset gap. Truncation
+            // removes the segment together with the last batch, which is fetched again.
+            FollowerError::Append(AppendError::UnexpectedOffset { expected, found })
+                if found > expected =>
+            {
+                Truncation::To(expected - 1)
+            }
+            _ => return false,
+        });
+        true
+    }
+
     /// Stops following until the log is truncated. A new leader epoch withdraws the request.
-    pub fn request_truncation(&mut self, truncation: Truncation) {
+    fn request_truncation(&mut self, truncation: Truncation) {
         if let State::Follower(follower) = &mut self.state {
             follower.truncation = Some(truncation);
         }

@@ -8,9 +8,12 @@
 //!   (ISR): those of the metadata, and those of an undecided proposal.
 //! - The high watermark does not move while the ISR is below `min.insync.replicas`, so the replicas
 //!   that left last remain eligible leaders (KIP-966).
+//! - An offset that was pushed to a follower never names another record in the same leader epoch,
+//!   even if the leader's own write of that record fails.
 
-use ringlog_storage::Memory;
 use ringlog_storage::epochs::EpochEnd;
+use ringlog_storage::{AppendError, Memory, ReadPlan};
+use ringlog_wire::batch::Batch;
 use ringlog_wire::error::ErrorCode;
 
 use super::{FetchPosition, Partition, State};
@@ -22,6 +25,10 @@ const UNKNOWN: i64 = -1;
 /// Milliseconds for which the high watermark waits for a follower that is about to join the ISR but
 /// has stopped catching up. This is twice the default wait of a follower's fetch.
 const JOINING_MS_MAX: i64 = 1000;
+
+/// A leader pushes records before it has written them only while it has at most this many unwritten
+/// bytes. This limits what it has to keep if the write fails.
+const UNWRITTEN_PUSHED_BYTES_MAX: u64 = 8 << 20;
 
 /// What the leader knows of one follower.
 #[derive(Clone, Copy, Debug)]
@@ -40,8 +47,9 @@ pub struct Replica {
     is_joining: bool,
     /// When the follower last had all of the leader's records.
     caught_up_ms: Option<i64>,
-    /// The time of the follower's last fetch, and the leader's durable offset at that time.
-    last_fetch: Option<(i64, i64)>,
+    /// An earlier time, and the leader's durable offset at that time, which the follower has yet to
+    /// reach. It is kept until then, because a link has many pushes in flight.
+    goal: Option<(i64, i64)>,
 }
 
 impl Replica {
@@ -54,7 +62,7 @@ impl Replica {
             broker_epoch: UNKNOWN,
             is_joining: false,
             caught_up_ms: None,
-            last_fetch: None,
+            goal: None,
         }
     }
 
@@ -65,11 +73,12 @@ impl Replica {
             // A late request from a connection that the follower has given up.
             return;
         }
-        let caught_up_ms = match self.last_fetch.replace((now_ms, leader_end)) {
-            _ if offset >= leader_end => Some(now_ms),
-            before => before.filter(|(_, end)| offset >= *end).map(|(then_ms, _)| then_ms),
-        };
-        self.caught_up_ms = self.caught_up_ms.max(caught_up_ms);
+        if offset >= leader_end {
+            (self.caught_up_ms, self.goal) = (Some(now_ms), None);
+        } else if self.goal.is_none_or(|(_, end)| offset >= end) {
+            let reached = self.goal.replace((now_ms, leader_end));
+            self.caught_up_ms = self.caught_up_ms.max(reached.map(|(then_ms, _)| then_ms));
+        }
         self.is_joining = !self.is_in_sync && fetch.is_eligible() && self.keeps_up(now_ms);
         (self.durable_offset, self.log_start) = (offset, log_start);
         self.broker_epoch = fetch.broker_epoch;
@@ -129,6 +138,10 @@ pub struct Leader {
     /// Whether [`Partition::take_isr_change`] has already returned the proposal.
     is_sent: bool,
     attempts: u64,
+    /// A follower may have been pushed everything below this offset.
+    pushed_offset: i64,
+    /// While a failed log is reopened: the batches that were pushed, but perhaps not written.
+    unwritten: Vec<u8>,
 }
 
 impl Leader {
@@ -141,7 +154,14 @@ impl Leader {
             proposed: None,
             is_sent: false,
             attempts: 0,
+            pushed_offset: 0,
+            unwritten: Vec::new(),
         }
+    }
+
+    /// How many bytes [`Partition::restore_pushed`] appends at most.
+    pub fn unwritten_bytes(&self) -> usize {
+        self.unwritten.len()
     }
 
     /// Takes the replicas and the ISR from the metadata. Followers that stay keep their offsets.
@@ -202,6 +222,46 @@ impl<M: Memory> Partition<M> {
     /// partition has replicas if those are fewer.
     pub fn is_under_min_isr(&self) -> bool {
         matches!(&self.state, State::Leader(leader) if leader.is_below(self.rules.min_isr))
+    }
+
+    /// Whether this node leads, and the follower `id` is in the ISR according to the metadata.
+    pub fn is_in_sync(&self, id: i32) -> bool {
+        self.followers().iter().any(|follower| follower.id == id && follower.is_in_sync)
+    }
+
+    /// The offset below which records may be pushed to followers.
+    pub(super) fn pushable_offset(&self) -> i64 {
+        match self.log.unwritten_bytes() <= UNWRITTEN_PUSHED_BYTES_MAX {
+            true => self.log.end_offset(),
+            false => self.log.written_offset(),
+        }
+    }
+
+    /// Notes that the records below `offset` are on their way to a follower.
+    pub(super) fn note_pushed(&mut self, offset: i64) {
+        if let State::Leader(leader) = &mut self.state {
+            leader.pushed_offset = leader.pushed_offset.max(offset);
+        }
+    }
+
+    /// Checks that a stream to the follower `id`, which began in `leader_epoch`, may continue at
+    /// `offset`. The errors are those of [`Partition::follower_fetched`].
+    pub(super) fn check_stream(
+        &self,
+        leader_epoch: i32,
+        id: i32,
+        offset: i64,
+    ) -> Result<(), ErrorCode> {
+        self.check_epoch(leader_epoch)?;
+        if !self.followers().iter().any(|follower| follower.id == id) {
+            Err(ErrorCode::UnknownLeaderEpoch)
+        } else if self.log.is_failed() {
+            Err(ErrorCode::KafkaStorageError)
+        } else if offset < self.log.log_start_offset() {
+            Err(ErrorCode::OffsetOutOfRange)
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether this leader's high watermark may still be below its predecessor's (KIP-207).
@@ -296,12 +356,58 @@ impl<M: Memory> Partition<M> {
         }
     }
 
+    /// The offset below which this log must have all records after it is reopened, because other
+    /// replicas rely on them or may have been pushed them.
+    pub fn promised_offset(&self) -> i64 {
+        let pushed = if let State::Leader(leader) = &self.state { leader.pushed_offset } else { 0 };
+        self.log.durable_offset().max(pushed.min(self.log.written_offset()))
+    }
+
     /// The leader's state, to carry it over the reopening of a failed log: forgetting an undecided
-    /// proposal would let the high watermark pass a member of the ISR.
+    /// proposal would let the high watermark pass a member of the ISR. The state includes a copy of
+    /// the batches that were pushed but not written.
     pub fn into_leader(self) -> Option<Leader> {
-        match self.state {
-            State::Leader(leader) => Some(leader),
-            State::Follower(_) => None,
+        let State::Leader(mut leader) = self.state else { return None };
+        let mut from = self.log.written_offset();
+        // Unwritten batches are always in memory. One read ends with its segment.
+        while from < leader.pushed_offset
+            && let Ok(ReadPlan::Memory { slices, .. }) =
+                self.log.read(from, leader.pushed_offset, u32::MAX as usize, true)
+        {
+            slices.iter().for_each(|slice| leader.unwritten.extend_from_slice(slice.as_ref()));
+            from = ringlog_wire::batch::end_offset(slices.iter().map(AsRef::as_ref))
+                .expect("a read returns whole batches");
+        }
+        Some(leader)
+    }
+
+    /// Appends the batches again that the leader `before` had pushed when its log failed, as far as
+    /// this reopened log lacks them. Otherwise new records would take their offsets, and followers
+    /// could not tell the difference. Call it before [`Partition::resume`], with the present
+    /// `leader_epoch`. A new epoch may reuse the offsets, so nothing is appended then.
+    ///
+    /// # Errors
+    /// The log still lacks pushed records. It must not be used then, and has to be opened again.
+    pub fn restore_pushed(
+        &mut self,
+        now_ms: i64,
+        memory: &mut impl Memory<Chunk = M::Chunk>,
+        before: &Leader,
+        leader_epoch: i32,
+    ) -> Result<(), AppendError> {
+        if leader_epoch != before.epoch {
+            return Ok(());
+        }
+        let mut rest = &before.unwritten[..];
+        while let Ok((batch, after)) = Batch::parse(rest) {
+            if batch.header().base_offset >= self.log.end_offset() {
+                self.log.append_as_follower(now_ms, memory, &batch)?;
+            }
+            rest = after;
+        }
+        match self.log.end_offset() {
+            end if end < before.pushed_offset => Err(AppendError::Failed),
+            _ => Ok(()),
         }
     }
 
@@ -315,7 +421,8 @@ impl<M: Memory> Partition<M> {
         }
         let start_offset = before.start_offset.min(self.log.end_offset());
         // A refusal may have been missed meanwhile, so the proposal is sent again.
-        self.state = State::Leader(Leader { is_sent: false, start_offset, ..before });
+        self.state =
+            State::Leader(Leader { is_sent: false, start_offset, unwritten: Vec::new(), ..before });
     }
 
     /// Checks a fetch at `offset` from a follower whose last record has leader epoch `epoch`

@@ -3,6 +3,7 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 mod isr;
+mod pushing;
 mod replication;
 
 use ringlog_storage::sim::{Fault, FaultPoint, SimDisk, SimMemory};

@@ -21,6 +21,7 @@ use crate::node::clients::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall,
 use crate::node::context::{Context, MEMORY_RESERVE};
 use crate::node::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
 use crate::node::parts::Parts;
+use crate::node::replication::links::windows_bytes_max;
 
 /// What became of a frame.
 enum Frame {
@@ -226,9 +227,12 @@ impl Clients {
     ) -> Option<Stall> {
         let session = self.sessions.get_mut(&conn)?;
         let bytes = bytes + session.landed_bytes();
+        // A follower's confirmations must not wait for the pushes that are queued for it.
+        let pushes_max = if row.is_some_and(Row::is_link) { windows_bytes_max(cx) } else { 0 };
         if session.inflight() >= INFLIGHT_PER_CONNECTION_MAX
             || session.is_held()
-            || cx.core.queued_bytes(conn) + session.ready_bytes() >= OUTPUT_PER_CONNECTION_MAX
+            || cx.core.queued_bytes(conn) + session.ready_bytes()
+                >= OUTPUT_PER_CONNECTION_MAX + pushes_max
         {
             return Some(Stall::Replies);
         }

@@ -39,6 +39,7 @@ use crate::node::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::node::event::Event;
 use crate::node::message::{FetchPart, Message};
 use crate::node::outbox::OUTPUT_PER_CONNECTION_MAX;
+use crate::node::replication::pushing::leader_throttle;
 
 /// The upper limit on a fetch's `max_wait_ms`. Longer waits are shortened to this.
 const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);
@@ -474,7 +475,10 @@ impl Fetches {
         let Some(hosted) = cx.logs.get(slot).filter(|_| !result.is_urgent()) else {
             return (result, None);
         };
-        let throttle = replicas::throttle(cx, &hosted.partition, requester);
+        let throttle = match requester {
+            Requester::Follower(id, _) => leader_throttle(cx, &hosted.partition, id),
+            _ => None,
+        };
         if throttle.is_some_and(|(throttle, rate)| throttle.is_exceeded(cx.core.steady_ms(), rate))
         {
             return (result, None);

@@ -36,6 +36,10 @@ impl Corruptions {
         let Some(hosted) = cx.logs.get(slot).filter(|_| is_news) else { return };
         let dir = cx.shared.data.path(hosted.partition.log.dir());
         let file = format!("{}/{base_offset:020}.log", dir.display());
-        tracing::error!(file, bytes, "corrupt segment: {what}; readers get CORRUPT_MESSAGE");
+        tracing::error!(
+            file,
+            bytes,
+            "corrupt segment: {what}; readers get CORRUPT_MESSAGE unless it can be repaired"
+        );
     }
 }

@@ -2,11 +2,13 @@
 
 use std::io;
 
+use ringlog_machines::partition::pusher::LinkId;
 use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::fs::File;
 use ringlog_storage::{DiskPlan, FileId, ReadPlan, TimeAnswer};
 use ringlog_wire::batch::BatchError;
+use ringlog_wire::link::StreamId;
 
 use crate::node::disk::read_cache::SegmentOffset;
 
@@ -26,6 +28,8 @@ pub enum ReadFor {
     Fetch { request: Key, pass: u32, at: usize, from: i64, upto: i64, bytes_max: usize },
     /// The load of a coordinator, identified by its log and its incarnation.
     Load { slot: Key, incarnation: u64, from: i64, upto: i64, bytes_max: usize },
+    /// The next push of a stream on a peer link, from the log in `slot`.
+    Push { link: LinkId, stream: StreamId, slot: Key, from: i64, upto: i64, bytes_max: usize },
     /// A search by time.
     Offsets { request: Key, at: usize, target: i64, from: i64, upto: i64 },
 }
@@ -36,6 +40,7 @@ impl ReadFor {
     pub fn range(&self) -> Option<(i64, i64, usize)> {
         match *self {
             ReadFor::Fetch { from, upto, bytes_max, .. }
+            | ReadFor::Push { from, upto, bytes_max, .. }
             | ReadFor::Load { from, upto, bytes_max, .. } => Some((from, upto, bytes_max)),
             ReadFor::Offsets { .. } => None,
         }

@@ -264,7 +264,9 @@ impl DiskReader {
                 self.start_read(cx, read);
             }
             ReadError::Continue { from: next } => {
-                if let ReadFor::Fetch { from, .. } | ReadFor::Load { from, .. } = &mut read.purpose
+                if let ReadFor::Fetch { from, .. }
+                | ReadFor::Push { from, .. }
+                | ReadFor::Load { from, .. } = &mut read.purpose
                 {
                     *from = next;
                 }
@@ -273,7 +275,12 @@ impl DiskReader {
             ReadError::Stale => self.read_again(cx, read),
             error => {
                 self.corruptions.report(cx, read.slot, &error);
-                end_read(cx, read.purpose, Err(read_error(error)));
+                match (read_error(error), read.purpose.range()) {
+                    (ErrorCode::CorruptMessage, Some((from, ..))) => {
+                        cx.emit(Event::Damaged(read.slot, from, read.purpose))
+                    }
+                    (code, _) => end_read(cx, read.purpose, Err(code)),
+                }
             }
         }
     }

@@ -23,6 +23,7 @@ use ringlog_storage::{DiskError, DiskErrorKind};
 use crate::node::context::{Context, random_uuid};
 use crate::node::disk::blocking::BlockingDisk;
 use crate::node::disk::space::DiskSpace;
+use crate::node::event::Event;
 use crate::node::message::{CleanerJob, Completion, Message};
 
 /// The offset map may use at most 1/8 of a shard's pool. If the keys do not fit, compaction needs
@@ -46,7 +47,7 @@ pub struct LogCleaner {
     round: Option<Round>,
     /// When the cleaner last looked for a log to compact, in steady-clock milliseconds.
     idle_since_ms: Option<i64>,
-    /// Logs with a corrupt file. They are skipped until they are opened again.
+    /// Logs with a corrupt file. They are skipped until they are repaired or opened again.
     uncleanable: BTreeSet<Key>,
     /// Logs whose last round failed with a disk error, with the time of the failure in steady-clock
     /// milliseconds. Such a log is skipped for `log.cleaner.backoff.ms`. It is also never retried
@@ -81,6 +82,11 @@ impl LogCleaner {
         if self.round.is_none() && idle_ms >= settings(cx).backoff_ms {
             self.begin_round(cx, true);
         }
+    }
+
+    /// Lets a log be compacted again, because its damage was repaired.
+    pub fn repaired(&mut self, slot: Key) {
+        self.uncleanable.remove(&slot);
     }
 
     fn measure_growth(&mut self, cx: &Context<'_>) {
@@ -237,9 +243,10 @@ impl LogCleaner {
                 tracing::error!(
                     %partition,
                     %error,
-                    "compaction failed: this partition is not compacted again until the broker \
-                     restarts"
+                    "compaction failed: this partition is not compacted again until it is \
+                     repaired from another replica, or the broker restarts"
                 );
+                cx.emit(Event::Verify(slot));
             }
         }
         cx.logs.touch(slot);

@@ -1,22 +1,24 @@
-//! Opens and removes logs while the shard runs, and reopens those that have failed.
+//! Opens and removes logs while the shard runs, and reopens those that have failed. This file runs
+//! the steps, and [`ClosedLogs`] decides their order.
 //!
 //! Invariant: a failed or deleted log is not reopened or removed until all its disk operations have
 //! ended. Other logs are not affected.
 
 mod tiered;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ringlog_machines::datadir;
 use ringlog_machines::datadir::PartitionEnd;
-use ringlog_machines::partition::{Advanced, Leader, Partition, Role, TopicName, TopicPartition};
+use ringlog_machines::partition::lifecycle::{Attempt, ClosedLogs, REOPEN_AFTER_MS, retry_time};
+use ringlog_machines::partition::{Advanced, Partition, Role, TopicName, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
-use ringlog_storage::{Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport, Truncation};
+use ringlog_storage::{
+    AppendError, Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport, Truncation,
+};
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
-use rustc_hash::FxHashMap;
 
 use crate::node::context::{Context, random_uuid};
 use crate::node::disk::blocking::{BlockingDisk, disk_error, partition_dir};
@@ -24,22 +26,12 @@ use crate::node::disk::deleted_dirs::DeletedDirs;
 use crate::node::event::Event;
 use crate::node::logs::outages::Outages;
 use crate::node::logs::table::Hosted;
-use crate::node::memory::LogMemory;
+use crate::node::memory::{LogMemory, PoolMemory};
 use crate::node::message::{AfterCheckpoint, Completion, Message, Opened};
 use crate::node::own_controller::BrokerMessage;
 use crate::node::shared::ClosedLog;
 use crate::offline::Cause;
 use crate::planted::Bug;
-
-/// How many logs a shard opens or truncates concurrently: half of the helper threads. Other helper
-/// jobs, such as segment rolls, queue behind them.
-const OPENS_MAX: usize = 8;
-
-/// The delay before a failed log is reopened, in milliseconds.
-const REOPEN_AFTER_MS: i64 = 1000;
-
-/// The retry time of a log that only a restart opens again.
-const NEVER_MS: i64 = i64::MAX;
 
 /// A log that was opened before its shard started.
 pub struct OpenedLog {
@@ -51,40 +43,10 @@ pub struct OpenedLog {
     pub opened: Option<Opened>,
 }
 
-/// A log that is being opened on a helper thread, or that waits for another attempt.
-#[derive(Default)]
-struct OpeningLog {
-    hint: RecoveryHint,
-    /// The offset up to which other replicas may rely on this one's records.
-    promised_offset: i64,
-    /// Whether the current metadata delta counts as applied only after this attempt to open the
-    /// log.
-    of_image: bool,
-    /// When opening failed, in steady-clock milliseconds. `NEVER_MS` means that there is no retry.
-    failed_ms: Option<i64>,
-    /// Whether the hint has been reported to shard 0.
-    told: bool,
-    /// Whether it stays closed because it is tiered.
-    is_withheld: bool,
-    /// The state of a leader whose log has failed.
-    leader: Option<Leader>,
-    /// A follower's log, which is truncated instead of being opened from its files alone.
-    truncating: Option<Box<(Log<LogMemory>, Truncation)>>,
-}
-
 /// Tracks the logs of a shard that are being opened or removed.
 #[derive(Default)]
 pub struct Lifecycle {
-    /// Logs that are being opened, or that the disk refused to open.
-    opening: FxHashMap<TopicPartition, OpeningLog>,
-    /// The logs that wait for a helper thread.
-    to_open: VecDeque<TopicPartition>,
-    /// The logs that helper threads are opening. If such a log is deleted meanwhile, its entry
-    /// stores the topic, and the directory is removed when the helper thread has finished.
-    in_flight: FxHashMap<TopicPartition, Option<Arc<TopicName>>>,
-    /// The number of logs that a metadata change has added or dropped and that are not yet open or
-    /// removed.
-    changing: usize,
+    closed: ClosedLogs<LogMemory>,
     /// The partitions that take no writes.
     pub outages: Outages,
 }
@@ -93,12 +55,6 @@ impl Lifecycle {
     /// Takes in a log that was opened before the shard started.
     pub fn adopt(&mut self, cx: &mut Context<'_>, OpenedLog { of, hint, opened }: OpenedLog) {
         let Some(opened) = opened else { return self.withhold(cx, of, hint) };
-        if let Err(error) = &opened {
-            let failed_ms = Some(tried_again_from(error, cx.core.steady_ms()));
-            let promised_offset = hint.high_watermark.max(hint.recovery_point);
-            let opening = OpeningLog { hint, promised_offset, failed_ms, ..OpeningLog::default() };
-            self.opening.insert(of, opening);
-        }
         self.place_opened(cx, of, hint, opened);
     }
 
@@ -109,8 +65,8 @@ impl Lifecycle {
         match cx.world.place(of) {
             Some(Place::NoReplica) if cx.world.role(of) != Role::NoReplica => {
                 cx.world.set_place(of, Place::Opening);
-                self.changing += 1;
-                self.open_log(cx, of, RecoveryHint::default(), true);
+                self.closed.create(of);
+                self.open_next(cx);
             }
             Some(place) if cx.world.role(of) == Role::NoReplica => self.drop_replica(cx, of, place),
             Some(Place::Leader(slot) | Place::Follower(slot)) => lead_or_follow(cx, slot),
@@ -120,10 +76,13 @@ impl Lifecycle {
 
     /// Whether every new log is open or known to be unusable, and every deleted log's name is free.
     pub fn is_settled(&self) -> bool {
-        self.changing == 0
+        self.closed.is_settled()
     }
 
     /// Adds an open log to the table of logs, and gives it its role as leader or follower.
+    ///
+    /// # Errors
+    /// The log has failed before, and now refuses the records that it had pushed to followers.
     fn host(
         &mut self,
         cx: &mut Context<'_>,
@@ -131,20 +90,26 @@ impl Lifecycle {
         log: Log<LogMemory>,
         name: Arc<TopicName>,
         high_watermark: i64,
-    ) {
+    ) -> Result<(), AppendError> {
         // The settings may have changed while the log was being opened.
         let (rules, config) = cx.world.settings_of(&name.name);
         let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
         partition.log.reconfigure(config);
-        if let Some(leader) = self.opening.get_mut(&of).and_then(|opening| opening.leader.take()) {
+        if let Some(leader) = self.closed.leader(of).filter(|_| !Bug::ReuseOffsets.is_planted()) {
+            cx.make_room_for_records(leader.unwritten_bytes());
+            let (now_ms, epoch) = (cx.core.wall_ms(), cx.world.leader_epoch(of.topic, of.index));
+            partition.restore_pushed(now_ms, &mut PoolMemory(cx.core.pool()), leader, epoch)?;
+        }
+        if let Some(leader) = self.closed.forget(of) {
             partition.resume(leader);
         }
-
         let slot = cx.logs.insert(Hosted::new(of, partition));
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
         lead_or_follow(cx, slot);
+        Ok(())
     }
 
+    /// Puts a log into service, or reports why it stays offline.
     fn place_opened(
         &mut self,
         cx: &mut Context<'_>,
@@ -152,123 +117,75 @@ impl Lifecycle {
         hint: RecoveryHint,
         opened: Opened,
     ) {
-        let Some(topic) = cx.world.topics.with_id(of.topic) else { return };
-        let name = Arc::clone(&topic.name);
-        let dir = partition_dir(&name.name, of.index);
-        match opened {
+        let Some(topic) = cx.world.topics.with_id(of.topic) else {
+            return drop(self.closed.forget(of));
+        };
+        let (name, now_ms) = (Arc::clone(&topic.name), cx.core.steady_ms());
+        let retry_ms = match opened {
             Ok((log, report)) => {
+                let dir = partition_dir(&name.name, of.index);
                 log_recovery(&dir, &report, self.outages.contains(of));
-                self.host(cx, of, log, name, hint.high_watermark);
+                let Err(error) = self.host(cx, of, log, name, hint.high_watermark) else { return };
+                self.outages.went_offline(cx, of, Cause::Io, &error);
+                Some(now_ms + REOPEN_AFTER_MS)
             }
             Err(error) => {
                 self.outages.went_offline(cx, of, Cause::of_open_error(&error), &error);
-                cx.world.set_place(of, Place::Failed);
+                retry_time(now_ms, &error)
             }
-        }
-    }
-
-    /// Queues a log to be opened on a helper thread. `of_image` is true if a metadata delta waits
-    /// for the log.
-    fn open_log(
-        &mut self,
-        cx: &mut Context<'_>,
-        of: TopicPartition,
-        hint: RecoveryHint,
-        of_image: bool,
-    ) {
-        let opening = self.opening.entry(of).or_default();
-        (opening.hint, opening.of_image) = (hint, of_image);
-        (opening.failed_ms, opening.told) = (None, false);
-        self.to_open.push_back(of);
-        self.open_next(cx);
+        };
+        self.closed.fail(of, hint, retry_ms);
+        cx.world.set_place(of, Place::Failed);
     }
 
     /// Gives the helper threads the next logs to open.
     fn open_next(&mut self, cx: &mut Context<'_>) {
-        while self.in_flight.len() < OPENS_MAX
-            && let Some(of) = self.to_open.pop_front()
-        {
+        while let Some(of) = self.closed.next_queued() {
             let Some(topic) = cx.world.topics.with_id(of.topic) else {
                 // Its topic was deleted meanwhile.
-                if self.opening.remove(&of).is_some_and(|opening| opening.of_image) {
-                    self.changing -= 1;
-                }
+                self.closed.forget(of);
                 continue;
             };
-            let Some(opening) = self.opening.get_mut(&of) else { continue };
-            if tiered::is_tiered(cx, of) {
+            if let Some(hint) = self.closed.hint(of).filter(|_| tiered::is_tiered(cx, of)) {
                 // A new replica has no files that would need recovery.
-                let hint = RecoveryHint { clean: opening.of_image, ..opening.hint };
-                self.withhold(cx, of, hint);
+                self.withhold(cx, of, RecoveryHint { clean: self.closed.is_new(of), ..hint });
                 continue;
             }
-            let (hint, truncating) = (opening.hint, opening.truncating.take());
-            let is_alone = self.in_flight.insert(of, None).is_none();
-            assert!(is_alone, "only one helper thread works on a log at a time");
+            let Some(attempt) = self.closed.begin_attempt(of) else { continue };
             // If a replica that has lost records became leader, the other replicas would truncate
             // their copies.
             let is_checked = !cx.shared.config.is_single_node();
-            let expected = if is_checked { opening.promised_offset } else { 0 };
-            let check = move |(log, report): (Log<LogMemory>, _)| match log.end_offset() {
-                end if end < expected => Err(OpenError::RecordsLost { end, expected }),
-                _ => Ok((log, report)),
-            };
             let name = Arc::clone(&topic.name);
             let (_, config) = cx.world.settings_of(&topic.name.name);
             let mut disk = BlockingDisk(cx.shared.data.clone());
             let deleted = Arc::clone(&cx.shared.deleted_dirs);
-            cx.spawn_unordered(move || {
-                let opened = match truncating.map(|boxed| *boxed) {
-                    Some((log, truncation)) => log.truncate(&mut disk, truncation),
-                    None => open_or_replace(disk, &deleted, &name, of.index, config, hint)
-                        .and_then(check),
-                };
-                Completion::LogOpened(of, Box::new(opened))
-            });
+            let open = move || match attempt {
+                Attempt::Truncate(truncating) => truncating.0.truncate(&mut disk, truncating.1),
+                Attempt::Open { hint, promised_offset: expected } => {
+                    let opened = open_or_replace(disk, &deleted, &name, of.index, config, hint)?;
+                    match opened.0.end_offset() {
+                        end if is_checked && end < expected => {
+                            Err(OpenError::RecordsLost { end, expected })
+                        }
+                        _ => Ok(opened),
+                    }
+                }
+            };
+            cx.spawn_unordered(move || Completion::LogOpened(of, Box::new(open())));
         }
     }
 
     /// An attempt to open a log has ended.
     pub fn log_opened(&mut self, cx: &mut Context<'_>, of: TopicPartition, opened: Opened) {
-        if let Some(Some(deleted)) = self.in_flight.remove(&of) {
+        if let Some(deleted) = self.closed.end_attempt(of) {
             self.remove_dir(cx, &deleted, of.index);
         }
         self.open_next(cx);
         // The replica may have been taken from this node meanwhile.
-        let Some(opening) = self.opening.get_mut(&of) else { return };
-        let hint = opening.hint;
-        if tiered::is_tiered(cx, of) {
-            return self.withhold(cx, of, RecoveryHint { clean: false, ..hint });
-        }
-        let failed_ms =
-            opened.as_ref().err().map(|error| tried_again_from(error, cx.core.steady_ms()));
-        self.place_opened(cx, of, hint, opened);
-        let Some(mut opening) = self.opening.remove(&of) else { return };
-        if std::mem::take(&mut opening.of_image) {
-            self.changing -= 1;
-        }
-        if failed_ms.is_some() && cx.world.topics.with_id(of.topic).is_some() {
-            opening.failed_ms = failed_ms;
-            self.opening.insert(of, opening);
-        }
-    }
-
-    /// Retries the logs whose opening failed at or before `before_ms`.
-    fn open_failed_again(&mut self, cx: &mut Context<'_>, before_ms: i64) {
-        let topics = &cx.world.topics;
-        // Keep the entry of a log that is still being opened, even if its topic was deleted.
-        self.opening.retain(|of, opening| {
-            opening.failed_ms.is_none() || topics.with_id(of.topic).is_some()
-        });
-        let is_due = |opening: &OpeningLog| opening.failed_ms.is_some_and(|at| at <= before_ms);
-        let due: Vec<_> = self
-            .opening
-            .iter()
-            .filter(|(_, opening)| is_due(opening))
-            .map(|(of, opening)| (*of, opening.hint))
-            .collect();
-        for (of, hint) in due {
-            self.open_log(cx, of, hint, false);
+        let Some(hint) = self.closed.hint(of) else { return };
+        match tiered::is_tiered(cx, of) {
+            true => self.withhold(cx, of, RecoveryHint { clean: false, ..hint }),
+            false => self.place_opened(cx, of, hint, opened),
         }
     }
 
@@ -276,8 +193,7 @@ impl Lifecycle {
     pub fn after_commit(&mut self, cx: &mut Context<'_>, slot: Key) {
         let now_ms = cx.core.steady_ms();
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
-        let quiet = hosted.partition.log.ops_in_flight() == 0;
-        if quiet && hosted.partition.log.is_failed() {
+        if hosted.partition.log.ops_in_flight() == 0 && hosted.partition.log.is_failed() {
             hosted.files.clear();
         }
         if let (Some(&failure), None) = (hosted.partition.log.failure(), hosted.failed_ms) {
@@ -292,7 +208,7 @@ impl Lifecycle {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let log = &hosted.partition.log;
         match hosted.partition.requested_truncation() {
-            _ if !quiet || log.is_cleaning() => {}
+            _ if !hosted.partition.is_quiet() => {}
             _ if hosted.deleted => self.remove_log(cx, slot),
             Some(truncation) if !log.is_failed() && !cx.world.stopping => {
                 self.truncate(cx, slot, truncation)
@@ -301,9 +217,7 @@ impl Lifecycle {
         }
     }
 
-    /// Takes a follower's log out of service to truncate it. Its checkpoints are lowered first.
-    /// Otherwise, after a crash, they would mark records as flushed that were written later and
-    /// never flushed.
+    /// Takes a follower's log out of service to truncate it, and saves its lowered checkpoints.
     fn truncate(&mut self, cx: &mut Context<'_>, slot: Key, truncation: Truncation) {
         let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
         let (Truncation::To(offset) | Truncation::RestartAt(offset)) = truncation;
@@ -319,32 +233,15 @@ impl Lifecycle {
             }
             false => {}
         }
-        // `promised_offset` is checked if the truncation fails and the log is reopened. The leader
-        // relies on everything that was durable here, which is more than this replica's high
-        // watermark.
-        let keeps_committed =
-            matches!(truncation, Truncation::To(_)) && offset >= end.high_watermark;
-        let promised_offset = if keeps_committed { offset.min(log.durable_offset()) } else { 0 };
-        let hint = end.lower_to(offset);
-        let truncating = Some(Box::new((log, truncation)));
-        self.opening
-            .insert(of, OpeningLog { hint, promised_offset, truncating, ..OpeningLog::default() });
+        self.closed.truncate(of, log, truncation, &mut end);
         cx.post(0, Message::RecoveryPoints(vec![(of, end)]));
         cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::Truncation(of)));
     }
 
-    /// Continues a truncation after the checkpoint write. If that write failed, the log is only
-    /// reopened, and its leader asks for the truncation again.
+    /// Continues a truncation after the checkpoint write.
     pub fn checkpoints_saved(&mut self, cx: &mut Context<'_>, of: TopicPartition, is_saved: bool) {
-        let Some(opening) = self.opening.get_mut(&of).filter(|it| it.truncating.is_some()) else {
-            return;
-        };
-        if is_saved {
-            self.to_open.push_back(of);
-            self.open_next(cx);
-        } else {
-            (opening.truncating, opening.failed_ms) = (None, Some(cx.core.steady_ms()));
-        }
+        self.closed.checkpoints_saved(cx.core.steady_ms(), of, is_saved);
+        self.open_next(cx);
     }
 
     /// Whether a failed log needs a new leader epoch before it reopens. With `durability=memory` it
@@ -370,12 +267,8 @@ impl Lifecycle {
         let before = cx.core.steady_ms() - REOPEN_AFTER_MS;
         let due = |hosted: &Hosted| {
             hosted.failed_ms.is_some_and(|at| at <= before)
-                && hosted.partition.log.ops_in_flight() == 0
-                && !hosted.partition.log.is_cleaning()
+                && hosted.partition.may_reopen()
                 && !hosted.deleted
-                // A failed flush is never retried, because the kernel may have dropped the dirty
-                // pages. Only a restart reopens such a log.
-                && !hosted.partition.log.failure().is_some_and(|failure| failure.is_flush())
         };
         let slots: Vec<Key> = cx.logs.keys().collect();
         for slot in slots {
@@ -383,20 +276,10 @@ impl Lifecycle {
                 continue;
             }
             let Some(hosted) = take_out(cx, slot, ErrorCode::KafkaStorageError) else { continue };
-            let log = &hosted.partition.log;
-            let hint = RecoveryHint {
-                clean: false,
-                cleaner_offset: log.cleaner_offset(),
-                recovery_point: log.recovery_point(),
-                log_start: log.log_start_offset(),
-                high_watermark: hosted.partition.high_watermark(),
-            };
-            let opening = self.opening.entry(hosted.of).or_default();
-            opening.promised_offset = log.durable_offset();
-            opening.leader = hosted.partition.into_leader();
-            self.open_log(cx, hosted.of, hint, false);
+            self.closed.reopen(hosted.of, hosted.partition);
         }
-        self.open_failed_again(cx, before);
+        self.closed.retry(cx.core.steady_ms(), |of| cx.world.topics.with_id(of.topic).is_some());
+        self.open_next(cx);
     }
 
     /// Handles a topic's deletion. Each of its logs is removed once it has no operation in flight.
@@ -418,8 +301,7 @@ impl Lifecycle {
         else {
             return;
         };
-        self.opening.remove(&of);
-        self.to_open.retain(|other| *other != of);
+        self.closed.forget_replica(of);
         self.drop_log(cx, &topic, of.index, place, ErrorCode::NotLeaderOrFollower);
         cx.world.set_place(of, Place::NoReplica);
     }
@@ -434,20 +316,20 @@ impl Lifecycle {
         place: Place,
         code: ErrorCode,
     ) {
+        let of = TopicPartition { topic: topic.id, index };
         let slot = match place {
             Place::OtherShard(_) | Place::NoReplica => return,
             Place::Leader(slot) | Place::Follower(slot) => slot,
             Place::Opening | Place::Failed => {
-                self.changing += 1;
-                return match self.in_flight.get_mut(&TopicPartition { topic: topic.id, index }) {
-                    Some(deleted) => *deleted = Some(Arc::clone(topic)),
-                    None => self.remove_dir(cx, topic, index),
-                };
+                if self.closed.begin_removal(of, topic) {
+                    self.remove_dir(cx, topic, index);
+                }
+                return;
             }
         };
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         hosted.deleted = true;
-        self.changing += 1;
+        self.closed.begin_removal(of, topic);
         let mut advanced = Advanced::default();
         hosted.partition.fail(code, &mut advanced);
         cx.emit(Event::Advanced(slot, advanced));
@@ -461,7 +343,7 @@ impl Lifecycle {
 
         cx.disk.handles.close_readers(slot);
         cx.counters.gone.add(&hosted.counts);
-        match self.is_withheld(hosted.of) {
+        match self.closed.is_withheld(hosted.of) {
             true => Lifecycle::close_withheld(cx, hosted),
             false => self.remove_dir(cx, &hosted.partition.topic, hosted.of.index),
         }
@@ -479,7 +361,7 @@ impl Lifecycle {
 
     /// A deleted partition's name may be used again.
     pub fn log_removed(&mut self) {
-        self.changing -= 1;
+        self.closed.end_removal();
     }
 
     /// Partitions of this shard without an open log: the directory is not clean with them, unless
@@ -492,10 +374,9 @@ impl Lifecycle {
                 places.filter(|(place, _)| matches!(place, Place::Opening | Place::Failed));
             unopened.map(|(_, index)| {
                 let of = TopicPartition { topic: topic.name.id, index };
-                let hint = self.opening.get(&of).map(|opening| opening.hint);
-                let hint = hint.unwrap_or_default();
+                let hint = self.closed.hint(of).unwrap_or_default();
                 let end = PartitionEnd::unopened(&topic.name.name, index, hint);
-                ClosedLog { end, clean: hint.clean && self.is_withheld(of), history: None }
+                ClosedLog { end, clean: hint.clean && self.closed.is_withheld(of), history: None }
             })
         });
         unopened.collect()
@@ -504,14 +385,11 @@ impl Lifecycle {
     /// Takes the checkpoint offsets of logs that could not be opened, unless they were already
     /// reported.
     pub fn take_unreported(&mut self, cx: &Context<'_>) -> Vec<(TopicPartition, PartitionEnd)> {
-        let mut ends = Vec::new();
-        let untold = self.opening.iter_mut().filter(|(_, it)| it.failed_ms.is_some() && !it.told);
-        for (of, opening) in untold {
-            let Some(topic) = cx.world.topics.with_id(of.topic) else { continue };
-            opening.told = true;
-            ends.push((*of, PartitionEnd::unopened(&topic.name.name, of.index, opening.hint)));
-        }
-        ends
+        let end = |(of, hint): (TopicPartition, _)| {
+            let topic = cx.world.topics.with_id(of.topic)?;
+            Some((of, PartitionEnd::unopened(&topic.name.name, of.index, hint)))
+        };
+        self.closed.take_unreported().into_iter().filter_map(end).collect()
     }
 }
 
@@ -557,15 +435,6 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
     }
     cx.emit(Event::Advanced(slot, advanced));
     cx.logs.touch(slot);
-}
-
-/// The failure time from which a retry is scheduled. Only disk errors may go away by themselves, so
-/// all other errors get `NEVER_MS`.
-fn tried_again_from(error: &OpenError, now_ms: i64) -> i64 {
-    match error {
-        OpenError::Disk { .. } => now_ms,
-        _ => NEVER_MS,
-    }
 }
 
 /// Opens a partition's log. If a directory with that name belongs to another topic, the directory

@@ -8,6 +8,5 @@ pub mod flushes;
 pub mod lifecycle;
 pub mod outages;
 pub mod producers;
-pub mod replication;
 pub mod retention;
 pub mod table;

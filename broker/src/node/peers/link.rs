@@ -1,5 +1,6 @@
 //! An outgoing connection to a broker or controller: it connects on demand, negotiates API
-//! versions, and has one request in flight.
+//! versions, and has one request in flight. It can also become a stream, on which its owner
+//! sends requests without responses and reads the arriving bytes itself.
 //!
 //! Invariant: a request ends either in [`Link::received`] or in [`Link::closed`]. Timeouts and
 //! malformed responses close the connection, so its owner handles every failure in one place.
@@ -54,6 +55,11 @@ enum State {
     Waiting {
         api: &'static Api,
         version: i16,
+        timeout: Duration,
+        deadline: Instant,
+    },
+    /// The connection is a stream. It fails if nothing arrives by `deadline`.
+    Streaming {
         timeout: Duration,
         deadline: Instant,
     },
@@ -130,7 +136,7 @@ impl Link {
     /// When [`Link::poll`] may do something that it cannot do now. It may lie in the past.
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
-            State::Waiting { deadline, .. } => Some(deadline),
+            State::Waiting { deadline, .. } | State::Streaming { deadline, .. } => Some(deadline),
             _ => self.paused_until,
         }
     }
@@ -147,9 +153,12 @@ impl Link {
             State::Waiting { api, deadline, .. } if deadline <= core.now() => {
                 self.abort(core, Some(format!("no response to {}", api.name)));
             }
+            State::Streaming { deadline, timeout } if deadline <= core.now() => {
+                self.abort(core, Some(format!("it has sent nothing for {timeout:?}")));
+            }
             _ if !has_work || self.paused_until.is_some_and(|until| core.now() < until) => {}
             State::Down => self.connect(core, resolver),
-            State::Idle => return true,
+            State::Idle | State::Streaming { .. } => return true,
             State::Waiting { .. } | State::Closing(_) => {}
         }
         false
@@ -188,17 +197,46 @@ impl Link {
         timeout: Duration,
         make: impl FnOnce(i16) -> R,
     ) {
-        let (Some(conn), Some(version)) = (self.conn, self.version(api)) else {
+        let Some(version) = self.version(api).filter(|_| self.conn.is_some()) else {
             return self.abort(core, Some(format!("it does not serve {}", api.name)));
         };
+        self.post(core, api, |out| make(version).write(version, out));
+        self.state = State::Waiting { api, version, timeout, deadline: core.now() + timeout };
+    }
+
+    /// Sends a request without waiting for a response, after [`Link::poll`] has allowed it. Nothing
+    /// is sent unless the peer serves `api`.
+    pub fn post<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        api: &Api,
+        body: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let (Some(conn), Some(version)) = (self.conn, self.version(api)) else { return };
         self.correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
-        let (client_id, body) =
-            (Some(&*self.client_id), |out: &mut _| make(version).write(version, out));
+        let client_id = Some(&*self.client_id);
         core.send(
             conn,
             &client::encode_request(api, version, self.correlation_id, client_id, body),
         );
-        self.state = State::Waiting { api, version, timeout, deadline: core.now() + timeout };
+    }
+
+    /// Turns an idle connection into a stream, which fails if the peer is silent for `timeout`. The
+    /// owner then calls [`Link::heard`] in place of [`Link::received`].
+    pub fn begin_streaming(&mut self, now: Instant, timeout: Duration) {
+        self.state = State::Streaming { timeout, deadline: now + timeout };
+    }
+
+    /// Notes that bytes have arrived, and whether they have completed a valid message.
+    pub fn heard(&mut self, now: Instant, is_valid: bool) {
+        if let State::Waiting { timeout, deadline, .. } | State::Streaming { timeout, deadline } =
+            &mut self.state
+        {
+            *deadline = now + *timeout;
+        }
+        if is_valid {
+            self.failures = 0;
+        }
     }
 
     /// Takes bytes of its connection. Returns the response once it is whole.

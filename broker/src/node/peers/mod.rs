@@ -1,10 +1,9 @@
-//! A shard's requests to other brokers. [`fetcher`] replicates their partitions, and
+//! A shard's requests to other brokers. A [`Follower`] replicates their partitions, and
 //! [`transactions`] sends markers and verifications. Requests from other brokers arrive like any
 //! client's requests.
 //!
 //! A shard has at most three connections to each broker, however many partitions they share.
 
-mod fetcher;
 pub mod link;
 pub mod resolver;
 mod transactions;
@@ -16,28 +15,29 @@ use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::Landing;
 use ringlog_shard::{CloseReason, ConnId};
 
-use self::fetcher::Fetcher;
 use self::link::Link;
 use self::transactions::Sender;
 use crate::node::context::Context;
 use crate::node::event::{RemoteMarker, Verification};
+use crate::node::replication::follower::Follower;
 
 /// The connections to one broker. Markers wait for replication, so verifications have their own.
 struct Peer {
-    fetcher: Fetcher,
+    follower: Follower,
     markers: Sender<RemoteMarker>,
     verifications: Sender<Verification>,
 }
 
 impl Peer {
     fn links(&self) -> [&Link; 3] {
-        [&self.fetcher.link, &self.markers.link, &self.verifications.link]
+        [&self.follower.link, &self.markers.link, &self.verifications.link]
     }
 
     /// Updates the broker's address. A fenced broker has no address, so pending calls fail at once
     /// and their callers look up the new leader.
     fn locate(&mut self, cx: &mut Context<'_>, id: i32) {
-        for link in [&mut self.fetcher.link, &mut self.markers.link, &mut self.verifications.link] {
+        for link in [&mut self.follower.link, &mut self.markers.link, &mut self.verifications.link]
+        {
             link.set_address(cx.core, cx.world.address_of(id));
         }
     }
@@ -54,7 +54,7 @@ impl Peers {
         self.by_id.entry(id).or_insert_with(|| {
             let link = |purpose| Link::new(purpose, cx.shared.config.node_id);
             let mut peer = Peer {
-                fetcher: Fetcher::new(link("fetcher"), id),
+                follower: Follower::new(link("fetcher"), id),
                 markers: Sender::new(link("markers")),
                 verifications: Sender::new(link("verifications")),
             };
@@ -68,10 +68,18 @@ impl Peers {
         self.by_id.iter_mut().for_each(|(id, peer)| peer.locate(cx, *id));
     }
 
-    /// Begins to fetch a partition from `leader`. The fetcher of its last leader drops it by
+    /// Begins to copy a partition from `leader`. The follower of its last leader drops it by
     /// itself.
     pub fn follow(&mut self, cx: &mut Context<'_>, of: TopicPartition, leader: i32) {
-        self.peer(cx, leader).fetcher.add(of);
+        self.peer(cx, leader).follower.add(of);
+    }
+
+    /// The durable offset or the log start offset of a replica that follows `leader` may have
+    /// moved.
+    pub fn log_changed(&mut self, of: TopicPartition, leader: i32) {
+        if let Some(peer) = self.by_id.get_mut(&leader) {
+            peer.follower.log_changed(of);
+        }
     }
 
     /// Has `leader` write a transaction marker.
@@ -88,7 +96,7 @@ impl Peers {
     pub fn poll(&mut self, cx: &mut Context<'_>) {
         let cluster = &cx.shared.cluster;
         for peer in self.by_id.values_mut() {
-            peer.fetcher.poll(cx, cluster);
+            peer.follower.poll(cx);
             peer.markers.poll(cx, &cluster.resolver);
             peer.verifications.poll(cx, &cluster.resolver);
         }
@@ -98,7 +106,7 @@ impl Peers {
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let deadlines = self.by_id.values().flat_map(|peer| {
             let links = peer.links().map(Link::deadline).into_iter();
-            links.chain(peer.fetcher.deadlines()).chain([peer.verifications.deadline(now)])
+            links.chain(peer.follower.deadlines()).chain([peer.verifications.deadline(now)])
         });
         deadlines.flatten().filter(|at| *at > now).min()
     }
@@ -112,7 +120,7 @@ impl Peers {
     pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
         for peer in self.by_id.values_mut() {
             match peer.links().map(|link| link.owns(conn)) {
-                [true, _, _] => peer.fetcher.received(cx, bytes),
+                [true, _, _] => peer.follower.received(cx, conn, bytes),
                 [_, true, _] => peer.markers.received(cx, bytes),
                 [_, _, true] => peer.verifications.received(cx, bytes),
                 _ => {}
@@ -122,8 +130,8 @@ impl Peers {
 
     /// Handles records that a connection to another broker has received directly into a chunk.
     pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: Landing) {
-        if let Some(peer) = self.by_id.values_mut().find(|peer| peer.fetcher.link.owns(conn)) {
-            peer.fetcher.landed(cx, conn, landing);
+        if let Some(peer) = self.by_id.values_mut().find(|peer| peer.follower.link.owns(conn)) {
+            peer.follower.landed(cx, conn, landing);
         }
     }
 
@@ -131,7 +139,7 @@ impl Peers {
     pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
         for peer in self.by_id.values_mut() {
             match peer.links().map(|link| link.owns(conn)) {
-                [true, _, _] => peer.fetcher.closed(cx, why),
+                [true, _, _] => peer.follower.closed(cx, why),
                 [_, true, _] => peer.markers.closed(cx, why),
                 [_, _, true] => peer.verifications.closed(cx, why),
                 _ => {}

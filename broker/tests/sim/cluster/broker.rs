@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringlog_broker::config::{self, Config, DurabilityFlag, Flags, Io};
+use ringlog_broker::config::{self, Config, DurabilityFlag, Flags, Io, Replication};
 use ringlog_broker::serve::{self, Clocks, Server};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, Machine, Signal};
@@ -50,6 +50,7 @@ impl Broker {
             ("replica.fetch.wait.max.ms", random.pick(&[500, 1000, 1000])),
             ("replica.socket.timeout.ms", random.pick(&[2000, 5000])),
             ("replica.fetch.max.bytes", random.pick(&[500, 1 << 20])),
+            ("replica.fetch.response.max.bytes", random.pick(&[2000, 10 << 20])),
             ("offsets.commit.timeout.ms", random.pick(&[500, 5000])),
             ("offsets.topic.num.partitions", random.pick(&[1, 1, 2])),
             ("transaction.state.log.num.partitions", random.pick(&[1, 1, 2])),
@@ -64,6 +65,8 @@ impl Broker {
         let flags = Flags {
             cluster_id: needs_cluster_id.then(|| CLUSTER_ID.into()),
             durability: Some(durability),
+            // Most clusters then use both transports.
+            replication: random.percent(25).then_some(Replication::Fetch),
             io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Direct, Io::Buffered])),
             set: settings.iter().map(|(name, value)| format!("{name}={value}")).collect(),
             ..broker.flags.take()

@@ -13,7 +13,7 @@ use crate::cluster::controller::server;
 
 /// The log lines of all brokers of a story.
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<String>>>);
+pub struct Log(Arc<Mutex<Vec<String>>>);
 
 impl io::Write for Log {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
@@ -28,13 +28,13 @@ impl io::Write for Log {
 
 impl Log {
     /// Removes and returns the lines so far.
-    fn take(&self) -> Vec<String> {
+    pub fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock().unwrap())
     }
 }
 
 /// Like [`tell`], but the story can read what the brokers log.
-fn tell_with_log(setup: Setup, story: impl AsyncFnOnce(Story, Log) + 'static) {
+pub fn tell_with_log(setup: Setup, story: impl AsyncFnOnce(Story, Log) + 'static) {
     let (log, filter) = (Log::default(), "ringlog_broker=info");
     let writer = log.clone();
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
@@ -46,7 +46,7 @@ fn tell_with_log(setup: Setup, story: impl AsyncFnOnce(Story, Log) + 'static) {
 }
 
 #[track_caller]
-fn assert_logged(lines: &[String], words: &[&str]) {
+pub fn assert_logged(lines: &[String], words: &[&str]) {
     let is_match = |line: &String| words.iter().all(|word| line.contains(word));
     assert!(lines.iter().any(is_match), "no line has {words:?}:\n{}", lines.concat());
 }
@@ -58,7 +58,7 @@ pub async fn survey(story: &Story, id: i32) -> Survey {
 }
 
 /// Asserts that a broker is ready, and that `/health` has one reason with each of these texts.
-async fn assert_problems(story: &Story, id: i32, texts: &[&str]) {
+pub async fn assert_problems(story: &Story, id: i32, texts: &[&str]) {
     let survey = survey(story, id).await;
     let (health, ready) = (health::health(&survey), health::ready(&survey));
     assert!(ready.is_good, "{ready:?}");

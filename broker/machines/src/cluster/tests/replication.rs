@@ -5,9 +5,9 @@ use ringlog_wire::records::{ConfigRecord, PartitionRecord, TopicRecord};
 
 use super::*;
 use crate::cluster::directories::{DIRECTORY_LOST, Directories};
-use crate::cluster::follower_session::FollowerSession;
 use crate::cluster::throttle::{self, Side, Throttle};
 use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use crate::partition::session::FollowerSession;
 use crate::partition::{FetchPosition, TopicPartition};
 
 const FIRST: TopicPartition = TopicPartition { topic: Uuid([7; 16]), index: 0 };

@@ -1,15 +1,14 @@
-//! The replication side of Fetch. A follower's fetch acknowledges records and may be throttled. A
+//! The replication side of Fetch. A follower's fetch acknowledges records. A
 //! consumer's fetch may be redirected to a nearer replica.
 
-use ringlog_machines::cluster::throttle::{self, Side, Throttle};
 use ringlog_machines::metadata::Image;
-use ringlog_machines::partition::{FetchPosition, FollowerFetch, Partition, Replica};
+use ringlog_machines::partition::{FetchPosition, FollowerFetch, Replica};
 use ringlog_machines::slab::Key;
 use ringlog_wire::ErrorCode;
 
 use crate::api::fetch::{Fetched, PartitionFetch, Requester};
 use crate::node::context::Context;
-use crate::node::memory::LogMemory;
+use crate::node::replication::upkeep;
 
 /// Checks a fetch against the replica in `slot`, and returns its answer without records.
 pub(super) fn admit(
@@ -38,20 +37,9 @@ pub(super) fn admit(
             let broker = image.brokers.get(&replica_id);
             let fetch = FollowerFetch { replica_id, broker_epoch, broker, position };
             result.diverging = partition.follower_fetched(cx.core.steady_ms(), &fetch)?;
-            result.is_catching_up = offset < result.durable || !is_in_sync(partition, replica_id);
-            // This leader wrote all records of this epoch, so no follower can have more of them.
-            if result.diverging.is_some()
-                && last_epoch == partition.leader_epoch
-                && cx.lines.allow()
-            {
-                let (dir, end) = (partition.log.dir().display(), partition.log.end_offset());
-                tracing::error!(
-                    %dir,
-                    replica_id,
-                    offset,
-                    end,
-                    "a follower's log diverges from the leader's within the current leader epoch"
-                );
+            result.is_catching_up = offset < result.durable || !partition.is_in_sync(replica_id);
+            if result.diverging.is_some() {
+                upkeep::check_divergence(cx, slot, replica_id, last_epoch);
             }
             cx.logs.touch(slot);
         }
@@ -69,10 +57,6 @@ pub(super) fn admit(
         }
     }
     Ok(result)
-}
-
-fn is_in_sync(partition: &Partition<LogMemory>, id: i32) -> bool {
-    partition.followers().iter().any(|follower| follower.id == id && follower.is_in_sync)
 }
 
 /// Whether this follower serves consumers: one that is not in sync would keep them waiting.
@@ -98,19 +82,4 @@ fn nearest<'a>(
     let able =
         near.filter(|it| it.is_in_sync && (it.log_start..=it.durable_offset).contains(&offset));
     able.max_by_key(|it| it.durable_offset).map(|it| it.id)
-}
-
-/// The throttle for what is sent to `requester`, with its bytes per second, if one applies.
-pub(super) fn throttle<'a>(
-    cx: &'a Context<'_>,
-    partition: &Partition<LogMemory>,
-    requester: Requester,
-) -> Option<(&'a Throttle, i64)> {
-    let Requester::Follower(id, _) = requester else { return None };
-    if is_in_sync(partition, id) {
-        return None;
-    }
-    let (node_id, topic) = (cx.shared.config.node_id, &partition.topic.name);
-    let rate = throttle::rate(&cx.world.image, Side::Leader, node_id, topic, partition.index)?;
-    Some((&cx.shared.cluster.leader_throttle, rate))
 }

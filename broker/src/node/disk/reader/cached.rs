@@ -62,7 +62,11 @@ impl DiskReader {
 
     /// Reads the run at offset `next` into the cache, unless that would delay other disk work.
     fn read_ahead(&mut self, cx: &mut Context<'_>, read: &ColdRead, next: i64) {
-        let ReadFor::Fetch { upto, bytes_max, .. } = read.purpose else { return };
+        let (ReadFor::Fetch { upto, bytes_max, .. } | ReadFor::Push { upto, bytes_max, .. }) =
+            read.purpose
+        else {
+            return;
+        };
         let is_idle = cx.disk.scheduler.is_free(cx.core.now(), Class::Read);
         if !is_idle || !may_read_ahead(cx) || cx.world.stopping {
             return;

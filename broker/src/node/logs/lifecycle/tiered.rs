@@ -12,7 +12,7 @@ use ringlog_machines::topics::Place;
 use ringlog_storage::RecoveryHint;
 use ringlog_wire::ErrorCode;
 
-use super::{Lifecycle, NEVER_MS, OpeningLog};
+use super::Lifecycle;
 use crate::node::context::Context;
 use crate::node::disk::blocking::BlockingDisk;
 use crate::node::logs::table::Hosted;
@@ -33,22 +33,9 @@ impl Lifecycle {
         of: TopicPartition,
         hint: RecoveryHint,
     ) {
-        let opening = OpeningLog {
-            hint,
-            promised_offset: hint.high_watermark.max(hint.recovery_point),
-            failed_ms: Some(NEVER_MS),
-            is_withheld: true,
-            ..OpeningLog::default()
-        };
-        if self.opening.insert(of, opening).is_some_and(|before| before.of_image) {
-            self.changing -= 1;
-        }
+        self.closed.withhold(of, hint);
         self.outages.went_offline(cx, of, Cause::Tiered, &"Ringlog cannot read remote segments");
         cx.world.set_place(of, Place::Failed);
-    }
-
-    pub(super) fn is_withheld(&self, of: TopicPartition) -> bool {
-        self.opening.get(&of).is_some_and(|opening| opening.is_withheld)
     }
 
     /// Closes the logs of topics for which `delta` switches tiered storage on, and opens those of
@@ -74,19 +61,14 @@ impl Lifecycle {
                         );
                         self.withhold(cx, of, hint);
                     }
-                    Place::Failed if is_given_up => self.release(cx, of),
+                    Place::Failed if is_given_up && self.closed.release(of) => {
+                        cx.world.set_place(of, Place::Opening);
+                        self.open_next(cx);
+                    }
                     _ => {}
                 }
             }
         }
-    }
-
-    fn release(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
-        let Some(opening) = self.opening.get_mut(&of).filter(|it| it.is_withheld) else { return };
-        opening.is_withheld = false;
-        let hint = opening.hint;
-        cx.world.set_place(of, Place::Opening);
-        self.open_log(cx, of, hint, false);
     }
 
     /// Closes the log of a withheld replica as a clean stop does. Nothing of it is in flight.
@@ -96,12 +78,8 @@ impl Lifecycle {
         cx.spawn(move || Completion::LogClosed(of, log.close(&mut disk)));
     }
 
-    /// The log of a withheld replica is closed. If that was not clean, it is recovered when it is
-    /// opened again.
+    /// The log of a withheld replica is closed.
     pub fn log_closed(&mut self, of: TopicPartition, is_clean: bool) {
-        self.changing -= 1;
-        if let Some(opening) = self.opening.get_mut(&of) {
-            opening.hint.clean = is_clean;
-        }
+        self.closed.end_closing(of, is_clean);
     }
 }

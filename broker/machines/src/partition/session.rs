@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use ringlog_wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
 
-use super::by_topic;
+use crate::cluster::by_topic;
 use crate::fetch_session::next_epoch;
 use crate::partition::{FetchPosition, TopicPartition};
 

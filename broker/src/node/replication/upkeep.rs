@@ -31,6 +31,23 @@ pub fn propose_isr(cx: &mut Context<'_>, slot: Key) {
     }
 }
 
+/// Logs an error if a follower whose last record has `last_epoch` has diverged within the present
+/// leader epoch. That must never happen, because this leader has appended all records of its epoch.
+pub fn check_divergence(cx: &mut Context<'_>, slot: Key, replica_id: i32, last_epoch: i32) {
+    if let Some(partition) = cx.logs.get(slot).map(|hosted| &hosted.partition)
+        && last_epoch == partition.leader_epoch
+        && cx.lines.allow()
+    {
+        let (dir, end) = (partition.log.dir().display(), partition.log.end_offset());
+        tracing::error!(
+            %dir,
+            replica_id,
+            end,
+            "a follower's log diverges from the leader's within the current leader epoch"
+        );
+    }
+}
+
 /// The controller has refused a proposal.
 pub fn isr_change_refused(cx: &mut Context<'_>, of: TopicPartition, change: &IsrChange) {
     cx.counters.replication.isr_refusals += 1;
