@@ -14,6 +14,8 @@ mod harness;
 mod history;
 mod image;
 mod migrate;
+mod relay;
+mod repair;
 mod replace;
 mod replicas;
 mod sandbox;
@@ -56,8 +58,10 @@ pub enum Experiment {
     Saturation(saturation::Arguments),
     /// Kills, pauses, network faults and slow disks under load (needs root, iproute2 and nftables)
     Chaos(chaos::Arguments),
-    /// Messages a second and CPU per GB of three Ringlogs and three Apache brokers
+    /// Rate, latency and CPU of three Ringlogs, against three Apache brokers or against Fetch
     Bench(bench::Arguments),
+    /// Flip a bit in each of three replicas; a consumer must read everything
+    Repair(Topology),
     /// How long writes stall with thousands of partitions, and when a follower's disk fails
     Stalls(stalls::Arguments),
     /// Raise metadata.version and transaction.version under load
@@ -79,7 +83,8 @@ pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
         Experiment::Image => ("image", image::run(place, &mut promises)),
         Experiment::Saturation(it) => ("saturation", saturation::run(place, it, &mut promises)),
         Experiment::Chaos(it) => ("chaos", chaos::run(place, it, &mut promises)),
-        Experiment::Bench(it) => ("bench", bench::run(place, it, &mut promises)),
+        Experiment::Bench(it) => (it.name(), bench::run(place, it, &mut promises)),
+        Experiment::Repair(it) => ("repair", repair::run(place, it, &mut promises)),
         Experiment::Stalls(it) => ("stalls", stalls::run(place, it, &mut promises)),
         Experiment::Versions => ("versions", versions::run(place, &mut promises)),
         Experiment::BadInput => ("bad-input", bad_input::run(place, &mut promises)),

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use ringlog_wire::Uuid;
 use serde_json::{Value, json};
 
+use super::relay;
 use super::sandbox::{self, Sandbox};
 use super::tools::{self, Tools};
 use crate::Failure;
@@ -27,6 +28,10 @@ pub const FIRST_CONTROLLER: u8 = 101;
 const PORT: u16 = 9092;
 /// The port of a controller that shares its process with a broker.
 const COMBINED_PORT: u16 = 9093;
+/// With [`Options::peer_delay`], the port of a broker's listener for other brokers, and of the
+/// relay through which they reach it.
+const PEERS_PORT: u16 = 9094;
+const RELAY_PORT: u16 = 9095;
 const HTTP_PORT: u16 = 9644;
 /// How long any awaited condition may take, on a machine that is busy with other runs.
 const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -121,6 +126,10 @@ pub struct Options {
     pub is_sandboxed: bool,
     /// Brokers are set up for speed and not for a small footprint.
     pub is_benchmark: bool,
+    /// The Ringlog brokers that replicate with Fetch requests, and not over peer links.
+    pub fetching: Vec<u8>,
+    /// How long bytes take from one Ringlog broker to another. Clients are not delayed.
+    pub peer_delay: Option<Duration>,
 }
 
 /// A partition as a broker's Metadata response shows it.
@@ -200,6 +209,9 @@ impl<'a> Cluster<'a> {
             if is_formatted {
                 cluster.apache_command(id)?;
             }
+            if let (Some(delay), ip) = (cluster.options.peer_delay, cluster.address(id).ip()) {
+                relay::start((ip, RELAY_PORT).into(), (ip, PEERS_PORT).into(), delay)?;
+            }
             cluster.spawn_broker(id, *kind)?;
         }
         for id in cluster.ids() {
@@ -250,11 +262,14 @@ impl<'a> Cluster<'a> {
         }
         flags += &match id < FIRST_CONTROLLER {
             true => format!(
-                " --listen {address} --shards {shards} --memory {memory} --cpus none \
-                 --spin-micros 0"
+                " {} --shards {shards} --memory {memory} --cpus none --spin-micros 0",
+                self.listener_flags(id)
             ),
             false => " --roles controller".into(),
         };
+        if self.options.fetching.contains(&id) {
+            flags += " --replication fetch";
+        }
         if self.options.release.is_some() || self.quorum != Quorum::Apache {
             flags += &format!(" --cluster-id {CLUSTER_ID}");
         }
@@ -263,6 +278,20 @@ impl<'a> Cluster<'a> {
         command.extend(["--data-dir".into(), self.data(id).display().to_string()]);
         command.extend(self.settings(id).into_iter().flat_map(|it| ["--set".into(), it]));
         command
+    }
+
+    fn listener_flags(&self, id: u8) -> String {
+        let address = self.address(id);
+        let listeners = |port| format!("PLAINTEXT://{address},PEERS://{}:{port}", address.ip());
+        match self.options.peer_delay {
+            None => format!("--listen {address}"),
+            Some(_) => format!(
+                "--listen {} --set advertised.listeners={} --set inter.broker.listener.name=PEERS \
+                 --set listener.security.protocol.map=PLAINTEXT:PLAINTEXT,PEERS:PLAINTEXT",
+                listeners(PEERS_PORT),
+                listeners(RELAY_PORT)
+            ),
+        }
     }
 
     fn settings(&self, id: u8) -> Vec<String> {
