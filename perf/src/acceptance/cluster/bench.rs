@@ -91,7 +91,8 @@ struct Run {
     latency: Latency,
 }
 
-/// The median of each figure of the first three brokers, divided by that of the others.
+/// Each figure of the first three brokers divided by that of the others, as the median of the
+/// pairs.
 struct Ratios {
     rate: f64,
     cpu: f64,
@@ -103,18 +104,10 @@ struct Ratios {
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
     let mut cluster = start(place, arguments, None)?;
     let kind = process::run("stat", ["-f".as_ref(), "-c%T".as_ref(), cluster.folder()])?;
-    promises.part = "fixed rate";
-    promises.note("file system", kind.trim().into());
-    let fixed = Arguments { rate: Some(FIXED_RATE), ..*arguments };
-    let fixed = compare(&mut cluster, &fixed, promises)?;
-    match arguments.against {
-        Against::Kafka => promises.at_most("p99, against Apache Kafka", fixed.p99, 0.25, "×"),
-        Against::Fetch => {
-            promises.at_most("p50, against Fetch", fixed.p50, 0.7, "×");
-            promises.at_most("p99, against Fetch", fixed.p99, 0.7, "×");
-        }
-    }
+    // The full load comes first, so that the brokers have claimed their memory before the latency
+    // at a fixed rate is measured.
     promises.part = "full load";
+    promises.note("file system", kind.trim().into());
     let full = compare(&mut cluster, arguments, promises)?;
     match (arguments.against, kind.trim()) {
         (Against::Kafka, "tmpfs") => {
@@ -122,14 +115,22 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
             promises.at_most("CPU per GB, against Apache Kafka", full.cpu, 0.2, "×");
         }
         (Against::Kafka, _) => promises.at_most("p99, against Apache Kafka", full.p99, 1.0, "×"),
-        (Against::Fetch, _) => {
-            drop(cluster);
-            promises.part = "one distant partition";
-            let single = Arguments { partitions: 1, ..*arguments };
-            let distant = compare(&mut start(place, &single, Some(DELAY))?, &single, promises)?;
-            promises.at_least("messages a second, against Fetch", distant.rate, 2.0, "×");
-        }
+        (Against::Fetch, _) => {}
     }
+    promises.part = "fixed rate";
+    let fixed = Arguments { rate: Some(FIXED_RATE), ..*arguments };
+    let fixed = compare(&mut cluster, &fixed, promises)?;
+    if arguments.against == Against::Kafka {
+        promises.at_most("p99, against Apache Kafka", fixed.p99, 0.25, "×");
+        return Ok(());
+    }
+    promises.at_most("p50, against Fetch", fixed.p50, 0.7, "×");
+    promises.at_most("p99, against Fetch", fixed.p99, 0.7, "×");
+    drop(cluster);
+    promises.part = "one distant partition";
+    let single = Arguments { partitions: 1, ..*arguments };
+    let distant = compare(&mut start(place, &single, Some(DELAY))?, &single, promises)?;
+    promises.at_least("messages a second, against Fetch", distant.rate, 2.0, "×");
     Ok(())
 }
 
@@ -186,7 +187,11 @@ fn compare(
             runs.each_ref().map(|it| Spread::of(it.iter().map(figure)).expect("there is a pair"));
         promises.note(&format!("{what}, Ringlog"), ours.text());
         promises.note(&format!("{what}, {other}"), theirs.text());
-        ours.median / theirs.median
+        let pairs =
+            runs[0].iter().zip(&runs[1]).map(|(ours, theirs)| figure(ours) / figure(theirs));
+        let ratios = Spread::of(pairs).expect("there is a pair");
+        promises.note(&format!("{what}, ratio within a pair"), ratios.text());
+        ratios.median
     };
     let ratios = Ratios {
         rate: ratio("million messages a second", |it| it.messages_per_second / 1e6),
