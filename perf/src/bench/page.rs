@@ -21,7 +21,8 @@ const STYLE: &str = "\
 body{font:15px/1.5 system-ui,sans-serif;color:var(--ink);background:var(--ground);\
 max-width:1340px;margin:20px auto;padding:0 16px}h1{font-size:20px}h2{font-size:17px}\
 section{display:grid;grid-template-columns:repeat(auto-fit,minmax(min(540px,100%),1fr));\
-gap:24px;margin-bottom:32px}section>svg{width:100%;height:auto}section>div{overflow-x:auto}\
+gap:24px;margin-bottom:32px}section>svg{width:100%;height:auto}\
+section>div{overflow-x:auto;grid-column:1/-1}\
 table{border-collapse:collapse;width:100%;font-size:13px;font-variant-numeric:tabular-nums}\
 th,td{padding:6px;border-bottom:1px solid var(--line);text-align:right;white-space:nowrap}\
 th:first-child,td:first-child{text-align:left;white-space:normal}\
