@@ -40,8 +40,9 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let seeds = seeds(harness.place.root())?;
     let folder = harness.folder()?;
     let settings = ["auto.create.topics.enable=false"];
-    let setup =
-        harness.setup(&folder, &["--memory", "64M", "--durability", "memory"], &settings)?;
+    // With a small node id, a mutation would soon be a valid request to unregister this broker.
+    let arguments = ["--memory", "64M", "--durability", "memory", "--node-id", "710876695"];
+    let setup = harness.setup(&folder, &arguments, &settings)?;
     let mut server = harness.brokers.start(&setup)?;
     let outcomes = Outcomes::default();
     // Warm up before measuring memory: produce enough to fill the broker's record cache, and send
