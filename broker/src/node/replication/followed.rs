@@ -25,9 +25,6 @@ use crate::planted::Bug;
 /// failures are normal while metadata propagates.
 const FAILURES_LOGGED: u32 = 10;
 
-/// The records that are on their way from one leader may use 1/16 of a shard's memory.
-const MEMORY_SHARE: u64 = 16;
-
 /// Records are received directly into a chunk if at least this many of their bytes have not arrived
 /// yet. Fewer bytes are cheaper to copy than to receive separately.
 const LANDING_BYTES_MIN: usize = 32 << 10;
@@ -59,7 +56,7 @@ pub struct Followed {
 /// The most bytes of records that may be on their way from one leader.
 pub fn window_bytes(cx: &Context<'_>) -> i32 {
     let wanted = cx.shared.cluster.settings.fetch_bytes_max;
-    wanted.min(cx.shared.config.memory_per_shard / MEMORY_SHARE) as i32
+    wanted.min(super::window_bytes_max(cx)) as i32
 }
 
 /// The most bytes to receive for one partition at a time. With Kafka's default limit, the records

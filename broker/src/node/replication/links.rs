@@ -17,9 +17,6 @@ use crate::node::context::Context;
 use crate::node::message::{LinkMessage, Message};
 use crate::node::outbox::ToClient;
 
-/// A window may pin at most 1/16 of a shard's memory, whatever the follower asks for.
-const MEMORY_SHARE: u64 = 16;
-
 /// The most reports of one link that may wait for other shards. A follower that keeps to the
 /// protocol reports only what it was sent, so it stays far below this.
 const REPORTS_WAITING_MAX: usize = 10_000;
@@ -44,7 +41,7 @@ pub struct Links(BTreeMap<u64, OpenLink>);
 
 /// The most bytes that the two windows of a link can put into the connection's output queue.
 pub fn windows_bytes_max(cx: &Context<'_>) -> usize {
-    2 * (cx.shared.config.memory_per_shard / MEMORY_SHARE) as usize
+    2 * super::window_bytes_max(cx) as usize
 }
 
 impl Links {
@@ -80,8 +77,7 @@ impl Links {
             send(cx, conn, [(Push::Alive, Vec::new())]);
         }
         // The owners share the link's window. Each may always have one push in flight.
-        let window_bytes =
-            u64::from(terms.window_bytes).min(cx.shared.config.memory_per_shard / MEMORY_SHARE);
+        let window_bytes = u64::from(terms.window_bytes).min(super::window_bytes_max(cx));
         let terms = Terms {
             window_bytes: (window_bytes / link.owners.len().max(1) as u64).max(1) as u32,
             push_bytes_max: terms.push_bytes_max.min(window_bytes as u32).max(1),
