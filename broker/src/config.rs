@@ -11,7 +11,6 @@ mod file;
 mod flags;
 mod listeners;
 mod origin;
-mod properties;
 mod role;
 mod settings;
 #[cfg(test)]

@@ -6,6 +6,8 @@
 //!   assignments of classic consumer groups.
 //! * [`batch`]: the record batch (format v2), the same bytes on the wire and on disk.
 //! * [`link`]: Ringlog's own protocol, over which a leader pushes records to a follower.
+//! * [`security`] and [`sasl`]: how a listener is protected, and how a client logs in.
+//! * [`properties`]: the syntax of Kafka's configuration files.
 //! * [`codec`]: the primitives; [`message`]: the macro that declares messages; [`error`]: Kafka's
 //!   error codes; [`value`]: messages as trees, for printing.
 //!
@@ -25,7 +27,10 @@ pub mod error;
 pub mod frame;
 pub mod header;
 pub mod link;
+pub mod properties;
 pub mod records;
+pub mod sasl;
+pub mod security;
 #[cfg(test)]
 mod tests;
 mod uuid;

@@ -7,6 +7,7 @@
 //! - [`metadata`]: the image of Kafka's metadata log.
 //! - [`quorum`]: the KRaft protocol, which replicates that log among the controllers.
 //! - [`controller`]: the decisions that are written to that log.
+//! - [`access`]: who a client is, and what it may do.
 //! - [`cluster`]: a broker's side of a cluster.
 //! - [`group`], [`txn`]: the two kinds of [`coordinator`].
 //! - [`validate`], [`rules`], [`defaults`]: what a batch must satisfy, and the settings behind it.
@@ -16,6 +17,7 @@
 //! - [`space`]: which writers may use the last free bytes of a volume.
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod cluster;
 pub mod controller;
 pub mod coordinator;

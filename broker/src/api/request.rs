@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::ops::Deref;
 
+use ringlog_machines::access::Principal;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::Api;
@@ -34,6 +35,8 @@ pub struct Request<'a> {
     pub version: i16,
     /// The correlation id, which the reply repeats.
     pub correlation_id: i32,
+    /// Who sent it. For a request in an envelope, this is the client and not the broker.
+    pub principal: &'a Principal,
     /// The client's address.
     pub peer: IpAddr,
     /// The name that the client gives itself.

@@ -33,7 +33,7 @@ pub fn endpoints(config: &Config) -> Vec<Endpoint> {
         name: listener.name.clone(),
         host: listener.advertised.host.clone(),
         port: listener.advertised.port,
-        security_protocol: 0,
+        security_protocol: listener.protocol.id(),
     };
     config.listeners.iter().map(endpoint).collect()
 }

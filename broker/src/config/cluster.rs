@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ringlog_machines::defaults::BrokerDefaults;
+use ringlog_wire::security::SecurityProtocol;
 
 use super::flags::Replication;
 use super::origin::Report;
@@ -64,6 +65,8 @@ pub struct ClusterConfig {
     pub controllers: Vec<Address>,
     /// `inter.broker.listener.name`: the listener through which this broker reaches the others.
     pub listener: String,
+    /// The security protocol of the controllers' listener.
+    pub controller_protocol: SecurityProtocol,
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i64,
     /// `replica.lag.time.max.ms`.
@@ -169,6 +172,7 @@ pub(super) fn resolve(
     ClusterConfig {
         controllers,
         listener,
+        controller_protocol: super::listeners::controller_protocol(sources),
         heartbeat_interval_ms: defaults.number("broker.heartbeat.interval.ms"),
         lag_ms_max: defaults.number("replica.lag.time.max.ms"),
         fetch_wait,

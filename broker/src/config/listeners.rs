@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
+use ringlog_wire::security::SecurityProtocol;
+
 use super::cluster::Address;
 use super::origin::{Given, Level, Origin, Report};
 use super::sources::{Network, Sources, overrides};
@@ -16,7 +18,6 @@ const LISTENERS_MAX: usize = 64;
 /// The longest host name that DNS allows, in bytes.
 const HOST_BYTES_MAX: usize = 255;
 const PLAINTEXT: &str = "PLAINTEXT";
-const PROTOCOLS: [&str; 4] = [PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 const INTER_BROKER: &str = "inter.broker.listener.name";
 const CONTROLLER_NAMES: &str = "controller.listener.names";
@@ -34,6 +35,8 @@ pub struct Listener {
     /// Its name, in capitals. A client of this listener is told the addresses that the other
     /// brokers advertise under the same name.
     pub name: String,
+    /// How its connections are protected.
+    pub protocol: SecurityProtocol,
     /// The address that the broker binds.
     pub address: SocketAddr,
     /// The address that the clients of this listener are told.
@@ -88,7 +91,8 @@ pub(super) fn resolve(
             let why = format!("{} and {} have the same port", other.name, entry.name);
             report.problem(&bound.origin, why);
         }
-        listeners.push(Listener { name: entry.name.clone(), address, advertised });
+        let protocol = protocol_of(sources, &entry.name);
+        listeners.push(Listener { name: entry.name.clone(), protocol, address, advertised });
     }
     (listeners, inter_broker_name(sources, &bound, report))
 }
@@ -315,7 +319,7 @@ pub(super) fn of_controller(
     listed: Option<&Address>,
     report: &mut Report,
 ) -> Option<(String, SocketAddr, Address)> {
-    let name = controller_names(sources).into_iter().next().unwrap_or("CONTROLLER".into());
+    let name = controller_name(sources);
     let find = |setting: &str| {
         let given = sources.setting(setting)?;
         let entry =
@@ -364,8 +368,8 @@ fn check_protocols(sources: &Sources, bound: Option<&Entries>, report: &mut Repo
         in_use.extend(controllers.iter().map(|name| (name, origin, false)));
     }
     for (name, origin, needs_mapping) in in_use {
-        let why = match protocols.get(name).map(String::as_str) {
-            Some(PLAINTEXT) => continue,
+        let why = match protocols.get(name) {
+            Some(SecurityProtocol::Plaintext) => continue,
             Some(protocol) => format!(
                 "the listener {name} uses {protocol}, but Ringlog has no TLS and no SASL. It does \
                  not start without the protection that this listener asks for"
@@ -380,23 +384,37 @@ fn check_protocols(sources: &Sources, bound: Option<&Entries>, report: &mut Repo
     }
 }
 
+/// The security protocol of the listener `name`, given in capitals.
+pub(super) fn protocol_of(sources: &Sources, name: &str) -> SecurityProtocol {
+    protocol_map(sources, &mut Report::default()).get(name).copied().unwrap_or_default()
+}
+
+/// The security protocol of the controller listener. It also holds for a broker's connections to
+/// the controllers.
+pub(super) fn controller_protocol(sources: &Sources) -> SecurityProtocol {
+    protocol_of(sources, &controller_name(sources))
+}
+
+/// The name of the controller listener.
+pub(super) fn controller_name(sources: &Sources) -> String {
+    controller_names(sources).into_iter().next().unwrap_or("CONTROLLER".into())
+}
+
 /// The security protocol of each listener name. The name of a protocol stands for that protocol
 /// unless the map says otherwise.
-fn protocol_map(sources: &Sources, report: &mut Report) -> BTreeMap<String, String> {
-    let mut protocols = BTreeMap::from(PROTOCOLS.map(|name| (name.into(), name.into())));
+fn protocol_map(sources: &Sources, report: &mut Report) -> BTreeMap<String, SecurityProtocol> {
+    let mut protocols = BTreeMap::from(SecurityProtocol::ALL.map(|it| (it.name().into(), it)));
     let Some(given) = sources.setting(PROTOCOL_MAP) else { return protocols };
     for item in given.items() {
-        let upper = item.to_uppercase();
-        match upper.split_once(':').map(|(name, protocol)| (name.trim(), protocol.trim())) {
-            Some((name, protocol)) if PROTOCOLS.contains(&protocol) => {
-                protocols.insert(name.to_string(), protocol.to_string());
-            }
-            _ => {
-                let protocols = PROTOCOLS.join(", ");
-                let why = format!("expected NAME:PROTOCOL with one of {protocols}, found {item:?}");
-                report.problem(&given.origin, why);
-            }
+        let pair = item.split_once(':').and_then(|(name, protocol)| {
+            Some((name.trim().to_uppercase(), SecurityProtocol::named(protocol.trim())?))
+        });
+        if pair.is_none() {
+            let protocols = SecurityProtocol::ALL.map(SecurityProtocol::name).join(", ");
+            let why = format!("expected NAME:PROTOCOL with one of {protocols}, found {item:?}");
+            report.problem(&given.origin, why);
         }
+        protocols.extend(pair);
     }
     protocols
 }

@@ -8,9 +8,11 @@ use std::ffi::OsString;
 
 use ringlog_machines::metadata::broker_config;
 
+use ringlog_wire::properties;
+
 use super::flags::Flags;
 use super::origin::{Given, Level, Origin, Origins, Report, Setting, WrittenFor};
-use super::{environment, file, properties};
+use super::{environment, file};
 
 /// What the machine offers to a listener that names no host, as in `:9092`.
 #[derive(Clone, Debug)]
@@ -164,6 +166,12 @@ impl Sources {
     pub(super) fn setting(&self, name: &str) -> Option<Given> {
         let last = self.settings.iter().rfind(|setting| setting.name == name)?;
         (!last.given.value.is_empty()).then(|| last.given.clone())
+    }
+
+    /// The value of a setting for one listener: `listener.name.LISTENER.NAME`, or else `NAME`.
+    pub(super) fn setting_of_listener(&self, listener: &str, name: &str) -> Option<Given> {
+        let own = format!("listener.name.{}.{name}", listener.to_lowercase());
+        self.setting(&own).or_else(|| self.setting(name))
     }
 
     /// The `value` of the option `flag` with its origin.

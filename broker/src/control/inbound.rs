@@ -6,6 +6,7 @@
 use std::fmt::Display;
 use std::net::IpAddr;
 
+use ringlog_machines::access::Principal;
 use ringlog_shard::{ConnId, Core};
 use ringlog_wire::api::{Api, api_versions};
 use ringlog_wire::frame;
@@ -31,6 +32,7 @@ pub const ALL_OUTPUT_BYTES_MAX: usize = 256 << 20;
 pub const OUTPUT_BYTES_GRANTED: usize = 16 << 10;
 
 struct Connection {
+    principal: Principal,
     peer: IpAddr,
     input: Vec<u8>,
     is_busy: bool,
@@ -39,6 +41,7 @@ struct Connection {
 /// One whole request, without its size.
 pub struct Frame {
     pub conn: ConnId,
+    pub principal: Principal,
     pub peer: IpAddr,
     pub bytes: Vec<u8>,
 }
@@ -72,6 +75,7 @@ impl Frame {
             api,
             version: header.version,
             correlation_id: header.correlation_id,
+            principal: &self.principal,
             peer: self.peer,
             client_id: header.client_id,
             body,
@@ -91,7 +95,8 @@ impl Inbound {
     pub fn accept(&mut self, conn: ConnId, peer: IpAddr) -> bool {
         let has_room = self.connections.len() < CONNECTIONS_MAX;
         if has_room {
-            self.connections.insert(conn, Connection { peer, input: Vec::new(), is_busy: false });
+            let (principal, input) = (Principal::ANONYMOUS, Vec::new());
+            self.connections.insert(conn, Connection { principal, peer, input, is_busy: false });
         }
         has_room
     }
@@ -123,7 +128,12 @@ impl Inbound {
                     let rest = it.input.split_off(size);
                     let bytes = std::mem::replace(&mut it.input, rest).split_off(frame::SIZE_BYTES);
                     (it.is_busy, self.input_bytes) = (true, self.input_bytes - size);
-                    frames.push(Frame { conn, peer: it.peer, bytes });
+                    frames.push(Frame {
+                        conn,
+                        principal: it.principal.clone(),
+                        peer: it.peer,
+                        bytes,
+                    });
                 }
                 Ok(_) => {}
                 Err(error) => broken.push((conn, error)),

@@ -164,8 +164,12 @@ fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
         ControllerHandler::Envelope => {
             let envelope =
                 EnvelopeRequest::read(request.version, request.body).map_err(malformed)?;
-            let frame =
-                Frame { conn: request.conn, peer: request.peer, bytes: envelope.request_data };
+            let frame = Frame {
+                conn: request.conn,
+                principal: request.principal.clone(),
+                peer: request.peer,
+                bytes: envelope.request_data,
+            };
             Ok(unwrap(call, request.reply_to(), &frame))
         }
     }

@@ -96,7 +96,12 @@ fn node(
         directory,
         incarnation,
         controller_incarnation: random_uuid(),
-        controller_endpoint: Endpoint { name, host, port, security_protocol: 0 },
+        controller_endpoint: Endpoint {
+            name,
+            host,
+            port,
+            security_protocol: config.cluster.controller_protocol.id(),
+        },
     }
 }
 

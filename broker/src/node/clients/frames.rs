@@ -170,6 +170,7 @@ impl Clients {
         let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
         let sequence = session.begin(Started { key: api.key, at: cx.core.now() });
         cx.counters.request(api.key, header.version);
+        let principal = session.principal.clone();
         let request = Request {
             conn,
             listener: session.listener,
@@ -177,6 +178,7 @@ impl Clients {
             api,
             version: header.version,
             correlation_id: header.correlation_id,
+            principal: &principal,
             peer: session.peer.ip(),
             client_id: header.client_id,
             body,

@@ -8,8 +8,10 @@
 
 use std::collections::VecDeque;
 use std::ops::Deref;
+use std::rc::Rc;
 use std::time::Instant;
 
+use ringlog_machines::access::Principal;
 use ringlog_shard::buf::Landing;
 use ringlog_wire::frame::{FrameError, SIZE_BYTES, frame_size};
 
@@ -98,6 +100,8 @@ pub struct Session<S> {
     pub reserved: usize,
     /// The client's address, for log lines.
     pub peer: std::net::SocketAddr,
+    /// Who the client is.
+    pub principal: Rc<Principal>,
     /// The listener that accepted the connection.
     pub listener: ListenerId,
     /// The shard's clock when bytes last arrived, milliseconds.
@@ -123,6 +127,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             input_seen: (0, 0),
             reserved: 0,
             peer,
+            principal: Rc::new(Principal::ANONYMOUS),
             listener,
             active_ms: now_ms,
         }

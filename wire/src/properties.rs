@@ -11,10 +11,10 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// A key and its value, or the reason why they cannot be read. The reason never quotes the value,
 /// which may be a password.
-pub(super) type Pair = Result<(String, String), String>;
+pub type Pair = Result<(String, String), String>;
 
 /// Returns the entries of a file in their order, each with the number of its first line.
-pub(super) fn parse(bytes: &[u8]) -> Vec<(usize, Pair)> {
+pub fn parse(bytes: &[u8]) -> Vec<(usize, Pair)> {
     let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
     let text = bytes.iter().copied().map(char::from).collect::<String>().replace("\r\n", "\n");
     let mut lines = (1..).zip(text.split(['\n', '\r']).map(|it| it.trim_start_matches(BLANKS)));

@@ -1,0 +1,35 @@
+//! The identity under which a connection sends its requests.
+
+use std::borrow::Cow;
+use std::fmt;
+
+/// Kafka's `KafkaPrincipal`. ACLs name it as `KIND:NAME`, for example `User:alice`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Principal {
+    /// Always `User`, unless an Apache broker with a plugin has forwarded the request.
+    pub kind: Cow<'static, str>,
+    /// The name from the SASL login or from the client's certificate.
+    pub name: Cow<'static, str>,
+    /// Whether the client logged in with a delegation token (KIP-48). `name` is then its owner.
+    pub is_token: bool,
+}
+
+impl Principal {
+    /// The principal of a connection that has neither a login nor a certificate.
+    pub const ANONYMOUS: Principal = Principal {
+        kind: Cow::Borrowed("User"),
+        name: Cow::Borrowed("ANONYMOUS"),
+        is_token: false,
+    };
+
+    /// The user with this name.
+    pub fn user(name: impl Into<String>) -> Principal {
+        Principal { name: Cow::Owned(name.into()), ..Principal::ANONYMOUS }
+    }
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}:{}", self.kind, self.name)
+    }
+}

@@ -1,0 +1,113 @@
+//! Reads the setting `sasl.jaas.config` (KIP-85): `MODULE FLAG NAME=VALUE … ;`.
+
+use std::collections::BTreeMap;
+
+use super::Secret;
+
+const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
+const FORM: &str = "expected one login module, as in: CLASS required NAME=\"VALUE\" ... ;";
+
+/// One login module with its options.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoginModule {
+    /// The name of the Java class.
+    pub class: String,
+    /// The options, such as `username`, `password` and `user_alice`.
+    pub options: BTreeMap<String, Secret>,
+}
+
+#[derive(PartialEq)]
+enum Token {
+    Word(String),
+    Equals,
+    End,
+}
+
+impl LoginModule {
+    /// Reads the value of the setting.
+    ///
+    /// # Errors
+    /// A message for the operator. It never quotes the text, which holds passwords.
+    pub fn parse(text: &str) -> Result<LoginModule, String> {
+        use Token::{End, Equals, Word};
+        let tokens = tokens(text).ok_or("a quotation or a comment does not end")?;
+        let [Word(class), Word(flag), options @ .., End] = &tokens[..] else {
+            return Err(FORM.into());
+        };
+        if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(flag)) {
+            return Err(FORM.into());
+        }
+        let option = |tokens: &[Token]| match tokens {
+            [Word(name), Equals, Word(value)] => Some((name.clone(), value.into())),
+            _ => None,
+        };
+        let options = options.chunks(3).map(option).collect::<Option<_>>().ok_or(FORM)?;
+        Ok(LoginModule { class: class.clone(), options })
+    }
+}
+
+fn tokens(text: &str) -> Option<Vec<Token>> {
+    let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
+    while let Some(first) = rest.chars().next() {
+        let (token, after) = match first {
+            '=' => (Some(Token::Equals), &rest[1..]),
+            ';' => (Some(Token::End), &rest[1..]),
+            '"' | '\'' => quoted(&rest[1..], first).map(|(word, after)| (Some(word), after))?,
+            _ if rest.starts_with("/*") => (None, rest[2..].split_once("*/")?.1),
+            _ if rest.starts_with("//") => (None, rest.split_once('\n').unwrap_or_default().1),
+            _ => {
+                let end = rest.find(|it: char| it.is_whitespace() || "=;\"'".contains(it));
+                let (word, after) = rest.split_at(end.unwrap_or(rest.len()));
+                (Some(Token::Word(word.into())), after)
+            }
+        };
+        tokens.extend(token);
+        rest = after.trim_start();
+    }
+    Some(tokens)
+}
+
+/// Reads up to the closing `quote`, and returns the word and the text after it.
+fn quoted(text: &str, quote: char) -> Option<(Token, &str)> {
+    let (mut word, mut chars) = (String::new(), text.chars());
+    loop {
+        match chars.next()? {
+            '\\' => word.push(match chars.next()? {
+                'n' => '\n',
+                'r' => '\r',
+                't' => '\t',
+                other => other,
+            }),
+            next if next == quote => return Some((Token::Word(word), chars.as_str())),
+            next => word.push(next),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn options_may_be_quoted_in_either_way_or_not_at_all() {
+        let text = r#"a.B REQUIRED /* who */ username = 'x y' password="p\"=;" tokenauth=true;"#;
+        let module = LoginModule::parse(text).unwrap();
+        let options: Vec<_> = module.options.iter().map(|(k, v)| (&**k, v.expose())).collect();
+        assert_eq!(module.class, "a.B");
+        assert_eq!(options, [("password", "p\"=;"), ("tokenauth", "true"), ("username", "x y")]);
+    }
+
+    #[test]
+    fn a_malformed_text_is_refused_without_being_quoted() {
+        for text in [
+            "",
+            "a.B required password=\"hush\"",
+            "a.B required password=\"hush;",
+            "a.B required hush;",
+            "a.B hush;",
+            "a.B required; c.D required password=hush;",
+        ] {
+            assert!(!LoginModule::parse(text).unwrap_err().contains("hush"), "{text}");
+        }
+    }
+}
