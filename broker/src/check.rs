@@ -7,11 +7,12 @@ use std::process::ExitCode;
 
 use ringlog_shard::probe::{self, Level};
 
+use crate::clocks::Clocks;
 use crate::config::Config;
 use crate::serve::{self, Rehearsal};
 
 /// Prints every finding; fails if one of them would keep the broker from starting.
-pub fn run(config: &Config) -> ExitCode {
+pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
     // The broker raises its soft limit too, so only the hard one matters.
     probe::raise_open_files();
     let mut findings = probe::kernel();
@@ -30,7 +31,8 @@ pub fn run(config: &Config) -> ExitCode {
         println!("{mark} {finding}");
         worst = worst.max(finding.level);
     }
-    for warning in warnings {
+    let security = serve::security_warnings(config, (clocks.wall_ms)() / 1000);
+    for warning in warnings.into_iter().chain(security) {
         println!("warn  {warning}");
     }
     for refusal in refusals {

@@ -11,11 +11,13 @@ mod file;
 mod flags;
 mod listeners;
 mod origin;
+mod providers;
 mod role;
 mod settings;
 #[cfg(test)]
 mod source_tests;
 mod sources;
+pub mod tls;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -72,6 +74,8 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// The broker's listeners, at least one. A [`ListenerId`] is a position in this list.
     pub listeners: Vec<Listener>,
+    /// The certificates of the listeners that have TLS.
+    pub tls: tls::Tls,
     /// Kafka's node.id.
     pub node_id: i32,
     /// The id that the cluster must have. A new single node takes it as its own.
@@ -283,6 +287,7 @@ impl Membership {
                     voters,
                     bootstrap,
                     joins_voters,
+                    tls: None,
                 })
             });
         if is_single_node {
@@ -323,6 +328,7 @@ fn unlisted_controller(
         voters,
         bootstrap,
         joins_voters: false,
+        tls: None,
     }
 }
 
@@ -358,10 +364,13 @@ impl Config {
     /// One line for each problem: where the value was given, what is wrong, and what to do.
     pub fn from_sources(mut sources: Sources, machine: &Machine) -> Result<Config, String> {
         let mut report = std::mem::take(&mut sources.report);
+        providers::resolve(&mut sources, &mut report);
         let node_id = role::node_id(&sources, &mut report);
         let role = role::resolve(&sources, node_id, &mut report);
-        let Membership { listeners, cluster, controller, is_broker, defaults } =
+        let Membership { listeners, mut cluster, mut controller, is_broker, defaults } =
             Membership::resolve(&sources, node_id, role, &mut report);
+        let tls =
+            tls::resolve(&sources, &listeners, &mut cluster, controller.as_mut(), &mut report);
         let (data_dir, data_dir_origin) = directory::resolve(&sources, &mut report);
         let cluster_id = cluster::id(&sources, &mut report);
         let (shards, cpus) = machine.shards(&sources, &mut report);
@@ -387,6 +396,7 @@ impl Config {
         Ok(Config {
             data_dir,
             listeners,
+            tls,
             node_id: node_id.unwrap_or(1),
             cluster_id,
             rack: statics.get("broker.rack").filter(|rack| !rack.is_empty()).cloned(),

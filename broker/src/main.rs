@@ -45,7 +45,9 @@ fn main() -> ExitCode {
     let matches = matches.subcommand().map_or(&matches, |(_, matches)| matches);
     let outcome = match cli.command {
         None => with_config(cli.broker, matches, serve_until_signal),
-        Some(Command::Check(args)) => with_config(*args, matches, |config| Ok(check::run(&config))),
+        Some(Command::Check(args)) => {
+            with_config(*args, matches, |config| Ok(check::run(&config, CLOCKS)))
+        }
         Some(Command::Topic(args)) => run_topic(&args),
         Some(Command::Cluster(args)) => cluster::run(&args),
         Some(Command::Local(args)) => local::run(&args).map(|()| ExitCode::SUCCESS),

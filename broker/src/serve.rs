@@ -12,6 +12,7 @@
 //! The stop is Kafka's (`broker/KRAFT.md` A5): the logs are closed, the checkpoints are written,
 //! and the marker of a clean stop comes last.
 
+mod certificates;
 mod controller;
 mod inspect;
 mod join;
@@ -41,6 +42,8 @@ use ringlog_storage::{Log, LookBack, RecoveryHint};
 use ringlog_wire::Uuid;
 use ringlog_wire::records::PartitionChangeRecord;
 
+use self::certificates::Watcher;
+pub use self::certificates::security_warnings;
 pub use self::controller::{ControllerServer, force_quorum};
 use self::inspect::{Contents, inspect, list};
 pub use self::join::{Joining, join};
@@ -84,6 +87,7 @@ pub struct Server {
     http: Option<Http>,
     status: Arc<SharedStatus>,
     control: join::ControlHandle,
+    _watcher: Option<Watcher>,
 }
 
 /// Starts serving. This waits until a controller has registered the broker, and its logs are open.
@@ -117,6 +121,7 @@ struct Starting {
     space: Arc<DiskSpace>,
     /// Each thread that writes to the directory holds the lock until it has ended.
     lock: Arc<Lock>,
+    watcher: Option<Watcher>,
 }
 
 impl Starting {
@@ -130,7 +135,10 @@ impl Starting {
         let (lock, contents) = take_directory(&data, &config)?;
         let (lock, space) = (Arc::new(lock), Arc::new(DiskSpace::new(data.clone())));
         space.release_if_short();
-        Ok((Starting { config, clocks, begun, http, status, data, volume, space, lock }, contents))
+        let watcher = Watcher::start(&config.tls, clocks, &status)?;
+        let starting =
+            Starting { config, clocks, begun, http, status, data, volume, space, lock, watcher };
+        Ok((starting, contents))
     }
 
     /// Opens the logs that `image` gives this node and runs the shards.
@@ -142,6 +150,9 @@ impl Starting {
         control: join::ControlHandle,
     ) -> Result<Server, String> {
         let Starting { mut config, clocks, begun, http, status, data, volume, space, .. } = self;
+        // The listeners begin with the stores that dynamic settings name.
+        config.tls.reconfigure(image, config.node_id);
+        self.watcher.iter().for_each(Watcher::refresh);
         admission::warnings(image, config.node_id).iter().for_each(|line| tracing::warn!("{line}"));
         let progress = Progress::new(&status, clocks);
         let deleted_dirs = Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space)));
@@ -188,7 +199,7 @@ impl Starting {
         });
         let (shards, offline) = (handle.remote(), Arc::clone(&shared.offline));
         shared.cluster.post(Control::Serve { shards, offline, is_intact, on_ready });
-        Ok(Server { handle, shared, http, status, control })
+        Ok(Server { handle, shared, http, status, control, _watcher: self.watcher })
     }
 }
 

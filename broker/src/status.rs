@@ -58,6 +58,34 @@ pub struct ControllerStatus {
     pub problem: Option<String>,
 }
 
+/// A certificate that a listener uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CertificateStatus {
+    /// `keystore` or `truststore`.
+    pub store: &'static str,
+    /// Its subject (RFC 2253).
+    pub subject: String,
+    /// Its serial number in hexadecimal.
+    pub serial: String,
+    /// The end of its validity, in seconds since 1970.
+    pub expires_seconds: i64,
+}
+
+/// The state of a listener with TLS. It is at most a second old.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsStatus {
+    /// The listener's name.
+    pub listener: String,
+    /// The handshakes that it has completed.
+    pub handshakes_completed: u64,
+    /// The handshakes that have failed or timed out.
+    pub handshakes_failed: u64,
+    /// The certificates in use.
+    pub certificates: Vec<CertificateStatus>,
+    /// What is wrong, and what to do about it.
+    pub problems: Vec<String>,
+}
+
 /// The state of the process at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProcessStatus {
@@ -69,6 +97,8 @@ pub struct ProcessStatus {
     pub opening: OpeningProgress,
     /// Whether the broker has been unfenced since its start, and so reads its clients' requests.
     pub has_served: bool,
+    /// The listeners with TLS that this node has or connects to.
+    pub tls: Vec<TlsStatus>,
 }
 
 impl ProcessStatus {

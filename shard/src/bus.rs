@@ -68,7 +68,8 @@ impl<M> Mailbox<M> {
         self.stop.load(Ordering::Acquire)
     }
 
-    fn ring(&self) {
+    /// Wakes the shard, which then takes its messages.
+    pub(crate) fn ring(&self) {
         if !self.waiting.swap(true, Ordering::AcqRel) {
             self.bell.signal();
         }

@@ -9,6 +9,7 @@ use crate::buf::Landing;
 use crate::output::Output;
 use crate::seam::Socket;
 use crate::service::ConnId;
+use crate::tls::channel::Channel;
 use crate::uring::Group;
 
 /// How many bits of a slot's generation go into a ring key. The key's 56 bits also hold the 32-bit
@@ -72,6 +73,8 @@ pub(crate) struct Conn {
     pub(crate) connecting: bool,
     /// Whether the connection is in the list of connections with new output.
     pub(crate) dirty: bool,
+    /// Present if the connection uses TLS. `stash` and `output` hold plaintext even then.
+    pub(crate) tls: Option<Box<Channel>>,
 }
 
 impl Conn {
@@ -95,6 +98,7 @@ impl Conn {
             is_copied: false,
             connecting: phase == Phase::Connecting,
             dirty: false,
+            tls: None,
         }
     }
 
@@ -108,9 +112,14 @@ impl Conn {
         receives || self.sending > 0 || self.lent > 0 || self.connecting
     }
 
+    /// Whether something waits to be handed to the ring.
+    pub(crate) fn has_output(&self) -> bool {
+        self.output.bytes() > 0 || self.tls.as_ref().is_some_and(|tls| tls.wants_send())
+    }
+
     /// Whether all output is sent, and the kernel has released its memory.
     pub(crate) fn is_flushed(&self) -> bool {
-        self.output.bytes() + self.sending + self.lent == 0
+        !self.has_output() && self.sending + self.lent == 0
     }
 
     /// Whether the service may use it.

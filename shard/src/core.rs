@@ -16,11 +16,13 @@ use crate::clock::Clock;
 use crate::config::{ShardConfig, ZeroCopy};
 use crate::conn::{Conn, Conns, Phase, Receiving};
 use crate::fs::File;
-use crate::helper::Helper;
+use crate::helper::Helpers;
 use crate::output::Spares;
 use crate::seam::{self, Ring, Socket};
 use crate::service::{CloseReason, ConnId, ShardId};
 use crate::stats::{self, CoreStats, Counts};
+use crate::tls::channel::Stage;
+use crate::tls::handshakes::Handshakes;
 use crate::uring::Group;
 
 /// The smallest send, in bytes, that uses zero-copy. For smaller sends a copy is cheaper.
@@ -111,9 +113,8 @@ pub struct Core<M> {
     /// Sockets of ended connections, closed once every operation that uses them is submitted.
     pub(crate) sockets_to_close: Vec<Socket>,
     pool: Pool,
-    helper: Helper,
-    helpers: Helper,
-    background: Helper,
+    pub(crate) helpers: Helpers,
+    pub(crate) handshakes: Handshakes<ConnId>,
     pub(crate) clock: Clock,
 }
 
@@ -122,12 +123,7 @@ pub(crate) struct Parts<M> {
     pub(crate) ring: Ring,
     pub(crate) bus: Bus<M>,
     pub(crate) mailbox: Arc<Mailbox<M>>,
-    /// The helper that runs this shard's jobs in order.
-    pub(crate) helper: Helper,
-    /// The thread pool that all shards share, which runs jobs in any order.
-    pub(crate) helpers: Helper,
-    /// This shard's thread of low CPU priority.
-    pub(crate) background: Helper,
+    pub(crate) helpers: Helpers,
     pub(crate) pool: Pool,
     pub(crate) listening: Vec<Listening>,
     pub(crate) limits: Limits,
@@ -152,9 +148,8 @@ impl<M: Send + 'static> Core<M> {
             starved: VecDeque::new(),
             sockets_to_close: Vec::new(),
             pool: parts.pool,
-            helper: parts.helper,
             helpers: parts.helpers,
-            background: parts.background,
+            handshakes: Handshakes::new(),
             clock: Clock::new(),
         }
     }
@@ -251,8 +246,11 @@ impl<M: Send + 'static> Core<M> {
     pub fn land(&mut self, conn: ConnId, landing: Landing) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) else { return };
         found.landing = Some(landing);
-        found.heads = HEADS_MAX;
-        self.stop_receive(conn);
+        // The kernel cannot decrypt, so with TLS the receive goes on and its plaintext is copied.
+        if found.tls.is_none() {
+            found.heads = HEADS_MAX;
+            self.stop_receive(conn);
+        }
     }
 
     /// Pauses receiving. `received` is not called until [`Core::resume`]. Bytes that the kernel
@@ -265,9 +263,10 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
-    /// The total bytes buffered for all paused connections.
+    /// The total bytes buffered for all paused connections, and for incomplete TLS records and
+    /// handshakes.
     pub fn stashed_bytes(&self) -> usize {
-        self.stashed
+        self.stashed + self.handshakes.held_bytes
     }
 
     /// Turns throttling on or off. While throttled, each accepted connection receives one small
@@ -296,11 +295,17 @@ impl<M: Send + 'static> Core<M> {
     }
 
     /// Closes the connection once all output queued so far has been sent. Nothing more is received,
-    /// and output queued after this call is dropped.
+    /// and output queued after this call is dropped. A connection that is still connecting, or in
+    /// its TLS handshake, is closed at once.
     pub fn close(&mut self, conn: ConnId) {
         let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) else { return };
-        if !found.is_flushed() && found.phase == Phase::Open {
+        if let Some(tls) = found.tls.as_mut().filter(|tls| tls.stage == Stage::Established) {
+            tls.stage = Stage::Closing;
+        }
+        let is_handshaking = found.tls.as_ref().is_some_and(|tls| tls.is_handshaking());
+        if !found.is_flushed() && found.phase == Phase::Open && !is_handshaking {
             found.phase = Phase::Flushing;
+            self.mark_dirty(conn);
         } else {
             self.end(conn, CloseReason::Local);
         }
@@ -375,18 +380,18 @@ impl<M: Send + 'static> Core<M> {
     /// Runs a job on a helper thread, after this shard's earlier jobs. The result arrives as a
     /// message from this shard itself. A job must not panic.
     pub fn blocking(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
-        self.helper.give(&self.mailbox, job);
+        self.helpers.ordered.give(&self.mailbox, job);
     }
 
     /// Like [`Core::blocking`], but on the shared thread pool: jobs run concurrently, in any order.
     pub fn blocking_unordered(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
-        self.helpers.give(&self.mailbox, job);
+        self.helpers.unordered.give(&self.mailbox, job);
     }
 
     /// Like [`Core::blocking`], but on a thread of low CPU priority. A stop waits only for
     /// the job that is running, so jobs should be short.
     pub fn blocking_in_background(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
-        self.background.give(&self.mailbox, job);
+        self.helpers.background.give(&self.mailbox, job);
     }
 
     /// Sets the time at which [`crate::Service::timer`] is called, replacing any earlier setting.
@@ -414,14 +419,22 @@ impl<M> Core<M> {
     /// Submits a receive, unless one is in flight or the connection should not receive now.
     pub(crate) fn arm(&mut self, conn: ConnId) {
         let Some(found) = self.conns.get_mut(conn) else { return };
-        let is_held = found.paused && found.landing.is_none();
+        let stage = found.tls.as_ref().map(|tls| tls.stage);
+        let is_held = match stage {
+            Some(Stage::Handshaking) => false,
+            Some(Stage::Computing) => true,
+            _ => found.paused && found.landing.is_none(),
+        };
         if found.phase != Phase::Open || is_held || found.ended || found.receiving != Receiving::Off
         {
             return;
         }
         found.receiving = Receiving::On;
         let (key, fd) = (Conns::key(conn), found.descriptor());
-        if let Some(landing) = found.landing.take() {
+        if stage.is_some_and(|stage| stage == Stage::Handshaking || found.paused) {
+            // The next bytes may end the handshake's step or the landing, and then none may follow.
+            self.ring.receive_once(key, fd, Group::Small, self.limits.small_buffer_bytes);
+        } else if let Some(landing) = found.landing.take_if(|_| stage.is_none()) {
             self.ring.land(key, fd, landing);
         } else if found.heads > 0 {
             found.heads -= 1;
@@ -462,7 +475,7 @@ impl<M> Core<M> {
         self.take_down(conn, None);
     }
 
-    fn take_down(&mut self, conn: ConnId, why: Option<CloseReason>) {
+    fn take_down(&mut self, conn: ConnId, mut why: Option<CloseReason>) {
         let Some(found) = self.conns.get_mut(conn) else { return };
         if found.phase == Phase::Dead {
             return;
@@ -471,6 +484,12 @@ impl<M> Core<M> {
         found.landing = None;
         self.stashed -= std::mem::take(&mut found.stash).len();
         found.output.clear(&mut self.spares);
+        if let Some(tls) = found.tls.take() {
+            self.handshakes.held_bytes -= tls.held_bytes();
+            if let Stage::Failed(failure) = tls.stage {
+                why = why.and(Some(CloseReason::Tls(failure)));
+            }
+        }
         if found.in_ring() {
             self.ring.cancel_all_of(found.descriptor());
             // Cancellation can miss a send whose peer has hung up and reads nothing (seen on Linux
@@ -505,7 +524,17 @@ impl<M> Core<M> {
             if !sends || found.sending > 0 {
                 continue;
             }
-            if let Some(batch) = found.output.take(&mut self.spares) {
+            if let Some(tls) = &mut found.tls {
+                match tls.seal(&mut found.output, &mut self.spares) {
+                    Ok(Some(batch)) => {
+                        found.sending = batch.bytes();
+                        self.ring.send(Conns::key(conn), found.descriptor(), batch, false);
+                    }
+                    Ok(None) if found.phase == Phase::Open => {}
+                    Ok(None) => self.end(conn, CloseReason::Local),
+                    Err(why) => self.end(conn, CloseReason::Tls(why)),
+                }
+            } else if let Some(batch) = found.output.take(&mut self.spares) {
                 found.sending = batch.bytes();
                 let is_allowed = match self.limits.zero_copy {
                     ZeroCopy::Never => false,

@@ -24,6 +24,18 @@ const IDLE_THREADS_KEPT: usize = 2;
 
 type Job = Box<dyn FnOnce() + Send>;
 
+/// The helpers that run the jobs of one shard.
+pub(crate) struct Helpers {
+    /// Runs this shard's jobs in order.
+    pub(crate) ordered: Helper,
+    /// The thread pool that all shards share, which runs jobs in any order.
+    pub(crate) unordered: Helper,
+    /// This shard's thread of low CPU priority.
+    pub(crate) background: Helper,
+    /// Computes this shard's TLS handshakes.
+    pub(crate) handshakes: Helper,
+}
+
 /// Runs blocking jobs for one shard.
 pub(crate) enum Helper {
     /// Runs one job at a time. A pool with a thread for each such helper never makes one of them
@@ -60,6 +72,16 @@ impl Helper {
             Helper::Unordered(threads) => threads.push(posting(job)),
             #[cfg(feature = "sim")]
             Helper::Simulated(helper) => helper.give(mailbox.clone(), job),
+        }
+    }
+
+    /// Queues a job that only computes, and delivers its result itself.
+    pub(crate) fn compute(&self, job: Job) {
+        match self {
+            Helper::Ordered(threads, sequence) => sequence.push(threads, job),
+            Helper::Unordered(threads) => threads.push(job),
+            #[cfg(feature = "sim")]
+            Helper::Simulated(_) => job(),
         }
     }
 }

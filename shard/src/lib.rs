@@ -37,12 +37,14 @@ pub mod placement;
 pub mod probe;
 pub mod process;
 mod seam;
+mod secure;
 mod service;
 #[cfg(feature = "sim")]
 pub mod sim;
 mod start;
 mod stats;
 pub mod threads;
+pub mod tls;
 mod turn;
 #[allow(unsafe_code)]
 pub mod uring;

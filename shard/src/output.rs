@@ -1,6 +1,9 @@
 //! A connection's output queue: copied bytes and referenced slices, in order.
 //!
-//! Invariant: `bytes` is the total length of the pieces. Adjacent small copies share one piece.
+//! Invariant: `bytes` is the total length of the pieces, less what [`Output::advance`] has taken.
+//! Adjacent small copies share one piece.
+
+use std::io::IoSlice;
 
 use crate::buf::Slice;
 use crate::uring::{OutPiece, SendBatch};
@@ -54,6 +57,8 @@ impl Spares {
 pub(crate) struct Output {
     pieces: Vec<OutPiece>,
     bytes: usize,
+    /// The bytes of the first piece that [`Output::advance`] has taken.
+    taken: usize,
 }
 
 impl Output {
@@ -95,8 +100,31 @@ impl Output {
         Some(batch)
     }
 
+    /// The first `bytes_max` bytes of the queue, for a connection that encrypts them.
+    pub(crate) fn front(&self, bytes_max: usize) -> Vec<IoSlice<'_>> {
+        let (mut skip, mut room) = (self.taken, bytes_max);
+        let slices = self.pieces.iter().map_while(|piece| {
+            let bytes = &piece.bytes()[std::mem::take(&mut skip)..];
+            let length = bytes.len().min(room);
+            room -= length;
+            (length > 0).then(|| IoSlice::new(&bytes[..length]))
+        });
+        slices.collect()
+    }
+
+    /// Removes the first `bytes` of the queue. A queue uses either this or [`Output::take`].
+    pub(crate) fn advance(&mut self, bytes: usize, spares: &mut Spares) {
+        (self.bytes, self.taken) = (self.bytes - bytes, self.taken + bytes);
+        let mut whole = 0;
+        while let Some(piece) = self.pieces.get(whole).filter(|it| it.bytes().len() <= self.taken) {
+            self.taken -= piece.bytes().len();
+            whole += 1;
+        }
+        self.pieces.drain(..whole).for_each(|piece| spares.keep(piece));
+    }
+
     pub(crate) fn clear(&mut self, spares: &mut Spares) {
-        self.bytes = 0;
+        (self.bytes, self.taken) = (0, 0);
         self.pieces.drain(..).for_each(|piece| spares.keep(piece));
     }
 }

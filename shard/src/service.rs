@@ -50,6 +50,8 @@ pub enum CloseReason {
     Error(i32),
     /// [`Core::connect`] did not succeed; the operating system's error code.
     ConnectFailed(i32),
+    /// TLS has failed, usually in the handshake; the reason, as a clause for a log line.
+    Tls(&'static str),
 }
 
 impl CloseReason {
@@ -60,6 +62,17 @@ impl CloseReason {
             CloseReason::Error(code) | CloseReason::ConnectFailed(code) => {
                 Some(io::Error::from_raw_os_error(code))
             }
+            CloseReason::Tls(why) => Some(io::Error::other(format!("TLS has failed: {why}"))),
+        }
+    }
+}
+
+impl fmt::Display for CloseReason {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.error() {
+            Some(error) => write!(out, "{error}"),
+            None if *self == CloseReason::Peer => out.write_str("the peer closed the connection"),
+            None => out.write_str("this side closed the connection"),
         }
     }
 }
@@ -83,8 +96,14 @@ pub trait Service: Sized + 'static {
         peer: SocketAddr,
     ) -> bool;
 
-    /// A connection made by [`Core::connect`] is established.
+    /// A connection made by [`Core::connect`] is established. Its TLS handshake, if it has one,
+    /// begins now.
     fn connected(&mut self, _core: &mut Core<Self::Message>, _conn: ConnId) {}
+
+    /// The TLS handshake of a connection has succeeded, and none of its bytes has been delivered
+    /// yet. `_subject` is that of the peer's verified certificate, if it has shown one; see
+    /// [`crate::tls::Certificate::subject`].
+    fn secured(&mut self, _core: &mut Core<Self::Message>, _conn: ConnId, _subject: Option<&str>) {}
 
     /// Bytes have arrived on a connection, in order. The service must copy any that it keeps.
     fn received(&mut self, core: &mut Core<Self::Message>, conn: ConnId, bytes: &[u8]);

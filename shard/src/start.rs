@@ -16,7 +16,7 @@ use crate::buf::Pool;
 use crate::bus::{self, Bus, Mailbox};
 use crate::config::{Host, SHARDS_MAX, ShardConfig};
 use crate::core::{Core, Limits, Listening, Parts};
-use crate::helper::{Helper, Threads};
+use crate::helper::{Helper, Helpers, Threads};
 use crate::probe::{self, Finding, Level};
 use crate::seam::{self, simulated};
 use crate::service::{Service, ShardId};
@@ -141,9 +141,7 @@ struct ShardSetup<M> {
     config: ShardConfig,
     bus: Bus<M>,
     mailbox: Arc<Mailbox<M>>,
-    helper: Helper,
-    helpers: Helper,
-    background: Helper,
+    helpers: Helpers,
     listening: Vec<Listening>,
 }
 
@@ -168,15 +166,20 @@ where
     let ordered = pool("ringlog-ordered", config.shards, || {})?;
     let unordered = pool("ringlog-help", config.unordered_helpers.max(1), || {})?;
     let low_priority = pool("ringlog-back", config.shards, run_in_background)?;
+    let for_tls = pool("ringlog-tls", config.shards, run_in_background)?;
     let (told, reports) = channel();
     let (mut threads, mut gates) = (Vec::new(), Vec::new());
     for bus in bus::connect::<S::Message>(config.shards, config.lane_capacity()) {
         let id = bus.me();
         let mailbox = mailboxes[id.index()].clone();
-        let (helper, background) = (Helper::ordered(&ordered), Helper::ordered(&low_priority));
+        let helpers = Helpers {
+            ordered: Helper::ordered(&ordered),
+            unordered: Helper::Unordered(unordered.clone()),
+            background: Helper::ordered(&low_priority),
+            handshakes: Helper::ordered(&for_tls),
+        };
         let listening = std::mem::take(&mut listening[id.index()]);
-        let (config, helpers) = (config.clone(), Helper::Unordered(unordered.clone()));
-        let setup = ShardSetup { id, config, bus, mailbox, helper, helpers, background, listening };
+        let setup = ShardSetup { id, config: config.clone(), bus, mailbox, helpers, listening };
         let (gate, opened) = channel();
         let (make, told) = (make.clone(), told.clone());
         let thread = std::thread::Builder::new()
@@ -318,7 +321,7 @@ fn pin(config: &ShardConfig, id: ShardId) {
 }
 
 fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> io::Result<Core<M>> {
-    let ShardSetup { config, bus, mailbox, helper, helpers, background, listening, .. } = setup;
+    let ShardSetup { config, bus, mailbox, helpers, listening, .. } = setup;
     let mut ring = Ring::new(RingConfig {
         entries: config.ring_entries,
         large: (config.receive_buffers, config.receive_buffer_bytes),
@@ -329,15 +332,5 @@ fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> io::Result<Core<M>> {
     ring.register_pool(&pool, config.registered_bytes_max);
     bus.publish_ring(ring.duplicate_descriptor()?);
     let (ring, limits) = (seam::Ring::Kernel(ring), Limits::of(&config));
-    Ok(Core::new(Parts {
-        ring,
-        bus,
-        mailbox,
-        helper,
-        helpers,
-        background,
-        pool,
-        listening,
-        limits,
-    }))
+    Ok(Core::new(Parts { ring, bus, mailbox, helpers, pool, listening, limits }))
 }

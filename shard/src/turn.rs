@@ -14,6 +14,7 @@ use crate::buf::Landing;
 use crate::conn::{Conn, Conns, Phase, Receiving};
 use crate::core::Core;
 use crate::seam::{self, Buffer, Socket};
+use crate::secure::{self, Plaintext};
 use crate::service::{CloseReason, ConnId, Service, ShardId};
 use crate::uring::{Completion, Group, RawCompletion, Released, SendBatch};
 
@@ -88,10 +89,12 @@ impl<S: Service> Shard<S> {
         self.core.clock.tick();
         let mut busy = self.deliver_messages();
         busy |= self.completions();
+        busy |= secure::finish_steps(self);
         busy |= self.timers();
         busy |= self.deliver_replays();
         busy |= self.deliver_closed();
         self.service.turn_end(&mut self.core);
+        self.core.run_handshakes();
         self.core.stop_paused();
         self.core.flush_output();
         self.core.rearm_starved();
@@ -124,7 +127,8 @@ impl<S: Service> Shard<S> {
 
     /// How long the shard may sleep. `None` means that there is no deadline.
     pub(crate) fn until_next_deadline(&self) -> Option<Duration> {
-        let deadlines = [self.core.wake_at, self.resume_accept_at];
+        let deadlines =
+            [self.core.wake_at, self.resume_accept_at, self.core.handshakes.next_deadline()];
         let next = deadlines.into_iter().flatten().min()?;
         Some(next.saturating_duration_since(seam::now()))
     }
@@ -218,17 +222,24 @@ impl<S: Service> Shard<S> {
     }
 
     fn received(&mut self, conn: ConnId, result: io::Result<Option<impl Buffer>>, more: bool) {
+        let found = self.core.conns.get_mut(conn).expect("kept until the ring is done");
         if !more {
-            let found = self.core.conns.get_mut(conn).expect("kept until the ring is done");
             found.receiving = Receiving::Off;
         }
+        let has_tls = found.tls.is_some();
         match result {
             Ok(Some(buffer)) => {
-                self.bytes(conn, &buffer);
+                match has_tls {
+                    true => secure::received(self, conn, &buffer),
+                    false => self.bytes(conn, &buffer),
+                }
                 self.fit_group(conn, &buffer);
                 buffer.recycle(&mut self.core.ring);
             }
-            Ok(None) => self.input_ended(conn),
+            Ok(None) => {
+                self.core.hung_up(conn);
+                self.input_ended(conn);
+            }
             Err(error) => self.receive_failed(conn, &error),
         }
         if !more {
@@ -270,32 +281,6 @@ impl<S: Service> Shard<S> {
         bytes
     }
 
-    fn bytes(&mut self, conn: ConnId, bytes: &[u8]) {
-        let bytes = self.fill_landing(conn, bytes);
-        if bytes.is_empty() {
-            return;
-        }
-        let Some(found) = self.core.conns.get_mut(conn) else { return };
-        if found.phase != Phase::Open {
-            return;
-        }
-        if found.paused || !found.stash.is_empty() {
-            found.stash.extend_from_slice(bytes);
-            self.core.stashed += bytes.len();
-        } else {
-            self.service.received(&mut self.core, conn, bytes);
-        }
-    }
-
-    fn input_ended(&mut self, conn: ConnId) {
-        let Some(found) = self.core.conns.get_mut(conn) else { return };
-        if found.paused || !found.stash.is_empty() {
-            found.ended = true;
-        } else {
-            self.core.end(conn, CloseReason::Peer);
-        }
-    }
-
     fn receive_failed(&mut self, conn: ConnId, error: &io::Error) {
         match error.raw_os_error() {
             Some(libc::ENOBUFS) => {
@@ -306,7 +291,10 @@ impl<S: Service> Shard<S> {
                 }
             }
             Some(libc::ECANCELED | libc::EINTR | libc::EAGAIN) => {}
-            code => self.core.end(conn, CloseReason::Error(code.unwrap_or(libc::EIO))),
+            code => {
+                self.core.hung_up(conn);
+                self.core.end(conn, CloseReason::Error(code.unwrap_or(libc::EIO)));
+            }
         }
     }
 
@@ -349,7 +337,7 @@ impl<S: Service> Shard<S> {
                 let code = error.raw_os_error().unwrap_or(libc::EIO);
                 core.end(conn, CloseReason::Error(code));
             }
-            Ok(_) if found.output.bytes() > 0 => core.mark_dirty(conn),
+            Ok(_) if found.has_output() => core.mark_dirty(conn),
             Ok(_) if found.phase != Phase::Flushing => self.service.drained(core, conn),
             Ok(_) if found.is_flushed() => core.end(conn, CloseReason::Local),
             // The connection is closed when the kernel has released the lent memory.
@@ -394,6 +382,9 @@ impl<S: Service> Shard<S> {
             return core.end(conn, CloseReason::ConnectFailed(code));
         }
         found.phase = Phase::Open;
+        if found.tls.is_some() {
+            core.handshakes.begin(core.clock.now, conn);
+        }
         core.mark_dirty(conn);
         self.start_receiving(conn);
         self.service.connected(&mut self.core, conn);
@@ -475,7 +466,7 @@ impl<S: Service> Shard<S> {
 
     fn timers(&mut self) -> bool {
         let now = self.core.now();
-        let mut busy = false;
+        let mut busy = self.core.expire_handshakes();
         if self.resume_accept_at.is_some_and(|at| at <= now) {
             self.resume_accept_at = None;
             for listener in std::mem::take(&mut self.paused_listeners) {
@@ -527,6 +518,38 @@ impl<S: Service> Shard<S> {
             self.service.closed(&mut self.core, conn, why);
         }
         true
+    }
+}
+
+impl<S: Service> Plaintext<S> for Shard<S> {
+    fn parts(&mut self) -> (&mut S, &mut Core<S::Message>) {
+        (&mut self.service, &mut self.core)
+    }
+
+    fn bytes(&mut self, conn: ConnId, bytes: &[u8]) {
+        let bytes = self.fill_landing(conn, bytes);
+        if bytes.is_empty() {
+            return;
+        }
+        let Some(found) = self.core.conns.get_mut(conn) else { return };
+        if found.phase != Phase::Open {
+            return;
+        }
+        if found.paused || !found.stash.is_empty() {
+            found.stash.extend_from_slice(bytes);
+            self.core.stashed += bytes.len();
+        } else {
+            self.service.received(&mut self.core, conn, bytes);
+        }
+    }
+
+    fn input_ended(&mut self, conn: ConnId) {
+        let Some(found) = self.core.conns.get_mut(conn) else { return };
+        if found.paused || !found.stash.is_empty() {
+            found.ended = true;
+        } else {
+            self.core.end(conn, CloseReason::Peer);
+        }
     }
 }
 

@@ -38,6 +38,10 @@ impl fmt::Display for FrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             FrameError::Negative(size) => write!(f, "frame size {size} is negative"),
+            // A TLS handshake begins with the bytes 22 and 3.
+            FrameError::TooLarge { size, .. } if size >> 16 == 0x1603 => {
+                f.write_str("the peer speaks TLS, but this side does not expect it")
+            }
             FrameError::TooLarge { size, max } => {
                 write!(f, "a frame of {size} bytes exceeds socket.request.max.bytes = {max}")
             }

@@ -16,7 +16,12 @@ pub type Pair = Result<(String, String), String>;
 /// Returns the entries of a file in their order, each with the number of its first line.
 pub fn parse(bytes: &[u8]) -> Vec<(usize, Pair)> {
     let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
-    let text = bytes.iter().copied().map(char::from).collect::<String>().replace("\r\n", "\n");
+    parse_text(&bytes.iter().copied().map(char::from).collect::<String>())
+}
+
+/// Like [`parse`], for a file whose characters are decoded already.
+pub fn parse_text(text: &str) -> Vec<(usize, Pair)> {
+    let text = text.replace("\r\n", "\n");
     let mut lines = (1..).zip(text.split(['\n', '\r']).map(|it| it.trim_start_matches(BLANKS)));
     let mut entries = Vec::new();
     while let Some((number, line)) = lines.next() {
@@ -52,6 +57,10 @@ fn unescape(rest: &mut Peekable<Chars<'_>>, is_end: fn(char) -> bool) -> Result<
     let mut units = Vec::new();
     while let Some(next) = rest.next_if(|next| !is_end(*next)) {
         let escaped = if next == '\\' { rest.next() } else { None };
+        if let Some(wide) = Some(escaped.unwrap_or(next)).filter(|it| it.len_utf16() > 1) {
+            units.extend_from_slice(wide.encode_utf16(&mut [0; 2]));
+            continue;
+        }
         units.push(match escaped {
             Some('t') => 0x09,
             Some('n') => 0x0a,

@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_machines::defaults::BrokerDefaults;
+use ringlog_shard::tls::ClientTls;
 use ringlog_wire::security::SecurityProtocol;
 
 use super::flags::Replication;
 use super::origin::Report;
 use super::sources::Sources;
+use super::tls::ListenerTls;
 
 /// The only replica selector that Kafka ships (KIP-392).
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -67,6 +70,11 @@ pub struct ClusterConfig {
     pub listener: String,
     /// The security protocol of the controllers' listener.
     pub controller_protocol: SecurityProtocol,
+    /// How to connect to other brokers. Present if the inter-broker listener has TLS, unless this
+    /// is a single node. Clones follow a replacement of the certificates.
+    pub broker_tls: Option<ClientTls>,
+    /// The same for connections to the controllers.
+    pub controller_tls: Option<ClientTls>,
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i64,
     /// `replica.lag.time.max.ms`.
@@ -101,6 +109,8 @@ pub struct ControllerConfig {
     pub bootstrap: Vec<Address>,
     /// Whether the controller asks to become a voter if it has never been one.
     pub joins_voters: bool,
+    /// Present if the controller listener has TLS.
+    pub tls: Option<Arc<ListenerTls>>,
 }
 
 /// Gives a cluster of `nodes` combined nodes as many replicas as it can hold, up to 3, unless the
@@ -173,6 +183,8 @@ pub(super) fn resolve(
         controllers,
         listener,
         controller_protocol: super::listeners::controller_protocol(sources),
+        broker_tls: None,
+        controller_tls: None,
         heartbeat_interval_ms: defaults.number("broker.heartbeat.interval.ms"),
         lag_ms_max: defaults.number("replica.lag.time.max.ms"),
         fetch_wait,

@@ -16,6 +16,12 @@ pub(super) struct File {
     pub settings: Vec<Setting>,
 }
 
+/// The problem of a setting without `=`. It quotes only the name, because a secret may follow.
+pub(super) fn lacks_equals_sign(line: &str) -> String {
+    let name = line.trim().split([' ', ':']).next().unwrap_or_default();
+    format!("expected KEY=VALUE, found {name:?} without an equals sign")
+}
+
 /// Reads the `text` of the file at `path`. Keys that have a problem are left out.
 pub(super) fn parse(path: &str, text: &str, report: &mut Report) -> File {
     let (source, mut file) = (Source { path, text }, File::default());
@@ -37,7 +43,7 @@ pub(super) fn parse(path: &str, text: &str, report: &mut Report) -> File {
                 let (place, line) = (source.place(item.span().start), source.setting_value(item));
                 match line.split_once('=') {
                     Some((name, value)) => file.add_setting(&place, name.trim(), value, report),
-                    None => report.problem(place, format!("expected KEY=VALUE, found {line:?}")),
+                    None => report.problem(place, lacks_equals_sign(&line)),
                 }
             }
         } else if Flags::has_option(&key) {

@@ -1,8 +1,8 @@
 //! The listeners: where the broker accepts connections, and which address it tells the clients of
 //! each. They come from `--listen`, or from Kafka's `listeners` and the settings around it.
 //!
-//! Invariant: every listener of a configuration is PLAINTEXT. Ringlog refuses to serve without
-//! protection a listener for which the operator has asked for TLS or SASL.
+//! Invariant: Ringlog never serves a listener without the protection that the operator has asked
+//! for.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
@@ -20,6 +20,7 @@ const HOST_BYTES_MAX: usize = 255;
 const PLAINTEXT: &str = "PLAINTEXT";
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 const INTER_BROKER: &str = "inter.broker.listener.name";
+const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
 const CONTROLLER_NAMES: &str = "controller.listener.names";
 const ADVERTISED: &str = "advertised.listeners";
 
@@ -104,7 +105,7 @@ fn choose(
     default_host: Option<&str>,
     report: &mut Report,
 ) -> (Option<Entries>, Option<Entries>) {
-    let name = sources.setting(INTER_BROKER).map_or(PLAINTEXT.into(), |it| it.value.to_uppercase());
+    let name = named_for_brokers(sources).unwrap_or(PLAINTEXT.into());
     let (setting, mut advertised) = (sources.setting("listeners"), sources.setting(ADVERTISED));
     // Without `listeners`, Kafka's container image listens on the ports that are advertised.
     let implied = advertised.clone().filter(|it| it.origin.level == Level::KafkaVariable);
@@ -294,7 +295,7 @@ impl<'a> Overrides<'a> {
 }
 
 fn inter_broker_name(sources: &Sources, bound: &Entries, report: &mut Report) -> String {
-    let Some(given) = sources.setting(INTER_BROKER) else {
+    let Some(given) = inter_broker_setting(sources) else {
         if let [only] = &bound.items[..] {
             return only.name.clone();
         }
@@ -308,6 +309,11 @@ fn inter_broker_name(sources: &Sources, bound: &Entries, report: &mut Report) ->
     if bound.find(&name).is_none() {
         let why = format!("{name} is not among the broker's listeners ({})", bound.names());
         report.problem(given.origin, why);
+    } else if let Some(wanted) = sources.setting(INTER_BROKER_PROTOCOL)
+        && SecurityProtocol::named(&wanted.value) != Some(protocol_of(sources, &name))
+    {
+        let why = format!("the inter-broker listener {name} uses {}", protocol_of(sources, &name));
+        report.problem(wanted.origin, why);
     }
     name
 }
@@ -369,10 +375,10 @@ fn check_protocols(sources: &Sources, bound: Option<&Entries>, report: &mut Repo
     }
     for (name, origin, needs_mapping) in in_use {
         let why = match protocols.get(name) {
-            Some(SecurityProtocol::Plaintext) => continue,
+            Some(protocol) if !protocol.has_sasl() => continue,
             Some(protocol) => format!(
-                "the listener {name} uses {protocol}, but Ringlog has no TLS and no SASL. It does \
-                 not start without the protection that this listener asks for"
+                "the listener {name} uses {protocol}, but Ringlog has no SASL. It does not \
+                 start without the protection that this listener asks for"
             ),
             None if needs_mapping => format!(
                 "the listener {name} has no security protocol. Add {name}:{PLAINTEXT} to \
@@ -382,6 +388,27 @@ fn check_protocols(sources: &Sources, bound: Option<&Entries>, report: &mut Repo
         };
         report.problem(origin, why);
     }
+}
+
+/// The names that a listener of this cluster may have, in capitals. Nodes that share a file have
+/// settings for each other's listeners.
+pub(super) fn all_names(sources: &Sources) -> Vec<String> {
+    let mut names: Vec<_> = protocol_map(sources, &mut Report::default()).into_keys().collect();
+    names.push(controller_name(sources));
+    names.extend(named_for_brokers(sources));
+    names.sort();
+    names.dedup();
+    names
+}
+
+/// The inter-broker listener's name, if a setting gives it.
+fn named_for_brokers(sources: &Sources) -> Option<String> {
+    inter_broker_setting(sources).map(|given| given.value.to_uppercase())
+}
+
+/// As in Kafka, the name of a protocol stands for the listener of that name.
+fn inter_broker_setting(sources: &Sources) -> Option<Given> {
+    sources.setting(INTER_BROKER).or_else(|| sources.setting(INTER_BROKER_PROTOCOL))
 }
 
 /// The security protocol of the listener `name`, given in capitals.

@@ -7,6 +7,7 @@ use ringlog_machines::metadata::{broker_config, no_effect};
 
 use super::origin::{Report, Setting, WrittenFor};
 use super::sources::Sources;
+use super::{providers, tls};
 
 const UNKNOWN: &str = "Kafka 4.3 has no broker setting of this name";
 const NO_CONTROLLER: &str = "has no effect in this broker: it is not a controller of a cluster";
@@ -32,7 +33,10 @@ pub(super) fn resolve(
     let mut without_effect = BTreeMap::<&str, Vec<&str>>::new();
     for (_, setting) in sources.settings.iter().enumerate().filter(is_last) {
         let Setting { name, given, .. } = setting;
-        if report.check(&given.origin, check(sources, setting)).is_none() {
+        if tls::is_of_tls(name) || providers::is_of_providers(name) {
+            continue;
+        }
+        if report.check(&given.origin, check(setting)).is_none() {
             continue;
         }
         if broker_config::find(name).is_some() {
@@ -59,18 +63,17 @@ pub(super) fn resolve(
 }
 
 /// Says why the broker cannot start with a setting.
-fn check(sources: &Sources, setting: &Setting) -> Result<(), String> {
+fn check(setting: &Setting) -> Result<(), String> {
     let (name, value) = (setting.name.as_str(), setting.given.value.as_str());
     let base = broker_config::without_listener(name).unwrap_or(name);
     let is_for_ringlog = setting.written_for == WrittenFor::Ringlog;
     let asks_for_security = match name {
         "authorizer.class.name" => !value.is_empty(),
-        "security.inter.broker.protocol" => value != "PLAINTEXT",
         // In Kafka these do nothing unless a listener uses them, and such a listener is refused.
-        _ => is_for_ringlog && (base.contains("ssl.") || base.contains("sasl.")),
+        _ => is_for_ringlog && base.contains("sasl."),
     };
     if asks_for_security {
-        return Err("Ringlog has no TLS, SASL or authorization, and does not start without the \
+        return Err("Ringlog has no SASL or authorization, and does not start without the \
                     protection that this setting asks for. Remove the setting only if every \
                     client may read, write and delete everything"
             .into());
@@ -78,9 +81,6 @@ fn check(sources: &Sources, setting: &Setting) -> Result<(), String> {
     if broker_config::find(name).is_none() {
         let is_mistake = is_for_ringlog && !broker_config::is_known(base);
         return if is_mistake { Err(UNKNOWN.into()) } else { Ok(()) };
-    }
-    if value.contains("${") && sources.setting("config.providers").is_some() {
-        return Err("Ringlog does not run config.providers. Write the value itself".into());
     }
     defaults::check(name, value)
 }

@@ -39,13 +39,15 @@ pub fn canonical_host_name<'a>(host_name: &'a str, hosts: &'a str) -> &'a str {
 
 /// The sources of a configuration. Add them from the weakest to the strongest: the file, the
 /// environment, the flags.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Sources {
     /// The strongest value of each option.
     pub(super) flags: Flags,
     pub(super) origins: Origins,
     /// All settings, the overridden ones too. Of several with one name, the last counts.
     pub(super) settings: Vec<Setting>,
+    /// The process's environment, for `${env:NAME}`.
+    pub(super) variables: BTreeMap<String, String>,
     pub(super) network: Network,
     pub(super) has_properties_file: bool,
     /// The errors of syntax.
@@ -110,6 +112,7 @@ impl Sources {
             variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
         for (variable, value) in &variables {
             let text = value.to_string_lossy();
+            self.variables.extend(value.to_str().map(|text| (variable.clone(), text.to_string())));
             let Some(name) = environment::setting_name(variable, &text) else { continue };
             if value.to_str().is_none() {
                 self.report.problem(variable, "the value is not UTF-8");
@@ -145,7 +148,7 @@ impl Sources {
     pub fn add_flags(&mut self, flags: Flags) {
         for line in &flags.set {
             let Some((name, value)) = line.split_once('=') else {
-                self.report.problem("--set", format!("expected KEY=VALUE, found {line:?}"));
+                self.report.problem("--set", file::lacks_equals_sign(line));
                 continue;
             };
             let origin = Origin::new(format!("--set {}", name.trim()), Level::CommandLine);

@@ -68,6 +68,8 @@ impl FoundingThread {
         };
         let others =
             controller.voters.values().chain(&controller.bootstrap).filter(|it| !is_own(it));
+        let mut inbound = Inbound::default();
+        inbound.tls.clone_from(&controller.tls);
         FoundingThread {
             own: FoundQuorumResponse {
                 node_id,
@@ -79,7 +81,7 @@ impl FoundingThread {
             voters: controller.voters.iter().map(|(id, at)| (*id, at.host_port())).collect(),
             links: others.map(|at| (at.host_port(), Link::new("founding", node_id))).collect(),
             answers: BTreeMap::new(),
-            inbound: Inbound::default(),
+            inbound,
             resolver: Resolver::default(),
             status,
             warns_at: None,
@@ -147,8 +149,13 @@ impl Service for FoundingThread {
 
     fn start(&mut self, _: &mut Core<()>) {}
 
-    fn accepted(&mut self, _: &mut Core<()>, conn: ConnId, _: usize, peer: SocketAddr) -> bool {
+    fn accepted(&mut self, core: &mut Core<()>, conn: ConnId, _: usize, peer: SocketAddr) -> bool {
+        self.inbound.secure(core, conn);
         self.inbound.accept(conn, peer.ip())
+    }
+
+    fn secured(&mut self, core: &mut Core<()>, conn: ConnId, subject: Option<&str>) {
+        self.inbound.secured(core, conn, subject);
     }
 
     fn received(&mut self, core: &mut Core<()>, conn: ConnId, bytes: &[u8]) {
@@ -169,6 +176,7 @@ impl Service for FoundingThread {
     fn drained(&mut self, _: &mut Core<()>, _: ConnId) {}
 
     fn closed(&mut self, core: &mut Core<()>, conn: ConnId, why: CloseReason) {
+        self.inbound.log_tls_failure(conn, why);
         self.inbound.forget(conn);
         for (address, link) in self.links.iter_mut().filter(|(_, link)| link.owns(conn)) {
             link.closed(core.now(), why);

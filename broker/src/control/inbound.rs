@@ -5,9 +5,10 @@
 
 use std::fmt::Display;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use ringlog_machines::access::Principal;
-use ringlog_shard::{ConnId, Core};
+use ringlog_shard::{CloseReason, ConnId, Core};
 use ringlog_wire::api::{Api, api_versions};
 use ringlog_wire::frame;
 use ringlog_wire::header::{self, RequestHeader};
@@ -15,6 +16,7 @@ use rustc_hash::FxHashMap;
 
 use crate::api::{self, Request};
 use crate::config::ListenerId;
+use crate::config::tls::ListenerTls;
 use crate::node::LogLimiter;
 
 /// The most connections. A broker needs 4 or 5, and a controller 3.
@@ -88,6 +90,8 @@ pub struct Inbound {
     connections: FxHashMap<ConnId, Connection>,
     input_bytes: usize,
     pub lines: LogLimiter,
+    /// Present if the listener has TLS.
+    pub tls: Option<Arc<ListenerTls>>,
 }
 
 impl Inbound {
@@ -99,6 +103,41 @@ impl Inbound {
             self.connections.insert(conn, Connection { principal, peer, input, is_busy: false });
         }
         has_room
+    }
+
+    /// Begins TLS on a connection of the listener, if that has TLS.
+    pub fn secure<M: Send + 'static>(&self, core: &mut Core<M>, conn: ConnId) {
+        self.tls.iter().for_each(|tls| tls.accept(core, conn));
+    }
+
+    /// A TLS handshake has ended. The peer's certificate, if it has one, gives its principal.
+    pub fn secured<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        conn: ConnId,
+        subject: Option<&str>,
+    ) {
+        let Some((connection, tls)) = self.connections.get_mut(&conn).zip(self.tls.as_ref()) else {
+            return;
+        };
+        match tls.principal(subject) {
+            Ok(Some(principal)) => connection.principal = principal,
+            Ok(None) => {}
+            Err(why) => self.refuse(core, conn, &why),
+        }
+    }
+
+    /// Logs the end of a connection if TLS has failed on it.
+    pub fn log_tls_failure(&mut self, conn: ConnId, why: CloseReason) {
+        if matches!(why, CloseReason::Tls(_)) {
+            self.log_close(conn, &why);
+        }
+    }
+
+    fn log_close(&mut self, conn: ConnId, why: &dyn Display) {
+        if let Some(connection) = self.connections.get(&conn).filter(|_| self.lines.allow()) {
+            tracing::warn!(peer = %connection.peer, %why, "closed a connection to the controller");
+        }
     }
 
     /// Buffers bytes. Returns false if `conn` is not one of these connections.
@@ -161,9 +200,7 @@ impl Inbound {
         conn: ConnId,
         why: &dyn Display,
     ) {
-        if let Some(connection) = self.connections.get(&conn).filter(|_| self.lines.allow()) {
-            tracing::warn!(peer = %connection.peer, %why, "closed a connection to the controller");
-        }
+        self.log_close(conn, why);
         self.forget(conn);
         core.abort(conn);
     }

@@ -41,6 +41,7 @@ use self::peers::Peers;
 use self::probes::Probes;
 use self::requests::Requests;
 pub use self::store::Store;
+use crate::config::tls::ListenerTls;
 use crate::node::{BrokerMessage, Resolver};
 use crate::status::{ControllerStatus, SharedStatus};
 
@@ -134,6 +135,12 @@ impl ControllerThread {
             stop: None,
             failure: None,
         }
+    }
+
+    /// Gives the listener TLS, if `tls` is present.
+    pub fn with_tls(mut self, tls: Option<Arc<ListenerTls>>) -> Self {
+        self.requests.inbound.tls = tls;
+        self
     }
 
     fn fail(&mut self, core: &mut ControllerCore, why: String) {
@@ -293,6 +300,10 @@ impl ControllerThread {
     fn publish_status(&mut self, now_ms: i64, is_tick: bool) {
         let (quorum, image) = (&self.node.quorum, self.node.image());
         self.published = image.applied;
+        // In a process with a broker, the broker does this for all listeners.
+        if let Some(tls) = self.requests.inbound.tls.as_ref().filter(|_| self.is_alone) {
+            tls.reconfigure(image, quorum.config().me.id);
+        }
         if is_tick && self.offline.0 != image.applied {
             let partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
             self.offline = (image.applied, partitions.filter(|it| it.leader == NO_LEADER).count());
@@ -358,12 +369,17 @@ impl Service for ControllerThread {
 
     fn accepted(
         &mut self,
-        _: &mut ControllerCore,
+        core: &mut ControllerCore,
         conn: ConnId,
         _: usize,
         peer: SocketAddr,
     ) -> bool {
+        self.requests.inbound.secure(core, conn);
         self.failure.is_none() && self.requests.inbound.accept(conn, peer.ip())
+    }
+
+    fn secured(&mut self, core: &mut ControllerCore, conn: ConnId, subject: Option<&str>) {
+        self.requests.inbound.secured(core, conn, subject);
     }
 
     fn connected(&mut self, core: &mut ControllerCore, conn: ConnId) {
@@ -381,6 +397,7 @@ impl Service for ControllerThread {
     fn drained(&mut self, _: &mut ControllerCore, _: ConnId) {}
 
     fn closed(&mut self, core: &mut ControllerCore, conn: ConnId, why: CloseReason) {
+        self.requests.inbound.log_tls_failure(conn, why);
         let is_refused =
             why.error().is_some_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
         self.probes.closed(core.steady_ms(), &mut self.node, conn, is_refused);

@@ -56,6 +56,7 @@ const HEALTH_CHECKS: &[Check] = &[
     damaged_replicas,
     full_disk,
     configuration_problems,
+    tls_stores,
     leaderless_partitions,
     partitions_under_min_isr,
 ];
@@ -194,6 +195,10 @@ fn damaged_replicas(survey: &Survey) -> Vec<String> {
 
 fn configuration_problems(survey: &Survey) -> Vec<String> {
     survey.snapshots.first().map(|shard| shard.configuration_problems.clone()).unwrap_or_default()
+}
+
+fn tls_stores(survey: &Survey) -> Vec<String> {
+    survey.status.tls.iter().flat_map(|listener| listener.problems.clone()).collect()
 }
 
 fn full_disk(survey: &Survey) -> Vec<String> {

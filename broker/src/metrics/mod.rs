@@ -15,6 +15,7 @@ pub mod replication;
 pub mod report;
 pub mod snapshot;
 pub mod text;
+mod tls;
 
 pub use counters::{Closed, Counters, DiskBegun, DiskKindOf, Refused, TopicCounters};
 pub use histogram::Histogram;

@@ -52,6 +52,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     topics(&mut text, &shards);
     requests(&mut text, &shards);
     connections(&mut text, &shards);
+    super::tls::families(&mut text, &info.status.tls);
     partitions(&mut text, &shards);
     replicas(&mut text, &shards);
     standing(&mut text, snapshots, &info.status);

@@ -174,6 +174,10 @@ impl Service for NodeShard {
         self.clients.accepted(&mut self.common.context(core), conn, listener, peer)
     }
 
+    fn secured(&mut self, core: &mut ShardCore, conn: ConnId, subject: Option<&str>) {
+        self.clients.secured(&mut self.common.context(core), conn, subject);
+    }
+
     fn received(&mut self, core: &mut ShardCore, conn: ConnId, bytes: &[u8]) {
         self.run(core, |cx, clients, parts| match parts.peers.owns(conn) {
             true => parts.peers.received(cx, conn, bytes),

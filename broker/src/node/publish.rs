@@ -78,6 +78,7 @@ impl Publisher {
                 checkpoints.forget_deleted(cx);
             }
             cx.shared.connections.reconfigure(cx.world.config_sources());
+            cx.shared.config.tls.reconfigure(&delta.new, cx.shared.config.node_id);
             no_effect::warnings(delta).iter().for_each(|line| tracing::warn!("{line}"));
             self.change_log.write(delta, cx.world.config_sources());
         }

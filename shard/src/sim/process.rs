@@ -80,10 +80,10 @@ pub(crate) fn start_shards<S: Service>(
         let index = with(|world| world.add_shard(current()));
         let buffer_bytes = [config.receive_small_buffer_bytes, config.receive_buffer_bytes];
         let ring = seam::Ring::Simulated(Ring::new(index, buffer_bytes));
-        let background = helper(true);
-        let (helper, helpers, limits) = (helper(true), helper(false), Limits::of(config));
-        let parts =
-            Parts { ring, bus, mailbox, helper, helpers, background, pool, listening, limits };
+        let (ordered, unordered, background) = (helper(true), helper(false), helper(true));
+        let helpers = helper::Helpers { ordered, unordered, background, handshakes: helper(true) };
+        let limits = Limits::of(config);
+        let parts = Parts { ring, bus, mailbox, helpers, pool, listening, limits };
         let mut shard = Shard::new(make(id), Core::new(parts));
         shard.start();
         with(|world| {

@@ -46,7 +46,7 @@ pub const UNKNOWN_MAX: usize = 1000;
 const NONE: &str = "\0";
 const MIGRATIONS: &[&str] = &["bidirectional", "disabled", "downgrade", "upgrade"];
 const NOTHING: &[&str] = &[""];
-const PLAINTEXT: &[&str] = &["PLAINTEXT"];
+const PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
 macro_rules! settings {
     ($($name:literal, $kind:expr, $default:expr, $mode:ident;)*) => {
@@ -191,7 +191,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "replica.socket.timeout.ms", Int(1, INT_MAX), "30000", Static;
     "ringlog.durability", Word(DURABILITIES), "written", Dynamic;
     "ringlog.validation", Word(VALIDATIONS), "records", Dynamic;
-    "security.inter.broker.protocol", Word(PLAINTEXT), "PLAINTEXT", Static;
+    "security.inter.broker.protocol", Word(PROTOCOLS), "PLAINTEXT", Static;
     "socket.request.max.bytes", Int(1024, INT_MAX), "104857600", Static;
     "transaction.abort.timed.out.transaction.cleanup.interval.ms", Int(1, INT_MAX), "10000", Static;
     "transaction.max.timeout.ms", Int(1, INT_MAX), "900000", Static;

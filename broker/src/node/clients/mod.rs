@@ -10,6 +10,7 @@ mod session;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::rc::Rc;
 
 use ringlog_shard::buf::{Landing, Slice};
 use ringlog_shard::{CloseReason, ConnId};
@@ -61,10 +62,26 @@ impl Clients {
         }
         cx.counters.connections_opened += 1;
         self.sessions.insert(conn, Session::new(peer, listener, cx.core.steady_ms()));
+        let config = &cx.shared.config;
+        if let Some(tls) = config.tls.of(&config.listener(listener).name) {
+            tls.accept(cx.core, conn);
+        }
         if !self.is_ready {
             self.stall(cx, conn, Stall::Start);
         }
         true
+    }
+
+    /// A TLS handshake has ended. The client's certificate, if it has one, gives its principal.
+    pub fn secured(&mut self, cx: &mut Context<'_>, conn: ConnId, subject: Option<&str>) {
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        let config = &cx.shared.config;
+        let tls = config.tls.of(&config.listener(session.listener).name);
+        match tls.expect("its listener has TLS").principal(subject) {
+            Ok(Some(principal)) => session.principal = Rc::new(principal),
+            Ok(None) => {}
+            Err(why) => self.refuse(cx, conn, &why),
+        }
     }
 
     /// Begins to read requests, because the broker is unfenced.
@@ -119,6 +136,9 @@ impl Clients {
             cx.shared.connections.leave(session.peer.ip());
             cx.counters.connections_closed.all += 1;
             self.input_left(&session);
+            if matches!(why, CloseReason::Tls(_)) && cx.lines.allow() {
+                tracing::warn!(peer = %session.peer, why = why.to_string(), "connection refused");
+            }
             tracing::debug!(peer = %session.peer, ?why, "connection closed");
         }
     }

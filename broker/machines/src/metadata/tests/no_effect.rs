@@ -16,7 +16,7 @@ fn a_setting_without_effect_is_named_when_it_is_set_or_changed() {
         (TOPIC, "t", "local.retention.ms", "of topic \"t\": has no effect"),
         (BROKER, "", "log.local.retention.bytes", "of every broker: has no effect"),
         (BROKER, "1", "num.io.threads", "of broker \"1\": has no effect in this broker"),
-        (BROKER, "1", "listener.name.a.ssl.key.password", "of broker \"1\": has no effect: TLS"),
+        (BROKER, "1", "listener.name.a.ssl.key.pasword", "of broker \"1\": has no effect: Kafka"),
         (BROKER, "1", "num.io.treads", "of broker \"1\": has no effect: Kafka 4.3 has no"),
         (GROUP, "g", "share.session.timeout.ms", "of group \"g\": has no effect: share"),
     ] {

@@ -1,0 +1,150 @@
+//! Watches a node's TLS stores, and warns of listeners and certificates that need attention.
+
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ringlog_shard::tls::Certificate;
+use ringlog_wire::security::SecurityProtocol;
+
+use crate::clocks::Clocks;
+use crate::config::Config;
+use crate::config::tls::{ListenerTls, Tls};
+use crate::status::{CertificateStatus, SharedStatus, TlsStatus};
+
+/// How often the stores are read to see whether they have changed.
+const INTERVAL: Duration = Duration::from_secs(1);
+const DAY_SECONDS: i64 = 86_400;
+/// A certificate that expires within this many days gets a warning.
+const WARNING_DAYS: i64 = 30;
+
+/// The thread that watches the stores. It ends when this is dropped.
+pub(super) struct Watcher {
+    tls: Tls,
+    /// Held during a refresh.
+    refreshing: Arc<Mutex<()>>,
+    _stop: Sender<()>,
+}
+
+impl Watcher {
+    /// Starts the thread, if the node uses TLS.
+    pub fn start(
+        tls: &Tls,
+        clocks: Clocks,
+        status: &Arc<SharedStatus>,
+    ) -> Result<Option<Watcher>, String> {
+        if tls.listeners().is_empty() {
+            return Ok(None);
+        }
+        let ((stop, stopped), refreshing) = (channel(), Arc::default());
+        let watcher =
+            Watcher { tls: tls.clone(), refreshing: Arc::clone(&refreshing), _stop: stop };
+        let (tls, status, mut warns_at) = (tls.clone(), Arc::clone(status), i64::MIN);
+        let watch = move || {
+            loop {
+                refresh(&tls, &refreshing);
+                let now = (clocks.wall_ms)() / 1000;
+                status.lock().tls = tls.listeners().iter().map(|it| status_of(it)).collect();
+                if now >= warns_at {
+                    warns_at = now + DAY_SECONDS;
+                    certificate_warnings(&tls, now).iter().for_each(|it| tracing::warn!("{it}"));
+                }
+                if stopped.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
+            }
+        };
+        let thread = std::thread::Builder::new().name("ringlog-stores".into()).spawn(watch);
+        thread.map_err(|error| format!("a thread cannot start: {error}"))?;
+        Ok(Some(watcher))
+    }
+
+    /// Takes changed settings and files in now, and waits for that.
+    pub fn refresh(&self) {
+        refresh(&self.tls, &self.refreshing);
+    }
+}
+
+fn refresh(tls: &Tls, refreshing: &Mutex<()>) {
+    let _alone = refreshing.lock();
+    tls.listeners().iter().for_each(|listener| listener.refresh());
+}
+
+fn status_of(listener: &ListenerTls) -> TlsStatus {
+    let (name, state) = (&listener.name, listener.state());
+    let (chain, trusted) = (&state.material.chain, &state.material.trusted);
+    let describe = |store, it: &Certificate| CertificateStatus {
+        store,
+        subject: it.subject.clone(),
+        serial: it.serial.clone(),
+        expires_seconds: it.expires_seconds,
+    };
+    let own = chain.iter().map(|it| describe("keystore", it));
+    let refusal = state.refusal.iter().map(|why| {
+        format!(
+            "The listener {name} keeps its old TLS stores, because the new ones are refused: \
+             {why}. Repair them before the next restart."
+        )
+    });
+    let expired = chain.first().filter(|own| own.has_expired()).map(|_| {
+        format!("The certificate of the listener {name} has expired. Replace its key store.")
+    });
+    TlsStatus {
+        listener: name.clone(),
+        handshakes_completed: listener.server.as_ref().map_or(0, |it| it.handshakes_completed()),
+        handshakes_failed: listener.server.as_ref().map_or(0, |it| it.handshakes_failed()),
+        certificates: own.chain(trusted.iter().map(|it| describe("truststore", it))).collect(),
+        problems: refusal.chain(expired).collect(),
+    }
+}
+
+/// What `ringlog check` says about listeners and certificates at `now`, in seconds since 1970.
+pub fn security_warnings(config: &Config, now: i64) -> Vec<String> {
+    let own = config.listeners.iter().map(|it| (&it.name, it.protocol, it.address));
+    let controller = config
+        .controller
+        .as_ref()
+        .and_then(|it| Some((&it.listener, config.cluster.controller_protocol, it.address?)));
+    let reachable = own.chain(controller).filter(|(.., at)| !at.ip().to_canonical().is_loopback());
+    let exposed = reachable.filter_map(|(name, protocol, address)| {
+        let lack = match protocol {
+            SecurityProtocol::Plaintext => {
+                "neither encrypts nor authenticates. Use SSL or SASL_SSL"
+            }
+            SecurityProtocol::SaslPlaintext => "does not encrypt logins or records. Use SASL_SSL",
+            _ if protocol.has_sasl() => return None,
+            _ if config.tls.of(name)?.state().material.requires_certificates() => return None,
+            _ => "lets clients in without a certificate. Set ssl.client.auth=required",
+        };
+        Some(format!("other machines can reach the listener {name} at {address}, and it {lack}"))
+    });
+    exposed.chain(certificate_warnings(&config.tls, now)).collect()
+}
+
+fn certificate_warnings(tls: &Tls, now: i64) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for listener in tls.listeners() {
+        let (name, material) = (&listener.name, listener.state().material);
+        // An old authority may stay in a trust store beside its successor.
+        let last_trusted = material.trusted.iter().max_by_key(|it| it.expires_seconds);
+        let own = material.chain.iter().map(|it| ("key", it));
+        for (store, it) in own.chain(last_trusted.map(|it| ("trust", it))) {
+            let when = match (it.expires_seconds - now).div_euclid(DAY_SECONDS) {
+                ..0 => "has expired".to_string(),
+                days @ 0..WARNING_DAYS => format!("expires within {} days", days + 1),
+                _ => continue,
+            };
+            warnings.push(format!(
+                "the certificate {:?} in the {store} store of the listener {name} {when}",
+                it.subject
+            ));
+        }
+        if material.chain.first().is_some_and(|own| own.is_version_1) {
+            warnings.push(format!(
+                "the certificate of the listener {name} has X.509 version 1, which Ringlog's own \
+                 nodes and tools refuse. Issue it again with a subjectAltName"
+            ));
+        }
+    }
+    warnings
+}

@@ -1,0 +1,134 @@
+//! The side of TLS that opens a connection.
+
+use std::fmt;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{
+    ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
+
+use super::certificate::Certificate;
+use super::material::{Material, WallClock, system_roots};
+
+/// How to open TLS connections. All clones follow [`ClientTls::replace`].
+#[derive(Clone)]
+pub struct ClientTls(Arc<RwLock<Arc<ClientConfig>>>);
+
+impl ClientTls {
+    /// Reads Kafka's `ssl.*` settings and their files. `setting` returns the value of a name. It
+    /// must return an empty value as such, because an empty
+    /// `ssl.endpoint.identification.algorithm` turns the check of the host name off.
+    ///
+    /// # Errors
+    /// As [`Material::load`].
+    pub fn from_settings(setting: &dyn Fn(&str) -> Option<String>) -> Result<ClientTls, String> {
+        ClientTls::new(&Material::load(setting)?)
+    }
+
+    /// A client that trusts the trust store of `material`, or else the system's authorities.
+    ///
+    /// # Errors
+    /// There is neither a trust store nor a bundle of the system.
+    pub fn new(material: &Material) -> Result<ClientTls, String> {
+        let verifier = Verifier {
+            roots: material.roots.clone().map_or_else(|| system_roots().map(Arc::new), Ok)?,
+            algorithms: material.provider.signature_verification_algorithms,
+            checks_host: material.checks_host,
+        };
+        let builder =
+            ClientConfig::builder_with_details(material.provider.clone(), Arc::new(WallClock))
+                .with_protocol_versions(&material.versions)
+                .map_err(|error| format!("ssl.enabled.protocols: {error}"))?
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match material.key.clone() {
+            Some(key) => builder.with_client_cert_resolver(key),
+            None => builder.with_no_client_auth(),
+        };
+        config.resumption = Resumption::disabled();
+        Ok(ClientTls(Arc::new(RwLock::new(Arc::new(config)))))
+    }
+
+    /// Makes new connections use the certificates of `other`. Open connections stay as they are.
+    pub fn replace(&self, other: &ClientTls) {
+        let config = other.config();
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = config;
+    }
+
+    /// The TLS state of a new connection to `host`, which is a name or an IP address.
+    ///
+    /// # Errors
+    /// `host` is neither.
+    pub fn connection(&self, host: &str) -> Result<ClientConnection, String> {
+        let name = ServerName::try_from(host.to_string())
+            .map_err(|_| format!("{host:?} is not a host name that a certificate can have"))?;
+        ClientConnection::new(self.config(), name).map_err(|error| error.to_string())
+    }
+
+    fn config(&self) -> Arc<ClientConfig> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl fmt::Debug for ClientTls {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("ClientTls")
+    }
+}
+
+/// Verifies a server as rustls does, except that it treats host names as Java does.
+#[derive(Debug)]
+struct Verifier {
+    roots: Arc<RootCertStore>,
+    algorithms: WebPkiSupportedAlgorithms,
+    checks_host: bool,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let (parsed, algorithms) = (ParsedCertificate::try_from(own)?, self.algorithms.all);
+        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, issuers, now, algorithms)?;
+        let is_common_name = || match (host, Certificate::parse(own)) {
+            (ServerName::DnsName(host), Ok(own)) => own.has_only_common_name(host.as_ref()),
+            _ => false,
+        };
+        match verify_server_name(&parsed, host) {
+            Err(error) if self.checks_host && !is_common_name() => Err(error),
+            _ => Ok(ServerCertVerified::assertion()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,29 @@
+//! TLS, with rustls. It sits below [`crate::Service`], so a service sees only plaintext.
+//!
+//! [`Material`] is what Kafka's `ssl.*` settings describe. [`ClientTls`] and [`ServerTls`] are
+//! made from it, and [`crate::Core::start_tls`] and [`crate::Core::accept_tls`] apply them to a
+//! connection.
+//!
+//! Invariants:
+//! - No error and no `Debug` output contains a password or a key.
+//! - Sessions are never resumed. So every connection shows a certificate that is valid now, under
+//!   the trust store of the listener that it has reached.
+
+mod certificate;
+pub(crate) mod channel;
+mod client;
+mod failure;
+pub(crate) mod handshakes;
+mod material;
+mod server;
+mod stores;
+#[cfg(test)]
+mod tests;
+
+pub use rustls;
+
+pub use self::certificate::Certificate;
+pub use self::client::ClientTls;
+pub use self::failure::explain;
+pub use self::material::{Material, SETTINGS, check_setting};
+pub use self::server::ServerTls;

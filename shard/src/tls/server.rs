@@ -1,0 +1,94 @@
+//! The side of TLS that accepts a connection.
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::{ServerConfig, ServerConnection};
+
+use super::material::{ClientAuth, Material, WallClock};
+
+/// How one listener accepts TLS connections. All clones follow [`ServerTls::replace`].
+#[derive(Clone)]
+pub struct ServerTls(Arc<Shared>);
+
+struct Shared {
+    config: RwLock<Arc<ServerConfig>>,
+    completed: AtomicU64,
+    failed: AtomicU64,
+}
+
+impl ServerTls {
+    /// A server that shows the key store of `material`.
+    ///
+    /// # Errors
+    /// There is no key store, or clients are asked for certificates without a trust store. The
+    /// text begins with the name of a setting and a colon.
+    pub fn new(material: &Material) -> Result<ServerTls, String> {
+        let key = material.key.clone();
+        let key = key.ok_or("ssl.keystore.location: a listener with TLS needs a key store")?;
+        let mut config =
+            ServerConfig::builder_with_details(material.provider.clone(), Arc::new(WallClock))
+                .with_protocol_versions(&material.versions)
+                .map_err(|error| format!("ssl.enabled.protocols: {error}"))?
+                .with_client_cert_verifier(client_verifier(material)?)
+                .with_cert_resolver(key);
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        let (completed, failed) = Default::default();
+        Ok(ServerTls(Arc::new(Shared { config: RwLock::new(Arc::new(config)), completed, failed })))
+    }
+
+    /// Makes new connections use the certificates of `other`. Open connections stay as they are.
+    pub fn replace(&self, other: &ServerTls) {
+        let config = other.config();
+        *self.0.config.write().unwrap_or_else(PoisonError::into_inner) = config;
+    }
+
+    /// The number of handshakes that have succeeded, on all shards.
+    pub fn handshakes_completed(&self) -> u64 {
+        self.0.completed.load(Ordering::Relaxed)
+    }
+
+    /// The number of handshakes that have failed or timed out, on all shards.
+    pub fn handshakes_failed(&self) -> u64 {
+        self.0.failed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count_handshake(&self, has_succeeded: bool) {
+        let counter = if has_succeeded { &self.0.completed } else { &self.0.failed };
+        counter.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn connection(&self) -> Result<ServerConnection, rustls::Error> {
+        ServerConnection::new(self.config())
+    }
+
+    fn config(&self) -> Arc<ServerConfig> {
+        self.0.config.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl fmt::Debug for ServerTls {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("ServerTls")
+    }
+}
+
+fn client_verifier(material: &Material) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    if material.client_auth == ClientAuth::None {
+        return Ok(WebPkiClientVerifier::no_client_auth());
+    }
+    // Kafka falls back to Java's public authorities, so that anyone can buy a way in.
+    let roots = material.roots.clone().ok_or(
+        "ssl.client.auth: this needs ssl.truststore.location, with the authorities that sign the \
+         clients' certificates",
+    )?;
+    let mut builder = WebPkiClientVerifier::builder_with_provider(roots, material.provider.clone());
+    if material.client_auth == ClientAuth::Requested {
+        builder = builder.allow_unauthenticated();
+    }
+    builder.build().map_err(|error| format!("ssl.truststore.location: {error}"))
+}

@@ -1,0 +1,155 @@
+//! Reads key stores and trust stores. The first bytes of a store tell its format, and
+//! `ssl.keystore.type` does not: Java's `keytool` writes PKCS12 into files named `.jks`.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use p12_keystore::Pkcs12Archive;
+use p12_keystore::error::Error as Pkcs12Error;
+use pkcs8::der::asn1::AnyRef;
+use pkcs8::der::{Encode, Tag, TagNumber};
+use pkcs8::{EncryptedPrivateKeyInfoRef, ObjectIdentifier};
+use rustls::pki_types::PrivateKeyDer;
+
+/// The size of the largest store in bytes. A bundle of all public authorities has 250 KiB.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+/// The first bytes of Java's own formats, JKS and JCEKS.
+const JAVA_MAGICS: [[u8; 4]; 2] = [[0xfe, 0xed, 0xfe, 0xed], [0xce; 4]];
+const PEM_DASHES: &str = "-----";
+const PEM_BEGIN: &str = "-----BEGIN ";
+const CONVERT_KEY: &str = "Convert it with: openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW";
+
+/// The contents of a store. All certificates are in DER.
+#[derive(Default)]
+pub(super) struct Store {
+    pub keys: Vec<PrivateKeyDer<'static>>,
+    pub certificates: Vec<Vec<u8>>,
+    /// The certificates that count if this is a trust store.
+    pub trusted: Vec<Vec<u8>>,
+}
+
+/// The passwords of a store. An empty one is the same as none.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Passwords<'a> {
+    /// Opens a PKCS12 file and its keys.
+    pub store: &'a str,
+    /// Opens an encrypted PEM key. `None` means that keys are skipped.
+    pub key: Option<&'a str>,
+}
+
+/// Reads a regular file of a bounded size. A pipe or a device could block for ever.
+pub(super) fn read_file(path: &str) -> Result<Vec<u8>, String> {
+    let unreadable = |error| format!("{path} cannot be read: {error}");
+    let metadata = std::fs::metadata(path).map_err(unreadable)?;
+    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
+        return Err(format!("{path} is not a file of at most {} MiB", FILE_BYTES_MAX >> 20));
+    }
+    std::fs::read(path).map_err(unreadable)
+}
+
+impl Store {
+    pub fn of_file(path: &str, passwords: Passwords<'_>) -> Result<Store, String> {
+        let bytes = read_file(path)?;
+        if JAVA_MAGICS.iter().any(|magic| bytes.starts_with(magic)) {
+            return Err(format!(
+                "{path} is in Java's own format (JKS), which Ringlog cannot read. Apache Kafka \
+                 also reads the file that this line makes: keytool -importkeystore -srckeystore \
+                 {path} -destkeystore {}.p12 -deststoretype PKCS12",
+                path.trim_end_matches(".jks")
+            ));
+        }
+        let text = String::from_utf8_lossy(&bytes);
+        let store = match text.contains(PEM_BEGIN) {
+            true => Store::of_pem(&text, passwords),
+            false => Store::of_pkcs12(&bytes, passwords.store),
+        };
+        store.map_err(|why| format!("{path}: {why}"))
+    }
+
+    /// As in Kafka, any white space may stand for the line breaks.
+    pub fn of_pem(text: &str, passwords: Passwords<'_>) -> Result<Store, String> {
+        let mut store = Store::default();
+        for section in text.split(PEM_BEGIN).skip(1) {
+            let parts = section.split_once(PEM_DASHES);
+            let parts = parts.and_then(|(label, rest)| Some((label, rest.split_once("-----END")?)));
+            let (label, (body, _)) = parts.ok_or("a PEM section has no END line")?;
+            let der = || {
+                let digits: String = body.split_whitespace().collect();
+                STANDARD.decode(digits).map_err(|_| "a PEM section is not valid Base64")
+            };
+            let key = match (label, passwords.key) {
+                ("CERTIFICATE", _) => {
+                    store.certificates.push(der()?);
+                    continue;
+                }
+                (_, None) => continue,
+                _ if body.contains("ENCRYPTED") => {
+                    return Err(format!("the key has OpenSSL's old encryption. {CONVERT_KEY}"));
+                }
+                ("ENCRYPTED PRIVATE KEY", Some(password)) => {
+                    PrivateKeyDer::Pkcs8(decrypt(&der()?, password)?.into())
+                }
+                ("PRIVATE KEY", _) => PrivateKeyDer::Pkcs8(der()?.into()),
+                ("RSA PRIVATE KEY", _) => PrivateKeyDer::Pkcs1(der()?.into()),
+                ("EC PRIVATE KEY", _) => PrivateKeyDer::Sec1(der()?.into()),
+                _ => continue,
+            };
+            store.keys.push(key);
+        }
+        store.trusted.clone_from(&store.certificates);
+        Ok(store)
+    }
+
+    fn of_pkcs12(bytes: &[u8], password: &str) -> Result<Store, String> {
+        let archive = Pkcs12Archive::from_pkcs12(bytes, password).map_err(|error| match error {
+            Pkcs12Error::MacError(_) => "the store's password is wrong or missing",
+            Pkcs12Error::Pkcs5Error(_) | Pkcs12Error::UnpadError => {
+                "an entry cannot be decrypted. The key must have the password of the store"
+            }
+            Pkcs12Error::UnsupportedEncryptionScheme | Pkcs12Error::UnsupportedMacAlgorithm => {
+                "this PKCS12 file uses an algorithm that is not supported"
+            }
+            _ => "this is neither a PEM file nor a complete PKCS12 file",
+        })?;
+        // Java does not trust the authorities that are only part of a key's chain. A file of bare
+        // certificates, as OpenSSL writes it, can only be meant as a list of trusted ones.
+        let is_bare = archive.keys.is_empty() && archive.certs.iter().all(|bag| !bag.trusted);
+        let trusted = archive.certs.iter();
+        let trusted = trusted.filter(|bag| is_bare || bag.trusted || bag.local_key_id.is_some());
+        let keys = archive.keys.iter().map(|bag| bag.key.as_der().to_vec());
+        Ok(Store {
+            keys: keys.map(|der| PrivateKeyDer::Pkcs8(der.into())).collect(),
+            certificates: archive.certs.iter().map(|bag| bag.cert.as_der().to_vec()).collect(),
+            trusted: trusted.map(|bag| bag.cert.as_der().to_vec()).collect(),
+        })
+    }
+}
+
+/// Decrypts a PKCS#8 key.
+fn decrypt(der: &[u8], password: &str) -> Result<Vec<u8>, String> {
+    let current = EncryptedPrivateKeyInfoRef::try_from(der).and_then(|key| key.decrypt(password));
+    let older = || {
+        let archive = Pkcs12Archive::from_pkcs12(&as_pkcs12(der).ok()?, password).ok()?;
+        Some(archive.keys.first()?.key.as_der().to_vec())
+    };
+    current.ok().map(|key| key.as_bytes().to_vec()).or_else(older).ok_or_else(|| {
+        format!(
+            "the key cannot be decrypted. Either ssl.key.password is wrong or missing, or the \
+             key's encryption is not supported. {CONVERT_KEY}"
+        )
+    })
+}
+
+/// Wraps an encrypted key in a PKCS12 file (RFC 7292). Keys for Kafka are often encrypted with
+/// PBE-SHA1-3DES, because older Javas read nothing newer, and only the PKCS12 library has that.
+fn as_pkcs12(key: &[u8]) -> pkcs8::der::Result<Vec<u8>> {
+    const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
+    const KEY_BAG: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.10.1.2");
+    let wrap = |tag, content: &[u8]| AnyRef::new(tag, content)?.to_der();
+    let typed = |oid: ObjectIdentifier, content: &[u8]| {
+        let explicit = Tag::ContextSpecific { constructed: true, number: TagNumber(0) };
+        wrap(Tag::Sequence, &[oid.to_der()?, wrap(explicit, content)?].concat())
+    };
+    let list_of = |item: &[u8]| typed(DATA, &wrap(Tag::OctetString, &wrap(Tag::Sequence, item)?)?);
+    let safes = list_of(&list_of(&typed(KEY_BAG, key)?)?)?;
+    wrap(Tag::Sequence, &[3_u8.to_der()?, safes].concat())
+}
