@@ -13,6 +13,7 @@ mod listeners;
 mod origin;
 mod providers;
 mod role;
+mod sasl;
 mod settings;
 #[cfg(test)]
 mod source_tests;
@@ -36,6 +37,7 @@ pub use self::listeners::{Listener, ListenerId};
 pub use self::origin::Origins;
 use self::origin::Report;
 use self::role::{ControllerRole, Role};
+pub use self::sasl::{KeySource, LoginConfig};
 pub use self::sources::{Network, Sources, canonical_host_name};
 
 /// The most shards that one process may run.
@@ -76,6 +78,8 @@ pub struct Config {
     pub listeners: Vec<Listener>,
     /// The certificates of the listeners that have TLS.
     pub tls: tls::Tls,
+    /// Who may log in, and how.
+    pub logins: LoginConfig,
     /// Kafka's node.id.
     pub node_id: i32,
     /// The id that the cluster must have. A new single node takes it as its own.
@@ -371,6 +375,7 @@ impl Config {
             Membership::resolve(&sources, node_id, role, &mut report);
         let tls =
             tls::resolve(&sources, &listeners, &mut cluster, controller.as_mut(), &mut report);
+        let logins = sasl::resolve(&sources, &listeners, controller.as_ref(), &mut report);
         let (data_dir, data_dir_origin) = directory::resolve(&sources, &mut report);
         let cluster_id = cluster::id(&sources, &mut report);
         let (shards, cpus) = machine.shards(&sources, &mut report);
@@ -397,6 +402,7 @@ impl Config {
             data_dir,
             listeners,
             tls,
+            logins,
             node_id: node_id.unwrap_or(1),
             cluster_id,
             rack: statics.get("broker.rack").filter(|rack| !rack.is_empty()).cloned(),

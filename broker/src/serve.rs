@@ -18,6 +18,7 @@ mod inspect;
 mod join;
 mod progress;
 mod rehearse;
+mod signing_keys;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -130,6 +131,7 @@ impl Starting {
         let begun = (clocks.now)();
         let status = Arc::<SharedStatus>::default();
         let http = http::start(&config, clocks, &status)?;
+        signing_keys::start(&config, &status)?;
         let data = create_directory(&config)?;
         let volume = data.volume().map(Arc::new).map_err(in_dir(&config))?;
         let (lock, contents) = take_directory(&data, &config)?;
@@ -169,6 +171,7 @@ impl Starting {
             answering: AtomicUsize::new(config.shards),
             config,
             cluster,
+            status: Arc::clone(&status),
             data,
             volume,
             allocates,

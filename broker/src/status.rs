@@ -1,6 +1,7 @@
 //! What the process knows about itself outside its shards. `/health` and `/metrics` read it, also
 //! before the shards run.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The broker cannot reach an active controller.
@@ -86,6 +87,21 @@ pub struct TlsStatus {
     pub problems: Vec<String>,
 }
 
+/// Counts the SASL logins of all listeners, the controller's included.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LoginCounts {
+    /// Logins that have succeeded.
+    pub successful: u64,
+    /// Logins that have failed, or have taken too long.
+    pub failed: u64,
+    /// Re-authentications that have succeeded.
+    pub renewed: u64,
+    /// Re-authentications that have failed.
+    pub renewals_failed: u64,
+    /// Connections that were closed because their session had ended.
+    pub lapsed: u64,
+}
+
 /// The state of the process at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProcessStatus {
@@ -99,6 +115,10 @@ pub struct ProcessStatus {
     pub has_served: bool,
     /// The listeners with TLS that this node has or connects to.
     pub tls: Vec<TlsStatus>,
+    /// The SASL logins since the start.
+    pub logins: LoginCounts,
+    /// Why keys for OAUTHBEARER cannot be fetched, by the setting that names their address.
+    pub key_problems: BTreeMap<String, String>,
 }
 
 impl ProcessStatus {

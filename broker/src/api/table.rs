@@ -179,7 +179,8 @@ pub static TABLE: &[Row] = &[
     row(&wire::sync_group::API, Plain(sync_group::handle)),
     row(&wire::describe_groups::API, Plain(describe_groups::handle)).large_reply(),
     row(&wire::list_groups::API, Plain(list_groups::handle)).large_reply(),
-    row(&wire::sasl_handshake::API, Stateless(sasl::handshake)),
+    row(&wire::sasl_handshake::API, Stateless(sasl::handshake))
+        .and_controllers(sasl::handshake_on_controller),
     row(&wire::api_versions::API, Plain(answer_api_versions))
         .and_controllers(answer_controller_versions)
         .any_version(api_versions::unsupported_version),
@@ -202,7 +203,8 @@ pub static TABLE: &[Row] = &[
         .forwarded_after_checks(),
     row(&wire::alter_replica_log_dirs::API, Plain(alter_replica_log_dirs::handle)),
     row(&wire::describe_log_dirs::API, Plain(describe_log_dirs::handle)).large_reply(),
-    row(&wire::sasl_authenticate::API, Stateless(sasl::authenticate)),
+    row(&wire::sasl_authenticate::API, Stateless(sasl::authenticate))
+        .and_controllers(sasl::authenticate_on_controller),
     forwarded(&wire::create_partitions::API, controller::create_partitions),
     row(&wire::create_delegation_token::API, Stateless(delegation_tokens::create)),
     row(&wire::renew_delegation_token::API, Stateless(delegation_tokens::renew)),

@@ -22,6 +22,9 @@ const NOT_SETTINGS: &[&str] = &[
 pub(super) const CLUSTER_ID_VARIABLES: [&str; 3] =
     ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
 
+/// The variable that holds the password for `--add-user`.
+pub(super) const PASSWORD_VARIABLE: &str = "RINGLOG_ADD_USER_PASSWORD";
+
 /// The name of the broker setting that a variable stands for, if it is meant as one.
 ///
 /// One underscore is a dot, two are an underscore and three are a dash. Bitnami's image has the

@@ -136,6 +136,14 @@ pub struct Flags {
     #[arg(long, env = "RINGLOG_CLUSTER_ID", allow_hyphen_values = true, value_name = "ID")]
     #[arg(help_heading = CLUSTER)]
     pub cluster_id: Option<String>,
+    /// Give a new cluster this first SCRAM user, with the password in RINGLOG_ADD_USER_PASSWORD.
+    /// Give it to every controller. It has no effect once the cluster exists
+    #[arg(long, env = "RINGLOG_ADD_USER", value_name = "NAME", help_heading = CLUSTER)]
+    pub add_user: Option<String>,
+    /// Read the password for --add-user from this file instead
+    #[arg(long, env = "RINGLOG_ADD_USER_PASSWORD_FILE", value_name = "FILE")]
+    #[arg(help_heading = CLUSTER)]
+    pub add_user_password_file: Option<PathBuf>,
     /// How this broker exchanges records with other replicas [default: push]
     #[arg(long, env = "RINGLOG_REPLICATION", help_heading = CLUSTER)]
     pub replication: Option<Replication>,
@@ -201,6 +209,8 @@ impl Flags {
             controller_listen: self.controller_listen.or(weaker.controller_listen),
             join: self.join.or(weaker.join),
             cluster_id: self.cluster_id.or(weaker.cluster_id),
+            add_user: self.add_user.or(weaker.add_user),
+            add_user_password_file: self.add_user_password_file.or(weaker.add_user_password_file),
             replication: self.replication.or(weaker.replication),
             shards: self.shards.or(weaker.shards),
             cpus: self.cpus.or(weaker.cpus),

@@ -351,7 +351,7 @@ pub(super) fn of_controller(
     Some((name, report.check(origin, bind_address(&bound, &sources.network))?, advertised))
 }
 
-/// Refuses the controller listener of a node without a broker if it asks for TLS or SASL.
+/// Checks the protocol map of a node without a broker.
 pub(super) fn check_controller_protocol(sources: &Sources, report: &mut Report) {
     check_protocols(sources, None, report);
 }
@@ -361,32 +361,18 @@ fn controller_names(sources: &Sources) -> Vec<String> {
     given.iter().flat_map(Given::items).map(str::to_uppercase).collect()
 }
 
-/// Refuses each listener in use whose protocol is not PLAINTEXT, the controllers' included.
+/// Checks the protocol map, and refuses each of the broker's listeners that has no protocol.
 fn check_protocols(sources: &Sources, bound: Option<&Entries>, report: &mut Report) {
     let (protocols, controllers) = (protocol_map(sources, report), controller_names(sources));
-    let controllers_origin = sources.setting(CONTROLLER_NAMES).map(|given| given.origin);
-    let mut in_use = Vec::new();
-    if let Some(Entries { items, origin }) = bound {
-        let own = items.iter().filter(|entry| !controllers.contains(&entry.name));
-        in_use.extend(own.map(|entry| (&entry.name, origin, entry.is_named)));
-    }
-    if let Some(origin) = &controllers_origin {
-        in_use.extend(controllers.iter().map(|name| (name, origin, false)));
-    }
-    for (name, origin, needs_mapping) in in_use {
-        let why = match protocols.get(name) {
-            Some(protocol) if !protocol.has_sasl() => continue,
-            Some(protocol) => format!(
-                "the listener {name} uses {protocol}, but Ringlog has no SASL. It does not \
-                 start without the protection that this listener asks for"
-            ),
-            None if needs_mapping => format!(
+    let Some(Entries { items, origin }) = bound else { return };
+    for Entry { name, .. } in items.iter().filter(|entry| entry.is_named) {
+        if !protocols.contains_key(name) && !controllers.contains(name) {
+            let why = format!(
                 "the listener {name} has no security protocol. Add {name}:{PLAINTEXT} to \
                  {PROTOCOL_MAP}"
-            ),
-            None => continue,
-        };
-        report.problem(origin, why);
+            );
+            report.problem(origin, why);
+        }
     }
 }
 

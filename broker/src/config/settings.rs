@@ -6,6 +6,7 @@ use ringlog_machines::defaults::{self, BrokerDefaults};
 use ringlog_machines::metadata::{broker_config, no_effect};
 
 use super::origin::{Report, Setting, WrittenFor};
+use super::sasl;
 use super::sources::Sources;
 use super::{providers, tls};
 
@@ -33,7 +34,7 @@ pub(super) fn resolve(
     let mut without_effect = BTreeMap::<&str, Vec<&str>>::new();
     for (_, setting) in sources.settings.iter().enumerate().filter(is_last) {
         let Setting { name, given, .. } = setting;
-        if tls::is_of_tls(name) || providers::is_of_providers(name) {
+        if tls::is_of_tls(name) || sasl::is_for_logins(name) || providers::is_of_providers(name) {
             continue;
         }
         if report.check(&given.origin, check(setting)).is_none() {
@@ -67,13 +68,8 @@ fn check(setting: &Setting) -> Result<(), String> {
     let (name, value) = (setting.name.as_str(), setting.given.value.as_str());
     let base = broker_config::without_listener(name).unwrap_or(name);
     let is_for_ringlog = setting.written_for == WrittenFor::Ringlog;
-    let asks_for_security = match name {
-        "authorizer.class.name" => !value.is_empty(),
-        // In Kafka these do nothing unless a listener uses them, and such a listener is refused.
-        _ => is_for_ringlog && base.contains("sasl."),
-    };
-    if asks_for_security {
-        return Err("Ringlog has no SASL or authorization, and does not start without the \
+    if name == "authorizer.class.name" && !value.is_empty() {
+        return Err("Ringlog has no authorization, and does not start without the \
                     protection that this setting asks for. Remove the setting only if every \
                     client may read, write and delete everything"
             .into());

@@ -9,6 +9,7 @@ use std::ffi::OsString;
 use ringlog_machines::metadata::broker_config;
 
 use ringlog_wire::properties;
+use ringlog_wire::sasl::Secret;
 
 use super::flags::Flags;
 use super::origin::{Given, Level, Origin, Origins, Report, Setting, WrittenFor};
@@ -50,6 +51,10 @@ pub struct Sources {
     pub(super) variables: BTreeMap<String, String>,
     pub(super) network: Network,
     pub(super) has_properties_file: bool,
+    /// `KAFKA_OPTS`, which may name a JAAS file.
+    pub(super) java_options: Secret,
+    /// The password for `--add-user`, from the environment.
+    pub(super) first_password: Secret,
     /// The errors of syntax.
     pub(super) report: Report,
 }
@@ -110,6 +115,9 @@ impl Sources {
         let variables = variables.into_iter();
         let variables: BTreeMap<_, _> =
             variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
+        let text = |name| variables.get(name).and_then(|it| it.to_str()).unwrap_or_default();
+        self.java_options = text("KAFKA_OPTS").into();
+        self.first_password = text(environment::PASSWORD_VARIABLE).into();
         for (variable, value) in &variables {
             let text = value.to_string_lossy();
             self.variables.extend(value.to_str().map(|text| (variable.clone(), text.to_string())));

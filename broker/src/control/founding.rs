@@ -18,9 +18,10 @@ use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterRequest, DescribeClusterResponse, ENDPOINTS_CONTROLLERS,
 };
 use ringlog_wire::api::found_quorum::{self, FoundQuorumRequest, FoundQuorumResponse};
-use ringlog_wire::api::{Api, vote};
+use ringlog_wire::api::{Api, sasl_authenticate, sasl_handshake, vote};
 
 use super::inbound::{Inbound, Parsed};
+use super::logins::{Logins, first_user};
 use crate::api;
 use crate::config::Config;
 use crate::config::cluster::{Address, ControllerConfig};
@@ -35,6 +36,8 @@ const FIRST_WARNING_AFTER: Duration = Duration::from_secs(2);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 static SERVED: [&Api; 2] = [&api_versions::API, &found_quorum::API];
+/// The APIs that only a login uses.
+static OF_LOGINS: [&Api; 2] = [&sasl_handshake::API, &sasl_authenticate::API];
 
 /// The state of the thread.
 pub struct FoundingThread {
@@ -68,7 +71,8 @@ impl FoundingThread {
         };
         let others =
             controller.voters.values().chain(&controller.bootstrap).filter(|it| !is_own(it));
-        let mut inbound = Inbound::default();
+        let mut inbound =
+            Inbound::new(Logins::new(config, &first_user(config), Arc::clone(&status)));
         inbound.tls.clone_from(&controller.tls);
         FoundingThread {
             own: FoundQuorumResponse {
@@ -97,7 +101,8 @@ impl FoundingThread {
                     it.reply_to().answer(&self.own).bytes
                 }
                 Ok(Parsed::Request(it)) => {
-                    let api_keys = SERVED.map(api::api_versions::range).into();
+                    let apis = SERVED.into_iter().chain(OF_LOGINS);
+                    let api_keys = apis.map(api::api_versions::range).collect();
                     it.reply_to()
                         .answer(&ApiVersionsResponse { api_keys, ..Default::default() })
                         .bytes
@@ -137,6 +142,7 @@ impl FoundingThread {
         let problem = format!("This node belongs to no cluster yet: {why}.");
         if *self.warns_at.get_or_insert(now + FIRST_WARNING_AFTER) <= now {
             self.warns_at = Some(now + WARNING_INTERVAL);
+            self.inbound.lines.report();
             tracing::warn!("{problem}");
         }
         let status = ControllerStatus { problem: Some(problem), ..ControllerStatus::default() };

@@ -14,6 +14,7 @@ use ringlog_wire::frame;
 use ringlog_wire::header::{self, RequestHeader};
 use rustc_hash::FxHashMap;
 
+use super::logins::{Guarded, Logins};
 use crate::api::{self, Request};
 use crate::config::ListenerId;
 use crate::config::tls::ListenerTls;
@@ -85,22 +86,28 @@ impl Frame {
     }
 }
 
-#[derive(Default)]
 pub struct Inbound {
     connections: FxHashMap<ConnId, Connection>,
     input_bytes: usize,
     pub lines: LogLimiter,
     /// Present if the listener has TLS.
     pub tls: Option<Arc<ListenerTls>>,
+    pub logins: Logins,
 }
 
 impl Inbound {
+    pub fn new(logins: Logins) -> Inbound {
+        let (connections, lines) = Default::default();
+        Inbound { connections, input_bytes: 0, lines, logins, tls: None }
+    }
+
     /// Returns false if there are too many connections.
     pub fn accept(&mut self, conn: ConnId, peer: IpAddr) -> bool {
         let has_room = self.connections.len() < CONNECTIONS_MAX;
         if has_room {
             let (principal, input) = (Principal::ANONYMOUS, Vec::new());
             self.connections.insert(conn, Connection { principal, peer, input, is_busy: false });
+            self.logins.accepted(conn, peer);
         }
         has_room
     }
@@ -151,7 +158,9 @@ impl Inbound {
         connection.input.extend_from_slice(bytes);
         self.input_bytes += bytes.len();
         let is_short = self.input_bytes > ALL_INPUT_BYTES_MAX;
-        if connection.input.len() > if is_short { INPUT_BYTES_GRANTED } else { INPUT_BYTES_MAX } {
+        // A request may follow the last frame of a login at once.
+        let bytes_max = self.logins.frame_bytes_max(conn).map_or(INPUT_BYTES_MAX, |max| 2 * max);
+        if connection.input.len() > if is_short { INPUT_BYTES_GRANTED } else { bytes_max } {
             self.refuse(core, conn, &"it has sent more than a controller buffers");
         }
         true
@@ -161,12 +170,24 @@ impl Inbound {
     /// [`Inbound::refuse`] for each.
     pub fn take_frames<M: Send + 'static>(&mut self, core: &mut Core<M>) -> Vec<Frame> {
         let (mut frames, mut broken) = (Vec::new(), Vec::new());
+        self.logins.poll(core, &mut self.lines);
         for (&conn, it) in self.connections.iter_mut().filter(|(_, it)| !it.is_busy) {
-            match frame::frame_size(&it.input, INPUT_BYTES_MAX as u32) {
+            let bytes_max = self.logins.frame_bytes_max(conn).unwrap_or(INPUT_BYTES_MAX);
+            match frame::frame_size(&it.input, bytes_max as u32) {
                 Ok(Some(size)) if size <= it.input.len() && core.queued_bytes(conn) == 0 => {
                     let rest = it.input.split_off(size);
                     let bytes = std::mem::replace(&mut it.input, rest).split_off(frame::SIZE_BYTES);
                     (it.is_busy, self.input_bytes) = (true, self.input_bytes - size);
+                    match self.logins.guard(core, conn, &bytes, &mut self.lines) {
+                        Guarded::Admitted => {}
+                        Guarded::Refused => continue,
+                        Guarded::Answered(reply, principal) => {
+                            it.principal = principal.unwrap_or_else(|| it.principal.clone());
+                            it.is_busy = false;
+                            core.send(conn, &reply);
+                            continue;
+                        }
+                    }
                     frames.push(Frame {
                         conn,
                         principal: it.principal.clone(),
@@ -207,6 +228,7 @@ impl Inbound {
 
     /// Drops the state of a connection that has ended.
     pub fn forget(&mut self, conn: ConnId) {
+        self.logins.forget(conn);
         self.input_bytes -= self.connections.remove(&conn).map_or(0, |it| it.input.len());
     }
 

@@ -9,6 +9,7 @@
 //! |--|--|
 //! | `founding` | Finds or founds the cluster of a node with an empty data directory. |
 //! | `inbound`, `requests` | Read requests, and hold responses back until they may be sent. |
+//! | `logins` | Runs the SASL logins of the listener's connections. |
 //! | `peers` | Sends this node's requests to the other controllers. |
 //! | `probes` | Finds out whether the process of a broker has ended. |
 //! | `load`, `store` | Read and write the files of the metadata log. |
@@ -19,6 +20,7 @@
 pub mod founding;
 mod inbound;
 pub mod load;
+pub mod logins;
 mod peers;
 mod probes;
 mod requests;
@@ -37,6 +39,7 @@ use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::fs::is_out_of_descriptors;
 use ringlog_shard::{CloseReason, ConnId, Core, Service, ShardId};
 
+use self::logins::Logins;
 use self::peers::Peers;
 use self::probes::Probes;
 use self::requests::Requests;
@@ -112,6 +115,7 @@ impl ControllerThread {
         store: Store,
         status: Arc<SharedStatus>,
         is_alone: bool,
+        logins: Logins,
     ) -> Self {
         ControllerThread {
             peers: Peers::new(node.quorum.config().me.id),
@@ -119,7 +123,7 @@ impl ControllerThread {
             store: Arc::new(Mutex::new(store)),
             status,
             resolver: Resolver::default(),
-            requests: Requests::default(),
+            requests: Requests::new(logins),
             probes: Probes::default(),
             is_alone,
             is_writing: false,
@@ -213,6 +217,8 @@ impl ControllerThread {
                 if self.failure.is_some() || !self.requests.inbound.accept(conn, peer) {
                     core.abort(conn);
                 }
+                // Only the broker of this process has the other end of the pipe.
+                self.requests.inbound.logins.forget(conn);
             }
             BrokerMessage::LeadAgain(of, epoch) => {
                 self.node.decide(now_ms, |it, out| it.lead_again(now_ms, of, epoch, out));

@@ -11,6 +11,7 @@ use rustc_hash::FxHashMap;
 
 use super::ControllerCore;
 use super::inbound::{ALL_OUTPUT_BYTES_MAX, Frame, Inbound, OUTPUT_BYTES_GRANTED, Parsed};
+use super::logins::Logins;
 use super::probes::Probes;
 use crate::api::controller::{Answer, Call};
 use crate::api::table::{self, ControllerHandler, Forwarding, ListenerKind, Row};
@@ -42,7 +43,6 @@ impl Waiting {
     }
 }
 
-#[derive(Default)]
 pub struct Requests {
     pub inbound: Inbound,
     waiting: FxHashMap<ConnId, Waiting>,
@@ -55,6 +55,11 @@ fn row_of(key: i16) -> Option<&'static Row> {
 }
 
 impl Requests {
+    pub fn new(logins: Logins) -> Requests {
+        let (waiting, heartbeats) = Default::default();
+        Requests { inbound: Inbound::new(logins), waiting, heartbeats }
+    }
+
     /// Runs the requests that have arrived.
     pub fn serve(
         &mut self,
@@ -63,6 +68,7 @@ impl Requests {
         probes: &mut Probes,
     ) {
         let now_ms = core.steady_ms();
+        self.inbound.logins.follow(node.image());
         for frame in self.inbound.take_frames(core) {
             let waiting = frame.parse(|key| row_of(key).map(|row| row.api)).and_then(|parsed| {
                 let request = match parsed {
@@ -129,12 +135,13 @@ impl Requests {
         });
     }
 
-    /// The times at which held fetches have to be answered.
+    /// The times at which held fetches and failed logins have to be answered.
     pub fn deadlines_ms(&self, now_ms: i64) -> impl Iterator<Item = i64> {
-        self.waiting.values().filter_map(move |waiting| match waiting {
+        let fetches = self.waiting.values().filter_map(move |waiting| match waiting {
             Waiting::Fetch(.., until_ms) if *until_ms > now_ms => Some(*until_ms),
             _ => None,
-        })
+        });
+        fetches.chain(self.inbound.logins.deadline_ms())
     }
 
     /// A connection has ended. Returns the broker whose heartbeats it carried.

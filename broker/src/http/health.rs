@@ -57,6 +57,7 @@ const HEALTH_CHECKS: &[Check] = &[
     full_disk,
     configuration_problems,
     tls_stores,
+    missing_signing_keys,
     leaderless_partitions,
     partitions_under_min_isr,
 ];
@@ -199,6 +200,10 @@ fn configuration_problems(survey: &Survey) -> Vec<String> {
 
 fn tls_stores(survey: &Survey) -> Vec<String> {
     survey.status.tls.iter().flat_map(|listener| listener.problems.clone()).collect()
+}
+
+fn missing_signing_keys(survey: &Survey) -> Vec<String> {
+    survey.status.key_problems.values().cloned().collect()
 }
 
 fn full_disk(survey: &Survey) -> Vec<String> {

@@ -53,6 +53,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     requests(&mut text, &shards);
     connections(&mut text, &shards);
     super::tls::families(&mut text, &info.status.tls);
+    logins(&mut text, &info.status);
     partitions(&mut text, &shards);
     replicas(&mut text, &shards);
     standing(&mut text, snapshots, &info.status);
@@ -176,6 +177,41 @@ fn standing(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
     for (name, help, value) in gauges {
         text.single(name, Kind::Gauge, help, value);
     }
+}
+
+fn logins(text: &mut Text, status: &ProcessStatus) {
+    let counters = [
+        (
+            "kafka_server_socketservermetrics_successful_authentication_total",
+            "SASL logins that have succeeded.",
+            status.logins.successful,
+        ),
+        (
+            "kafka_server_socketservermetrics_failed_authentication_total",
+            "SASL logins that have failed or have taken too long.",
+            status.logins.failed,
+        ),
+        (
+            "kafka_server_socketservermetrics_successful_reauthentication_total",
+            "Re-authentications that have succeeded.",
+            status.logins.renewed,
+        ),
+        (
+            "kafka_server_socketservermetrics_failed_reauthentication_total",
+            "Re-authentications that have failed.",
+            status.logins.renewals_failed,
+        ),
+        (
+            "ringlog_sessions_lapsed_total",
+            "Connections closed because their session ended without a re-authentication.",
+            status.logins.lapsed,
+        ),
+    ];
+    for (name, help, value) in counters {
+        text.single(name, Kind::Counter, help, value);
+    }
+    let help = "Key sets for OAUTHBEARER whose last fetch has failed.";
+    text.single("ringlog_signing_key_sets_failing", Kind::Gauge, help, status.key_problems.len());
 }
 
 fn space(text: &mut Text, space: SpaceFigures) {

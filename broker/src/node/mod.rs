@@ -28,6 +28,7 @@ mod data;
 mod disk;
 mod event;
 mod limiter;
+mod login_events;
 mod logs;
 mod memory;
 mod message;
@@ -60,6 +61,7 @@ pub(crate) use self::disk::blocking::{BlockingDisk, carry_out};
 pub(crate) use self::disk::deleted_dirs::DeletedDirs;
 pub(crate) use self::disk::space::DiskSpace;
 pub(crate) use self::limiter::LogLimiter;
+pub(crate) use self::login_events::record_login;
 pub(crate) use self::logs::lifecycle::OpenedLog;
 pub use self::message::Message;
 pub(crate) use self::own_controller::{BrokerMessage, OwnController};
@@ -140,7 +142,7 @@ impl NodeShard {
         let soon = [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL)];
         let upkeep = parts.producers.deadline(now).filter(|_| is_serving);
         let logs = parts.log_timers_deadline(&cx).filter(|_| is_serving);
-        let later = [parts.deadline(&cx), upkeep, logs, Some(next_tick)];
+        let later = [parts.deadline(&cx), upkeep, logs, clients.login_deadline(), Some(next_tick)];
         cx.core.wake_at(soon.into_iter().chain(later).flatten().min());
     }
 }
@@ -248,6 +250,7 @@ impl Service for NodeShard {
 
     fn turn_end(&mut self, core: &mut ShardCore) {
         self.run(core, |cx, clients, parts| {
+            clients.end_failed_logins(cx);
             clients.rotate(cx, parts);
             parts.coordinators.load_opened(cx);
             parts.producers.step(cx);

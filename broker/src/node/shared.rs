@@ -15,6 +15,7 @@ use crate::node::disk::deleted_dirs::DeletedDirs;
 use crate::node::disk::scheduler::VolumeLoad;
 use crate::node::disk::space::DiskSpace;
 use crate::offline::Offline;
+use crate::status::SharedStatus;
 
 /// The state of the process.
 pub struct Shared {
@@ -22,6 +23,8 @@ pub struct Shared {
     pub config: Config,
     /// What the shards share with the control thread.
     pub cluster: Arc<Cluster>,
+    /// What `/health` and `/metrics` show beside the shards' own figures.
+    pub status: Arc<SharedStatus>,
     /// The data directory.
     pub data: DataDir,
     /// The volume of the data directory. It is opened before the first write, so that flushing it

@@ -22,6 +22,7 @@ use crate::config::Config;
 use crate::config::cluster::ControllerConfig;
 use crate::control::founding::FoundingThread;
 use crate::control::load::{Loaded, START_EMPTY};
+use crate::control::logins::{Logins, first_user};
 use crate::control::{ControllerMessage, ControllerThread};
 use crate::node::{BrokerMessage, OwnController, random_uuid};
 
@@ -282,7 +283,13 @@ pub(super) fn run(
     incarnation: Uuid,
 ) -> Result<Owned<ControllerMessage>, String> {
     let (Starting { config, data, status, space, .. }, root) = (starting, &contents.root);
-    let loaded = load(config, controller, data, contents).map_err(in_dir(config))?;
+    let mut loaded = load(config, controller, data, contents).map_err(in_dir(config))?;
+    // The controller writes these records only to a log that has no metadata.
+    loaded.initial.extend(first_user(config));
+    let mut logins = Logins::new(config, &loaded.initial, Arc::clone(status));
+    if config.logins.of_controller.is_some() {
+        logins.follow(&loaded.final_image().map_err(in_dir(config))?);
+    }
     let Loaded { stored, image, initial, repairs } = loaded;
     run_steps(data, &contents.controller_steps).map_err(in_dir(config))?;
     let store = repairs.carry_out(data, space, config);
@@ -297,17 +304,19 @@ pub(super) fn run(
     let (node, joins_voters) =
         (node(config, controller, root.directory, incarnation), controller.joins_voters);
     let start = NodeStart { node, settings, image, initial, joins_voters };
-    let parts = Mutex::new(Some((quorum_config(config, controller, root), stored, start, store)));
+    let quorum = quorum_config(config, controller, root);
+    let parts = Mutex::new(Some((quorum, stored, start, store, logins)));
     let (status, is_alone, wall_ms) =
         (Arc::clone(status), !config.is_broker, starting.clocks.wall_ms);
     let tls = controller.tls.clone();
     let make = move |_| {
-        let (quorum, stored, start, store) =
+        let (quorum, stored, start, store, logins) =
             parts.lock().expect("taken once").take().expect("there is one thread");
         let seed = u128::from_be_bytes(random_uuid().0) as u64;
         // The thread's steady clock begins at the wall clock.
         let node = ControllerNode::new(Quorum::new(wall_ms(), quorum, stored, seed), start);
-        ControllerThread::new(node, store, Arc::clone(&status), is_alone).with_tls(tls.clone())
+        ControllerThread::new(node, store, Arc::clone(&status), is_alone, logins)
+            .with_tls(tls.clone())
     };
     let thread = ringlog_shard::run(listening_thread(controller), make).map_err(cannot_listen)?;
     if let ControllerConfig { address: Some(address), advertised, listener: name, .. } = controller

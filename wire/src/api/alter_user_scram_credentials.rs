@@ -5,6 +5,8 @@
 use super::Api;
 use crate::error::ErrorCode;
 use crate::message::messages;
+use crate::sasl::Secret;
+use crate::sasl::scram::{Hash, ITERATIONS};
 
 /// The API's key and versions.
 pub const API: Api = Api {
@@ -63,5 +65,20 @@ messages! {
         error_code: ErrorCode => 0+;
         /// The error message, if any.
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
+    }
+}
+
+impl ScramCredentialUpsertion {
+    /// Salts a password with 4,096 iterations, which is the default of Kafka's tools. `salt` must
+    /// be random.
+    pub fn new(name: &str, hash: Hash, password: &Secret, salt: &[u8]) -> Self {
+        let iterations = *ITERATIONS.start();
+        ScramCredentialUpsertion {
+            name: name.into(),
+            mechanism: hash.id(),
+            iterations: iterations as i32,
+            salt: salt.to_vec(),
+            salted_password: hash.salt_password(password.expose().as_bytes(), salt, iterations),
+        }
     }
 }

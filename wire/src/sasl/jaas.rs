@@ -1,4 +1,5 @@
-//! Reads the setting `sasl.jaas.config` (KIP-85): `MODULE FLAG NAME=VALUE … ;`.
+//! Reads the setting `sasl.jaas.config` (KIP-85): `MODULE FLAG NAME=VALUE … ;`. A JAAS file has
+//! sections of such modules: `NAME { MODULE … ; MODULE … ; };`.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +7,7 @@ use super::Secret;
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 const FORM: &str = "expected one login module, as in: CLASS required NAME=\"VALUE\" ... ;";
+const UNENDED: &str = "a quotation or a comment does not end";
 
 /// One login module with its options.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +23,8 @@ enum Token {
     Word(String),
     Equals,
     End,
+    Open,
+    Close,
 }
 
 impl LoginModule {
@@ -29,9 +33,12 @@ impl LoginModule {
     /// # Errors
     /// A message for the operator. It never quotes the text, which holds passwords.
     pub fn parse(text: &str) -> Result<LoginModule, String> {
+        LoginModule::of(&tokens(text).ok_or(UNENDED)?)
+    }
+
+    fn of(tokens: &[Token]) -> Result<LoginModule, String> {
         use Token::{End, Equals, Word};
-        let tokens = tokens(text).ok_or("a quotation or a comment does not end")?;
-        let [Word(class), Word(flag), options @ .., End] = &tokens[..] else {
+        let [Word(class), Word(flag), options @ .., End] = tokens else {
             return Err(FORM.into());
         };
         if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(flag)) {
@@ -46,17 +53,39 @@ impl LoginModule {
     }
 }
 
+/// Reads a JAAS file, and returns the login modules of each section.
+///
+/// # Errors
+/// A message for the operator. It never quotes the text, which holds passwords.
+pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, String> {
+    use Token::{Close, End, Open, Word};
+    let tokens = tokens(text).ok_or(UNENDED)?;
+    let (mut sections, mut rest) = (BTreeMap::new(), &tokens[..]);
+    while !rest.is_empty() {
+        let end = rest.iter().position(|token| *token == Close).unwrap_or_default();
+        let ([Word(name), Open, body @ ..], [Close, End, after @ ..]) = rest.split_at(end) else {
+            return Err("expected sections, as in: KafkaServer { CLASS required ... ; };".into());
+        };
+        let modules = body.split_inclusive(|token| *token == End).map(LoginModule::of);
+        sections.insert(name.clone(), modules.collect::<Result<_, _>>()?);
+        rest = after;
+    }
+    Ok(sections)
+}
+
 fn tokens(text: &str) -> Option<Vec<Token>> {
     let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
     while let Some(first) = rest.chars().next() {
         let (token, after) = match first {
             '=' => (Some(Token::Equals), &rest[1..]),
             ';' => (Some(Token::End), &rest[1..]),
+            '{' => (Some(Token::Open), &rest[1..]),
+            '}' => (Some(Token::Close), &rest[1..]),
             '"' | '\'' => quoted(&rest[1..], first).map(|(word, after)| (Some(word), after))?,
             _ if rest.starts_with("/*") => (None, rest[2..].split_once("*/")?.1),
             _ if rest.starts_with("//") => (None, rest.split_once('\n').unwrap_or_default().1),
             _ => {
-                let end = rest.find(|it: char| it.is_whitespace() || "=;\"'".contains(it));
+                let end = rest.find(|it: char| it.is_whitespace() || "=;{}\"'".contains(it));
                 let (word, after) = rest.split_at(end.unwrap_or(rest.len()));
                 (Some(Token::Word(word.into())), after)
             }

@@ -154,11 +154,6 @@ pub fn warnings(image: &Arc<Image>, node_id: i32) -> Vec<String> {
     if image.security.has_quotas() {
         lines.push("the cluster has client quotas, and this broker does not enforce them".into());
     }
-    if image.security.has_credentials() {
-        let line = "the cluster has SCRAM credentials or delegation tokens, and clients cannot \
-                    use them with this broker";
-        lines.push(line.into());
-    }
     lines
 }
 

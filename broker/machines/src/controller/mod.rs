@@ -33,6 +33,7 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 mod upgrade;
+pub mod users;
 
 pub use machine::{Batches, Controller, Settings};
 pub use node::{ControllerNode, NodeStart, OwnRequest};

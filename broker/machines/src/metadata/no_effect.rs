@@ -13,7 +13,7 @@ use crate::coordinator;
 /// The most settings that one warning lists. A single request may set thousands.
 const NAMED_MAX: usize = 10;
 
-const NO_SECURITY: &str = "has no effect: SASL is not supported";
+const STATIC_SASL: &str = "has no effect: SASL is configured only at the start of a node";
 const NO_GROUP_TYPE: &str = "has no effect: share and streams groups are not supported";
 const UNUSED: &str = "has no effect in this broker";
 const UNKNOWN: &str = "has no effect: Kafka 4.3 has no broker setting of this name";
@@ -47,7 +47,7 @@ pub fn of_broker(name: &str) -> Option<&'static str> {
         "follower.replication.throttled.rate" | "leader.replication.throttled.rate" => None,
         _ if broker_config::find(name).is_some() => None,
         _ if base.starts_with("ssl.") && broker_config::is_known(base) => None,
-        _ if base.contains("sasl.") => Some(NO_SECURITY),
+        _ if base.contains("sasl.") => Some(STATIC_SASL),
         _ if broker_config::is_known(base) => Some(UNUSED),
         _ => Some(UNKNOWN),
     }

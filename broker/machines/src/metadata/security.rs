@@ -2,7 +2,7 @@
 //! a Kafka that ran on the directory may have written them, and snapshots must not lose them.
 
 use ringlog_wire::Uuid;
-use ringlog_wire::records::MetadataRecord;
+use ringlog_wire::records::{DelegationTokenRecord, MetadataRecord, UserScramCredentialRecord};
 
 use super::map::PersistentMap;
 
@@ -37,9 +37,52 @@ impl SecurityImage {
         self.0.keys().any(|key| matches!(key, Key::Quota(..)))
     }
 
-    /// Whether there is any SCRAM credential or delegation token.
-    pub fn has_credentials(&self) -> bool {
-        self.0.keys().any(|key| matches!(key, Key::Scram(..) | Key::Token(_)))
+    /// An image of only the SCRAM credentials among `records`.
+    pub fn of_users(records: &[MetadataRecord]) -> SecurityImage {
+        let mut image = SecurityImage::default();
+        let users =
+            records.iter().filter(|it| matches!(it, MetadataRecord::UserScramCredential(_)));
+        users.for_each(|record| image.apply(record));
+        image
+    }
+
+    /// The SCRAM credentials, ascending by user and mechanism, from those of the user `from` on.
+    pub fn scram_credentials(
+        &self,
+        from: &str,
+    ) -> impl Iterator<Item = &UserScramCredentialRecord> + use<'_> {
+        self.0.range(Key::Scram(from.into(), i8::MIN)..).map_while(|(_, record)| match record {
+            MetadataRecord::UserScramCredential(credential) => Some(credential),
+            _ => None,
+        })
+    }
+
+    /// A user's credential for the SCRAM mechanism with this number.
+    pub fn scram_credential(
+        &self,
+        user: &str,
+        mechanism: i8,
+    ) -> Option<&UserScramCredentialRecord> {
+        match self.0.get(&Key::Scram(user.into(), mechanism))? {
+            MetadataRecord::UserScramCredential(credential) => Some(credential),
+            _ => None,
+        }
+    }
+
+    /// The delegation tokens, ascending by id. Some may have expired.
+    pub fn tokens(&self) -> impl Iterator<Item = &DelegationTokenRecord> {
+        self.0.range(Key::Token(String::new())..).map_while(|(_, record)| match record {
+            MetadataRecord::DelegationToken(token) => Some(token),
+            _ => None,
+        })
+    }
+
+    /// The delegation token with this id. It may have expired.
+    pub fn token(&self, id: &str) -> Option<&DelegationTokenRecord> {
+        match self.0.get(&Key::Token(id.into()))? {
+            MetadataRecord::DelegationToken(token) => Some(token),
+            _ => None,
+        }
     }
 
     pub(super) fn apply(&mut self, record: &MetadataRecord) {

@@ -24,7 +24,7 @@ use crate::node::parts::Parts;
 use crate::node::replication::links::windows_bytes_max;
 
 /// What became of a frame.
-enum Frame {
+pub(super) enum Frame {
     Handled,
     /// The frame was not handled and must be retried later.
     Held(Stall),
@@ -47,7 +47,7 @@ impl Clients {
         conn: ConnId,
         bytes: &[u8],
     ) {
-        let frame_max = self.frame_bytes_max(cx);
+        let frame_max = self.frame_bytes_max(cx, conn);
         let Some(session) = self.sessions.get_mut(&conn) else { return };
         session.active_ms = cx.core.steady_ms();
         if session.closing || cx.world.stopping {
@@ -59,7 +59,7 @@ impl Clients {
         let mut rest = bytes;
         if session.input_bytes() > 0 {
             match session.complete(rest, frame_max) {
-                Err(error) => return self.refuse(cx, conn, &error.to_string()),
+                Err(error) => return self.refuse(cx, conn, &self.logins.explain(conn, error)),
                 Ok((_, false)) => return,
                 Ok((moved, true)) => rest = &rest[moved..],
             }
@@ -108,19 +108,18 @@ impl Clients {
         conn: ConnId,
         bytes: &[u8],
     ) -> usize {
-        let frame_max = self.frame_bytes_max(cx);
         let mut used = 0;
         loop {
             let rest = &bytes[used..];
-            let size = match frame_size(rest, frame_max) {
+            let size = match frame_size(rest, self.frame_bytes_max(cx, conn)) {
                 Ok(Some(size)) if size <= rest.len() => size,
                 Ok(_) => return used,
                 Err(error) => {
-                    self.refuse(cx, conn, &error.to_string());
+                    self.refuse(cx, conn, &self.logins.explain(conn, error));
                     return bytes.len();
                 }
             };
-            match self.handle_frame(cx, parts, conn, &rest[SIZE_BYTES..size]) {
+            match self.guard_frame(cx, parts, conn, &rest[SIZE_BYTES..size]) {
                 Frame::Handled => {
                     used += size;
                     self.input_handled(conn);
@@ -135,7 +134,7 @@ impl Clients {
     }
 
     /// Handles one request: parses the header, checks the version, and calls the API's handler.
-    fn handle_frame(
+    pub(super) fn handle_frame(
         &mut self,
         cx: &mut Context<'_>,
         parts: &mut Parts,
@@ -219,7 +218,7 @@ impl Clients {
     }
 
     /// Whether the next request of `conn`, of `bytes`, has to wait, and for what.
-    fn must_wait(
+    pub(super) fn must_wait(
         &mut self,
         cx: &mut Context<'_>,
         parts: &mut Parts,
@@ -341,7 +340,7 @@ impl Clients {
 
     /// Stores the reply to request `sequence` of `conn`, and sends all replies that are next in
     /// request order.
-    fn reply(
+    pub(super) fn reply(
         &mut self,
         cx: &mut Context<'_>,
         conn: ConnId,
@@ -423,8 +422,10 @@ impl Clients {
         }
     }
 
-    pub fn frame_bytes_max(&self, cx: &Context<'_>) -> u32 {
-        cx.shared.config.defaults.socket_request_max_bytes as u32
+    /// The size limit for the next frame of `conn`, in bytes.
+    pub fn frame_bytes_max(&self, cx: &Context<'_>, conn: ConnId) -> u32 {
+        let of_requests = cx.shared.config.defaults.socket_request_max_bytes as u32;
+        self.logins.frame_bytes_max(conn).unwrap_or(of_requests)
     }
 
     /// Closes connections that have been silent for `connections.max.idle.ms`.

@@ -42,7 +42,11 @@ impl Clients {
     /// Receives the rest of the frame that begins with `bytes` directly into log memory, if that is
     /// worthwhile. Returns true if so; `bytes` is then consumed.
     pub fn land(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) -> bool {
-        let Some(plan) = self.plan_landing(cx, bytes) else { return false };
+        // A stranger gets none of the logs' memory.
+        if self.logins.frame_bytes_max(conn).is_some() {
+            return false;
+        }
+        let Some(plan) = self.plan_landing(cx, conn, bytes) else { return false };
         let Some(landing) = self.landing_for(cx, &plan) else { return false };
         let Some(session) = self.sessions.get_mut(&conn) else { return false };
         let mut head = plan.head.to_vec();
@@ -55,8 +59,13 @@ impl Clients {
         true
     }
 
-    fn plan_landing<'a>(&self, cx: &Context<'_>, bytes: &'a [u8]) -> Option<Plan<'a>> {
-        let size = frame_size(bytes, self.frame_bytes_max(cx)).ok()??;
+    fn plan_landing<'a>(
+        &self,
+        cx: &Context<'_>,
+        conn: ConnId,
+        bytes: &'a [u8],
+    ) -> Option<Plan<'a>> {
+        let size = frame_size(bytes, self.frame_bytes_max(cx, conn)).ok()??;
         if size < bytes.len() + MISSING_BYTES_MIN {
             return None;
         }

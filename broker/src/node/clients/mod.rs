@@ -6,6 +6,7 @@ mod fair;
 mod frames;
 mod input;
 mod landing;
+mod logins;
 mod session;
 
 use std::collections::VecDeque;
@@ -18,6 +19,7 @@ use rustc_hash::FxHashMap;
 
 use self::fair::Rotation;
 use self::input::Input;
+use self::logins::Logins;
 use crate::config::ListenerId;
 use crate::metrics::Refused;
 use crate::node::clients::session::{Session, Stall};
@@ -35,6 +37,7 @@ pub struct Clients {
     /// The number of the shard's turn.
     turn: u64,
     input: Input,
+    logins: Logins,
     /// This shard is counted in `Shared::short_shards`.
     is_short: bool,
     /// Whether requests are read. Until then, new connections wait.
@@ -66,6 +69,7 @@ impl Clients {
         if let Some(tls) = config.tls.of(&config.listener(listener).name) {
             tls.accept(cx.core, conn);
         }
+        self.logins.accepted(cx, conn, listener, peer);
         if !self.is_ready {
             self.stall(cx, conn, Stall::Start);
         }
@@ -139,12 +143,14 @@ impl Clients {
             if matches!(why, CloseReason::Tls(_)) && cx.lines.allow() {
                 tracing::warn!(peer = %session.peer, why = why.to_string(), "connection refused");
             }
+            self.logins.closed(conn);
             tracing::debug!(peer = %session.peer, ?why, "connection closed");
         }
     }
 
     /// Once a tick: closes connections that are idle, or that hold memory which others need.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.close_overdue_logins(cx);
         self.close_idle_connections(cx);
         self.close_stuck_readers(cx);
         self.close_slow_writers(cx);

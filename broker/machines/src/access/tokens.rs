@@ -1,0 +1,71 @@
+//! Delegation tokens (KIP-48). The metadata log holds a token's id, owner and times. Its secret is
+//! stored nowhere: every node computes it from the id and `delegation.token.secret.key`.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ringlog_wire::records::DelegationTokenRecord;
+use ringlog_wire::sasl::Secret;
+use ringlog_wire::sasl::scram::{self, Hash, Keys};
+
+use super::Principal;
+
+/// The PBKDF2 iterations of a token's SCRAM credential.
+pub const ITERATIONS: u32 = *scram::ITERATIONS.start();
+/// The most entries of a [`TokenKeys`]. Each takes about 300 bytes.
+const CACHED_KEYS_MAX: usize = 4096;
+
+/// The `delegation.token.*` settings of a node that has a secret key. Times are in milliseconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TokenSettings {
+    /// `delegation.token.secret.key`.
+    pub key: Secret,
+    /// `delegation.token.max.lifetime.ms`: no renewal extends a token beyond this age.
+    pub lifetime_ms_max: i64,
+    /// `delegation.token.expiry.time.ms`: how long a token lasts without a renewal.
+    pub renewal_ms_max: i64,
+    /// `delegation.token.expiry.check.interval.ms`: how often expired tokens are removed.
+    pub check_interval_ms: i64,
+}
+
+/// The secret of the token `id`. In base64 it is the password of a login with that token.
+pub fn hmac(key: &Secret, id: &str) -> Vec<u8> {
+    Hash::Sha512.hmac(key.expose().as_bytes(), id.as_bytes())
+}
+
+/// Reads a principal as a token's record has it: `KIND:NAME`.
+pub fn principal(text: &str) -> Principal {
+    let (kind, name) = text.split_once(':').unwrap_or(("", text));
+    Principal { kind: kind.to_string().into(), ..Principal::user(name) }
+}
+
+/// Whether the token has expired at `wall_ms`, in milliseconds since 1970.
+pub fn has_expired(token: &DelegationTokenRecord, wall_ms: i64) -> bool {
+    token.expiration_timestamp.min(token.max_timestamp) < wall_ms
+}
+
+/// Whether `who` is the token's owner, its requester or one of its renewers.
+pub fn belongs_to(token: &DelegationTokenRecord, who: &str) -> bool {
+    token.owner == who || token.requester == who || token.renewers.iter().any(|it| it == who)
+}
+
+/// Caches the SCRAM keys of tokens. Deriving them takes 1 to 3 ms, and a stranger who has seen a
+/// token's id must not be able to cause that work with each attempt.
+#[derive(Default)]
+pub struct TokenKeys(BTreeMap<(String, Hash), Keys>);
+
+impl TokenKeys {
+    /// The keys of the token `id`, whose salt is that id. `key` must be the same in all calls.
+    pub(super) fn get(&mut self, key: &Secret, id: &str, hash: Hash) -> Keys {
+        let entry = (id.to_string(), hash);
+        if self.0.len() >= CACHED_KEYS_MAX && !self.0.contains_key(&entry) {
+            self.0.pop_first();
+        }
+        let derive = || {
+            let password = STANDARD.encode(hmac(key, id));
+            hash.keys(&hash.salt_password(password.as_bytes(), id.as_bytes(), ITERATIONS))
+        };
+        self.0.entry(entry).or_insert_with(derive).clone()
+    }
+}

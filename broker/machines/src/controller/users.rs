@@ -1,0 +1,105 @@
+//! Changes the SCRAM credentials of users (KIP-554).
+
+use std::collections::BTreeMap;
+
+use ringlog_wire::api::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use ringlog_wire::records::{
+    MetadataRecord, RemoveUserScramCredentialRecord, UserScramCredentialRecord,
+};
+use ringlog_wire::sasl::Secret;
+use ringlog_wire::sasl::scram::{self, Hash, Keys};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use super::machine::{Batches, Controller};
+
+/// The first metadata version with SCRAM credentials (3.5-IV2).
+const SCRAM_FROM: i16 = 11;
+/// The longest name and the longest salt, in bytes. A SCRAM message must have room for each.
+const FIELD_BYTES_MAX: usize = 1024;
+
+type Decision = Result<MetadataRecord, (ErrorCode, &'static str)>;
+
+/// The records that give a new cluster its first user, for both SCRAM mechanisms. `random` draws
+/// the salts.
+pub fn first_user(name: &str, password: &Secret, random: fn() -> Uuid) -> [MetadataRecord; 2] {
+    [Hash::Sha256, Hash::Sha512].map(|hash| {
+        credential(hash, &ScramCredentialUpsertion::new(name, hash, password, &random().0))
+    })
+}
+
+fn credential(hash: Hash, asked: &ScramCredentialUpsertion) -> MetadataRecord {
+    let Keys { stored_key, server_key } = hash.keys(&asked.salted_password);
+    MetadataRecord::UserScramCredential(UserScramCredentialRecord {
+        name: asked.name.clone(),
+        mechanism: hash.id(),
+        salt: asked.salt.clone(),
+        stored_key,
+        server_key,
+        iterations: asked.iterations,
+    })
+}
+
+impl Controller {
+    /// Answers an AlterUserScramCredentials request, with one result for each user.
+    pub fn alter_users(
+        &mut self,
+        now_ms: i64,
+        request: &AlterUserScramCredentialsRequest,
+        out: &mut Batches,
+    ) -> AlterUserScramCredentialsResponse {
+        let deletions = request.deletions.iter().map(|it| (&it.name, self.deletion(it)));
+        let upsertions = request.upsertions.iter().map(|it| (&it.name, self.upsertion(it)));
+        let mut decisions = BTreeMap::<&String, Decision>::new();
+        for (user, decision) in deletions.chain(upsertions) {
+            let twice = (ErrorCode::DuplicateResource, "The request changes the user twice.");
+            // As in Kafka, the first error of a user is the one that is reported.
+            let replace = |first: &mut Decision| *first = first.clone().and(Err(twice));
+            decisions.entry(user).and_modify(replace).or_insert(decision);
+        }
+        let result = |(user, decision): (&&String, &Decision)| {
+            let (error_code, text) = decision.as_ref().err().copied().unzip();
+            AlterUserScramCredentialsResult {
+                user: user.to_string(),
+                error_code: error_code.unwrap_or_default(),
+                error_message: text.map(str::to_string),
+            }
+        };
+        let results = decisions.iter().map(result).collect();
+        self.append_split(now_ms, decisions.into_values().flatten().collect(), out);
+        AlterUserScramCredentialsResponse { throttle_time_ms: 0, results }
+    }
+
+    fn check_user(&self, name: &str, mechanism: i8) -> Result<Hash, (ErrorCode, &'static str)> {
+        if self.image().written_version() < SCRAM_FROM {
+            return Err((ErrorCode::UnsupportedVersion, "SCRAM needs metadata.version 3.5-IV2."));
+        }
+        if name.is_empty() {
+            return Err((ErrorCode::UnacceptableCredential, "The user's name is empty."));
+        }
+        let unknown = (ErrorCode::UnsupportedSaslMechanism, "The SCRAM mechanism is unknown.");
+        Hash::with_id(mechanism).ok_or(unknown)
+    }
+
+    fn deletion(&self, asked: &ScramCredentialDeletion) -> Decision {
+        let ScramCredentialDeletion { name, mechanism } = asked.clone();
+        self.check_user(&name, mechanism)?;
+        let missing = (ErrorCode::ResourceNotFound, "The user has no such credential.");
+        self.image().security.scram_credential(&name, mechanism).ok_or(missing)?;
+        Ok(RemoveUserScramCredentialRecord { name, mechanism }.into())
+    }
+
+    fn upsertion(&self, asked: &ScramCredentialUpsertion) -> Decision {
+        let hash = self.check_user(&asked.name, asked.mechanism)?;
+        let why = if !scram::ITERATIONS.contains(&(asked.iterations as u32)) {
+            "The number of iterations must be from 4096 to 16384."
+        } else if asked.name.len().max(asked.salt.len()) > FIELD_BYTES_MAX {
+            "The user's name and the salt may have at most 1024 bytes each."
+        } else {
+            return Ok(credential(hash, asked));
+        };
+        Err((ErrorCode::UnacceptableCredential, why))
+    }
+}

@@ -1,0 +1,124 @@
+//! Fetches the public keys with which OAUTHBEARER tokens are checked. Each source has a thread of
+//! its own, so a slow identity provider delays nothing else.
+//!
+//! Invariant: a failed fetch keeps the previous keys. Without any keys, every token is refused.
+#![allow(clippy::disallowed_methods, reason = "these threads are not simulated")]
+
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
+
+use crate::config::{Config, KeySource};
+use crate::status::SharedStatus;
+
+/// How long one fetch may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The largest key set, in bytes.
+const KEY_SET_BYTES_MAX: u64 = 1 << 20;
+/// The shortest time after a fetch at which a token with an unknown key causes another one. Any
+/// stranger can send such a token.
+const MISSING_KEY_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a thread looks whether a fetch is due.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Where Linux distributions keep the certificates of the authorities that the system trusts.
+const CA_BUNDLES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// Fetches each key set once, and starts the threads that keep them current. The threads end when
+/// `status` is dropped.
+///
+/// # Errors
+/// A key set in a file is unusable. An address that does not answer is only reported, because a
+/// broker must be able to start while its identity provider is down.
+pub(super) fn start(config: &Config, status: &Arc<SharedStatus>) -> Result<(), String> {
+    for source in &config.logins.key_sources {
+        let first = load(source);
+        if let Some(why) = first.as_ref().err().filter(|_| source.url.starts_with("file:")) {
+            return Err(format!("{}: {why}", source.origin));
+        }
+        report(source, status, &first);
+        let (source, status) = (source.clone(), Arc::downgrade(status));
+        std::thread::Builder::new()
+            .name("signing-keys".into())
+            .spawn(move || refresh(&source, &status, first.is_ok()))
+            .map_err(|error| format!("a thread cannot be started: {error}"))?;
+    }
+    Ok(())
+}
+
+fn refresh(source: &KeySource, status: &Weak<SharedStatus>, mut is_current: bool) {
+    let (mut fetched_at, mut backoff) = (Instant::now(), source.backoff);
+    while status.strong_count() > 0 {
+        std::thread::sleep(POLL_INTERVAL);
+        let age = fetched_at.elapsed();
+        let is_due = age >= if is_current { source.refresh } else { backoff };
+        if !(is_due || age >= MISSING_KEY_INTERVAL && source.keys.take_missing()) {
+            continue;
+        }
+        let loaded = load(source);
+        backoff = if is_current { source.backoff } else { source.backoff_max.min(2 * backoff) };
+        (fetched_at, is_current) = (Instant::now(), loaded.is_ok());
+        if let Some(status) = status.upgrade() {
+            report(source, &status, &loaded);
+        }
+    }
+}
+
+/// Tells `/health` the result of a fetch, and logs it if it is a change.
+fn report(source: &KeySource, status: &SharedStatus, loaded: &Result<(), String>) {
+    let origin = &source.origin;
+    let Err(why) = loaded else {
+        if status.lock().key_problems.remove(origin).is_some() {
+            tracing::info!(setting = origin, "the keys for OAUTHBEARER can be fetched again");
+        }
+        return;
+    };
+    let text = format!(
+        "The keys for OAUTHBEARER cannot be fetched ({origin}): {why}. Only tokens that were \
+         signed with keys from an earlier fetch are accepted. Check the identity provider, and \
+         that this node can reach it."
+    );
+    if status.lock().key_problems.insert(origin.clone(), text.clone()).is_none() {
+        tracing::warn!("{text}");
+    }
+}
+
+fn load(source: &KeySource) -> Result<(), String> {
+    let json = match source.url.strip_prefix("file:") {
+        Some(path) => std::fs::read(path.strip_prefix("//").unwrap_or(path))
+            .map_err(|error| format!("the file cannot be read: {error}"))?,
+        None => fetch(&source.url).map_err(|error| match error {
+            // The text of this error has the address, which may hold a password.
+            ureq::Error::BadUri(_) | ureq::Error::RequireHttpsOnly(_) => {
+                "the address is malformed, or redirects from https to http".into()
+            }
+            error => error.to_string(),
+        })?,
+    };
+    source.keys.replace(&json).map(drop).map_err(str::to_string)
+}
+
+fn fetch(url: &str) -> Result<Vec<u8>, ureq::Error> {
+    let bundle = CA_BUNDLES.iter().find_map(|path| std::fs::read(path).ok()).unwrap_or_default();
+    let authorities = parse_pem(&bundle).filter_map(|item| match item {
+        Ok(PemItem::Certificate(certificate)) => Some(certificate),
+        _ => None,
+    });
+    let tls = TlsConfig::builder()
+        .root_certs(RootCerts::Specific(Arc::new(authorities.collect())))
+        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+        .build();
+    let agent = ureq::Agent::config_builder()
+        .tls_config(tls)
+        .https_only(url.starts_with("https:"))
+        .proxy(None)
+        .timeout_global(Some(TIMEOUT))
+        .build()
+        .new_agent();
+    agent.get(url).call()?.body_mut().with_config().limit(KEY_SET_BYTES_MAX).read_to_vec()
+}
