@@ -7,6 +7,7 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
 use crate::config::Flags;
+use crate::tool::acl::AclArgs;
 use crate::tool::cluster::ClusterArgs;
 use crate::tool::local::LocalArgs;
 use crate::tool::log::LogArgs;
@@ -54,6 +55,8 @@ pub enum Command {
     Check(Box<BrokerArgs>),
     /// Create, list, describe, alter and delete topics on Ringlog or any other Kafka broker
     Topic(TopicArgs),
+    /// Add, list and delete the ACLs that say who may do what
+    Acl(Box<AclArgs>),
     /// Show the health of a cluster, balance it, or take a broker out of it
     Cluster(ClusterArgs),
     /// Run a cluster on this machine until you press Ctrl-C

@@ -23,8 +23,10 @@ pub mod tls;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
+use ringlog_machines::access::Authorizer;
 use ringlog_machines::datadir::User;
 use ringlog_machines::defaults::BrokerDefaults;
 use ringlog_machines::metadata::topic_config::{ConfigSources, DURABILITY};
@@ -112,6 +114,8 @@ pub struct Config {
     pub http_listen: Option<HttpListen>,
     /// Broker defaults under Kafka's names.
     pub defaults: BrokerDefaults,
+    /// Present if this node enforces ACLs.
+    pub authorizer: Option<Arc<Authorizer>>,
     /// The static broker settings that the operator gave, under Kafka's names. Topics take their
     /// defaults from these settings.
     pub statics: BTreeMap<String, String>,
@@ -418,6 +422,7 @@ impl Config {
             is_memory_granted: flags.memory.is_some(),
             spin: Duration::from_micros(flags.spin_micros.unwrap_or(SPIN_MICROS)),
             http_listen,
+            authorizer: Authorizer::configured(&defaults).map(Arc::new),
             defaults,
             statics,
             has_kafka_configuration,
@@ -426,9 +431,8 @@ impl Config {
         })
     }
 
-    /// Whether the operator has declared that the cluster runs without an authorizer. The setting
-    /// is accepted only with an empty value.
-    pub fn ignores_acls(&self) -> bool {
+    /// Whether the operator has chosen the authorizer, or has declared that there is none.
+    pub fn is_authorizer_decided(&self) -> bool {
         self.statics.contains_key("authorizer.class.name")
     }
 

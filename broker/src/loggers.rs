@@ -13,9 +13,10 @@ use tracing::level_filters::LevelFilter;
 pub const ROOT: &str = "root";
 
 /// The loggers that always exist. `--log` may name more.
-const BUILT_IN: [&str; 12] = [
+const BUILT_IN: [&str; 13] = [
     ROOT,
     "ringlog_broker",
+    "ringlog_broker::api::guard",
     "ringlog_broker::node::change_log",
     "ringlog_broker::node::clients",
     "ringlog_broker::node::cluster",

@@ -17,8 +17,7 @@ use ringlog_broker::cli::{BrokerArgs, Cli, Command};
 use ringlog_broker::config::{
     Config, Flags, LogFormat, Machine, Network, Sources, canonical_host_name, cores_of_quota,
 };
-use ringlog_broker::tool::topic::{self, TopicArgs};
-use ringlog_broker::tool::{cluster, local, log};
+use ringlog_broker::tool::{acl, cluster, local, log, topic};
 use ringlog_broker::{check, loggers, serve};
 use ringlog_shard::placement::Cpus;
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -48,7 +47,8 @@ fn main() -> ExitCode {
         Some(Command::Check(args)) => {
             with_config(*args, matches, |config| Ok(check::run(&config, CLOCKS)))
         }
-        Some(Command::Topic(args)) => run_topic(&args),
+        Some(Command::Topic(args)) => run_tool(|out| topic::run(&args, out)),
+        Some(Command::Acl(args)) => run_tool(|out| acl::run(&args, out)),
         Some(Command::Cluster(args)) => cluster::run(&args),
         Some(Command::Local(args)) => local::run(&args).map(|()| ExitCode::SUCCESS),
         Some(Command::ForceQuorum { yes, node }) => with_config(*node, matches, |config| {
@@ -124,9 +124,9 @@ fn with_config(
     action(config).map_err(|error| origins.attribute(&error))
 }
 
-fn run_topic(args: &TopicArgs) -> Result<ExitCode, String> {
+fn run_tool(run: impl FnOnce(&mut String) -> Result<(), String>) -> Result<ExitCode, String> {
     let mut out = String::new();
-    let done = topic::run(args, &mut out);
+    let done = run(&mut out);
     let printed = print(&out);
     done.map(|()| printed)
 }

@@ -55,6 +55,8 @@ pub struct ControllerStatus {
     pub partitions: usize,
     /// The size of the newest snapshot of the metadata, in bytes.
     pub snapshot_bytes: usize,
+    /// How many rights it has refused to clients since its start.
+    pub refusals: u64,
     /// What is wrong, and what to do about it.
     pub problem: Option<String>,
 }

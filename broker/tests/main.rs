@@ -4,6 +4,7 @@
 
 mod common;
 
+mod acls;
 mod admin;
 mod caches;
 mod clock;

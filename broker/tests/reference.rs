@@ -248,7 +248,7 @@ fn the_page_of_metrics_is_current() {
     check_page("metrics.md", &format!("{intro}{table}"));
 }
 
-fn api_row(row: &Row) -> [String; 4] {
+fn api_row(row: &Row) -> [String; 5] {
     let versions = match (row.api.min, row.api.max) {
         (min, max) if min == max => min.to_string(),
         (min, max) => format!("{min} to {max}"),
@@ -258,24 +258,34 @@ fn api_row(row: &Row) -> [String; 4] {
         Forwarding::Always => "yes",
         Forwarding::AfterChecks => "yes, after the broker has checked it",
     };
-    [row.api.key.to_string(), row.api.name.into(), versions, forwarded.into()]
+    [
+        row.api.key.to_string(),
+        row.api.name.into(),
+        versions,
+        forwarded.into(),
+        row.right.to_string(),
+    ]
 }
 
 #[test]
 fn the_page_of_apis_is_current() {
     let intro = "# Supported APIs\n\nRinglog answers these requests of the Kafka protocol. It \
                  closes the connection on any other request or version, except that it answers \
-                 every version of ApiVersions. The APIs for ACLs, SASL, delegation tokens and \
+                 every version of ApiVersions. The APIs for SASL, delegation tokens and \
                  quotas answer only as far as a broker without these features can.\n\nA broker \
                  forwards some requests to the active controller. On a single node, that \
-                 controller runs in the same process.\n";
+                 controller runs in the same process.\n\nThe column \"Right\" says what a client \
+                 needs if the node [enforces ACLs](../acls.md).\n";
     let served = TABLE.iter().filter(|row| row.is_served_by(ListenerKind::Broker));
-    let table = table(["Key", "API", "Versions", "Forwarded"], served.map(api_row));
+    let table = table(["Key", "API", "Versions", "Forwarded", "Right"], served.map(api_row));
     let controllers = "\n## The controller listener\n\nA controller of a cluster answers these \
                        requests from brokers, from other controllers, and from tools that are run \
                        with `--bootstrap-controller`.\n";
     let served = TABLE.iter().filter(|row| row.is_served_by(ListenerKind::Controller));
-    let rows = served.map(api_row).map(|[key, name, versions, _]| [key, name, versions]);
-    let own = self::table(["Key", "API", "Versions"], rows);
+    let rows = served.map(|row| {
+        let [key, name, versions, ..] = api_row(row);
+        [key, name, versions, row.controller_right.to_string()]
+    });
+    let own = self::table(["Key", "API", "Versions", "Right"], rows);
     check_page("apis.md", &format!("{intro}{table}{controllers}{own}"));
 }

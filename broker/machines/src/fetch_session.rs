@@ -15,6 +15,7 @@ use std::sync::Arc;
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
+use crate::access::Subject;
 use crate::metadata::names::TOPIC_NAME_BYTES_MAX;
 use crate::partition::TopicName;
 use crate::slab::{Key, Slab};
@@ -138,6 +139,8 @@ pub struct FetchSession {
     turns: u64,
     /// The fetch request that is in progress on this session, if any.
     pub waiting: Option<Key>,
+    /// The only client that may use the session, if the broker has an authorizer.
+    pub subject: Option<Subject>,
 }
 
 impl FetchSession {
@@ -325,6 +328,7 @@ impl Sessions {
             active: BTreeSet::new(),
             turns: 0,
             waiting: None,
+            subject: None,
         };
         for (named, name, index, wanted) in &asked {
             session.put(named, name, *index, *wanted);
@@ -409,6 +413,20 @@ impl Sessions {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         Ok(key)
+    }
+
+    /// Whether the session with this id, if there is one, may be used by `subject`.
+    pub fn is_of(&self, id: i32, subject: Option<&Subject>) -> bool {
+        let session = || self.by_id.get(&id).and_then(|key| self.table.get(*key));
+        subject.is_none() || session().is_none_or(|it| it.subject.as_ref() == subject)
+    }
+
+    /// Activates every partition of every session, so that the next fetches examine them all.
+    pub fn activate_all(&mut self) {
+        for key in self.by_id.values() {
+            let Some(session) = self.table.get_mut(*key) else { continue };
+            (0..session.entries.len() as u32).for_each(|place| session.activate(place));
+        }
     }
 
     /// Applies an incremental fetch's added and forgotten partitions. Returns false and closes the

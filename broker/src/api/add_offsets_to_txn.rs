@@ -2,25 +2,31 @@
 //!
 //! Adds the partition that stores a group's offsets to a transaction.
 
+use ringlog_machines::access::Operation::{Read, Write};
+use ringlog_machines::access::Resource;
 use ringlog_machines::txn::{Event, Response};
 use ringlog_wire::api::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, View};
 
 /// Answers an AddOffsetsToTxn request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match AddOffsetsToTxnRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match AddOffsetsToTxnRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let (id, version) = (view.transactional_id.clone(), request.version);
-    let offsets_partition = world.offsets_partition_of(&view.group_id);
-    let event = move |to| Event::AddOffsets { to, version, request: view, offsets_partition };
-    request.call_transaction(world, &id, event, |answer| match answer {
+    let (id, version) = (body.transactional_id.clone(), request.version);
+    let refused = |error_code| AddOffsetsToTxnResponse { error_code, throttle_time_ms: 0 };
+    let allowed = view.guard.check(Write, Resource::transactional_id(&id));
+    let offsets_partition =
+        match allowed.and_then(|()| view.open(Read, Resource::group(&body.group_id))) {
+            Ok(world) => world.offsets_partition_of(&body.group_id),
+            Err(code) => return Outcome::Reply(request.reply_to().answer(&refused(code))),
+        };
+    let event = move |to| Event::AddOffsets { to, version, request: body, offsets_partition };
+    request.call_transaction(view, &id, event, move |answer| match answer {
         Ok(Response::AddOffsets(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
-        Err(error_code) => {
-            AddOffsetsToTxnResponse { error_code, ..AddOffsetsToTxnResponse::default() }
-        }
+        Err(code) => refused(code),
     })
 }

@@ -6,7 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_machines::access::Operation::{ClusterAction, Write};
+use ringlog_machines::access::Resource;
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
+use ringlog_machines::metadata::names::is_internal;
 use ringlog_machines::txn::{Event, Refused, Response};
 use ringlog_wire::api::add_partitions_to_txn::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
@@ -17,16 +20,26 @@ use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::IDS_MAX;
 use super::outcome::Weight;
-use super::{Outcome, PARTITIONS_MAX, Request, World};
+use super::{Outcome, PARTITIONS_MAX, Request, View};
 
 /// Answers an AddPartitionsToTxn request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match AddPartitionsToTxnRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match AddPartitionsToTxnRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let version = request.version;
-    let transactions = transactions(version, view);
+    let view = &match version > VERSION_OF_CLIENTS_MAX {
+        false => *view,
+        true => match view.guard.check(ClusterAction, Resource::CLUSTER) {
+            Ok(()) => view.lifted_by(ClusterAction).expect("the client has this right"),
+            Err(error_code) => {
+                let refusal = AddPartitionsToTxnResponse { error_code, ..Default::default() };
+                return Outcome::Reply(request.reply_to().answer(&refusal));
+            }
+        },
+    };
+    let transactions = transactions(version, body);
     let topics = transactions.iter().flat_map(|transaction| &transaction.topics);
     let partitions: usize = topics.map(|topic| topic.partitions.len()).sum();
     if transactions.len() > IDS_MAX || partitions > PARTITIONS_MAX {
@@ -34,11 +47,11 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     }
     let unheard = transactions.clone();
     let subrequests = transactions.into_iter().map(|transaction| {
-        let (id, refused) = (transaction.transactional_id.clone(), unknown(world, &transaction));
+        let (id, refused) = (transaction.transactional_id.clone(), refusals(view, &transaction));
         let event = move |to| Event::AddPartitions { to, version, transaction, refused };
         (id, CoordinatorRequest::Transaction(Box::new(event)))
     });
-    let respond = move |answers: Vec<_>| {
+    let respond = move |_: &View<'_>, answers: Vec<_>| {
         let results = unheard.into_iter().zip(answers).map(|(asked, answer)| match answer {
             Ok(Answer::Transaction(Response::AddPartitions(result))) => result,
             Ok(_) => unreachable!("a coordinator answers what it is asked"),
@@ -46,7 +59,13 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         });
         response(version, results.collect())
     };
-    request.call_coordinators(world, Kind::Transactions, subrequests, Weight::Light, respond)
+    request.call_coordinators(
+        view,
+        (Write, Kind::Transactions),
+        subrequests,
+        Weight::Light,
+        respond,
+    )
 }
 
 /// Up to version 3 a request has one transaction, in fields of its own.
@@ -66,20 +85,25 @@ fn transactions(
     }]
 }
 
-/// The requested partitions that do not exist.
-fn unknown(world: &World, transaction: &AddPartitionsToTxnTransaction) -> Refused {
-    let mut unknown = Refused::new();
+/// The requested partitions that the client may not write to, or that do not exist.
+fn refusals(view: &View<'_>, transaction: &AddPartitionsToTxnTransaction) -> Refused {
+    let mut refused = Refused::new();
+    if !view.guard.allows(Write, Resource::transactional_id(&transaction.transactional_id)) {
+        return refused;
+    }
     for topic in &transaction.topics {
-        let known = world.topics.named(&topic.name);
-        let is_unknown = |index: &i32| known.and_then(|known| known.place(*index)).is_none();
-        let mut indexes = topic.partitions.iter().copied().filter(is_unknown).peekable();
-        if indexes.peek().is_some() {
-            let code = ErrorCode::UnknownTopicOrPartition;
-            let refused = unknown.entry(topic.name.clone()).or_default();
-            refused.extend(indexes.map(|index| (index, code)));
+        let world = match view.guard.is_on() && is_internal(&topic.name) {
+            true => Err(ErrorCode::TopicAuthorizationFailed),
+            false => view.open(Write, Resource::topic(&topic.name)),
+        };
+        let error =
+            |index| Some((index, world.and_then(|it| it.placed(&topic.name, index)).err()?));
+        let mut errors = topic.partitions.iter().copied().filter_map(error).peekable();
+        if errors.peek().is_some() {
+            refused.entry(topic.name.clone()).or_default().extend(errors);
         }
     }
-    unknown
+    refused
 }
 
 /// The result for a transaction whose coordinator could not answer.

@@ -2,6 +2,8 @@
 //!
 //! v1: which protocol each member speaks (KIP-848, KIP-1099; rule 75 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::access::Operation::Describe;
+use ringlog_machines::access::Resource;
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::group::{Event, Response};
 use ringlog_machines::metadata::features::GROUP_VERSION;
@@ -12,20 +14,20 @@ use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::{IDS_MAX, each_once};
 use super::outcome::Weight;
-use super::{Outcome, Request, World, operations};
+use super::{Outcome, Request, View};
 
 /// Answers a ConsumerGroupDescribe request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match ConsumerGroupDescribeRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match ConsumerGroupDescribeRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    if view.group_ids.len() > IDS_MAX {
+    if body.group_ids.len() > IDS_MAX {
         return Outcome::Close(format!("ConsumerGroupDescribe names more than {IDS_MAX} groups"));
     }
-    let with_operations = view.include_authorized_operations;
-    let ids = each_once(view.group_ids);
-    if world.image.feature_level(GROUP_VERSION) == 0 {
+    let with_operations = body.include_authorized_operations;
+    let ids = each_once(body.group_ids);
+    if view.feature_level(GROUP_VERSION) == 0 {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups };
         return Outcome::Reply(request.reply_to().answer(&refusal));
@@ -35,20 +37,43 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         let event = move |to| Event::ConsumerDescribe { to, group_id: id };
         (asked, CoordinatorRequest::Group(Box::new(event)))
     });
-    let respond = move |answers: Vec<_>| {
+    let respond = move |view: &View<'_>, answers: Vec<_>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
-            Ok(Answer::Group(Response::ConsumerDescribe(told))) => told,
+            Ok(Answer::Group(Response::ConsumerDescribe(told))) => unless_hidden(view, told),
             Ok(_) => unreachable!("a coordinator answers what it is asked"),
             Err(code) => refused(id, code),
         });
         let mut groups: Vec<DescribedGroup> = each.collect();
         if with_operations {
             let known = groups.iter_mut().filter(|group| group.error_code.is_none());
-            known.for_each(|group| group.authorized_operations = operations::GROUP);
+            for group in known {
+                group.authorized_operations =
+                    view.guard.operations(Resource::group(&group.group_id));
+            }
         }
         ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups }
     };
-    request.call_coordinators(world, Kind::Groups, subrequests, Weight::LargeAnswers, respond)
+    request.call_coordinators(
+        view,
+        (Describe, Kind::Groups),
+        subrequests,
+        Weight::LargeAnswers,
+        respond,
+    )
+}
+
+/// Refuses a whole group if it is assigned a topic that the client may not describe.
+fn unless_hidden(view: &View<'_>, group: DescribedGroup) -> DescribedGroup {
+    let assignments = group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
+    let allowed = (assignments.flat_map(|it| &it.topic_partitions))
+        .try_for_each(|it| view.guard.check(Describe, Resource::topic(&it.topic_name)));
+    match allowed {
+        Ok(()) => group,
+        Err(code) => DescribedGroup {
+            error_message: Some("The group reads topics that the client may not describe.".into()),
+            ..refused(group.group_id, code)
+        },
+    }
 }
 
 /// The result for a group whose coordinator could not answer.

@@ -32,6 +32,7 @@ use ringlog_wire::api::update_raft_voter::{UpdateRaftVoterRequest, UpdateRaftVot
 use ringlog_wire::message::Message;
 use ringlog_wire::{DecodeError, ErrorCode, Uuid};
 
+use super::guard::Policy;
 use super::{Request, config_results};
 
 /// The most listeners that a voter may have.
@@ -43,8 +44,10 @@ const NAME_BYTES_MAX: usize = 255;
 pub struct Call<'a> {
     /// The controller.
     pub node: &'a mut ControllerNode,
+    /// What clients may do, according to the committed ACLs.
+    pub policy: Policy<'a>,
     now_ms: i64,
-    new_uuid: fn() -> Uuid,
+    pub(super) new_uuid: fn() -> Uuid,
     /// A broker that has sent a valid heartbeat.
     pub alive: Option<i32>,
     /// A broker whose id another process has tried to register.
@@ -68,8 +71,13 @@ pub type Handled = Result<Answer, DecodeError>;
 
 impl<'a> Call<'a> {
     /// A call at `now_ms` on the steady clock.
-    pub fn new(node: &'a mut ControllerNode, now_ms: i64, new_uuid: fn() -> Uuid) -> Call<'a> {
-        Call { node, now_ms, new_uuid, alive: None, suspect: None }
+    pub fn new(
+        node: &'a mut ControllerNode,
+        policy: Policy<'a>,
+        now_ms: i64,
+        new_uuid: fn() -> Uuid,
+    ) -> Call<'a> {
+        Call { node, policy, now_ms, new_uuid, alive: None, suspect: None }
     }
 
     /// Runs a decision of the active controller that can fail.
@@ -94,7 +102,7 @@ impl<'a> Call<'a> {
     }
 
     /// Runs a request that brokers forward.
-    fn administer<Q: Message, R: Message>(
+    pub(super) fn administer<Q: Message, R: Message>(
         &mut self,
         request: &Request<'_>,
         decision: impl FnOnce(&mut Controller, i64, &Q, &mut Batches) -> R,
@@ -231,6 +239,9 @@ pub(super) fn describe_cluster(call: &mut Call<'_>, request: &Request<'_>) -> Ha
     let asked: DescribeClusterRequest = read(request)?;
     let (quorum, endpoint_type) = (&call.node.quorum, ENDPOINTS_CONTROLLERS);
     let mut response = DescribeClusterResponse { endpoint_type, ..Default::default() };
+    if asked.include_cluster_authorized_operations {
+        response.cluster_authorized_operations = call.policy.guard(request).cluster_operations();
+    }
     if asked.endpoint_type != endpoint_type {
         response.error_code = ErrorCode::MismatchedEndpointType;
         response.error_message = Some("This is a controller's listener, not a broker's.".into());

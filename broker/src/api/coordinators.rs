@@ -2,15 +2,15 @@
 
 use std::collections::HashSet;
 
+use ringlog_machines::access::Operation;
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind, Ticket};
 use ringlog_machines::group::{self, Client};
-use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_machines::txn;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
-use super::outcome::{CoordinatorAnswers, CoordinatorCall, Weight};
-use super::{Outcome, Request, World};
+use super::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
+use super::{Outcome, Request, View};
 
 /// The most group ids or transactional ids in one request.
 pub const IDS_MAX: usize = 10_000;
@@ -25,6 +25,11 @@ pub(super) fn each_once(mut ids: Vec<String>) -> Vec<String> {
     let mut seen = HashSet::new();
     ids.retain(|id| seen.insert(id.clone()));
     ids
+}
+
+/// Gives every topic of a request the same error.
+pub(super) fn with_code<T>(topics: Vec<T>, code: ErrorCode) -> Vec<(T, ErrorCode)> {
+    topics.into_iter().map(|topic| (topic, code)).collect()
 }
 
 /// The answers of all coordinators that can list their groups or transactions.
@@ -43,39 +48,36 @@ pub(super) fn available(answers: CoordinatorAnswers) -> Result<Vec<Answer>, Erro
 
 impl Request<'_> {
     /// Sends a request to the coordinator of each id, and replies with the response that `respond`
-    /// builds from the results.
+    /// builds from the results. An id on which the client lacks `operation` gets that error.
     pub fn call_coordinators<R: Message>(
         &self,
-        world: &World,
-        kind: Kind,
+        view: &View<'_>,
+        (operation, kind): (Operation, Kind),
         subrequests: impl IntoIterator<Item = (impl AsRef<str>, CoordinatorRequest)>,
         weight: Weight,
-        respond: impl FnOnce(CoordinatorAnswers) -> R + 'static,
+        respond: impl FnOnce(&View<'_>, CoordinatorAnswers) -> R + 'static,
     ) -> Outcome {
-        let partition = |id: &str| world.coordinator_of(kind, id);
+        let partition = |id: &str| view.coordinator_of(operation, kind, id);
         let subrequests = subrequests
             .into_iter()
             .map(|(id, subrequest)| (partition(id.as_ref()), subrequest))
             .collect();
-        let respond = self.respond(respond);
+        let respond = self.respond_in(view, respond);
         Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
     /// Sends a request to every coordinator of this kind whose partition this broker leads.
+    /// `respond` must leave out what the client may not describe.
     pub fn call_each_coordinator<R: Message>(
         &self,
-        world: &World,
+        view: &View<'_>,
         kind: Kind,
         subrequest: impl Fn() -> CoordinatorRequest,
-        respond: impl FnOnce(CoordinatorAnswers) -> R + 'static,
+        respond: impl FnOnce(&View<'_>, CoordinatorAnswers) -> R + 'static,
     ) -> Outcome {
-        let partitions = world.topics.named(kind.topic()).into_iter().flat_map(|topic| {
-            let indexes = 0..topic.places.len() as i32;
-            indexes.map(|index| TopicPartition { topic: topic.name.id, index })
-        });
-        let here = partitions.filter(|of| world.role(*of) == Role::Leader);
+        let here = view.own_coordinators(kind).into_iter();
         let subrequests = here.map(|of| (Ok(of), subrequest())).collect();
-        let respond = self.respond(respond);
+        let respond = self.respond_in(view, respond);
         Outcome::CallCoordinators(CoordinatorCall { subrequests, weight: Weight::Light, respond })
     }
 
@@ -83,53 +85,73 @@ impl Request<'_> {
     /// `respond` builds from the result.
     pub fn call_group<R: Message>(
         &self,
-        world: &World,
+        view: &View<'_>,
+        operation: Operation,
         id: &str,
         event: impl FnOnce(Ticket) -> group::Event + Send + 'static,
         respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
         let subrequests = [(id, CoordinatorRequest::Group(Box::new(event)))];
-        self.call_coordinators(world, Kind::Groups, subrequests, Weight::Light, |mut answers| {
-            respond(answers.remove(0).map(Answer::into_group))
-        })
+        self.call_coordinators(
+            view,
+            (operation, Kind::Groups),
+            subrequests,
+            Weight::Light,
+            |_, mut answers| respond(answers.remove(0).map(Answer::into_group)),
+        )
     }
 
     /// Like [`Request::call_group`], for a commit: it counts towards a budget while it waits.
     pub fn commit_offsets<R: Message>(
         &self,
-        world: &World,
+        view: &View<'_>,
         id: &str,
         event: impl FnOnce(Ticket) -> group::Event + Send + 'static,
         respond: impl FnOnce(Result<group::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
         let weight = Weight::Commit(OFFSETS_HELD * self.body.len());
         let subrequests = [(id, CoordinatorRequest::Group(Box::new(event)))];
-        self.call_coordinators(world, Kind::Groups, subrequests, weight, |mut answers| {
-            respond(answers.remove(0).map(Answer::into_group))
-        })
+        self.call_coordinators(
+            view,
+            (Operation::Read, Kind::Groups),
+            subrequests,
+            weight,
+            |_, mut answers| respond(answers.remove(0).map(Answer::into_group)),
+        )
     }
 
-    /// Like [`Request::call_group`], for the coordinator of a transactional id.
+    /// Like [`Request::call_group`], for a transactional id, on which the client needs Write.
     pub fn call_transaction<R: Message>(
         &self,
-        world: &World,
+        view: &View<'_>,
         id: &str,
         event: impl FnOnce(Ticket) -> txn::Event + Send + 'static,
         respond: impl FnOnce(Result<txn::Response, ErrorCode>) -> R + 'static,
     ) -> Outcome {
         let subrequests = [(id, CoordinatorRequest::Transaction(Box::new(event)))];
         self.call_coordinators(
-            world,
-            Kind::Transactions,
+            view,
+            (Operation::Write, Kind::Transactions),
             subrequests,
             Weight::Light,
-            |mut answers| respond(answers.remove(0).map(Answer::into_transaction)),
+            |_, mut answers| respond(answers.remove(0).map(Answer::into_transaction)),
         )
     }
 
     /// Who sent the request, as groups remember it; the host is written as Java writes it.
-    pub fn client(&self) -> Client {
-        Client { id: self.client_id.unwrap_or_default().into(), host: format!("/{}", self.peer) }
+    pub fn client(&self, view: &View<'_>) -> Client {
+        let (id, host) = (self.client_id.unwrap_or_default().into(), format!("/{}", self.peer));
+        Client { id, host, rights: view.guard.kept() }
+    }
+
+    /// Like [`Request::respond`], for a response that depends on the client's rights.
+    fn respond_in<A: 'static, R: Message>(
+        &self,
+        view: &View<'_>,
+        respond: impl FnOnce(&View<'_>, A) -> R + 'static,
+    ) -> Respond<A> {
+        let to = self.reply_to();
+        Box::new(view.later(self, move |view, answers| to.answer(&respond(view, answers))))
     }
 }
 

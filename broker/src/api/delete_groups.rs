@@ -4,6 +4,7 @@
 //!
 //! Only empty groups are deleted; others get NON_EMPTY_GROUP.
 
+use ringlog_machines::access::Operation::Delete;
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::delete_groups::{
@@ -13,24 +14,24 @@ use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::{IDS_MAX, each_once};
 use super::outcome::Weight;
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, View};
 
 /// Answers a DeleteGroups request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match DeleteGroupsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match DeleteGroupsRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    if view.groups_names.len() > IDS_MAX {
+    if body.groups_names.len() > IDS_MAX {
         return Outcome::Close(format!("DeleteGroups names more than {IDS_MAX} groups"));
     }
-    let ids = each_once(view.groups_names);
+    let ids = each_once(body.groups_names);
     let subrequests = ids.clone().into_iter().map(|id| {
         let asked = id.clone();
         let event = move |to| Event::Delete { to, group_id: id };
         (asked, CoordinatorRequest::Group(Box::new(event)))
     });
-    let respond = move |answers: Vec<_>| {
+    let respond = move |_: &View<'_>, answers: Vec<_>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
             Ok(Answer::Group(Response::Delete(told))) => told,
             Ok(_) => unreachable!("a coordinator answers what it is asked"),
@@ -39,7 +40,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         let results = each.collect();
         DeleteGroupsResponse { throttle_time_ms: 0, results }
     };
-    request.call_coordinators(world, Kind::Groups, subrequests, Weight::Light, respond)
+    request.call_coordinators(view, (Delete, Kind::Groups), subrequests, Weight::Light, respond)
 }
 
 /// The result for a group whose coordinator could not answer.

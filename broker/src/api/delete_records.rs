@@ -6,6 +6,8 @@
 //! are deleted right away; Kafka waits for its next retention check. In a cluster the answer also
 //! waits, up to the timeout, until all live followers have deleted.
 
+use ringlog_machines::access::Operation::Delete;
+use ringlog_machines::access::Resource;
 use ringlog_machines::metadata::names::is_internal;
 use ringlog_wire::api::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
@@ -14,29 +16,30 @@ use ringlog_wire::api::delete_records::{
 use ringlog_wire::error::ErrorCode;
 
 use super::partitions::{Answer, Answers, PartitionRequest};
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, View};
 
 /// Deletes the oldest records of partitions.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match DeleteRecordsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match DeleteRecordsRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let mut subrequests = Vec::new();
-    for topic in &view.topics {
+    for topic in &body.topics {
+        let world = view.open(Delete, Resource::topic(&topic.name));
         for partition in &topic.partitions {
             let subrequest = PartitionRequest::DeleteRecords {
                 before: partition.offset,
-                timeout_ms: view.timeout_ms,
+                timeout_ms: body.timeout_ms,
             };
-            let placed = world.placed(&topic.name, partition.partition_index);
+            let placed = world.and_then(|it| it.placed(&topic.name, partition.partition_index));
             subrequests.push(match placed {
                 Ok(_) if is_internal(&topic.name) => Err(ErrorCode::InvalidTopicException),
                 placed => placed.map(|(of, place)| (of, place, subrequest)),
             });
         }
     }
-    request.call_partitions(subrequests, move |answers| response(&view, answers))
+    request.call_partitions(subrequests, move |answers| response(&body, answers))
 }
 
 fn response(request: &DeleteRecordsRequest, answers: Answers) -> DeleteRecordsResponse {

@@ -8,10 +8,10 @@ use ringlog_wire::api::describe_cluster::{
     ENDPOINTS_CONTROLLERS,
 };
 use ringlog_wire::api::leader::NodeEndpoint;
+use ringlog_wire::api::metadata::OPERATIONS_UNKNOWN;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World, operations};
-use crate::config::ListenerId;
+use super::{Outcome, Request, World};
 
 /// Answers a DescribeCluster request.
 pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
@@ -20,7 +20,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let response = match view.endpoint_type {
-        ENDPOINTS_BROKERS => answer(world, &view, request.listener),
+        ENDPOINTS_BROKERS => answer(world, &view, request),
         ENDPOINTS_CONTROLLERS => refused(
             ErrorCode::MismatchedEndpointType,
             "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of \
@@ -43,8 +43,9 @@ fn refused(error_code: ErrorCode, text: String) -> DescribeClusterResponse {
 fn answer(
     world: &World,
     view: &DescribeClusterRequest,
-    listener: ListenerId,
+    request: &Request<'_>,
 ) -> DescribeClusterResponse {
+    let listener = request.listener;
     let brokers = world.image.brokers.values();
     let brokers = brokers.filter(|broker| view.include_fenced_brokers || !broker.fenced);
     let brokers = brokers.filter_map(|broker| {
@@ -62,8 +63,8 @@ fn answer(
         controller_id: world.controller_id(listener),
         brokers: brokers.collect(),
         cluster_authorized_operations: match view.include_cluster_authorized_operations {
-            true => operations::CLUSTER,
-            false => operations::UNKNOWN,
+            true => world.policy().guard(request).cluster_operations(),
+            false => OPERATIONS_UNKNOWN,
         },
         ..DescribeClusterResponse::default()
     }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use ringlog_machines::access::Operation::DescribeConfigs;
 use ringlog_machines::controller::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
 use ringlog_machines::metadata::describe::{Entry, Wanted};
 use ringlog_machines::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
@@ -18,7 +19,8 @@ use ringlog_wire::codec::Writer;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::{Form, Message, Wire};
 
-use super::{ELEMENTS_MAX, Outcome, Reply, Request, World, topology};
+use super::guard::message_of;
+use super::{ELEMENTS_MAX, Outcome, Reply, Request, View, World, screens, topology};
 
 /// The largest response, in bytes. A small request can ask for a lot, and the shard does nothing
 /// else while it builds the response. A topic takes 2.2 KB with synonyms, and 4.8 KB with
@@ -32,33 +34,33 @@ type ResourceError = (ErrorCode, String);
 type Statics = Option<BTreeMap<String, String>>;
 
 /// Answers a DescribeConfigs request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match DescribeConfigsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match DescribeConfigsRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let version = request.version;
     let flexible = version >= DescribeConfigsRequest::FLEXIBLE_FROM;
     let form = Form { version, flexible, nullable: false };
-    if view.resources.len() > ELEMENTS_MAX {
+    if body.resources.len() > ELEMENTS_MAX {
         return Outcome::too_many_elements(request.api);
     }
     // Describe a duplicate resource only once, as Metadata does with topics.
     let mut seen = HashSet::new();
-    let asked = view.resources.iter().filter(|resource| {
+    let asked = body.resources.iter().filter(|resource| {
         seen.insert((resource.resource_type, &resource.resource_name, &resource.configuration_keys))
     });
     let asked: Vec<&DescribeConfigsResource> = asked.collect();
     let mut statics = None;
-    let (mut body, mut errors) = (Vec::new(), Vec::new());
+    let (mut encoded, mut errors) = (Vec::new(), Vec::new());
     // Encode one resource at a time, so that an oversized response is noticed early.
-    body.put_i32(0);
-    body.put_count(flexible, Some(asked.len()));
+    encoded.put_i32(0);
+    encoded.put_count(flexible, Some(asked.len()));
     for resource in &asked {
-        let told = describe(world, &view, resource, &mut statics);
+        let told = describe(view, &body, resource, &mut statics);
         told.visit_errors(&mut |code| errors.push(code));
-        Wire::encode(&told, form, &mut body);
-        if body.len() > ANSWER_BYTES_MAX {
+        Wire::encode(&told, form, &mut encoded);
+        if encoded.len() > ANSWER_BYTES_MAX {
             let count = asked.len();
             return Outcome::Close(format!(
                 "DescribeConfigs of {count} resources: the answer is larger than {} MiB",
@@ -67,28 +69,31 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         }
     }
     if flexible {
-        body.put_uvarint(0);
+        encoded.put_uvarint(0);
     }
-    let bytes = request.reply_to().frame(|out| out.extend_from_slice(&body));
+    let bytes = request.reply_to().frame(|out| out.extend_from_slice(&encoded));
     Outcome::Reply(Reply { errors, ..Reply::from(bytes) })
 }
 
 fn describe(
-    world: &World,
-    view: &DescribeConfigsRequest,
+    view: &View<'_>,
+    body: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
     statics: &mut Statics,
 ) -> DescribeConfigsResult {
-    let (error_code, error_message, configs) = match entries_of(world, resource, statics) {
-        Ok(entries) => (ErrorCode::None, String::new(), entries),
-        Err((code, text)) => (code, text, Vec::new()),
-    };
+    let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
+    let world = view.open(DescribeConfigs, guarded).map_err(|code| (code, message_of(code).into()));
+    let (error_code, error_message, configs) =
+        match world.and_then(|it| entries_of(it, resource, statics)) {
+            Ok(entries) => (ErrorCode::None, String::new(), entries),
+            Err((code, text)) => (code, text, Vec::new()),
+        };
     DescribeConfigsResult {
         error_code,
         error_message: Some(error_message),
         resource_type: resource.resource_type,
         resource_name: resource.resource_name.clone(),
-        configs: configs.into_iter().map(|entry| told(view, resource, entry)).collect(),
+        configs: configs.into_iter().map(|entry| told(body, resource, entry)).collect(),
     }
 }
 
@@ -161,7 +166,7 @@ fn check_broker_id(
 }
 
 fn told(
-    view: &DescribeConfigsRequest,
+    body: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
     entry: Entry,
 ) -> DescribeConfigsResourceResult {
@@ -179,9 +184,9 @@ fn told(
             _ => entry.source as i8,
         },
         is_sensitive: entry.is_sensitive,
-        synonyms: if view.include_synonyms { synonyms.collect() } else { Vec::new() },
+        synonyms: if body.include_synonyms { synonyms.collect() } else { Vec::new() },
         config_type: entry.config_type,
-        documentation: match view.include_documentation {
+        documentation: match body.include_documentation {
             true => Some(entry.documentation.unwrap_or_default()),
             false => None,
         },

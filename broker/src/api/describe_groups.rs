@@ -3,6 +3,8 @@
 //! v3: authorized operations.  v4: static members.  v5: flexible.  v6: GROUP_ID_NOT_FOUND instead
 //! of the state Dead (rule 74 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::access::Operation::Describe;
+use ringlog_machines::access::Resource;
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::describe_groups::{
@@ -12,26 +14,26 @@ use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::{IDS_MAX, each_once};
 use super::outcome::Weight;
-use super::{Outcome, Request, World, operations};
+use super::{Outcome, Request, View};
 
 /// Answers a DescribeGroups request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match DescribeGroupsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match DescribeGroupsRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    if view.groups.len() > IDS_MAX {
+    if body.groups.len() > IDS_MAX {
         return Outcome::Close(format!("DescribeGroups names more than {IDS_MAX} groups"));
     }
     let version = request.version;
-    let with_operations = view.include_authorized_operations;
-    let ids = each_once(view.groups);
+    let with_operations = body.include_authorized_operations;
+    let ids = each_once(body.groups);
     let subrequests = ids.clone().into_iter().map(|id| {
         let asked = id.clone();
         let event = move |to| Event::Describe { to, version, group_id: id };
         (asked, CoordinatorRequest::Group(Box::new(event)))
     });
-    let respond = move |answers: Vec<_>| {
+    let respond = move |view: &View<'_>, answers: Vec<_>| {
         let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
             Ok(Answer::Group(Response::Describe(told))) => told,
             Ok(_) => unreachable!("a coordinator answers what it is asked"),
@@ -40,11 +42,20 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         let mut groups: Vec<DescribedGroup> = each.collect();
         if with_operations {
             let known = groups.iter_mut().filter(|group| group.error_code.is_none());
-            known.for_each(|group| group.authorized_operations = operations::GROUP);
+            for group in known {
+                group.authorized_operations =
+                    view.guard.operations(Resource::group(&group.group_id));
+            }
         }
         DescribeGroupsResponse { throttle_time_ms: 0, groups }
     };
-    request.call_coordinators(world, Kind::Groups, subrequests, Weight::LargeAnswers, respond)
+    request.call_coordinators(
+        view,
+        (Describe, Kind::Groups),
+        subrequests,
+        Weight::LargeAnswers,
+        respond,
+    )
 }
 
 /// The result for a group whose coordinator could not answer.

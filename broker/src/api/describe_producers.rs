@@ -4,6 +4,8 @@
 //! bounded number per request (`node/data/partition_calls.rs`); further partitions get
 //! UNKNOWN_SERVER_ERROR and must be queried separately.
 
+use ringlog_machines::access::Operation::Read;
+use ringlog_machines::access::Resource;
 use ringlog_machines::metadata::names::check_topic_name;
 use ringlog_wire::api::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
@@ -11,27 +13,26 @@ use ringlog_wire::api::describe_producers::{
 use ringlog_wire::error::ErrorCode;
 
 use super::partitions::{Answer, Answers, PartitionRequest};
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, View};
 
 /// Answers a DescribeProducers request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match DescribeProducersRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match DescribeProducersRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let mut subrequests = Vec::new();
-    for topic in &view.topics {
-        let is_name = check_topic_name(&topic.name).is_ok();
+    for topic in &body.topics {
+        let world = match check_topic_name(&topic.name) {
+            Ok(()) => view.open(Read, Resource::topic(&topic.name)),
+            Err(_) => Err(ErrorCode::InvalidTopicException),
+        };
         for index in &topic.partition_indexes {
-            subrequests.push(match is_name {
-                true => world
-                    .placed(&topic.name, *index)
-                    .map(|(of, place)| (of, place, PartitionRequest::Producers)),
-                false => Err(ErrorCode::InvalidTopicException),
-            });
+            let placed = world.and_then(|it| it.placed(&topic.name, *index));
+            subrequests.push(placed.map(|(of, place)| (of, place, PartitionRequest::Producers)));
         }
     }
-    request.call_partitions(subrequests, move |answers| response(&view, answers))
+    request.call_partitions(subrequests, move |answers| response(&body, answers))
 }
 
 fn response(request: &DescribeProducersRequest, answers: Answers) -> DescribeProducersResponse {

@@ -7,8 +7,8 @@
 //! with UNKNOWN_SERVER_ERROR.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 
+use ringlog_machines::access::Resource;
 use ringlog_machines::metadata::{PartitionImage, TopicImage, names};
 use ringlog_wire::api::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
@@ -16,39 +16,35 @@ use ringlog_wire::api::describe_topic_partitions::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World, operations};
+use super::{Outcome, Request, View, World};
 use crate::config::ListenerId;
 
 /// The most partitions in one page of the response (Kafka's `max.request.partition.size.limit`).
 const PARTITIONS_PER_PAGE_MAX: i32 = 2000;
 
 /// Answers a DescribeTopicPartitions request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match DescribeTopicPartitionsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match DescribeTopicPartitionsRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let response = match is_cursor_sound(&view) {
-        true => page(world, &view, request.listener),
-        false => refused(&view),
+    let response = match is_cursor_sound(&body) {
+        true => page(view, &body, request.listener),
+        false => refused(&body),
     };
     Outcome::Reply(request.reply_to().answer(&response))
 }
 
 /// Whether the cursor, if any, names a requested topic and a non-negative partition.
-fn is_cursor_sound(view: &DescribeTopicPartitionsRequest) -> bool {
-    let Some(cursor) = &view.cursor else { return true };
-    let asked = view.topics.is_empty() || view.topics.iter().any(|t| t.name == cursor.topic_name);
+fn is_cursor_sound(body: &DescribeTopicPartitionsRequest) -> bool {
+    let Some(cursor) = &body.cursor else { return true };
+    let asked = body.topics.is_empty() || body.topics.iter().any(|t| t.name == cursor.topic_name);
     cursor.partition_index >= 0 && asked
 }
 
-fn refused(view: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
-    let topic = |name: &str| DescribeTopicPartitionsResponseTopic {
-        error_code: ErrorCode::InvalidRequest,
-        name: Some(name.to_string()),
-        ..DescribeTopicPartitionsResponseTopic::default()
-    };
-    let names: BTreeSet<&str> = view.topics.iter().map(|topic| topic.name.as_str()).collect();
+fn refused(body: &DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse {
+    let topic = |name| refused_topic(name, ErrorCode::InvalidRequest);
+    let names: BTreeSet<&str> = body.topics.iter().map(|topic| topic.name.as_str()).collect();
     DescribeTopicPartitionsResponse {
         topics: names.into_iter().map(topic).collect(),
         ..DescribeTopicPartitionsResponse::default()
@@ -61,30 +57,36 @@ fn page_size(wanted: i32) -> usize {
 }
 
 fn page(
-    world: &World,
-    view: &DescribeTopicPartitionsRequest,
+    view: &View<'_>,
+    body: &DescribeTopicPartitionsRequest,
     listener: ListenerId,
 ) -> DescribeTopicPartitionsResponse {
-    let begin = view.cursor.as_ref().map_or("", |cursor| cursor.topic_name.as_str());
-    let asked: BTreeSet<&str> = view.topics.iter().map(|topic| topic.name.as_str()).collect();
+    let begin = body.cursor.as_ref().map_or("", |cursor| cursor.topic_name.as_str());
+    let asked: BTreeSet<&str> = body.topics.iter().map(|topic| topic.name.as_str()).collect();
     // When listing all topics, visit only those of this page.
-    let from = (Bound::Included(begin), Bound::Unbounded);
-    let all = view.topics.is_empty().then(|| world.image.topic_ids.range::<str, _>(from));
-    let names = all.into_iter().flatten().map(|(name, _)| &**name);
-    let names = names.chain(asked.range(begin..).copied());
-    let mut left = page_size(view.response_partition_limit);
+    let all = body.topics.is_empty().then(|| view.topics_from(begin));
+    let all = all.into_iter().flatten().map(|(world, topic)| (&*topic.name, Some((world, topic))));
+    let (mut allowed, mut forbidden) = (Vec::new(), Vec::new());
+    for &name in asked.range(begin..) {
+        match view.topic(name) {
+            Ok(found) => allowed.push((name, found)),
+            Err(code) => forbidden.push(refused_topic(name, code)),
+        }
+    }
+    let mut left = page_size(body.response_partition_limit);
     let mut response = DescribeTopicPartitionsResponse::default();
-    for name in names {
+    for (name, found) in all.chain(allowed) {
         let at = |partition_index| Cursor { topic_name: name.to_string(), partition_index };
         if left == 0 {
             response.next_cursor = Some(at(0));
             break;
         }
-        let Some(topic) = world.image.topic_named(name) else {
-            response.topics.push(unknown(name));
+        let operations = view.guard.operations(Resource::topic(name));
+        let Some((world, topic)) = found else {
+            response.topics.push(unknown(name, operations));
             continue;
         };
-        let cursor = view.cursor.as_ref().filter(|cursor| cursor.topic_name == name);
+        let cursor = body.cursor.as_ref().filter(|cursor| cursor.topic_name == name);
         let first = cursor.map_or(0, |cursor| cursor.partition_index);
         let mut partitions = topic.partitions.range(first..);
         let told = partitions.by_ref().take(left);
@@ -92,16 +94,22 @@ fn page(
             .map(|(index, partition)| describe(world, topic, *index, partition, listener))
             .collect();
         left -= told.len();
-        response.topics.push(topic_of(topic, told));
+        response.topics.push(topic_of(topic, told, operations));
         if let Some((next, _)) = partitions.next() {
             response.next_cursor = Some(at(*next));
             break;
         }
     }
+    response.topics.extend(forbidden);
     response
 }
 
-fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
+fn refused_topic(name: &str, error_code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
+    let name = Some(name.to_string());
+    DescribeTopicPartitionsResponseTopic { error_code, name, ..Default::default() }
+}
+
+fn unknown(name: &str, operations: i32) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: match names::check_topic_name(name) {
             Ok(()) => ErrorCode::UnknownTopicOrPartition,
@@ -109,7 +117,7 @@ fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
         },
         name: Some(name.to_string()),
         is_internal: names::is_internal(name),
-        topic_authorized_operations: operations::TOPIC,
+        topic_authorized_operations: operations,
         ..DescribeTopicPartitionsResponseTopic::default()
     }
 }
@@ -117,6 +125,7 @@ fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
 fn topic_of(
     topic: &TopicImage,
     partitions: Vec<DescribeTopicPartitionsResponsePartition>,
+    operations: i32,
 ) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: ErrorCode::None,
@@ -124,7 +133,7 @@ fn topic_of(
         topic_id: topic.id,
         is_internal: names::is_internal(&topic.name),
         partitions,
-        topic_authorized_operations: operations::TOPIC,
+        topic_authorized_operations: operations,
     }
 }
 

@@ -7,17 +7,17 @@
 use ringlog_machines::txn::{Event, Response};
 use ringlog_wire::api::end_txn::{EndTxnRequest, EndTxnResponse};
 
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, View};
 
 /// Answers an EndTxn request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match EndTxnRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match EndTxnRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let (id, version) = (view.transactional_id.clone(), request.version);
-    let event = move |to| Event::EndTxn { to, version, request: view };
-    request.call_transaction(world, &id, event, |answer| match answer {
+    let (id, version) = (body.transactional_id.clone(), request.version);
+    let event = move |to| Event::EndTxn { to, version, request: body };
+    request.call_transaction(view, &id, event, |answer| match answer {
         Ok(Response::EndTxn(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => EndTxnResponse { error_code, ..EndTxnResponse::default() },

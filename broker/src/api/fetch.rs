@@ -7,16 +7,18 @@
 use std::collections::{HashMap, hash_map};
 use std::sync::Arc;
 
+use ringlog_machines::access::{Operation, Resource, Subject};
 use ringlog_machines::partition::{Isolation, TopicName, TopicPartition};
 use ringlog_machines::topics::Place;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::transaction::AbortedTxn;
 use ringlog_wire::api::fetch::{
-    PartitionResult, PartitionView, RequestView, ResponseWriter, TopicView,
+    API, PartitionResult, PartitionView, RequestView, ResponseWriter, TopicView,
 };
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::{Uuid, frame, header};
 
+use super::guard::Guard;
 use super::{Outcome, PARTITIONS_MAX, Reply, ReplyTo, Request, World};
 use crate::config::ListenerId;
 
@@ -68,6 +70,72 @@ impl Requester {
             false => Requester::Consumer(None),
         };
         (requester, Isolation::of(view.isolation_level()))
+    }
+}
+
+/// The client of a fetch on a broker with an authorizer. Every pass judges it anew, so a fetch that
+/// waits gets no records after its right is revoked.
+#[derive(Debug)]
+pub struct Claimant {
+    /// Who the client is.
+    pub subject: Subject,
+    is_follower: bool,
+    /// Whether the client says that it is a Ringlog broker which repairs a log. Such a broker
+    /// fetches as a consumer, so that followers answer too.
+    is_repair: bool,
+}
+
+impl Claimant {
+    /// The client of a request, or `None` if the broker has no authorizer.
+    #[inline]
+    pub fn of(world: &World, request: &Request<'_>, view: &RequestView<'_>) -> Option<Claimant> {
+        let subject = world.policy().guard(request).subject()?;
+        let is_repair = |id: &str| id.starts_with("ringlog-") && id.ends_with("-repair");
+        let is_repair = request.client_id.is_some_and(is_repair);
+        Some(Claimant { subject, is_follower: view.replica_id() >= 0, is_repair })
+    }
+
+    /// The right that lets the client read a topic.
+    fn needs<'a>(&self, guard: &Guard<'_>, topic: &'a str) -> (Operation, Resource<'a>) {
+        let (operation, cluster) = (Operation::ClusterAction, Resource::CLUSTER);
+        match self.is_follower || (self.is_repair && guard.allows(operation, cluster)) {
+            true => (operation, cluster),
+            false => (Operation::Read, Resource::topic(topic)),
+        }
+    }
+
+    fn guard<'a>(&'a self, world: &'a World) -> Guard<'a> {
+        world.policy().guard_of(&API, &self.subject.principal, self.subject.host)
+    }
+
+    fn may_read(&self, world: &World, topic: &str) -> bool {
+        let guard = self.guard(world);
+        let (operation, resource) = self.needs(&guard, topic);
+        guard.allows(operation, resource)
+    }
+
+    /// Gives the partitions that the client may not read the error TOPIC_AUTHORIZATION_FAILED.
+    pub fn refuse_forbidden(
+        &self,
+        world: &World,
+        topics: &Groups,
+        mut fetches: &mut [(PartitionFetch, Result<Place, ErrorCode>)],
+    ) {
+        let guard = self.guard(world);
+        for (topic, count) in topics {
+            let of_topic = fetches.split_off_mut(..*count).expect("the groups cover the fetches");
+            let Some((first, place)) = of_topic.first() else { continue };
+            if *place == Err(ErrorCode::UnknownTopicId) && !self.is_follower {
+                continue;
+            }
+            // A session may have learned of an id before this shard knew the topic's name.
+            let known = world.topics.with_id(first.from.topic);
+            let (operation, resource) =
+                self.needs(&guard, &known.map_or(topic, |it| &it.name).name);
+            if guard.check(operation, resource).is_err() {
+                of_topic.iter_mut().for_each(|it| it.1 = Err(ErrorCode::TopicAuthorizationFailed));
+            }
+        }
     }
 }
 
@@ -191,7 +259,7 @@ pub fn parse<'a>(request: &Request<'a>) -> Result<RequestView<'a>, Outcome> {
 
 /// Lists the partitions of a request without a session. As in Kafka, a partition that is listed
 /// twice keeps its first position and takes the parameters of its last entry.
-pub fn plan(world: &World, view: &RequestView<'_>) -> Planned {
+pub fn plan(world: &World, view: &RequestView<'_>, claimant: Option<&Claimant>) -> Planned {
     let (mut topics, mut fetches): Planned = Default::default();
     let by_id = view.version() >= 13;
     let count: usize = view.topics().map(|topic| topic.partitions().len()).sum();
@@ -201,7 +269,13 @@ pub fn plan(world: &World, view: &RequestView<'_>) -> Planned {
             true => world.topics.with_id(view.topic_id),
             false => world.topics.named(view.name),
         };
-        let name = topic_name(world, &view, by_id);
+        let mut name = topic_name(world, &view, by_id);
+        // Duplicates of a forbidden name must not show whether it exists.
+        let topic =
+            topic.filter(|_| by_id || claimant.is_none_or(|it| it.may_read(world, view.name)));
+        if topic.is_none() && name.id != view.topic_id {
+            name = Arc::new(TopicName { name: view.name.into(), id: view.topic_id });
+        }
         let before = fetches.len();
         for partition in view.partitions() {
             let place = topic.and_then(|topic| topic.place(partition.index));

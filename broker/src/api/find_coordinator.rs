@@ -5,7 +5,9 @@
 //! groups have no coordinator yet, so they get the retriable COORDINATOR_NOT_AVAILABLE. Unknown key
 //! types are refused, as in Kafka.
 
-use ringlog_machines::coordinator::{Kind, partition_of};
+use ringlog_machines::access::Operation::{ClusterAction, Describe};
+use ringlog_machines::access::Resource;
+use ringlog_machines::coordinator::Kind;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig};
 use ringlog_wire::api::find_coordinator::{
@@ -15,8 +17,11 @@ use ringlog_wire::api::find_coordinator::{
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World, forward};
-use crate::config::ListenerId;
+use super::forward::Creator;
+use super::guard::message_of;
+use super::view::resource_of;
+use super::{Outcome, Request, View, forward};
+use crate::config::{Config, ListenerId};
 
 /// The most keys in one request. A limit is needed because each key takes more memory than it takes
 /// bytes in the request.
@@ -32,29 +37,41 @@ const NOT_AVAILABLE: &str = "The coordinator is not available.";
 const NO_ERROR: &str = "NONE";
 
 /// Answers a FindCoordinator request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match FindCoordinatorRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match FindCoordinatorRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    if view.coordinator_keys.len() > KEYS_MAX {
+    if body.coordinator_keys.len() > KEYS_MAX {
         return Outcome::Close(format!("FindCoordinator names more than {KEYS_MAX} keys"));
     }
     let to = request.reply_to();
-    let has_keys = request.version < 4 || !view.coordinator_keys.is_empty();
-    if let Some(kind) = kind_of(view.key_type)
-        && world.topics.named(kind.topic()).is_none()
-        && has_keys
-        && !world.stopping
+    let keys = match request.version {
+        ..4 => std::slice::from_ref(&body.key),
+        _ => &body.coordinator_keys[..],
+    };
+    if let Some(kind) = kind_of(body.key_type)
+        && !view.has_coordinators(kind)
+        && !view.is_stopping()
+        && keys.iter().any(|key| view.guard.allows(Describe, resource_of(kind, key)))
     {
         // If the topic could not be created, there is no coordinator, and the answer says so.
-        return forward::create_on_first_use(
-            request,
-            vec![topic_of(world, kind)],
-            move |world, _| answer(to.version, view, &mut locator(world, to.listener)),
-        );
+        let respond = view.later(request, move |view, _| {
+            answer(to.version, body, &mut locator(*view, to.listener))
+        });
+        let topics = vec![topic_of(view.config(), kind)];
+        // Only an envelope lets the response wait for the topic, so use one if any client may.
+        let creator = if view.guard.is_on() { Creator::Broker } else { Creator::Client };
+        return forward::create_on_first_use(request, creator, topics, respond);
     }
-    Outcome::Reply(to.answer(&answer(request.version, view, &mut locator(world, to.listener))))
+    // Only brokers ask for the coordinator of a share partition.
+    let refusal = (body.key_type == KEY_SHARE && request.version >= 6)
+        .then(|| view.guard.check(ClusterAction, Resource::CLUSTER).err());
+    let mut response = answer(request.version, body, &mut locator(*view, to.listener));
+    if let Some(code) = refusal.flatten() {
+        response.coordinators.iter_mut().for_each(|it| it.error_code = code);
+    }
+    Outcome::Reply(to.answer(&response))
 }
 
 fn kind_of(key_type: i8) -> Option<Kind> {
@@ -66,8 +83,8 @@ fn kind_of(key_type: i8) -> Option<Kind> {
 }
 
 /// The coordinators' topic, as Kafka creates it.
-pub fn topic_of(world: &World, kind: Kind) -> CreatableTopic {
-    let defaults = &world.config.defaults;
+pub fn topic_of(config: &Config, kind: Kind) -> CreatableTopic {
+    let defaults = &config.defaults;
     let (prefix, compression) = match kind {
         Kind::Groups => ("offsets.topic", "producer"),
         Kind::Transactions => ("transaction.state.log", "uncompressed"),
@@ -93,27 +110,34 @@ pub fn topic_of(world: &World, kind: Kind) -> CreatableTopic {
     }
 }
 
-/// Returns a function that finds the coordinator of a key, or `None` if there is none now.
-fn locator(world: &World, listener: ListenerId) -> impl FnMut(Kind, &str) -> Option<NodeEndpoint> {
-    let brokers = world.brokers(listener);
+/// Returns a function that finds the coordinator of a key.
+fn locator(
+    view: View<'_>,
+    listener: ListenerId,
+) -> impl FnMut(Kind, &str) -> Result<NodeEndpoint, ErrorCode> {
+    let brokers = view.brokers(listener);
     move |kind, key| {
-        let topic = world.topics.named(kind.topic())?;
-        let index = partition_of(key, i32::try_from(topic.places.len()).ok().filter(|n| *n > 0)?);
-        let partition = world.image.partition(topic.name.id, index)?;
-        brokers.iter().find(|broker| broker.node_id == partition.leader).cloned()
+        let world = view.open(Describe, resource_of(kind, key))?;
+        let of = world.coordinator_of(kind, key)?;
+        let leader = world.image.partition(of.topic, of.index).map(|it| it.leader);
+        let found = brokers.iter().find(|broker| Some(broker.node_id) == leader);
+        found.cloned().ok_or(ErrorCode::CoordinatorNotAvailable)
     }
 }
 
 fn answer(
     version: i16,
-    view: FindCoordinatorRequest,
-    locate: &mut dyn FnMut(Kind, &str) -> Option<NodeEndpoint>,
+    body: FindCoordinatorRequest,
+    locate: &mut dyn FnMut(Kind, &str) -> Result<NodeEndpoint, ErrorCode>,
 ) -> FindCoordinatorResponse {
-    let kind = kind_of(view.key_type);
+    let kind = kind_of(body.key_type);
     if version < 4 {
-        let (found, error_code, text) = match kind.map(|kind| locate(kind, &view.key)) {
-            Some(Some(found)) => (found, ErrorCode::None, NO_ERROR),
-            Some(None) => (nowhere(), ErrorCode::CoordinatorNotAvailable, NOT_AVAILABLE),
+        let (found, error_code, text) = match kind.map(|kind| locate(kind, &body.key)) {
+            Some(Ok(found)) => (found, ErrorCode::None, NO_ERROR),
+            Some(Err(code @ ErrorCode::CoordinatorNotAvailable)) => {
+                (nowhere(), code, NOT_AVAILABLE)
+            }
+            Some(Err(code)) => (nowhere(), code, message_of(code)),
             None => (nowhere(), ErrorCode::InvalidRequest, MALFORMED),
         };
         return FindCoordinatorResponse {
@@ -127,9 +151,9 @@ fn answer(
     }
     let mut one = |key: String| {
         let (found, error_code, text) = match kind.map(|kind| locate(kind, &key)) {
-            Some(Some(found)) => (found, ErrorCode::None, ""),
-            Some(None) => (nowhere(), ErrorCode::CoordinatorNotAvailable, ""),
-            None if view.key_type == KEY_SHARE => match version >= 6 && is_share_key(&key) {
+            Some(Ok(found)) => (found, ErrorCode::None, ""),
+            Some(Err(code)) => (nowhere(), code, ""),
+            None if body.key_type == KEY_SHARE => match version >= 6 && is_share_key(&key) {
                 true => (nowhere(), ErrorCode::CoordinatorNotAvailable, ""),
                 false => (nowhere(), ErrorCode::InvalidRequest, ""),
             },
@@ -138,7 +162,7 @@ fn answer(
         let NodeEndpoint { node_id, host, port, .. } = found;
         Coordinator { key, node_id, host, port, error_code, error_message: Some(text.into()) }
     };
-    let coordinators = view.coordinator_keys.into_iter().map(&mut one).collect();
+    let coordinators = body.coordinator_keys.into_iter().map(&mut one).collect();
     FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() }
 }
 
@@ -183,7 +207,7 @@ mod tests {
                 key_type,
                 coordinator_keys: vec![key.into(), key.into()],
             };
-            let response = answer(version, request, &mut |_, _| None);
+            let response = answer(version, request, &mut |_, _| Err(Absent));
             if version < 4 {
                 assert_eq!(response.error_code, code, "v{version} {key_type} {key}");
                 assert_eq!((response.node_id, response.port), (-1, -1));
@@ -195,7 +219,7 @@ mod tests {
                 assert_eq!((told.node_id, told.port), (-1, -1));
             }
         }
-        let none = answer(6, FindCoordinatorRequest::default(), &mut |_, _| None);
+        let none = answer(6, FindCoordinatorRequest::default(), &mut |_, _| Err(Absent));
         assert_eq!((none.error_code, none.coordinators), (ErrorCode::None, vec![]));
     }
 
@@ -204,7 +228,7 @@ mod tests {
         let found = NodeEndpoint { node_id: 7, host: "h".into(), port: 9, rack: None };
         let mut locate = |kind, key: &str| {
             assert_eq!((kind, key), (Kind::Transactions, "t"));
-            Some(found.clone())
+            Ok(found.clone())
         };
         let request = FindCoordinatorRequest {
             key: "t".into(),

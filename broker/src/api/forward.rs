@@ -34,7 +34,7 @@ pub const REQUEST_BYTES_MAX: usize = 15 << 20;
 
 /// The version in which a broker asks for topics on behalf of a client. Every KRaft controller
 /// serves it.
-const CREATE_TOPICS_VERSION: i16 = 7;
+pub const CREATE_TOPICS_VERSION: i16 = 7;
 
 /// Forwards a request as it is, and passes the controller's response on.
 pub fn handle(request: &Request<'_>) -> Outcome {
@@ -91,11 +91,21 @@ pub fn call<R: Message>(
     Outcome::Forward(wrapped, Box::new(after))
 }
 
+/// Whose rights the controller checks when a topic is created on its first use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Creator {
+    /// The client has named the topic.
+    Client,
+    /// The broker needs the topic for its coordinators.
+    Broker,
+}
+
 /// Has topics created on their first use, and then replies with the response that `respond` builds.
 /// It gets the controller's results, or none if the controller has not answered. The client then
 /// retries until the topics exist, as with Kafka.
 pub fn create_on_first_use<R: Message>(
     request: &Request<'_>,
+    creator: Creator,
     topics: Vec<CreatableTopic>,
     respond: impl FnOnce(&World, Vec<CreatableTopicResult>) -> R + 'static,
 ) -> Outcome {
@@ -107,6 +117,7 @@ pub fn create_on_first_use<R: Message>(
     });
     if let Outcome::Forward(wrapped, _) = &mut outcome {
         wrapped.is_optional = true;
+        wrapped.own = (creator == Creator::Broker).then_some(create);
     }
     outcome
 }
@@ -122,10 +133,11 @@ fn wrap(request: &Request<'_>) -> Wrapped {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
     };
-    let request_principal = (!Bug::ForwardWithoutPrincipal.is_planted()).then(anonymous_principal);
+    let request_principal =
+        (!Bug::ForwardWithoutPrincipal.is_planted()).then(|| request.principal.encode());
     let bytes = request_data.len();
     let envelope = EnvelopeRequest { request_data, request_principal, client_host_address };
-    Wrapped { envelope, wait: WAIT_MAX, is_optional: false, bytes }
+    Wrapped { envelope, wait: WAIT_MAX, is_optional: false, own: None, bytes }
 }
 
 /// The error that tells a client why its request has no response from the controller.
@@ -175,8 +187,15 @@ pub fn check_size(request: &Request<'_>) -> Result<(), String> {
 /// # Errors
 /// As [`check_size`].
 pub fn not_controller(request: &Request<'_>) -> Result<Vec<u8>, String> {
-    let message = Some("This node is not the active controller.".into());
-    Ok((decode(request)?.refuse)(request.reply_to(), ErrorCode::NotController, message).bytes)
+    Ok(refusal(request, ErrorCode::NotController, "This node is not the active controller.")?.bytes)
+}
+
+/// The reply in which all that a forwardable request asks for fails.
+///
+/// # Errors
+/// As [`check_size`].
+pub fn refusal(request: &Request<'_>, code: ErrorCode, text: &str) -> Result<Reply<Slice>, String> {
+    Ok((decode(request)?.refuse)(request.reply_to(), code, Some(text.into())))
 }
 
 fn decode(request: &Request<'_>) -> Result<Forwardable, String> {
@@ -190,18 +209,6 @@ fn decode(request: &Request<'_>) -> Result<Forwardable, String> {
         }
         decoded => decoded.map_err(|error| format!("malformed {name} request: {error}")),
     }
-}
-
-/// The principal of every client of a plain-text listener, as Kafka's `DefaultPrincipalData`:
-/// version, type, name, whether a delegation token was used, tagged fields.
-fn anonymous_principal() -> Vec<u8> {
-    let mut out = Vec::new();
-    out.put_i16(0);
-    out.put_string(true, Some("User"));
-    out.put_string(true, Some("ANONYMOUS"));
-    out.put_i8(0);
-    out.put_uvarint(0);
-    out
 }
 
 /// Frames the controller's response, which has its header already.

@@ -2,21 +2,22 @@
 //!
 //! v3: static members.  v4: flexible (rule 70 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::access::Operation::Read;
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, View};
 
 /// Answers a Heartbeat request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match HeartbeatRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match HeartbeatRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let id = view.group_id.clone();
-    let event = move |to| Event::Heartbeat { to, request: view };
-    request.call_group(world, &id, event, |answer| match answer {
+    let id = body.group_id.clone();
+    let event = move |to| Event::Heartbeat { to, request: body };
+    request.call_group(view, Read, &id, event, |answer| match answer {
         Ok(Response::Heartbeat(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         // As in Kafka, a heartbeat succeeds while the coordinator is loading.

@@ -5,33 +5,42 @@
 //! before a crash is never reused. With a transactional id, the transaction coordinator decides
 //! (rule 32).
 
+use ringlog_machines::access::Operation::Write;
+use ringlog_machines::access::Resource;
 use ringlog_machines::txn::{Event, Response};
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Reply, ReplyTo, Request, World};
+use super::{Outcome, Reply, ReplyTo, Request, View};
 
 /// Answers an InitProducerId request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match InitProducerIdRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match InitProducerIdRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let to = request.reply_to();
-    if (view.producer_id == -1) != (view.producer_epoch == -1) {
+    let allowed = match &body.transactional_id {
+        Some(id) => view.guard.check(Write, Resource::transactional_id(id)),
+        None => view.guard.check_idempotent_write(),
+    };
+    if let Err(code) = allowed {
+        return Outcome::Reply(answer(to, Err(code)));
+    }
+    if (body.producer_id == -1) != (body.producer_epoch == -1) {
         // A producer id without an epoch is invalid, and so is an epoch without an id.
         return Outcome::Reply(answer(to, Err(ErrorCode::InvalidRequest)));
     }
-    match view.transactional_id.clone() {
+    match body.transactional_id.clone() {
         None => {}
         Some(id) if id.is_empty() => {
             return Outcome::Reply(answer(to, Err(ErrorCode::InvalidRequest)));
         }
         Some(id) => {
             let version = request.version;
-            let event = move |to| Event::InitProducerId { to, version, request: view };
-            return request.call_transaction(world, &id, event, |answer| match answer {
+            let event = move |to| Event::InitProducerId { to, version, request: body };
+            return request.call_transaction(view, &id, event, |answer| match answer {
                 Ok(Response::InitProducerId(response)) => response,
                 Ok(_) => unreachable!("a coordinator answers what it is asked"),
                 Err(code) => response(Err(code)),

@@ -4,29 +4,35 @@
 
 use std::sync::Arc;
 
+use ringlog_machines::access::Operation::Describe;
+use ringlog_machines::access::Resource;
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::group::{Event, Filters, Response};
 use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::available;
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, View};
 
 /// Answers a ListGroups request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match ListGroupsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match ListGroupsRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     // All coordinators share one copy of the filters, because the filters can be as large as a
     // request.
-    let filters = Arc::new(Filters::of(&view));
+    let filters = Arc::new(Filters::of(&body));
     let subrequest = move || {
         let filters = Arc::clone(&filters);
         CoordinatorRequest::Group(Box::new(move |to| Event::List { to, filters }))
     };
-    let respond = move |answers: Vec<_>| together(answers);
-    request.call_each_coordinator(world, Kind::Groups, subrequest, respond)
+    let respond = move |view: &View<'_>, answers: Vec<_>| {
+        let (mut response, view) = (together(answers), view.lifted_by(Describe).unwrap_or(*view));
+        response.groups.retain(|it| view.guard.allows(Describe, Resource::group(&it.group_id)));
+        response
+    };
+    request.call_each_coordinator(view, Kind::Groups, subrequest, respond)
 }
 
 /// Merges the lists of all coordinators.

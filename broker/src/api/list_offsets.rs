@@ -11,6 +11,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use ringlog_machines::access::Operation::Describe;
+use ringlog_machines::access::Resource;
 use ringlog_machines::partition::{Isolation, TopicPartition};
 use ringlog_wire::api::list_offsets::{
     DEBUGGING_REPLICA, EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED,
@@ -20,28 +22,29 @@ use ringlog_wire::api::list_offsets::{
 use ringlog_wire::error::ErrorCode;
 
 use super::partitions::{OffsetFound, OffsetLookup};
-use super::{Outcome, PARTITIONS_MAX, Request, World};
+use super::{Outcome, PARTITIONS_MAX, Request, View};
 
 /// Answers a ListOffsets request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match ListOffsetsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match ListOffsetsRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    if view.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
+    if body.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
         return Outcome::Close(format!("ListOffsets names more than {PARTITIONS_MAX} partitions"));
     }
-    let mut topics = Vec::with_capacity(view.topics.len());
+    let mut topics = Vec::with_capacity(body.topics.len());
     let mut lookups = Vec::new();
     let mut places = Vec::new();
-    let isolation = match view.replica_id {
-        -1 => Isolation::of(view.isolation_level),
+    let isolation = match body.replica_id {
+        -1 => Isolation::of(body.isolation_level),
         _ => Isolation::Replica,
     };
-    let twice = named_twice(&view);
+    let twice = named_twice(&body);
     let mut told = HashSet::new();
-    for topic in &view.topics {
-        let known = world.topics.named(&topic.name);
+    for topic in &body.topics {
+        let world = view.open(Describe, Resource::topic(&topic.name));
+        let known = world.ok().and_then(|it| it.topics.named(&topic.name));
         let name: Arc<str> = topic.name.as_str().into();
         let mut indexes = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
@@ -62,18 +65,18 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
                 leader_epoch: partition.current_leader_epoch,
                 timestamp: partition.timestamp,
                 isolation,
-                is_for_any_replica: (view.replica_id, partition.timestamp)
+                is_for_any_replica: (body.replica_id, partition.timestamp)
                     == (DEBUGGING_REPLICA, LATEST),
             });
             let place = known.and_then(|topic| topic.place(index));
-            places.push(match place {
+            places.push(world.and(match place {
                 _ if twice.contains(&named) => Err(ErrorCode::InvalidRequest),
                 _ if !speaks(request.version, partition.timestamp) => {
                     Err(ErrorCode::UnsupportedVersion)
                 }
                 Some(place) => Ok(place),
                 None => Err(ErrorCode::UnknownTopicOrPartition),
-            });
+            }));
         }
         topics.push((name, indexes));
     }
@@ -90,10 +93,10 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
 
 /// The partitions that a request lists more than once. They get INVALID_REQUEST (rule 57 of
 /// `wire/PROTOCOL.md`).
-fn named_twice(view: &ListOffsetsRequest) -> HashSet<(&str, i32)> {
+fn named_twice(body: &ListOffsetsRequest) -> HashSet<(&str, i32)> {
     let mut seen = HashSet::new();
     let mut twice = HashSet::new();
-    for topic in &view.topics {
+    for topic in &body.topics {
         for partition in &topic.partitions {
             let named = (topic.name.as_str(), partition.partition_index);
             if !seen.insert(named) {

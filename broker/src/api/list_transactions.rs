@@ -6,25 +6,27 @@
 use std::sync::Arc;
 
 use regex::RegexBuilder;
+use ringlog_machines::access::Operation::Describe;
+use ringlog_machines::access::Resource;
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::txn::{self, Event, Filters, IdFilter, Response};
 use ringlog_wire::api::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::available;
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, View};
 
 /// The most bytes of memory that a compiled regular expression may use.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a ListTransactions request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match ListTransactionsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match ListTransactionsRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let to = request.reply_to();
-    let (filters, unknown) = match filters(view) {
+    let (filters, unknown) = match filters(body) {
         Ok((filters, unknown)) => (Arc::new(filters), unknown),
         Err(error_code) => {
             let response = ListTransactionsResponse { error_code, ..Default::default() };
@@ -37,8 +39,13 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         let filters = Arc::clone(&filters);
         CoordinatorRequest::Transaction(Box::new(move |to| Event::List { to, filters }))
     };
-    let respond = move |answers: Vec<_>| together(answers, unknown);
-    request.call_each_coordinator(world, Kind::Transactions, subrequest, respond)
+    let respond = move |view: &View<'_>, answers: Vec<_>| {
+        let mut response = together(answers, unknown);
+        let may_see = |id: &str| view.guard.allows(Describe, Resource::transactional_id(id));
+        response.transaction_states.retain(|it| may_see(&it.transactional_id));
+        response
+    };
+    request.call_each_coordinator(view, Kind::Transactions, subrequest, respond)
 }
 
 /// Parses the request's filters. Also returns the state names that are unknown.

@@ -5,48 +5,51 @@
 //! whose leader has no such listener has no leader for this client (LISTENER_NOT_FOUND from v6).
 //!
 //! A topic that may be created automatically is created before the answer, so the client finds it
-//! at once. Without an authorizer, all operations are reported as authorized (v8, [`operations`]).
+//! at once. The client needs Describe and Create for that.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
 
+use ringlog_machines::access::Operation::{Create, Describe};
+use ringlog_machines::access::Resource;
 use ringlog_machines::coordinator::Kind;
-use ringlog_machines::metadata::{TopicImage, names};
+use ringlog_machines::metadata::names;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicResult};
 use ringlog_wire::api::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
-    MetadataResponsePartition, MetadataResponseTopic,
+    MetadataResponsePartition, MetadataResponseTopic, OPERATIONS_UNKNOWN,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, ReplyTo, Request, World, find_coordinator, forward, operations};
+use super::forward::Creator;
+use super::view::Visible;
+use super::{Outcome, ReplyTo, Request, View, find_coordinator, forward};
 
 /// The most topics that one request may auto-create. Further topics are reported as unknown until
 /// the client retries.
 const CREATED_PER_REQUEST_MAX: usize = 1000;
 
 /// Answers a Metadata request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match MetadataRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match MetadataRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let to = request.reply_to();
-    if is_contradictory(request.version, &view) {
-        let response = refused(request.version, &view);
+    if is_contradictory(request.version, &body) {
+        let response = refused(request.version, &body);
         return Outcome::Reply(to.answer(&response));
     }
-    let missing = to_create(world, request.version, &view);
+    let (missing, mut refused) = to_create(view, request.version, &body);
     if missing.is_empty() {
-        let response = answer(world, to, &view, &HashMap::new());
+        let response = answer(view, to, &body, &refused);
         return Outcome::Reply(to.answer(&response));
     }
     // A default that is not set on this broker is sent as -1, so that the controller decides.
-    let defaults = &world.config.defaults;
+    let defaults = &view.config().defaults;
     let if_set = |name| if defaults.set.contains_key(name) { defaults.number(name) } else { -1 };
     let topics = missing.into_iter().map(|name| match Kind::of_topic(&name) {
-        Some(kind) => find_coordinator::topic_of(world, kind),
+        Some(kind) => find_coordinator::topic_of(view.config(), kind),
         None => CreatableTopic {
             name,
             num_partitions: if_set("num.partitions") as i32,
@@ -54,28 +57,30 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
             ..CreatableTopic::default()
         },
     });
-    forward::create_on_first_use(request, topics.collect(), move |world, results| {
-        answer(world, to, &view, &refusals(results))
-    })
+    let respond = view.later(request, move |view, results| {
+        refused.extend(refusals(results));
+        answer(view, to, &body, &refused)
+    });
+    forward::create_on_first_use(request, Creator::Client, topics.collect(), respond)
 }
 
 /// Whether the request uses fields that its version does not allow (rule 59 of `wire/PROTOCOL.md`).
 /// v10 and v11 can encode topic ids and null names, but do not support them. Later versions need an
 /// id or a name.
-fn is_contradictory(version: i16, view: &MetadataRequest) -> bool {
+fn is_contradictory(version: i16, body: &MetadataRequest) -> bool {
     let named_by = |topic: &MetadataRequestTopic| match version {
         ..12 => topic.name.is_some() && topic.topic_id.is_zero(),
         _ => topic.name.is_some() || !topic.topic_id.is_zero(),
     };
-    !view.topics.iter().flatten().all(named_by)
+    !body.topics.iter().flatten().all(named_by)
 }
 
 /// Kafka's response to an invalid request: no brokers, and INVALID_REQUEST for every topic. A topic
 /// with neither name nor id gets the same response here, while Kafka fails with
 /// UNKNOWN_SERVER_ERROR.
-fn refused(version: i16, view: &MetadataRequest) -> MetadataResponse {
+fn refused(version: i16, body: &MetadataRequest) -> MetadataResponse {
     let mut seen = HashSet::new();
-    let fresh = view.topics.iter().flatten().filter(|t| seen.insert((&t.name, t.topic_id)));
+    let fresh = body.topics.iter().flatten().filter(|t| seen.insert((&t.name, t.topic_id)));
     let topics = fresh.map(|topic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest,
         name: Some(topic.name.clone().unwrap_or_default()),
@@ -86,29 +91,40 @@ fn refused(version: i16, view: &MetadataRequest) -> MetadataResponse {
     MetadataResponse { topics: topics.collect(), error_code, ..MetadataResponse::default() }
 }
 
-/// The requested topics that do not exist and may be auto-created.
-fn to_create(world: &World, version: i16, view: &MetadataRequest) -> Vec<String> {
-    let allowed = (version < 4 || view.allow_auto_topic_creation)
-        && world.config.defaults.auto_create_topics_enable
-        && !world.stopping;
+/// The requested topics that do not exist and may be auto-created, and those that only the
+/// rights of the client prevent.
+fn to_create(
+    view: &View<'_>,
+    version: i16,
+    body: &MetadataRequest,
+) -> (Vec<String>, HashMap<String, ErrorCode>) {
+    let allowed = (version < 4 || body.allow_auto_topic_creation)
+        && view.config().defaults.auto_create_topics_enable
+        && !view.is_stopping();
     if !allowed {
-        return Vec::new();
+        return Default::default();
     }
-    let mut missing: Vec<String> = view
+    let mut missing: Vec<String> = body
         .topics
         .iter()
         .flatten()
         .filter(|topic| topic.topic_id.is_zero())
         .filter_map(|topic| topic.name.clone())
-        .filter(|name| world.image.topic_named(name).is_none())
-        .filter(|name| names::check_topic_name(name).is_ok())
-        // Share groups are not supported, so their internal topic is not created.
-        .filter(|name| name != names::SHARE_STATE_TOPIC)
+        .filter(|name| view.is_missing(name))
         .collect();
     missing.sort_unstable();
     missing.dedup();
+    let mut refused = HashMap::new();
+    missing.retain(|name| match view.guard.check_topic_or_cluster(Create, name) {
+        // Share groups are not supported, so their internal topic is not created.
+        Ok(()) => names::check_topic_name(name).is_ok() && name != names::SHARE_STATE_TOPIC,
+        Err(code) => {
+            refused.insert(name.clone(), code);
+            false
+        }
+    });
     missing.truncate(CREATED_PER_REQUEST_MAX);
-    missing
+    (missing, refused)
 }
 
 /// The error codes of the topics that the controller will never create. A lack of brokers is not
@@ -121,12 +137,12 @@ fn refusals(results: Vec<CreatableTopicResult>) -> HashMap<String, ErrorCode> {
 }
 
 fn answer(
-    world: &World,
+    view: &View<'_>,
     to: ReplyTo,
-    view: &MetadataRequest,
+    body: &MetadataRequest,
     refused: &HashMap<String, ErrorCode>,
 ) -> MetadataResponse {
-    let brokers: Vec<_> = world
+    let brokers: Vec<_> = view
         .brokers(to.listener)
         .into_iter()
         .map(|broker| MetadataResponseBroker {
@@ -136,41 +152,43 @@ fn answer(
             rack: broker.rack,
         })
         .collect();
-    let all = match &view.topics {
+    let all = match &body.topics {
         None => true,
         Some(topics) => to.version == 0 && topics.is_empty(),
     };
-    let mut topics: Vec<_> = match (&view.topics, all) {
+    let mut topics: Vec<_> = match (&body.topics, all) {
         (Some(topics), false) => {
             // List each topic only once, so that a small request cannot cause a huge response.
             let mut seen = HashSet::new();
             let fresh = topics.iter().filter(|asked| seen.insert((&asked.name, asked.topic_id)));
-            fresh.map(|asked| one(world, to, asked, refused)).collect()
+            fresh.map(|asked| one(view, to, asked, refused)).collect()
         }
-        _ => world.image.topics_by_name().map(|topic| describe(world, to, topic)).collect(),
+        _ => view.topics_from("").map(|topic| describe(to, topic)).collect(),
     };
-    if view.include_topic_authorized_operations {
+    if body.include_topic_authorized_operations {
         // As in Kafka, unknown topic names get operations too, since they could be created.
-        for topic in topics.iter_mut().filter(|t| t.error_code != ErrorCode::UnknownTopicId) {
-            topic.topic_authorized_operations = operations::TOPIC;
+        let hidden = [ErrorCode::UnknownTopicId, ErrorCode::TopicAuthorizationFailed];
+        for topic in topics.iter_mut().filter(|it| !hidden.contains(&it.error_code)) {
+            let resource = Resource::topic(topic.name.as_deref().unwrap_or_default());
+            topic.topic_authorized_operations = view.guard.operations(resource);
         }
     }
-    let controller_id = world.controller_id(to.listener);
+    let controller_id = view.controller_id(to.listener);
     MetadataResponse {
         brokers,
-        cluster_id: Some(world.image.cluster_id.to_string()),
+        cluster_id: Some(view.cluster_id().into()),
         controller_id,
         topics,
-        cluster_authorized_operations: match view.include_cluster_authorized_operations {
-            true => operations::CLUSTER,
-            false => operations::UNKNOWN,
+        cluster_authorized_operations: match body.include_cluster_authorized_operations {
+            true => view.guard.cluster_operations(),
+            false => OPERATIONS_UNKNOWN,
         },
         ..MetadataResponse::default()
     }
 }
 
 fn one(
-    world: &World,
+    view: &View<'_>,
     to: ReplyTo,
     asked: &MetadataRequestTopic,
     refused: &HashMap<String, ErrorCode>,
@@ -183,20 +201,22 @@ fn one(
         ..MetadataResponseTopic::default()
     };
     if !asked.topic_id.is_zero() {
-        return match world.image.topic(asked.topic_id) {
-            Some(topic) => describe(world, to, topic),
-            None => MetadataResponseTopic { name: None, ..unknown(ErrorCode::UnknownTopicId) },
+        return match view.topic_with_id(Describe, asked.topic_id) {
+            Ok(topic) => describe(to, topic),
+            Err(code) => MetadataResponseTopic { name: None, ..unknown(code) },
         };
     }
     let name = asked.name.as_deref().unwrap_or_default();
-    match world.image.topic_named(name) {
-        Some(topic) => describe(world, to, topic),
-        None if names::check_topic_name(name).is_err() => unknown(ErrorCode::InvalidTopicException),
-        None => unknown(refused.get(name).copied().unwrap_or(ErrorCode::UnknownTopicOrPartition)),
+    match (view.topic(name), refused.get(name)) {
+        (Err(code), _) => MetadataResponseTopic { is_internal: false, ..unknown(code) },
+        (Ok(Some(topic)), _) => describe(to, topic),
+        (Ok(None), Some(code)) => unknown(*code),
+        _ if names::check_topic_name(name).is_err() => unknown(ErrorCode::InvalidTopicException),
+        _ => unknown(ErrorCode::UnknownTopicOrPartition),
     }
 }
 
-fn describe(world: &World, to: ReplyTo, topic: &Arc<TopicImage>) -> MetadataResponseTopic {
+fn describe(to: ReplyTo, (world, topic): Visible<'_>) -> MetadataResponseTopic {
     let partitions = topic.partitions.iter().map(|(index, partition)| {
         let (leader_id, error_code) = match partition.leader {
             -1 => (-1, ErrorCode::LeaderNotAvailable),

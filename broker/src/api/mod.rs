@@ -5,6 +5,9 @@
 //! waits. Produce and Fetch borrow from the receive buffer, so their files only parse and encode;
 //! `node/data` runs them.
 //!
+//! A handler gets the whole [`World`] only after its row's [`right`] has been checked. If the right
+//! depends on what the request names, the handler gets a [`View`] instead.
+//!
 //! To add an API: describe its messages in `wire/src/api` and list it in `wire/src/api.rs`, write a
 //! file here (`heartbeat.rs` and `describe_cluster.rs` are small), and add a row to [`table`].
 
@@ -24,6 +27,7 @@ pub mod coordinators;
 pub mod delegation_tokens;
 pub mod delete_groups;
 pub mod delete_records;
+mod denied;
 pub mod describe_cluster;
 pub mod describe_configs;
 pub mod describe_groups;
@@ -35,6 +39,7 @@ pub mod end_txn;
 pub mod fetch;
 pub mod find_coordinator;
 pub mod forward;
+pub mod guard;
 pub mod heartbeat;
 pub mod init_producer_id;
 pub mod join_group;
@@ -48,20 +53,23 @@ pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
-pub mod operations;
 pub mod outcome;
 pub mod partitions;
 pub mod produce;
 pub mod request;
+pub mod right;
 pub mod sasl;
 pub mod scram_credentials;
+mod screens;
 pub mod sync_group;
 pub mod table;
 pub mod topology;
 pub mod txn_offset_commit;
+pub mod view;
 pub mod world;
 pub mod write_txn_markers;
 
 pub use outcome::Outcome;
 pub use request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, ReplyTo, Request, frame_reply};
+pub use view::View;
 pub use world::World;

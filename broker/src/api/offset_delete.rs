@@ -2,22 +2,46 @@
 //!
 //! Deletes committed offsets of partitions that no member of the group reads (KIP-496).
 
+use ringlog_machines::access::Operation::{Delete, Read};
+use ringlog_machines::access::Resource;
 use ringlog_machines::group::{Event, Response};
-use ringlog_wire::api::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::offset_delete::{
+    OffsetDeleteRequest, OffsetDeleteRequestTopic, OffsetDeleteResponse,
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
 
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, View};
 
 /// Answers an OffsetDelete request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match OffsetDeleteRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let mut body = match OffsetDeleteRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let id = view.group_id.clone();
-    let event = move |to| Event::DeleteOffsets { to, request: view };
-    request.call_group(world, &id, event, |answer| match answer {
-        Ok(Response::DeleteOffsets(response)) => response,
+    let id = body.group_id.clone();
+    let forbidden = match view.guard.allows(Delete, Resource::group(&id)) {
+        true => view.take_refused(Read, &mut body.topics, |it| Ok(&it.name)),
+        false => Vec::new(),
+    };
+    let event = move |to| Event::DeleteOffsets { to, request: body };
+    request.call_group(view, Delete, &id, event, |answer| match answer {
+        Ok(Response::DeleteOffsets(mut response)) => {
+            if response.error_code.is_none() {
+                response.topics.extend(forbidden.into_iter().map(refused));
+            }
+            response
+        }
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         Err(error_code) => OffsetDeleteResponse { error_code, ..Default::default() },
     })
+}
+
+fn refused(
+    (topic, error_code): (OffsetDeleteRequestTopic, ErrorCode),
+) -> OffsetDeleteResponseTopic {
+    let indexes = topic.partitions.iter().map(|it| it.partition_index);
+    let partitions = indexes
+        .map(|partition_index| OffsetDeleteResponsePartition { partition_index, error_code });
+    OffsetDeleteResponseTopic { name: topic.name, partitions: partitions.collect() }
 }

@@ -4,6 +4,8 @@
 //!
 //! Offsets that are not known are -1 without an error (rule 73 of `wire/PROTOCOL.md`).
 
+use ringlog_machines::access::Operation::Describe;
+use ringlog_machines::access::Resource;
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::offset_fetch::{
@@ -15,33 +17,34 @@ use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::IDS_MAX;
 use super::outcome::Weight;
-use super::{Outcome, PARTITIONS_MAX, Request, World};
+use super::{Outcome, PARTITIONS_MAX, Request, View};
 
 /// Answers an OffsetFetch request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match OffsetFetchRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match OffsetFetchRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    if view.groups.len() > IDS_MAX {
+    if body.groups.len() > IDS_MAX {
         return Outcome::Close(format!("OffsetFetch names more than {IDS_MAX} groups"));
     }
-    let (version, require_stable) = (request.version, view.require_stable);
-    let groups = match version {
-        ..8 => vec![only_group(view)],
-        _ => view.groups,
+    let (version, require_stable) = (request.version, body.require_stable);
+    let mut groups = match version {
+        ..8 => vec![only_group(body)],
+        _ => body.groups,
     };
     let topics = groups.iter().flat_map(|group| group.topics.iter().flatten());
     if topics.map(|topic| topic.partition_indexes.len()).sum::<usize>() > PARTITIONS_MAX {
         return Outcome::too_many_partitions(request.api);
     }
     let unheard = groups.clone();
+    let forbidden: Vec<_> = groups.iter_mut().map(|it| take_forbidden(view, version, it)).collect();
     let subrequests = groups.into_iter().map(|group| {
         let id = group.group_id.clone();
         let event = move |to| Event::Fetch { to, version, require_stable, group };
         (id, CoordinatorRequest::Group(Box::new(event)))
     });
-    let respond = move |answers: Vec<_>| {
+    let respond = move |view: &View<'_>, answers: Vec<_>| {
         let groups = unheard.into_iter().zip(answers).map(|(group, answer)| match answer {
             // Version 1 has no group-level error code, so each partition gets the error.
             Ok(Answer::Group(Response::Fetch(told))) if version == 1 => match told.error_code {
@@ -52,9 +55,62 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
             Ok(_) => unreachable!("a coordinator answers what it is asked"),
             Err(code) => refused(version, group, code),
         });
+        let groups = groups.zip(forbidden).map(|(it, forbidden)| merge(view, it, forbidden));
         response(version, groups.collect())
     };
-    request.call_coordinators(world, Kind::Groups, subrequests, Weight::LargeAnswers, respond)
+    request.call_coordinators(
+        view,
+        (Describe, Kind::Groups),
+        subrequests,
+        Weight::LargeAnswers,
+        respond,
+    )
+}
+
+/// Takes the topics that the client may not describe out of a group's request, and returns their
+/// results. Returns `None` if the request is for all topics.
+fn take_forbidden(
+    view: &View<'_>,
+    version: i16,
+    group: &mut OffsetFetchRequestGroup,
+) -> Option<Vec<OffsetFetchResponseTopics>> {
+    let topics = group.topics.as_mut()?;
+    if !view.guard.allows(Describe, Resource::group(&group.group_id)) {
+        return Some(Vec::new());
+    }
+    let refused = view.take_refused(Describe, topics, |it| match version {
+        ..10 => Ok(&it.name),
+        _ => Err(it.topic_id),
+    });
+    Some(refused.into_iter().map(|(topic, code)| refused_topic(topic, code)).collect())
+}
+
+/// Adds the `forbidden` topics to a group's result. A result for all topics is filtered instead.
+fn merge(
+    view: &View<'_>,
+    mut group: OffsetFetchResponseGroup,
+    forbidden: Option<Vec<OffsetFetchResponseTopics>>,
+) -> OffsetFetchResponseGroup {
+    match forbidden {
+        Some(topics) if group.error_code.is_none() => group.topics.extend(topics),
+        Some(_) => {}
+        None => group.topics.retain(|it| match it.name.is_empty() {
+            true => view.may_describe_id(it.topic_id),
+            false => view.may_describe(&it.name),
+        }),
+    }
+    group
+}
+
+fn refused_topic(topic: OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetchResponseTopics {
+    let partition = |partition_index| OffsetFetchResponsePartitions {
+        partition_index,
+        committed_offset: -1,
+        error_code: code,
+        ..OffsetFetchResponsePartitions::default()
+    };
+    let partitions = topic.partition_indexes.into_iter().map(partition).collect();
+    OffsetFetchResponseTopics { name: topic.name, topic_id: topic.topic_id, partitions }
 }
 
 /// Up to version 7 a request has one group, in fields of its own.
@@ -81,20 +137,7 @@ fn refused(
         1 => group.topics.unwrap_or_default(),
         _ => Vec::new(),
     };
-    let topics = topics.into_iter().map(|topic| OffsetFetchResponseTopics {
-        name: topic.name,
-        topic_id: topic.topic_id,
-        partitions: topic
-            .partition_indexes
-            .into_iter()
-            .map(|partition_index| OffsetFetchResponsePartitions {
-                partition_index,
-                committed_offset: -1,
-                error_code: code,
-                ..OffsetFetchResponsePartitions::default()
-            })
-            .collect(),
-    });
+    let topics = topics.into_iter().map(|topic| refused_topic(topic, code));
     OffsetFetchResponseGroup {
         topics: topics.collect(),
         group_id: group.group_id,

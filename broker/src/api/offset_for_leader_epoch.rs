@@ -5,6 +5,8 @@
 //! `wire/PROTOCOL.md`). The current leader epoch is checked first (rule 51). The replica id is
 //! ignored.
 
+use ringlog_machines::access::Operation::{ClusterAction, Describe};
+use ringlog_machines::access::Resource;
 use ringlog_wire::api::offset_for_leader_epoch::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
@@ -12,26 +14,28 @@ use ringlog_wire::api::offset_for_leader_epoch::{
 use ringlog_wire::error::ErrorCode;
 
 use super::partitions::{Answer, Answers, PartitionRequest};
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, View};
 
 /// Answers an OffsetForLeaderEpoch request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match OffsetForLeaderEpochRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match OffsetForLeaderEpochRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let mut subrequests = Vec::new();
-    for topic in &view.topics {
+    let view = view.lifted_by(ClusterAction).unwrap_or(*view);
+    for topic in &body.topics {
+        let world = view.open(Describe, Resource::topic(&topic.topic));
         for partition in &topic.partitions {
             let subrequest = PartitionRequest::EpochEnd {
                 current_epoch: partition.current_leader_epoch,
                 epoch: partition.leader_epoch,
             };
-            let placed = world.placed(&topic.topic, partition.partition);
+            let placed = world.and_then(|it| it.placed(&topic.topic, partition.partition));
             subrequests.push(placed.map(|(of, place)| (of, place, subrequest)));
         }
     }
-    request.call_partitions(subrequests, move |answers| response(&view, answers))
+    request.call_partitions(subrequests, move |answers| response(&body, answers))
 }
 
 fn response(

@@ -8,6 +8,7 @@ use ringlog_machines::topics::Place;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
+use ringlog_wire::api::create_topics::CreateTopicsRequest;
 use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
@@ -82,6 +83,8 @@ pub struct Wrapped {
     /// Whether the client can be answered without the controller. Such a request waits only
     /// briefly for a controller in another process, and not at all if there is none.
     pub is_optional: bool,
+    /// A request that the broker sends under its own principal, in place of the envelope.
+    pub own: Option<CreateTopicsRequest>,
     /// The approximate bytes of memory that the request holds while it waits.
     pub bytes: usize,
 }

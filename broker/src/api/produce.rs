@@ -5,12 +5,14 @@
 
 use std::sync::Arc;
 
+use ringlog_machines::access::{Operation, Resource};
 use ringlog_machines::partition::{Acks, TopicName};
 use ringlog_machines::validate::ProduceError;
 use ringlog_wire::api::produce::{PartitionResult, RecordError, RequestView, ResponseWriter};
 use ringlog_wire::batch::BatchHeader;
 use ringlog_wire::error::ErrorCode;
 
+use super::guard::{Guard, message_of};
 use super::{Outcome, PARTITIONS_MAX, ReplyTo, Request, World};
 
 /// The most record errors that one response lists, over all batches. An error entry can be larger
@@ -100,14 +102,24 @@ pub fn refuse_all(view: &RequestView<'_>) -> Option<ProduceError> {
     None
 }
 
-/// Refuses transactional records that lack a transactional id or come from several producers. In
-/// Kafka: `KafkaApis.handleProduceRequest`, `ReplicaManager.handleProduceAppend`.
-pub fn refuse_transaction(view: &RequestView<'_>, landed: Option<&[u8]>) -> Option<ProduceError> {
+/// Refuses transactional records that lack a transactional id or the right to it, or come from
+/// several producers.
+/// In Kafka: `KafkaApis.handleProduceRequest`, `ReplicaManager.handleProduceAppend`.
+pub fn refuse_transaction(
+    guard: &Guard<'_>,
+    view: &RequestView<'_>,
+    landed: Option<&[u8]>,
+) -> Option<ProduceError> {
     let records = view.topics().flat_map(|topic| topic.partitions()).map(|it| it.records);
     let (is_transactional, _, several) = producers_of(records.chain([landed]));
     if is_transactional && view.transactional_id().is_none() {
         let why = "Transactional records need a transactional id.";
         return Some((ErrorCode::TransactionalIdAuthorizationFailed, why).into());
+    }
+    if let Some(id) = view.transactional_id().filter(|_| is_transactional)
+        && let Err(code) = guard.check(Operation::Write, Resource::transactional_id(id))
+    {
+        return Some((code, message_of(code)).into());
     }
     if several {
         let why = "The request has transactional records from more than one producer id.";

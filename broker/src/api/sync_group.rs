@@ -5,26 +5,27 @@
 //!
 //! Answered once the group's leader has sent the assignment.
 
+use ringlog_machines::access::Operation::Read;
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, View};
 
 /// Answers a SyncGroup request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match SyncGroupRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match SyncGroupRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
     // From v5 on, protocol type and name are mandatory (KIP-559), whatever the group's state.
-    if request.version >= 5 && (view.protocol_type.is_none() || view.protocol_name.is_none()) {
+    if request.version >= 5 && (body.protocol_type.is_none() || body.protocol_name.is_none()) {
         let response = refused(ErrorCode::InconsistentGroupProtocol);
         return Outcome::Reply(request.reply_to().answer(&response));
     }
-    let id = view.group_id.clone();
-    let event = move |to| Event::Sync { to, request: view };
-    request.call_group(world, &id, event, |answer| match answer {
+    let id = body.group_id.clone();
+    let event = move |to| Event::Sync { to, request: body };
+    request.call_group(view, Read, &id, event, |answer| match answer {
         Ok(Response::Sync(response)) => response,
         Ok(_) => unreachable!("a coordinator answers what it is asked"),
         // This is the only retriable code that Java consumers handle here.

@@ -3,21 +3,26 @@
 //!
 //! The connections, the answer to ApiVersions and `docs/reference/apis.md` all read this table.
 
+use ringlog_machines::access::Operation::{
+    self, Alter, AlterConfigs, ClusterAction, Describe, DescribeConfigs,
+};
 use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::link;
 
 use self::Forwarding::{AfterChecks, Always, Never};
-use self::Handler::{Fetch, Plain, Produce, Stateless};
+use self::Handler::{Fetch, Plain, Produce, Stateless, Viewing};
 use super::controller::{self, Call, Handled};
+use super::right::Refuse;
+use super::right::Right::{self, Nothing, Screened, Viewed};
 use super::{
-    Outcome, Request, World, acls, add_offsets_to_txn, add_partitions_to_txn, alter_configs,
+    Outcome, Request, View, World, acls, add_offsets_to_txn, add_partitions_to_txn, alter_configs,
     alter_replica_log_dirs, api_versions, client_quotas, consumer_group_describe,
-    consumer_group_heartbeat, delegation_tokens, delete_groups, delete_records, describe_cluster,
-    describe_configs, describe_groups, describe_log_dirs, describe_producers,
+    consumer_group_heartbeat, delegation_tokens, delete_groups, delete_records, denied,
+    describe_cluster, describe_configs, describe_groups, describe_log_dirs, describe_producers,
     describe_topic_partitions, describe_transactions, end_txn, find_coordinator, forward,
     heartbeat, init_producer_id, join_group, leave_group, list_config_resources, list_groups,
     list_offsets, list_transactions, metadata, offset_commit, offset_delete, offset_fetch,
-    offset_for_leader_epoch, sasl, scram_credentials, sync_group, txn_offset_commit,
+    offset_for_leader_epoch, sasl, scram_credentials, screens, sync_group, txn_offset_commit,
     write_txn_markers,
 };
 
@@ -34,6 +39,20 @@ pub enum Handler {
     Plain(fn(&World, &Request<'_>) -> Outcome),
     /// A function of the request alone.
     Stateless(fn(&Request<'_>) -> Outcome),
+    /// A function of the request and of what its client may see.
+    Viewing(fn(&View<'_>, &Request<'_>) -> Outcome),
+}
+
+impl Handler {
+    /// Runs a handler that is a function.
+    pub fn run(self, world: &World, request: &Request<'_>) -> Outcome {
+        match self {
+            Plain(handle) => handle(world, request),
+            Stateless(handle) => handle(request),
+            Viewing(handle) => handle(&View::new(world, request), request),
+            Produce | Fetch | Handler::Link => unreachable!("the node runs these requests itself"),
+        }
+    }
 }
 
 /// The code that handles the requests of an API on the controller listener.
@@ -70,6 +89,10 @@ pub enum Forwarding {
 pub struct Row {
     /// Its key, name and versions.
     pub api: &'static Api,
+    /// What a client needs on a broker.
+    pub right: Right,
+    /// What a client needs on the controller listener.
+    pub controller_right: Right,
     /// The code that handles it on a broker.
     handler: Option<Handler>,
     /// The code that handles it on the controller listener.
@@ -84,26 +107,45 @@ pub struct Row {
     pub unsupported_version: Option<fn(i32) -> Vec<u8>>,
 }
 
-const fn row(api: &'static Api, handler: Handler) -> Row {
-    Row { handler: Some(handler), ..unserved(api) }
+/// The right to do one of `operations` on the cluster.
+const fn cluster(operations: &'static [Operation], refuse: Refuse) -> Right {
+    Right::Cluster(operations, refuse)
+}
+
+/// A row of an API that brokers serve. The build fails if the right is left to a handler that could
+/// reach the world without a check.
+const fn row(api: &'static Api, right: Right, handler: Handler) -> Row {
+    let checks_itself = matches!(handler, Viewing(_) | Produce | Fetch);
+    assert!(checks_itself == matches!(right, Viewed(_)), "the handler must fit the right");
+    Row { handler: Some(handler), ..unserved(api, right) }
 }
 
 /// A row of an API that brokers always forward to the controller.
-const fn forwarded(api: &'static Api, handle: fn(&mut Call<'_>, &Request<'_>) -> Handled) -> Row {
-    Row { forwarding: Always, ..row(api, Stateless(forward::handle)).and_controllers(handle) }
+const fn forwarded(
+    api: &'static Api,
+    right: Right,
+    handle: fn(&mut Call<'_>, &Request<'_>) -> Handled,
+) -> Row {
+    Row {
+        forwarding: Always,
+        ..row(api, right, Stateless(forward::handle)).and_controllers(handle)
+    }
 }
 
 /// A row of an API that only controllers serve.
 const fn only_controllers(
     api: &'static Api,
+    right: Right,
     handle: fn(&mut Call<'_>, &Request<'_>) -> Handled,
 ) -> Row {
-    unserved(api).and_controllers(handle)
+    unserved(api, right).and_controllers(handle)
 }
 
-const fn unserved(api: &'static Api) -> Row {
+const fn unserved(api: &'static Api, right: Right) -> Row {
     Row {
         api,
+        right,
+        controller_right: right,
         handler: None,
         controller: None,
         forwarding: Never,
@@ -114,7 +156,17 @@ const fn unserved(api: &'static Api) -> Row {
 
 impl Row {
     const fn and_controllers(self, handle: fn(&mut Call<'_>, &Request<'_>) -> Handled) -> Row {
-        Row { controller: Some(ControllerHandler::Plain(handle)), ..self }
+        self.and_controllers_with(self.right, handle)
+    }
+
+    /// Like [`Row::and_controllers`], for an API that needs another right on a controller.
+    const fn and_controllers_with(
+        self,
+        controller_right: Right,
+        handle: fn(&mut Call<'_>, &Request<'_>) -> Handled,
+    ) -> Row {
+        assert!(!matches!(controller_right, Viewed(_)), "a controller has no views");
+        Row { controller: Some(ControllerHandler::Plain(handle)), controller_right, ..self }
     }
 
     /// Whether this kind of listener serves the API.
@@ -165,93 +217,163 @@ impl Row {
 }
 
 /// Every API that is served, ascending by key.
+#[rustfmt::skip]
 pub static TABLE: &[Row] = &[
-    row(&wire::produce::API, Produce),
-    row(&wire::fetch::API, Fetch).and_controllers(controller::fetch).large_reply(),
-    row(&wire::list_offsets::API, Plain(list_offsets::handle)),
-    row(&wire::metadata::API, Plain(metadata::handle)).large_reply(),
-    row(&wire::offset_commit::API, Plain(offset_commit::handle)),
-    row(&wire::offset_fetch::API, Plain(offset_fetch::handle)).large_reply(),
-    row(&wire::find_coordinator::API, Plain(find_coordinator::handle)),
-    row(&wire::join_group::API, Plain(join_group::handle)).large_reply(),
-    row(&wire::heartbeat::API, Plain(heartbeat::handle)),
-    row(&wire::leave_group::API, Plain(leave_group::handle)),
-    row(&wire::sync_group::API, Plain(sync_group::handle)),
-    row(&wire::describe_groups::API, Plain(describe_groups::handle)).large_reply(),
-    row(&wire::list_groups::API, Plain(list_groups::handle)).large_reply(),
-    row(&wire::sasl_handshake::API, Stateless(sasl::handshake))
+    row(&wire::produce::API,
+        Viewed("Write on the topic, and on the transactional id of transactional records"),
+        Produce),
+    row(&wire::fetch::API,
+        Viewed("Read on the topic; for a follower, ClusterAction on the cluster"), Fetch)
+        .and_controllers_with(cluster(&[ClusterAction], denied::fetch), controller::fetch)
+        .large_reply(),
+    row(&wire::list_offsets::API, Viewed("Describe on the topic"), Viewing(list_offsets::handle)),
+    row(&wire::metadata::API,
+        Viewed("Describe on the topic; to create it, also Create on it or on the cluster"),
+        Viewing(metadata::handle)).large_reply(),
+    row(&wire::offset_commit::API, Viewed("Read on the group and on the topic"),
+        Viewing(offset_commit::handle)),
+    row(&wire::offset_fetch::API, Viewed("Describe on the group and on the topic"),
+        Viewing(offset_fetch::handle)).large_reply(),
+    row(&wire::find_coordinator::API, Viewed("Describe on the group or the transactional id"),
+        Viewing(find_coordinator::handle)),
+    row(&wire::join_group::API, Viewed("Read on the group"), Viewing(join_group::handle))
+        .large_reply(),
+    row(&wire::heartbeat::API, Viewed("Read on the group"), Viewing(heartbeat::handle)),
+    row(&wire::leave_group::API, Viewed("Read on the group"), Viewing(leave_group::handle)),
+    row(&wire::sync_group::API, Viewed("Read on the group"), Viewing(sync_group::handle)),
+    row(&wire::describe_groups::API, Viewed("Describe on the group"),
+        Viewing(describe_groups::handle)).large_reply(),
+    row(&wire::list_groups::API, Viewed("Describe on the group or on the cluster"),
+        Viewing(list_groups::handle)).large_reply(),
+    row(&wire::sasl_handshake::API, Nothing, Stateless(sasl::handshake))
         .and_controllers(sasl::handshake_on_controller),
-    row(&wire::api_versions::API, Plain(answer_api_versions))
-        .and_controllers(answer_controller_versions)
-        .any_version(api_versions::unsupported_version),
-    forwarded(&wire::create_topics::API, controller::create_topics).large_reply(),
-    forwarded(&wire::delete_topics::API, controller::delete_topics),
-    row(&wire::delete_records::API, Plain(delete_records::handle)),
-    row(&wire::init_producer_id::API, Plain(init_producer_id::handle)),
-    row(&wire::offset_for_leader_epoch::API, Plain(offset_for_leader_epoch::handle)),
-    row(&wire::add_partitions_to_txn::API, Plain(add_partitions_to_txn::handle)),
-    row(&wire::add_offsets_to_txn::API, Plain(add_offsets_to_txn::handle)),
-    row(&wire::end_txn::API, Plain(end_txn::handle)),
-    row(&wire::write_txn_markers::API, Plain(write_txn_markers::handle)),
-    row(&wire::txn_offset_commit::API, Plain(txn_offset_commit::handle)),
-    row(&wire::describe_acls::API, Stateless(acls::describe)),
-    row(&wire::create_acls::API, Stateless(acls::create)),
-    row(&wire::delete_acls::API, Stateless(acls::delete)),
-    row(&wire::describe_configs::API, Plain(describe_configs::handle)),
-    row(&wire::alter_configs::API, Plain(alter_configs::replace))
-        .and_controllers(controller::replace_configs)
-        .forwarded_after_checks(),
-    row(&wire::alter_replica_log_dirs::API, Plain(alter_replica_log_dirs::handle)),
-    row(&wire::describe_log_dirs::API, Plain(describe_log_dirs::handle)).large_reply(),
-    row(&wire::sasl_authenticate::API, Stateless(sasl::authenticate))
+    row(&wire::api_versions::API, Nothing, Plain(answer_api_versions))
+        .and_controllers(answer_controller_versions).any_version(api_versions::unsupported_version),
+    forwarded(&wire::create_topics::API, Screened("Create on the topic or on the cluster",
+        screens::create_topics), controller::create_topics).large_reply(),
+    forwarded(&wire::delete_topics::API, Screened("Delete on the topic or on the cluster",
+        screens::delete_topics), controller::delete_topics),
+    row(&wire::delete_records::API, Viewed("Delete on the topic"), Viewing(delete_records::handle)),
+    row(&wire::init_producer_id::API,
+        Viewed("Write on the transactional id; without one, IdempotentWrite or Write on any topic"),
+        Viewing(init_producer_id::handle)),
+    row(&wire::offset_for_leader_epoch::API,
+        Viewed("Describe on the topic, or ClusterAction on the cluster"),
+        Viewing(offset_for_leader_epoch::handle)),
+    row(&wire::add_partitions_to_txn::API,
+        Viewed("Write on the transactional id and on the topic; from version 4, ClusterAction"),
+        Viewing(add_partitions_to_txn::handle)),
+    row(&wire::add_offsets_to_txn::API,
+        Viewed("Write on the transactional id, and Read on the group"),
+        Viewing(add_offsets_to_txn::handle)),
+    row(&wire::end_txn::API, Viewed("Write on the transactional id"), Viewing(end_txn::handle)),
+    row(&wire::write_txn_markers::API, cluster(&[ClusterAction, Alter], write_txn_markers::refuse),
+        Plain(write_txn_markers::handle)),
+    row(&wire::txn_offset_commit::API,
+        Viewed("Write on the transactional id, and Read on the group and on the topic"),
+        Viewing(txn_offset_commit::handle)),
+    row(&wire::describe_acls::API, cluster(&[Describe], denied::describe_acls),
+        Plain(acls::describe)).and_controllers(acls::describe_on_controller).large_reply(),
+    row(&wire::create_acls::API, cluster(&[Alter], denied::forwarded), Plain(acls::change))
+        .and_controllers(acls::create).forwarded_after_checks(),
+    row(&wire::delete_acls::API, cluster(&[Alter], denied::forwarded), Plain(acls::change))
+        .and_controllers(acls::delete).forwarded_after_checks().large_reply(),
+    row(&wire::describe_configs::API,
+        Viewed("DescribeConfigs on the topic, the group or the cluster"),
+        Viewing(describe_configs::handle)),
+    row(&wire::alter_configs::API, Screened("AlterConfigs on the topic, the group or the cluster",
+        screens::replace_configs), Plain(alter_configs::replace))
+        .and_controllers(controller::replace_configs).forwarded_after_checks(),
+    row(&wire::alter_replica_log_dirs::API, cluster(&[Alter], alter_replica_log_dirs::refuse),
+        Plain(alter_replica_log_dirs::handle)),
+    row(&wire::describe_log_dirs::API, cluster(&[Describe], denied::describe_log_dirs),
+        Plain(describe_log_dirs::handle)).large_reply(),
+    row(&wire::sasl_authenticate::API, Nothing, Stateless(sasl::authenticate))
         .and_controllers(sasl::authenticate_on_controller),
-    forwarded(&wire::create_partitions::API, controller::create_partitions),
-    row(&wire::create_delegation_token::API, Stateless(delegation_tokens::create)),
-    row(&wire::renew_delegation_token::API, Stateless(delegation_tokens::renew)),
-    row(&wire::expire_delegation_token::API, Stateless(delegation_tokens::expire)),
-    row(&wire::describe_delegation_token::API, Stateless(delegation_tokens::describe)),
-    row(&wire::delete_groups::API, Plain(delete_groups::handle)),
-    forwarded(&wire::elect_leaders::API, controller::elect_leaders),
-    row(&wire::incremental_alter_configs::API, Plain(alter_configs::change))
-        .and_controllers(controller::change_configs)
+    forwarded(&wire::create_partitions::API, Screened("Alter on the topic",
+        screens::create_partitions), controller::create_partitions),
+    row(&wire::create_delegation_token::API, Nothing, Stateless(delegation_tokens::create)),
+    row(&wire::renew_delegation_token::API, Nothing, Stateless(delegation_tokens::renew)),
+    row(&wire::expire_delegation_token::API, Nothing, Stateless(delegation_tokens::expire)),
+    row(&wire::describe_delegation_token::API, Nothing, Stateless(delegation_tokens::describe)),
+    row(&wire::delete_groups::API, Viewed("Delete on the group"), Viewing(delete_groups::handle)),
+    forwarded(&wire::elect_leaders::API, cluster(&[Alter], denied::forwarded),
+        controller::elect_leaders),
+    row(&wire::incremental_alter_configs::API,
+        Screened("AlterConfigs on the topic, the group or the cluster", screens::change_configs),
+        Plain(alter_configs::change)).and_controllers(controller::change_configs)
         .forwarded_after_checks(),
-    forwarded(&wire::alter_partition_reassignments::API, controller::reassign),
-    forwarded(&wire::list_partition_reassignments::API, controller::list_moves),
-    row(&wire::offset_delete::API, Plain(offset_delete::handle)),
-    row(&wire::describe_client_quotas::API, Stateless(client_quotas::describe)),
-    row(&wire::alter_client_quotas::API, Plain(client_quotas::alter)),
-    row(&wire::describe_user_scram_credentials::API, Stateless(scram_credentials::describe)),
-    row(&wire::alter_user_scram_credentials::API, Stateless(scram_credentials::alter)),
-    only_controllers(&wire::vote::API, controller::vote),
-    only_controllers(&wire::begin_quorum_epoch::API, controller::begin_epoch),
-    only_controllers(&wire::end_quorum_epoch::API, controller::end_epoch),
-    forwarded(&wire::describe_quorum::API, controller::describe_quorum),
-    only_controllers(&wire::alter_partition::API, controller::alter_partition),
-    forwarded(&wire::update_features::API, controller::update_features),
-    Row { controller: Some(ControllerHandler::Envelope), ..unserved(&wire::envelope::API) },
-    only_controllers(&wire::fetch_snapshot::API, controller::fetch_snapshot),
-    row(&wire::describe_cluster::API, Plain(describe_cluster::handle))
-        .and_controllers(controller::describe_cluster),
-    row(&wire::describe_producers::API, Plain(describe_producers::handle)).large_reply(),
-    only_controllers(&wire::broker_registration::API, controller::register_broker),
-    only_controllers(&wire::broker_heartbeat::API, controller::heartbeat),
-    forwarded(&wire::unregister_broker::API, controller::unregister_broker),
-    row(&wire::describe_transactions::API, Plain(describe_transactions::handle)).large_reply(),
-    row(&wire::list_transactions::API, Plain(list_transactions::handle)).large_reply(),
-    only_controllers(&wire::allocate_producer_ids::API, controller::producer_ids),
-    row(&wire::consumer_group_heartbeat::API, Plain(consumer_group_heartbeat::handle)),
-    row(&wire::consumer_group_describe::API, Plain(consumer_group_describe::handle)).large_reply(),
-    only_controllers(&wire::controller_registration::API, controller::register_controller),
-    only_controllers(&wire::assign_replicas_to_dirs::API, controller::assign_directories),
-    row(&wire::list_config_resources::API, Plain(list_config_resources::handle)),
-    row(&wire::describe_topic_partitions::API, Plain(describe_topic_partitions::handle)),
-    forwarded(&wire::add_raft_voter::API, controller::add_voter),
-    forwarded(&wire::remove_raft_voter::API, controller::remove_voter),
-    only_controllers(&wire::update_raft_voter::API, controller::update_voter),
+    forwarded(&wire::alter_partition_reassignments::API, cluster(&[Alter], denied::forwarded),
+        controller::reassign),
+    forwarded(&wire::list_partition_reassignments::API, cluster(&[Describe], denied::forwarded),
+        controller::list_moves),
+    row(&wire::offset_delete::API, Viewed("Delete on the group, and Read on the topic"),
+        Viewing(offset_delete::handle)),
+    row(&wire::describe_client_quotas::API, cluster(&[DescribeConfigs], denied::describe_quotas),
+        Stateless(client_quotas::describe)),
+    row(&wire::alter_client_quotas::API, cluster(&[AlterConfigs], denied::alter_quotas),
+        Plain(client_quotas::alter)),
+    row(&wire::describe_user_scram_credentials::API, cluster(&[Describe], denied::describe_users),
+        Stateless(scram_credentials::describe)),
+    row(&wire::alter_user_scram_credentials::API, cluster(&[Alter], denied::alter_users),
+        Stateless(scram_credentials::alter)),
+    only_controllers(&wire::vote::API, cluster(&[ClusterAction], denied::vote), controller::vote),
+    only_controllers(&wire::begin_quorum_epoch::API, cluster(&[ClusterAction], denied::epoch),
+        controller::begin_epoch),
+    only_controllers(&wire::end_quorum_epoch::API, cluster(&[ClusterAction], denied::epoch),
+        controller::end_epoch),
+    forwarded(&wire::describe_quorum::API, cluster(&[Describe], denied::forwarded),
+        controller::describe_quorum),
+    only_controllers(&wire::alter_partition::API,
+        cluster(&[ClusterAction], denied::alter_partition), controller::alter_partition),
+    forwarded(&wire::update_features::API, cluster(&[Alter], denied::forwarded),
+        controller::update_features),
+    Row { controller: Some(ControllerHandler::Envelope),
+        ..unserved(&wire::envelope::API, cluster(&[ClusterAction], denied::envelope)) },
+    only_controllers(&wire::fetch_snapshot::API, cluster(&[ClusterAction], denied::fetch_snapshot),
+        controller::fetch_snapshot),
+    row(&wire::describe_cluster::API, Nothing, Plain(describe_cluster::handle))
+        .and_controllers_with(cluster(&[Alter], denied::describe_cluster),
+        controller::describe_cluster),
+    row(&wire::describe_producers::API, Viewed("Read on the topic"),
+        Viewing(describe_producers::handle)).large_reply(),
+    only_controllers(&wire::broker_registration::API,
+        cluster(&[ClusterAction], denied::register_broker), controller::register_broker),
+    only_controllers(&wire::broker_heartbeat::API, cluster(&[ClusterAction], denied::heartbeat),
+        controller::heartbeat),
+    forwarded(&wire::unregister_broker::API, cluster(&[Alter], denied::forwarded),
+        controller::unregister_broker),
+    row(&wire::describe_transactions::API, Viewed("Describe on the transactional id"),
+        Viewing(describe_transactions::handle)).large_reply(),
+    row(&wire::list_transactions::API, Viewed("Describe on the transactional id"),
+        Viewing(list_transactions::handle)).large_reply(),
+    only_controllers(&wire::allocate_producer_ids::API,
+        cluster(&[ClusterAction], denied::producer_ids), controller::producer_ids),
+    row(&wire::consumer_group_heartbeat::API,
+        Viewed("Read on the group, and Describe on the subscribed topics"),
+        Viewing(consumer_group_heartbeat::handle)),
+    row(&wire::consumer_group_describe::API,
+        Viewed("Describe on the group and on its assigned topics"),
+        Viewing(consumer_group_describe::handle)).large_reply(),
+    only_controllers(&wire::controller_registration::API, cluster(&[ClusterAction], denied::status),
+        controller::register_controller),
+    only_controllers(&wire::assign_replicas_to_dirs::API,
+        cluster(&[ClusterAction], denied::assign_directories), controller::assign_directories),
+    row(&wire::list_config_resources::API,
+        cluster(&[DescribeConfigs], denied::list_config_resources),
+        Plain(list_config_resources::handle)),
+    row(&wire::describe_topic_partitions::API, Viewed("Describe on the topic"),
+        Viewing(describe_topic_partitions::handle)),
+    forwarded(&wire::add_raft_voter::API, cluster(&[Alter], denied::forwarded),
+        controller::add_voter),
+    forwarded(&wire::remove_raft_voter::API, cluster(&[Alter], denied::forwarded),
+        controller::remove_voter),
+    only_controllers(&wire::update_raft_voter::API, cluster(&[ClusterAction], denied::update_voter),
+        controller::update_voter),
 ];
 
 /// Ringlog's own API for peer links. It is not in [`TABLE`], because clients are not told of it.
-static LINK: Row = row(&link::API, Handler::Link);
+static LINK: Row = row(&link::API, cluster(&[ClusterAction], denied::close), Handler::Link);
 
 /// One more than the largest key that the table has room for.
 const KEYS: usize = 128;

@@ -7,43 +7,58 @@
 //! the offsets. They take effect when the transaction's commit marker arrives (rules 40, 41 of
 //! `wire/PROTOCOL.md`).
 
+use ringlog_machines::access::Operation::{Read, Write};
+use ringlog_machines::access::Resource;
 use ringlog_machines::group::{Event, Response};
 use ringlog_wire::api::txn_offset_commit::{
-    TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
-    TxnOffsetCommitResponseTopic,
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::{Outcome, Request, World};
+use super::coordinators::with_code;
+use super::{Outcome, Request, View};
 
 /// Answers a TxnOffsetCommit request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match TxnOffsetCommitRequest::decode(request.version, request.body) {
-        Ok(view) => view,
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let mut body = match TxnOffsetCommitRequest::decode(request.version, request.body) {
+        Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let version = request.version;
-    let (id, unheard) = (view.group_id.clone(), view.clone());
-    let event = move |to| Event::TxnCommit { to, version, request: view };
-    request.commit_offsets(world, &id, event, move |answer| match answer {
-        Ok(Response::TxnCommit(response)) => response,
-        Ok(_) => unreachable!("a coordinator answers what it is asked"),
-        Err(code) => refused(unheard, version, code),
+    let (to, version) = (request.reply_to(), request.version);
+    let allowed = view.guard.check(Write, Resource::transactional_id(&body.transactional_id));
+    if let Err(code) =
+        allowed.and_then(|()| view.guard.check(Read, Resource::group(&body.group_id)))
+    {
+        return Outcome::Reply(to.answer(&refused(with_code(body.topics, code))));
+    }
+    let forbidden = view.take_refused(Read, &mut body.topics, |it| match version {
+        ..6 => Ok(&it.name),
+        _ => Err(it.topic_id),
+    });
+    if body.topics.is_empty() && !forbidden.is_empty() {
+        return Outcome::Reply(to.answer(&refused(forbidden)));
+    }
+    let (id, unheard) = (body.group_id.clone(), body.topics.clone());
+    let event = move |to| Event::TxnCommit { to, version, request: body };
+    request.commit_offsets(view, &id, event, move |answer| {
+        let mut response = match answer {
+            Ok(Response::TxnCommit(response)) => response,
+            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            // Clients before version 2 do not know COORDINATOR_LOAD_IN_PROGRESS.
+            Err(ErrorCode::CoordinatorLoadInProgress) if version < 2 => {
+                refused(with_code(unheard, ErrorCode::CoordinatorNotAvailable))
+            }
+            Err(code) => refused(with_code(unheard, code)),
+        };
+        response.topics.extend(refused(forbidden).topics);
+        response
     })
 }
 
-/// A response in which every partition has the error `code`.
-fn refused(
-    request: TxnOffsetCommitRequest,
-    version: i16,
-    code: ErrorCode,
-) -> TxnOffsetCommitResponse {
-    // Clients before version 2 do not know COORDINATOR_LOAD_IN_PROGRESS.
-    let code = match code {
-        ErrorCode::CoordinatorLoadInProgress if version < 2 => ErrorCode::CoordinatorNotAvailable,
-        code => code,
-    };
-    let topics = request.topics.into_iter().map(|topic| TxnOffsetCommitResponseTopic {
+/// A response in which every partition has the error of its topic.
+fn refused(topics: Vec<(TxnOffsetCommitRequestTopic, ErrorCode)>) -> TxnOffsetCommitResponse {
+    let topics = topics.into_iter().map(|(topic, code)| TxnOffsetCommitResponseTopic {
         name: topic.name,
         topic_id: topic.topic_id,
         partitions: topic

@@ -16,6 +16,7 @@ use ringlog_storage::LogConfig;
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::{ErrorCode, Uuid};
 
+use super::guard::{Audit, Policy};
 use crate::config::cluster::Address;
 use crate::config::{Config, ListenerId};
 use crate::offline::Offline;
@@ -36,9 +37,18 @@ pub struct World {
     pub holds: Arc<Holds>,
     /// The broker is stopping: nothing new is begun.
     pub stopping: bool,
+    /// The rights that this shard has refused.
+    pub audit: Audit,
 }
 
 impl World {
+    /// What clients may do at present.
+    #[inline]
+    pub fn policy(&self) -> Policy<'_> {
+        let authorizer = self.config.authorizer.as_ref();
+        Policy { authorizer, acls: &self.image.acls, audit: &self.audit }
+    }
+
     /// Where a partition is; `None` if there is no such partition.
     pub fn place(&self, of: TopicPartition) -> Option<Place> {
         self.topics.with_id(of.topic)?.place(of.index)
@@ -98,7 +108,8 @@ impl World {
     /// Where this broker's configuration falls short of its cluster's, for the log and `/health`.
     pub fn configuration_problems(&self) -> Vec<String> {
         let mut problems = self.holds.problems(self.config_sources());
-        problems.extend(admission::unenforced_acls(&self.image, self.config.ignores_acls()));
+        problems
+            .extend(admission::unenforced_acls(&self.image, self.config.is_authorizer_decided()));
         problems
     }
 

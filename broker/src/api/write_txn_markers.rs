@@ -14,7 +14,7 @@ use ringlog_wire::api::write_txn_markers::{
 use ringlog_wire::error::ErrorCode;
 
 use super::partitions::{Answers, PartitionRequest};
-use super::{Outcome, Request, World};
+use super::{Outcome, Request, World, denied};
 
 /// Answers a WriteTxnMarkers request.
 pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
@@ -39,6 +39,15 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
         }
     }
     request.call_partitions(subrequests, move |answers| response(&view, answers))
+}
+
+/// Answers a client that lacks the right on the cluster.
+pub fn refuse(request: &Request<'_>) -> Outcome {
+    let count = |body: &WriteTxnMarkersRequest| {
+        let topics = body.markers.iter().flat_map(|it| &it.topics);
+        topics.map(|it| it.partition_indexes.len()).sum::<usize>()
+    };
+    request.answer_bounded(count, |body| response(&body, vec![Err(denied::CODE); count(&body)]))
 }
 
 /// Builds a response with one result per producer. Given several results, Kafka's coordinator would

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_machines::access::{self, STANDARD_AUTHORIZER};
 use ringlog_machines::defaults::{self, BrokerDefaults};
 use ringlog_machines::metadata::{broker_config, no_effect};
 
@@ -68,17 +69,33 @@ fn check(setting: &Setting) -> Result<(), String> {
     let (name, value) = (setting.name.as_str(), setting.given.value.as_str());
     let base = broker_config::without_listener(name).unwrap_or(name);
     let is_for_ringlog = setting.written_for == WrittenFor::Ringlog;
-    if name == "authorizer.class.name" && !value.is_empty() {
-        return Err("Ringlog has no authorization, and does not start without the \
-                    protection that this setting asks for. Remove the setting only if every \
-                    client may read, write and delete everything"
-            .into());
-    }
+    check_authorization(name, value)?;
     if broker_config::find(name).is_none() {
         let is_mistake = is_for_ringlog && !broker_config::is_known(base);
         return if is_mistake { Err(UNKNOWN.into()) } else { Ok(()) };
     }
     defaults::check(name, value)
+}
+
+/// Refuses the settings with which a node would not decide about rights as its operator expects.
+fn check_authorization(name: &str, value: &str) -> Result<(), String> {
+    let is_misspelled = || {
+        let plain: String = name.chars().filter(char::is_ascii_alphabetic).collect();
+        ["authorizer", "authoriser", "superuser", "alloweveryone"]
+            .iter()
+            .any(|it| plain.starts_with(it))
+    };
+    match name {
+        "authorizer.class.name" if !["", STANDARD_AUTHORIZER].contains(&value.trim()) => {
+            Err(format!(
+                "Ringlog cannot run this authorizer, and does not start without the protection that it \
+             gives. The only authorizer is {STANDARD_AUTHORIZER}"
+            ))
+        }
+        "super.users" => access::super_users(value).map(drop),
+        _ if !broker_config::is_known(name) && is_misspelled() => Err(UNKNOWN.into()),
+        _ => Ok(()),
+    }
 }
 
 /// As in Kafka, `log.retention.ms` wins over `log.retention.hours` wherever each is given. That

@@ -143,8 +143,6 @@ fn only_broker_settings_make_a_configuration_of_kafkas() {
 fn security_that_is_asked_for_stops_the_start_and_a_mention_does_not() {
     const MAP: &str = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
     for (words, start) in [
-        ("KAFKA_AUTHORIZER_CLASS_NAME=x".into(), "KAFKA_AUTHORIZER_CLASS_NAME: "),
-        ("KAFKA_CFG_AUTHORIZER_CLASS_NAME=x".into(), "KAFKA_CFG_AUTHORIZER_CLASS_NAME: "),
         ("KAFKA_SECURITY_INTER_BROKER_PROTOCOL=SSL".into(), "KAFKA_SECURITY_INTER"),
         ("KAFKA_LISTENERS=PLAINTEXT://:1,sasl_ssl://:2".into(), "KAFKA_LISTENERS: "),
         (format!("{MAP}=PLAINTEXT:SSL"), "server.properties:4: listeners: "),
@@ -296,4 +294,18 @@ fn a_pod_is_known_by_its_full_name() {
     let hosts = "# kafka-0\n127.0.0.1 localhost\n10.1.2.3\tkafka-0.kafka.svc kafka-0\n";
     assert_eq!(canonical_host_name("kafka-0", hosts), "kafka-0.kafka.svc");
     assert_eq!(canonical_host_name("other", hosts), "other");
+}
+
+#[test]
+fn an_authorizer_that_would_not_work_as_written_stops_the_start() {
+    for (variable, value, why) in [
+        ("KAFKA_AUTHORIZER_CLASS_NAME", "kafka.security.authorizer.AclAuthorizer", "Standard"),
+        ("KAFKA_CFG_AUTHORIZER_CLASS_NAME", "x", "Standard"),
+        ("KAFKA_AUTHORIZER_CLASSNAME", "x", "no broker setting"),
+        ("KAFKA_SUPER_USER", "User:a", "no broker setting"),
+        ("KAFKA_SUPER_USERS", "admin", "User:admin"),
+        ("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND", "yes", "true or false"),
+    ] {
+        assert_refused(COMBINED, &format!("{variable}={value}"), variable, why);
+    }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::access::Authorizer;
 use ringlog_machines::quorum::HostPort;
 use ringlog_machines::quorum::founding::{self, Peer, Verdict};
 use ringlog_shard::buf::ReadBuf;
@@ -47,6 +48,7 @@ pub struct FoundingThread {
     links: BTreeMap<HostPort, Link>,
     answers: BTreeMap<HostPort, Peer>,
     inbound: Inbound,
+    authorizer: Option<Arc<Authorizer>>,
     resolver: Resolver,
     status: Arc<SharedStatus>,
     warns_at: Option<Instant>,
@@ -86,6 +88,7 @@ impl FoundingThread {
             links: others.map(|at| (at.host_port(), Link::new("founding", node_id))).collect(),
             answers: BTreeMap::new(),
             inbound,
+            authorizer: config.authorizer.clone(),
             resolver: Resolver::default(),
             status,
             warns_at: None,
@@ -98,6 +101,13 @@ impl FoundingThread {
             let response = match frame.parse(|key| SERVED.into_iter().find(|api| api.key == key)) {
                 Ok(Parsed::Answered(response)) => response,
                 Ok(Parsed::Request(it)) if *it.api == found_quorum::API => {
+                    // There are no ACLs yet, so only super users have ClusterAction.
+                    if self.authorizer.as_ref().is_some_and(|of| !of.is_super_user(it.principal)) {
+                        let who = it.principal.to_string();
+                        let why = format!("{who:?} must be in super.users to found a cluster");
+                        self.inbound.refuse(core, frame.conn, &why);
+                        continue;
+                    }
                     it.reply_to().answer(&self.own).bytes
                 }
                 Ok(Parsed::Request(it)) => {

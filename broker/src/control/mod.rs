@@ -31,6 +31,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ringlog_machines::access::Authorizer;
 use ringlog_machines::controller::{ControllerNode, Notice};
 use ringlog_machines::metadata::image::NO_LEADER;
 use ringlog_machines::metadata::snapshot::SnapshotId;
@@ -116,6 +117,7 @@ impl ControllerThread {
         status: Arc<SharedStatus>,
         is_alone: bool,
         logins: Logins,
+        authorizer: Option<Arc<Authorizer>>,
     ) -> Self {
         ControllerThread {
             peers: Peers::new(node.quorum.config().me.id),
@@ -123,7 +125,7 @@ impl ControllerThread {
             store: Arc::new(Mutex::new(store)),
             status,
             resolver: Resolver::default(),
-            requests: Requests::new(logins),
+            requests: Requests::new(logins, authorizer),
             probes: Probes::default(),
             is_alone,
             is_writing: false,
@@ -214,6 +216,7 @@ impl ControllerThread {
         match message {
             BrokerMessage::Connect(pipe) => {
                 let (conn, peer) = (core.adopt(pipe), Ipv4Addr::LOCALHOST.into());
+                self.requests.trusted.insert(conn);
                 if self.failure.is_some() || !self.requests.inbound.accept(conn, peer) {
                     core.abort(conn);
                 }
@@ -329,6 +332,7 @@ impl ControllerThread {
             topics: image.topics.len(),
             partitions: image.partition_count(),
             snapshot_bytes: quorum.snapshot_bytes(),
+            refusals: self.requests.audit.refusals(),
             problem: self.problem(now_ms),
         };
         self.status.lock().controller = Some(status);
@@ -443,6 +447,7 @@ impl Service for ControllerThread {
         if is_tick {
             self.tick_ms = now_ms + TICK_MS;
             self.requests.inbound.lines.report();
+            self.requests.audit.tick();
         }
         if is_working {
             self.write(core, is_tick);

@@ -1,5 +1,9 @@
 //! Runs the requests of the controller listener, and holds each response back until it may be sent.
 
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ringlog_machines::access::{Authorizer, Principal};
 use ringlog_machines::controller::ControllerNode;
 use ringlog_machines::metadata::Position;
 use ringlog_shard::ConnId;
@@ -7,15 +11,17 @@ use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};
 use ringlog_wire::api::fetch::{self, FetchRequest};
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame};
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::ControllerCore;
 use super::inbound::{ALL_OUTPUT_BYTES_MAX, Frame, Inbound, OUTPUT_BYTES_GRANTED, Parsed};
 use super::logins::Logins;
 use super::probes::Probes;
 use crate::api::controller::{Answer, Call};
+use crate::api::guard::{Audit, Policy};
+use crate::api::right::{Right, Screened};
 use crate::api::table::{self, ControllerHandler, Forwarding, ListenerKind, Row};
-use crate::api::{ReplyTo, Request, forward};
+use crate::api::{Outcome, ReplyTo, Request, forward};
 use crate::node::random_uuid;
 
 /// The longest time that a fetch of the metadata log is held, in milliseconds.
@@ -48,6 +54,11 @@ pub struct Requests {
     waiting: FxHashMap<ConnId, Waiting>,
     /// The broker whose heartbeats arrive on each connection.
     heartbeats: FxHashMap<ConnId, i32>,
+    authorizer: Option<Arc<Authorizer>>,
+    pub audit: Audit,
+    /// The connections of this process's broker. They need no rights, but the clients in their
+    /// envelopes do.
+    pub trusted: FxHashSet<ConnId>,
 }
 
 fn row_of(key: i16) -> Option<&'static Row> {
@@ -55,9 +66,9 @@ fn row_of(key: i16) -> Option<&'static Row> {
 }
 
 impl Requests {
-    pub fn new(logins: Logins) -> Requests {
-        let (waiting, heartbeats) = Default::default();
-        Requests { inbound: Inbound::new(logins), waiting, heartbeats }
+    pub fn new(logins: Logins, authorizer: Option<Arc<Authorizer>>) -> Requests {
+        let (waiting, heartbeats, audit, trusted) = Default::default();
+        Requests { inbound: Inbound::new(logins), waiting, heartbeats, authorizer, audit, trusted }
     }
 
     /// Runs the requests that have arrived.
@@ -75,8 +86,14 @@ impl Requests {
                     Parsed::Request(request) => request,
                     Parsed::Answered(response) => return Ok(Waiting::Ready(response)),
                 };
-                let mut call = Call::new(node, now_ms, random_uuid);
-                let answer = run(&mut call, &request)?;
+                let (authorizer, acls) =
+                    (self.authorizer.as_ref(), &Arc::clone(&node.image().acls));
+                let policy = Policy { authorizer, acls, audit: &self.audit };
+                let mut call = Call::new(node, policy, now_ms, random_uuid);
+                let answer = match self.trusted.contains(&frame.conn) {
+                    true => run(&mut call, &request),
+                    false => run_if_allowed(&mut call, &request),
+                }?;
                 let Call { alive, suspect, .. } = call;
                 self.heartbeats.extend(alive.map(|broker| (frame.conn, broker)));
                 probes.acquit(alive);
@@ -148,12 +165,44 @@ impl Requests {
     pub fn closed(&mut self, conn: ConnId) -> Option<i32> {
         self.inbound.forget(conn);
         self.waiting.remove(&conn);
+        self.trusted.remove(&conn);
         self.heartbeats.remove(&conn)
     }
 
     pub fn close_all(&mut self, core: &mut ControllerCore) {
         self.inbound.close_all(core);
         self.waiting.clear();
+    }
+}
+
+/// Like [`run`], but only as far as the client's rights go.
+fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
+    let right = row_of(request.api.key).expect("the request's header was checked").controller_right;
+    let is_ordinary = |it: &Arc<Authorizer>| !it.is_super_user(request.principal);
+    if !call.node.is_loaded()
+        && !matches!(right, Right::Nothing)
+        && call.policy.authorizer.is_some_and(is_ordinary)
+    {
+        // A closed connection makes the peer try again, which an error code would not.
+        return Err(format!(
+            "the controller has not loaded the ACLs yet, and {:?} is not in its super.users",
+            request.principal.to_string()
+        ));
+    }
+    // The handler resolves topic ids in the metadata that is not committed yet.
+    let image = call.node.active().map_or(call.node.image(), |active| active.image());
+    match right.admit(&call.policy.guard(request), image, request) {
+        Ok(None) => run(call, request),
+        Ok(Some(Screened { body, complete })) => {
+            Ok(match run(call, &Request { body: &body, ..*request })? {
+                Answer::Now(response) => Answer::Now(complete(response).bytes),
+                Answer::WhenCommitted(response) => Answer::WhenCommitted(complete(response).bytes),
+                other => other,
+            })
+        }
+        Err(Outcome::Reply(refusal)) => Ok(Answer::Now(refusal.bytes)),
+        Err(Outcome::Close(why)) => Err(why),
+        Err(_) => unreachable!("a refusal is a reply or closes the connection"),
     }
 }
 
@@ -171,19 +220,14 @@ fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
         ControllerHandler::Envelope => {
             let envelope =
                 EnvelopeRequest::read(request.version, request.body).map_err(malformed)?;
-            let frame = Frame {
-                conn: request.conn,
-                principal: request.principal.clone(),
-                peer: request.peer,
-                bytes: envelope.request_data,
-            };
-            Ok(unwrap(call, request.reply_to(), &frame))
+            Ok(unwrap(call, request, envelope))
         }
     }
 }
 
 /// Runs the request in an envelope, and wraps its response (`broker/KRAFT.md` F4).
-fn unwrap(call: &mut Call<'_>, to: ReplyTo, inner: &Frame) -> Answer {
+fn unwrap(call: &mut Call<'_>, outer: &Request<'_>, envelope: EnvelopeRequest) -> Answer {
+    let to = outer.reply_to();
     let refuse = |error_code| {
         Answer::Now(to.answer(&EnvelopeResponse { error_code, ..Default::default() }).bytes)
     };
@@ -195,11 +239,18 @@ fn unwrap(call: &mut Call<'_>, to: ReplyTo, inner: &Frame) -> Answer {
     if call.node.active().is_none() {
         return refuse(ErrorCode::NotController);
     }
+    let Some(principal) = envelope.request_principal.as_deref().and_then(Principal::decode) else {
+        return refuse(ErrorCode::PrincipalDeserializationFailure);
+    };
+    let Some(peer) = address_of(&envelope.client_host_address) else {
+        return refuse(ErrorCode::InvalidRequest);
+    };
+    let inner = Frame { conn: outer.conn, principal, peer, bytes: envelope.request_data };
     let forwardable = |key| row_of(key).filter(|row| row.may_be_forwarded()).map(|row| row.api);
     let Ok(Parsed::Request(request)) = inner.parse(forwardable) else {
         return refuse(ErrorCode::UnsupportedVersion);
     };
-    match run(call, &request) {
+    match run_if_allowed(call, &request) {
         Ok(Answer::Now(response)) => Answer::Now(wrap(response, -1)),
         Ok(Answer::WhenCommitted(response)) => {
             Answer::WhenCommitted(wrap(response, call.node.quorum.log().last().offset))
@@ -207,4 +258,10 @@ fn unwrap(call: &mut Call<'_>, to: ReplyTo, inner: &Frame) -> Answer {
         Ok(Answer::NotActive) => refuse(ErrorCode::NotController),
         Ok(Answer::Fetch(_)) | Err(_) => refuse(ErrorCode::InvalidRequest),
     }
+}
+
+/// Reads the client's address from an envelope.
+fn address_of(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }

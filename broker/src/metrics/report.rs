@@ -54,6 +54,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     connections(&mut text, &shards);
     super::tls::families(&mut text, &info.status.tls);
     logins(&mut text, &info.status);
+    refusals(&mut text, &shards, &info.status);
     partitions(&mut text, &shards);
     replicas(&mut text, &shards);
     standing(&mut text, snapshots, &info.status);
@@ -83,6 +84,13 @@ struct Shard<'a> {
 
 fn total(shards: &[Shard<'_>], figure: impl Fn(&Figures) -> u64) -> u64 {
     shards.iter().map(|shard| figure(shard.figures)).sum()
+}
+
+fn refusals(text: &mut Text, shards: &[Shard<'_>], status: &ProcessStatus) {
+    let of_controller = status.controller.as_ref().map_or(0, |it| it.refusals);
+    let help = "Rights that this node's broker and controller have refused to clients.";
+    let count = total(shards, |figures| figures.refusals) + of_controller;
+    text.single("ringlog_authorization_refusals_total", Kind::Counter, help, count);
 }
 
 /// The figures of a node that has a controller.

@@ -93,6 +93,8 @@ pub struct Figures {
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory, since the start.
     pub producers_evicted: u64,
+    /// Rights that were refused to clients, since the start.
+    pub refusals: u64,
     /// Replicas on this shard whose logs are open and usable, whether they lead or follow.
     pub partitions_online: usize,
     /// Partitions of this shard that cannot be used.

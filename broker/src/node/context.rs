@@ -61,6 +61,7 @@ impl Common {
                 offline,
                 holds: Arc::new(Holds::before_survey()),
                 stopping: false,
+                audit: Default::default(),
             },
             shared,
             logs: Logs::default(),

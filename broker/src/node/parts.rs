@@ -2,6 +2,7 @@
 //! own them. This module makes no decisions itself.
 
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_machines::partition::{Advanced, WaitsFor};
@@ -12,7 +13,8 @@ use ringlog_wire::ErrorCode;
 use crate::api;
 use crate::api::outcome::AfterForward;
 use crate::api::partitions::Answer;
-use crate::api::table::Handler;
+use crate::api::right::{self, Screened};
+use crate::api::table::{Handler, Row};
 use crate::api::{Outcome, ReplyTo, Request};
 use crate::node::cluster::handle::{Control, Forward};
 use crate::node::context::Context;
@@ -77,23 +79,28 @@ impl Parts {
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
-        handler: Handler,
+        row: &Row,
         request: &Request<'_>,
         landed: Option<Landing>,
     ) -> usize {
         let (to, mut decompressed) = (request.reply_to(), 0);
-        match handler {
-            Handler::Produce => match api::produce::parse(request) {
+        let admitted = row.right.admit(&cx.world.policy().guard(request), &cx.world.image, request);
+        match (admitted, row.handler()) {
+            (Err(refusal), _) => self.carry_out(cx, to, refusal),
+            (Ok(Some(Screened { body, complete })), handler) => {
+                let outcome = handler.run(cx.world, &Request { body: &body, ..*request });
+                self.carry_out(cx, to, right::completed(outcome, complete));
+            }
+            (Ok(None), Handler::Produce) => match api::produce::parse(request) {
                 Ok(view) => decompressed = self.produces.begin(cx, request, &view, landed),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
-            Handler::Fetch => match api::fetch::parse(request) {
-                Ok(view) => self.fetches.begin(cx, to, &view),
+            (Ok(None), Handler::Fetch) => match api::fetch::parse(request) {
+                Ok(view) => self.fetches.begin(cx, request, &view),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
-            Handler::Link => self.replication.links.report(cx, request),
-            Handler::Plain(handle) => self.carry_out(cx, to, handle(cx.world, request)),
-            Handler::Stateless(handle) => self.carry_out(cx, to, handle(request)),
+            (Ok(None), Handler::Link) => self.replication.links.report(cx, request),
+            (Ok(None), handler) => self.carry_out(cx, to, handler.run(cx.world, request)),
         }
         self.deliver_events(cx);
         decompressed
@@ -270,6 +277,12 @@ impl Parts {
             Message::Delta(delta) => {
                 self.publisher.apply(cx, &delta, lifecycle, &mut self.checkpoints, coordinators);
                 self.peers.brokers_changed(cx);
+                if cx.world.config.authorizer.is_some()
+                    && !Arc::ptr_eq(&delta.old.acls, &delta.new.acls)
+                {
+                    self.fetches.rights_changed(cx);
+                    self.replication.links.rights_changed(cx);
+                }
                 if delta.begins_leadership_of(cx.shared.config.node_id) {
                     self.fetches.expect_new_partitions(cx);
                 }
@@ -481,5 +494,6 @@ impl Parts {
         cx.disk.read_cache.free_segments(|segment| cx.logs.is_retired(segment));
         self.publisher.change_log.tick();
         cx.lines.report();
+        cx.world.audit.tick();
     }
 }

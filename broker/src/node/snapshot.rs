@@ -107,6 +107,7 @@ fn figures(
         faults: counters.faults,
         replication: counters.replication,
         producers_evicted: counters.producers_evicted,
+        refusals: cx.world.audit.refusals(),
         partitions_online: 0,
         partitions_offline: 0,
         topics: Vec::new(),

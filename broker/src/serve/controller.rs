@@ -309,14 +309,22 @@ pub(super) fn run(
     let (status, is_alone, wall_ms) =
         (Arc::clone(status), !config.is_broker, starting.clocks.wall_ms);
     let tls = controller.tls.clone();
+    let authorizer = config.authorizer.clone();
     let make = move |_| {
         let (quorum, stored, start, store, logins) =
             parts.lock().expect("taken once").take().expect("there is one thread");
         let seed = u128::from_be_bytes(random_uuid().0) as u64;
         // The thread's steady clock begins at the wall clock.
         let node = ControllerNode::new(Quorum::new(wall_ms(), quorum, stored, seed), start);
-        ControllerThread::new(node, store, Arc::clone(&status), is_alone, logins)
-            .with_tls(tls.clone())
+        ControllerThread::new(
+            node,
+            store,
+            Arc::clone(&status),
+            is_alone,
+            logins,
+            authorizer.clone(),
+        )
+        .with_tls(tls.clone())
     };
     let thread = ringlog_shard::run(listening_thread(controller), make).map_err(cannot_listen)?;
     if let ControllerConfig { address: Some(address), advertised, listener: name, .. } = controller

@@ -77,7 +77,7 @@ pub(super) fn applicant(config: &Config, contents: Option<&Contents>) -> Applica
         node_id: config.node_id,
         directory: contents.map_or_else(new_id, |it| it.root.directory),
         listener: config.cluster.listener.clone(),
-        ignores_acls: config.ignores_acls(),
+        is_authorizer_decided: config.is_authorizer_decided(),
         is_takeover: contents.is_some_and(|it| it.is_takeover),
         partitions: partitions.map(|(_, topic, number)| (topic.clone(), *number)).collect(),
     }

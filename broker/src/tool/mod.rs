@@ -6,6 +6,7 @@
 //! Invariant: a command prints only its result on standard output. A failure gives a nonzero exit
 //! code and one sentence that says what to do.
 
+pub mod acl;
 pub mod client;
 pub mod cluster;
 pub mod local;

@@ -94,11 +94,20 @@ pub struct Options {
     pub set: Vec<&'static str>,
     pub http: &'static str,
     pub io: Io,
+    /// The address of a controller listener, which makes the node a cluster with 1 voter.
+    pub controller: Option<SocketAddr>,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { shards: 1, memory: "64M", set: Vec::new(), http: "none", io: Io::Auto }
+        Options {
+            shards: 1,
+            memory: "64M",
+            set: Vec::new(),
+            http: "none",
+            io: Io::Auto,
+            controller: None,
+        }
     }
 }
 
@@ -223,6 +232,8 @@ fn resolve(path: &Path, options: &Options) -> Config {
         http_listen: Some(options.http.into()),
         memory: (!options.memory.is_empty()).then(|| options.memory.into()),
         io: Some(options.io),
+        node_id: options.controller.map(|_| 1),
+        voters: options.controller.map(|address| format!("1@{address}")),
         set: [NO_RETENTION_CHECK].iter().chain(&options.set).map(|line| line.to_string()).collect(),
         ..Flags::default()
     };

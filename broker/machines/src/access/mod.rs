@@ -1,8 +1,18 @@
 //! Who a client is, and what it may do.
 
+pub mod acls;
+mod authorizer;
+#[cfg(test)]
+mod authorizer_tests;
+pub mod filter;
 pub mod jwt;
 pub mod login;
 mod principal;
+mod resource;
 pub mod tokens;
 
+pub use self::authorizer::{
+    Authorizer, KeptRights, Rights, STANDARD_AUTHORIZER, Subject, super_users,
+};
 pub use self::principal::Principal;
+pub use self::resource::{Operation, Resource, ResourceKind};

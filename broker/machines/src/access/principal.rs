@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use ringlog_wire::codec::{Reader, Writer};
+
 /// Kafka's `KafkaPrincipal`. ACLs name it as `KIND:NAME`, for example `User:alice`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal {
@@ -25,6 +27,28 @@ impl Principal {
     /// The user with this name.
     pub fn user(name: impl Into<String>) -> Principal {
         Principal { name: Cow::Owned(name.into()), ..Principal::ANONYMOUS }
+    }
+
+    /// The principal as an envelope carries it: version 0 of Kafka's `DefaultPrincipalData`.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        out.put_i16(0);
+        out.put_string(true, Some(&self.kind));
+        out.put_string(true, Some(&self.name));
+        out.put_bool(self.is_token);
+        out.put_uvarint(0);
+        out
+    }
+
+    /// Reads what [`Principal::encode`] or an Apache broker has written.
+    pub fn decode(bytes: &[u8]) -> Option<Principal> {
+        let mut input = Reader::new(bytes);
+        input.i16().ok().filter(|version| *version == 0)?;
+        let kind = input.string(true).ok()?.to_owned().into();
+        let name = input.string(true).ok()?.to_owned().into();
+        let is_token = input.bool().ok()?;
+        input.skip_tags().ok()?;
+        Some(Principal { kind, name, is_token })
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use ringlog_wire::Uuid;
 
+use crate::access::STANDARD_AUTHORIZER;
 use crate::metadata::{BrokerImage, Delta, Image, features, no_effect, tiering};
 
 /// How many partitions or topics a message names.
@@ -26,8 +27,8 @@ pub struct Applicant {
     pub directory: Uuid,
     /// The name of the listener through which brokers reach each other.
     pub listener: String,
-    /// Whether the operator has set `authorizer.class.name` to the empty string.
-    pub ignores_acls: bool,
+    /// Whether the operator has set `authorizer.class.name`, if only to the empty string.
+    pub is_authorizer_decided: bool,
     /// Whether an Apache broker has run on the data directory and Ringlog never has.
     pub is_takeover: bool,
     /// The partitions that have a directory in the data directory, by topic and number.
@@ -42,7 +43,7 @@ pub fn check(image: &Image, applicant: &Applicant) -> Result<(), String> {
     let reasons = [
         features::unsupported(image),
         zookeeper_migration(image),
-        unenforced_acls(image, applicant.ignores_acls),
+        unenforced_acls(image, applicant.is_authorizer_decided),
         no_common_listener(image, applicant),
         copied_directory(image, applicant),
         replicas_in_other_directories(image, applicant),
@@ -54,14 +55,15 @@ pub fn check(image: &Image, applicant: &Applicant) -> Result<(), String> {
     }
 }
 
-/// Describes the ACLs that this broker would not enforce, if there are any and the operator has not
-/// declared that the cluster runs without an authorizer.
-pub fn unenforced_acls(image: &Image, ignores_acls: bool) -> Option<String> {
-    (image.security.has_acls() && !ignores_acls).then(|| {
-        "the cluster has ACLs, and Ringlog does not enforce them: every client that reaches it \
-         may read and change everything. Delete the ACLs with kafka-acls.sh. If no broker has an \
-         authorizer any more, say so with --set authorizer.class.name= (an empty value)"
-            .to_string()
+/// Warns of a cluster that has ACLs while this node has no authorizer. `is_decided` says that the
+/// operator has set `authorizer.class.name`, either to the authorizer or to nothing.
+pub fn unenforced_acls(image: &Image, is_decided: bool) -> Option<String> {
+    (image.acls.count() > 0 && !is_decided).then(|| {
+        format!(
+            "the cluster has ACLs, but this node has no authorizer: every client that reaches it \
+             may read and change everything. Set authorizer.class.name={STANDARD_AUTHORIZER}. If \
+             the cluster is meant to run without one, give that setting an empty value"
+        )
     })
 }
 

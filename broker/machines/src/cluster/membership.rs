@@ -235,7 +235,9 @@ impl Membership {
                 .unwrap_or("it does not support the cluster's feature levels".into()),
             ErrorCode::InconsistentClusterId => "it belongs to another cluster",
             ErrorCode::InvalidRegistration => "its data directory is a copy of another broker's",
-            ErrorCode::ClusterAuthorizationFailed => "User:ANONYMOUS lacks ClusterAction",
+            ErrorCode::ClusterAuthorizationFailed => {
+                "its principal lacks ClusterAction. Add it to super.users on the controllers"
+            }
             _ => return Ok(()),
         };
         Err(format!("the controller refuses this broker: {refusal}"))

@@ -9,6 +9,7 @@
 //! | partitions: leaders, in-sync replicas, moves | `elections`, `leaders`, `reassign` |
 //! | topics | `create`, `grow`, `delete`, `placement` |
 //! | settings and features | `alter`, `upgrade` |
+//! | ACLs | `acls` |
 //!
 //! [`ControllerNode`] is one member of the quorum. It runs a [`Controller`] while its
 //! [`Quorum`](crate::quorum::Quorum) leads. A single node is a quorum with one member.
@@ -17,6 +18,7 @@
 //! - Everything here is pure. Time and random ids are arguments, and actions are returned.
 //! - A request is answered only after the records that its answer depends on are committed.
 
+mod acls;
 pub mod alter;
 mod brokers;
 mod create;

@@ -59,6 +59,7 @@ pub struct ControllerNode {
     initial: Vec<MetadataRecord>,
     joins_voters: bool,
     committed: Fold,
+    is_loaded: bool,
     active: Option<Controller>,
 }
 
@@ -67,12 +68,27 @@ impl ControllerNode {
     pub fn new(quorum: Quorum, start: NodeStart) -> ControllerNode {
         let NodeStart { node, settings, image, initial, joins_voters } = start;
         let committed = Fold::new(image);
-        ControllerNode { quorum, node, settings, initial, joins_voters, committed, active: None }
+        ControllerNode {
+            quorum,
+            node,
+            settings,
+            initial,
+            joins_voters,
+            committed,
+            is_loaded: false,
+            active: None,
+        }
     }
 
     /// The committed metadata, as far as this node knows it.
     pub fn image(&self) -> &Image {
         self.committed.published()
+    }
+
+    /// Whether [`ControllerNode::image`] has been up to date at some time since the start. Before
+    /// that it may lack ACLs.
+    pub fn is_loaded(&self) -> bool {
+        self.is_loaded
     }
 
     /// The active controller, if this node is it.
@@ -99,6 +115,7 @@ impl ControllerNode {
         for entry in self.quorum.log().entries_from(next).take_while(|it| it.last.offset < end) {
             self.committed.apply_batches(&entry.bytes).map_err(|error| error.to_string())?;
         }
+        self.is_loaded |= self.quorum.is_caught_up();
         if self.active.is_none() && self.quorum.is_established() {
             self.activate(now_ms)?;
         }

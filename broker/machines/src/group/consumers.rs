@@ -131,7 +131,7 @@ impl Groups {
                     || self.bytes() + subscription - before <= self.config.memory_bytes_max
             }
             None => {
-                let Client { id, host } = &call.client;
+                let Client { id, host, .. } = &call.client;
                 let names = request.group_id.len() + request.member_id.len();
                 let bytes = NEW_MEMBER_BYTES + subscription + 8 * names + id.len() + host.len();
                 self.bytes() + bytes <= self.config.memory_bytes_for_new()

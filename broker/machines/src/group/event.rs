@@ -23,6 +23,7 @@ use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::api::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use super::records::GroupRecord;
+use crate::access::KeptRights;
 use crate::coordinator::Ticket;
 
 /// The filters of ListGroups. A listed group must pass both filters. Case is ignored.
@@ -45,12 +46,14 @@ impl Filters {
 }
 
 /// The sender of a request.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Client {
     /// The header's client id; empty for null.
     pub id: String,
     /// The address as Kafka writes it: a slash and the IP address.
     pub host: String,
+    /// The sender's rights, if the broker has an authorizer.
+    pub rights: Option<Arc<KeptRights>>,
 }
 
 /// A deleted topic.

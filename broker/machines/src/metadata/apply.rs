@@ -81,9 +81,14 @@ impl Image {
             | MetadataRecord::EndTransaction(_)
             | MetadataRecord::AbortTransaction(_) => unreachable!("the fold frames transactions"),
             MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => {}
-            MetadataRecord::AccessControlEntry(_)
-            | MetadataRecord::RemoveAccessControlEntry(_)
-            | MetadataRecord::ClientQuota(_)
+            MetadataRecord::AccessControlEntry(acl) => {
+                let has_ranges = self.written_version() >= super::features::ACL_RANGES_FROM;
+                Arc::make_mut(&mut self.acls).add(acl.clone(), has_ranges);
+            }
+            MetadataRecord::RemoveAccessControlEntry(acl) => {
+                Arc::make_mut(&mut self.acls).remove(&acl.id);
+            }
+            MetadataRecord::ClientQuota(_)
             | MetadataRecord::UserScramCredential(_)
             | MetadataRecord::RemoveUserScramCredential(_)
             | MetadataRecord::DelegationToken(_)

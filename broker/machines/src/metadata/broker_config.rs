@@ -45,7 +45,7 @@ pub const UNKNOWN_MAX: usize = 1000;
 
 const NONE: &str = "\0";
 const MIGRATIONS: &[&str] = &["bidirectional", "disabled", "downgrade", "upgrade"];
-const NOTHING: &[&str] = &[""];
+const AUTHORIZERS: &[&str] = &["", crate::access::STANDARD_AUTHORIZER];
 const PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
 macro_rules! settings {
@@ -78,7 +78,8 @@ pub const OF_CONTROLLERS: [&str; 6] = [
 #[rustfmt::skip]
 pub const SETTINGS: &[BrokerSetting] = settings! {
     "advertised.listeners", List, NONE, Static;
-    "authorizer.class.name", Word(NOTHING), "", Static;
+    "allow.everyone.if.no.acl.found", Boolean, "false", Static;
+    "authorizer.class.name", Word(AUTHORIZERS), "", Static;
     "auto.create.topics.enable", Boolean, "true", Static;
     "auto.leader.rebalance.enable", Boolean, "true", Static;
     "broker.heartbeat.interval.ms", Int(1, INT_MAX), "2000", Static;
@@ -193,6 +194,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "ringlog.validation", Word(VALIDATIONS), "records", Dynamic;
     "security.inter.broker.protocol", Word(PROTOCOLS), "PLAINTEXT", Static;
     "socket.request.max.bytes", Int(1024, INT_MAX), "104857600", Static;
+    "super.users", Text, "", Static;
     "transaction.abort.timed.out.transaction.cleanup.interval.ms", Int(1, INT_MAX), "10000", Static;
     "transaction.max.timeout.ms", Int(1, INT_MAX), "900000", Static;
     "transaction.partition.verification.enable", Boolean, "true", Dynamic;

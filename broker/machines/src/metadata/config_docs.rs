@@ -113,8 +113,11 @@ const TOPICS: &[(&str, &str)] = &[
 const BROKERS: &[(&str, &str)] = &[
     ("advertised.listeners",
      "For each listener, the address that the broker tells clients to connect to."),
+    ("allow.everyone.if.no.acl.found",
+     "Whether everyone may use a resource that no ACL covers. Otherwise only super users may."),
     ("authorizer.class.name",
-     "Kafka's authorizer. Ringlog has no authorization and refuses to start unless this is empty."),
+     "Set this to org.apache.kafka.metadata.authorizer.StandardAuthorizer to enforce ACLs. Any \
+      other class stops the start."),
     ("auto.create.topics.enable",
      "Whether the broker creates a missing topic when a client asks for its metadata."),
     ("auto.leader.rebalance.enable",
@@ -285,6 +288,8 @@ const BROKERS: &[(&str, &str)] = &[
      "The security protocol between brokers. Ringlog accepts only PLAINTEXT."),
     ("socket.request.max.bytes",
      "The size of the largest request that the broker accepts, in bytes."),
+    ("super.users",
+     "The principals that may do everything, whatever the ACLs say, as in User:admin;User:broker."),
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms",
      "How often the broker looks for transactions that have timed out and aborts them, in \
       milliseconds."),

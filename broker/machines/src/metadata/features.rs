@@ -13,6 +13,8 @@ use super::image::{FeatureRange, Image};
 pub const METADATA_VERSION: &str = "metadata.version";
 /// The `metadata.version` level that this build's controller writes: 4.3-IV0.
 pub const METADATA_VERSION_LEVEL: i16 = 30;
+/// From this metadata version (4.4-IV1), the host of an ACL may be a range of addresses.
+pub const ACL_RANGES_FROM: i16 = 32;
 /// The feature of the KRaft quorum. Its level is stored in control records, not FeatureLevel
 /// records.
 pub const KRAFT_VERSION: &str = "kraft.version";

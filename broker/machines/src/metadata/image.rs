@@ -19,6 +19,7 @@ use super::broker_config;
 use super::map::PersistentMap;
 use super::names;
 use super::security::SecurityImage;
+use crate::access::acls::Acls;
 
 /// The resource type of a topic in `Config` records.
 pub const RESOURCE_TOPIC: i8 = 2;
@@ -67,7 +68,9 @@ pub struct Image {
     pub features: BTreeMap<String, i16>,
     /// The first producer id that was never handed out.
     pub next_producer_id: i64,
-    /// ACLs, client quotas, SCRAM credentials and delegation tokens.
+    /// The ACLs. Images share the allocation until an ACL changes.
+    pub acls: Arc<Acls>,
+    /// Client quotas, SCRAM credentials and delegation tokens.
     pub security: SecurityImage,
     /// The quorum, from control records.
     pub quorum: QuorumImage,
@@ -279,6 +282,7 @@ impl Image {
             controllers: BTreeMap::new(),
             features: BTreeMap::new(),
             next_producer_id: 0,
+            acls: Arc::default(),
             security: SecurityImage::default(),
             quorum: QuorumImage::default(),
             indexes: Indexes::default(),

@@ -1,7 +1,6 @@
-//! ACLs, client quotas, SCRAM credentials and delegation tokens. Ringlog does not enforce them, but
+//! Client quotas, SCRAM credentials and delegation tokens. Ringlog does not enforce them, but
 //! a Kafka that ran on the directory may have written them, and snapshots must not lose them.
 
-use ringlog_wire::Uuid;
 use ringlog_wire::records::{DelegationTokenRecord, MetadataRecord, UserScramCredentialRecord};
 
 use super::map::PersistentMap;
@@ -11,13 +10,12 @@ use super::map::PersistentMap;
 enum Key {
     /// The entity as sorted pairs of type and name, and the quota's name.
     Quota(Vec<(String, Option<String>)>, String),
-    Acl(Uuid),
     /// The user and the mechanism.
     Scram(String, i8),
     Token(String),
 }
 
-/// The latest record of each ACL, quota, credential and token that has not been removed.
+/// The latest record of each quota, credential and token that has not been removed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SecurityImage(PersistentMap<Key, MetadataRecord>);
 
@@ -25,11 +23,6 @@ impl SecurityImage {
     /// The records that rebuild this image.
     pub fn records(&self) -> impl Iterator<Item = &MetadataRecord> {
         self.0.values()
-    }
-
-    /// Whether there is any ACL.
-    pub fn has_acls(&self) -> bool {
-        matches!(self.0.range(Key::Acl(Uuid::ZERO)..).next(), Some((Key::Acl(_), _)))
     }
 
     /// Whether there is any client quota.
@@ -94,8 +87,6 @@ impl SecurityImage {
                 entity.sort();
                 (Key::Quota(entity, quota.key.clone()), quota.remove)
             }
-            AccessControlEntry(acl) => (Key::Acl(acl.id), false),
-            RemoveAccessControlEntry(acl) => (Key::Acl(acl.id), true),
             UserScramCredential(user) => (Key::Scram(user.name.clone(), user.mechanism), false),
             RemoveUserScramCredential(user) => {
                 (Key::Scram(user.name.clone(), user.mechanism), true)

@@ -168,6 +168,7 @@ pub fn records(image: &Image) -> impl Iterator<Item = MetadataRecord> {
         .chain(topics)
         .chain(configs)
         .chain((next_producer_id > 0).then(|| MetadataRecord::from(producer_ids)))
+        .chain(image.acls.all().cloned().map(MetadataRecord::from))
         .chain(image.security.records().cloned())
 }
 

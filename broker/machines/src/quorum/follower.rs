@@ -237,6 +237,7 @@ impl Quorum {
         }
         let committed = data.high_watermark.min(self.log.end_offset());
         self.high_watermark = self.high_watermark.max(committed);
+        self.was_caught_up |= committed > 0 && committed == data.high_watermark;
         Ok(())
     }
 

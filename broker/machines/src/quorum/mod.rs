@@ -122,6 +122,8 @@ pub struct Quorum {
     installed: Option<Image>,
     /// All records below this offset are committed.
     high_watermark: i64,
+    /// Whether this node has reached a leader's high watermark since its start.
+    was_caught_up: bool,
     /// The last record that this node had flushed before its log was damaged, while the log has not
     /// reached it again.
     lost_until: Option<Position>,
@@ -157,6 +159,7 @@ impl Quorum {
             high_watermark: log.start().offset + 1,
             lost_until: flushed
                 .filter(|it| rank(*it) > rank(last) && !Bug::ForgetLostRecords.is_planted()),
+            was_caught_up: false,
             is_stopping: false,
             uses_configured_addresses: false,
             disk: disk::DiskQueue::new(last),
@@ -223,6 +226,11 @@ impl Quorum {
     /// The offset below which all records are committed.
     pub fn high_watermark(&self) -> i64 {
         self.high_watermark
+    }
+
+    /// Whether this node leads, or has followed a leader up to the end of the committed log.
+    pub fn is_caught_up(&self) -> bool {
+        self.was_caught_up || self.is_established()
     }
 
     /// The log, including the records that are not flushed or not committed yet.

@@ -8,12 +8,18 @@ use ringlog_wire::api::alter_configs::{self, AlterConfigsRequest};
 use ringlog_wire::api::alter_partition_reassignments::{
     self, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
+use ringlog_wire::api::create_acls::{
+    self, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
+};
 use ringlog_wire::api::create_partitions::{
     self, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };
 use ringlog_wire::api::create_topics::{
     self, CreatableTopic, CreatableTopicResult, CreateTopicsRequest, CreateTopicsResponse,
+};
+use ringlog_wire::api::delete_acls::{
+    self, DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse,
 };
 use ringlog_wire::api::delete_topics::{
     self, DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
@@ -74,6 +80,8 @@ impl Forwardable {
             create_topics::API => of_create_topics(Message::read(version, body)?),
             create_partitions::API => of_create_partitions(Message::read(version, body)?),
             delete_topics::API => of_delete_topics(Message::read(version, body)?),
+            create_acls::API => of_create_acls(Message::read(version, body)?),
+            delete_acls::API => of_delete_acls(Message::read(version, body)?),
             elect_leaders::API => of_elect_leaders(Message::read(version, body)?),
             alter_configs::API => {
                 let resources = AlterConfigsRequest::read(version, body)?.resources.into_iter();
@@ -182,6 +190,23 @@ fn of_delete_topics(request: DeleteTopicsRequest) -> Forwardable {
         };
         let responses = topics.into_iter().map(result).collect();
         DeleteTopicsResponse { throttle_time_ms: 0, responses }
+    })
+}
+
+fn of_create_acls(request: CreateAclsRequest) -> Forwardable {
+    let count = request.creations.len();
+    Forwardable::new(None, count, move |error_code, error_message| {
+        let results = vec![AclCreationResult { error_code, error_message }; count];
+        CreateAclsResponse { throttle_time_ms: 0, results }
+    })
+}
+
+fn of_delete_acls(request: DeleteAclsRequest) -> Forwardable {
+    let count = request.filters.len();
+    Forwardable::new(None, count, move |error_code, error_message| {
+        let result =
+            DeleteAclsFilterResult { error_code, error_message, matching_acls: Vec::new() };
+        DeleteAclsResponse { throttle_time_ms: 0, filter_results: vec![result; count] }
     })
 }
 

@@ -186,7 +186,7 @@ impl Clients {
             session.hold_behind(sequence);
         }
         let landed = self.take_landed(conn);
-        let decompressed = parts.request(cx, row.handler(), &request, landed);
+        let decompressed = parts.request(cx, row, &request, landed);
         if decompressed > 0
             && let Some(session) = self.sessions.get_mut(&conn)
         {

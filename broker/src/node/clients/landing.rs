@@ -6,8 +6,9 @@
 //! without records. [`Clients::take_landed`] supplies the records when the request is handled.
 //!
 //! Invariants: these chunks use at most 1/16 of the pool, however slow the clients are. A request
-//! that gets no chunk is received normally.
+//! that gets no chunk is received normally. Only a client that may write to the topic gets one.
 
+use ringlog_machines::access::{Operation, Resource};
 use ringlog_machines::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, CHUNK_SIZES, Landing};
@@ -80,7 +81,13 @@ impl Clients {
         let topic = match prefix.version {
             13.. => cx.world.topics.with_id(opening.topic_id),
             _ => cx.world.topics.named(opening.topic_name),
-        };
+        }?;
+        let session = self.sessions.get(&conn)?;
+        let guard =
+            cx.world.policy().guard_of(&produce::API, &session.principal, session.peer.ip());
+        if !guard.allows(Operation::Write, Resource::topic(&topic.name.name)) {
+            return None;
+        }
         let body_at = bytes.len() - body.len();
         let records_at = body_at + length.end;
         Some(Plan {
@@ -89,7 +96,7 @@ impl Clients {
             begun: &bytes[records_at..],
             records_bytes,
             after_bytes: size.checked_sub(records_at + records_bytes)?,
-            place: topic?.place(index)?,
+            place: topic.place(index)?,
         })
     }
 

@@ -10,11 +10,15 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use ringlog_shard::{Remote, ShardId};
-use ringlog_wire::ErrorCode;
+use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
 use ringlog_wire::api::envelope::{self, EnvelopeResponse};
+use ringlog_wire::message::Message as _;
+use ringlog_wire::{ErrorCode, frame};
 
 use super::requests::RETRY_PAUSE;
-use crate::api::forward::Failure;
+use crate::api::forward::{CREATE_TOPICS_VERSION, Failure};
+use crate::api::frame_reply;
+use crate::api::outcome::Wrapped;
 use crate::node::cluster::handle::{ControlCore, Forward};
 use crate::node::message::Message;
 use crate::node::peers::link::Link;
@@ -59,6 +63,18 @@ pub struct Forwarding {
 fn answer(shards: &Remote<Message>, request: Forward, result: Result<Vec<u8>, Failure>) {
     let Forward { shard, key, wrapped } = request;
     shards.post(ShardId(shard as u16), Message::Forwarded(key, Box::new(wrapped.envelope), result));
+}
+
+/// Turns the response to a [`Wrapped::own`] request into that of an envelope.
+fn as_if_wrapped(response: CreateTopicsResponse) -> EnvelopeResponse {
+    if response.errors().contains(&ErrorCode::NotController) {
+        return EnvelopeResponse { error_code: ErrorCode::NotController, ..Default::default() };
+    }
+    let version = CREATE_TOPICS_VERSION;
+    let mut framed =
+        frame_reply(&create_topics::API, version, 0, |out| response.write(version, out));
+    let response_data = Some(framed.split_off(frame::SIZE_BYTES));
+    EnvelopeResponse { response_data, ..Default::default() }
 }
 
 impl Forwarding {
@@ -142,14 +158,20 @@ impl Forwarding {
             && let Some(next) = self.queue.front_mut()
         {
             next.was_sent = true;
-            let envelope = &next.request.wrapped.envelope;
-            self.link.send(core, &envelope::API, TIMEOUT, |_| envelope.clone());
+            let Wrapped { envelope, own, .. } = &next.request.wrapped;
+            match own {
+                Some(own) => self.link.send(core, &create_topics::API, TIMEOUT, |_| own.clone()),
+                None => self.link.send(core, &envelope::API, TIMEOUT, |_| envelope.clone()),
+            }
         }
     }
 
     /// Takes bytes from the controller.
     pub fn received(&mut self, core: &mut ControlCore, shards: &Remote<Message>, bytes: &[u8]) {
-        let response = self.link.received(core, bytes).and_then(|it| self.link.decode(core, &it));
+        let response = self.link.received(core, bytes).and_then(|it| match *it.api {
+            create_topics::API => self.link.decode(core, &it).map(as_if_wrapped),
+            _ => self.link.decode(core, &it),
+        });
         let Some(EnvelopeResponse { response_data, error_code, metadata_offset }) = response else {
             return;
         };

@@ -31,8 +31,8 @@ use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use crate::api::fetch::{Fetched, Groups, PartitionFetch, Requester};
-use crate::api::{ReplyTo, fetch};
+use crate::api::fetch::{Claimant, Fetched, Groups, PartitionFetch, Requester};
+use crate::api::{ReplyTo, Request, fetch};
 use crate::node::context::Context;
 use crate::node::data::PARTS_WAIT_MAX;
 use crate::node::disk::read::{ColdRead, ReadFor, within_a_read};
@@ -112,6 +112,8 @@ pub struct PendingFetch {
     origin: Origin,
     reader: Reader,
     requester: Requester,
+    /// Present if the client's rights have to be checked.
+    claimant: Option<Box<Claimant>>,
     /// Each topic, with the number of requested partitions that belong to it.
     topics: Groups,
     fetches: Vec<(PartitionFetch, Result<Place, ErrorCode>)>,
@@ -155,7 +157,13 @@ impl PendingFetch {
     }
 }
 
-fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -> PendingFetch {
+fn plan(
+    cx: &Context<'_>,
+    to: ReplyTo,
+    view: &RequestView<'_>,
+    reader: Reader,
+    claimant: Option<Box<Claimant>>,
+) -> PendingFetch {
     let at_least_0 = |n: i32| usize::try_from(n).unwrap_or(0);
     let wait = Duration::from_millis(at_least_0(view.max_wait_ms()) as u64).min(FETCH_WAIT_MAX);
     let bytes_max =
@@ -164,6 +172,7 @@ fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -
     let mut pending = PendingFetch {
         origin: Origin::Client(to),
         requester,
+        claimant,
         reader,
         topics: Vec::new(),
         fetches: Vec::new(),
@@ -180,7 +189,8 @@ fn plan(cx: &Context<'_>, to: ReplyTo, view: &RequestView<'_>, reader: Reader) -
     };
     // With a session, each pass takes its partitions from the session.
     if !matches!(reader, Reader::Session(_)) {
-        (pending.topics, pending.fetches) = fetch::plan(cx.world, view);
+        (pending.topics, pending.fetches) =
+            fetch::plan(cx.world, view, pending.claimant.as_deref());
     }
     pending
 }
@@ -230,19 +240,24 @@ pub struct Fetches {
 
 impl Fetches {
     /// Begins a client's fetch.
-    pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, view: &RequestView<'_>) {
+    pub fn begin(&mut self, cx: &mut Context<'_>, request: &Request<'_>, view: &RequestView<'_>) {
+        let (to, claimant) =
+            (request.reply_to(), Claimant::of(cx.world, request, view).map(Box::new));
+        let subject = claimant.as_ref().map(|it| &it.subject);
         // A name that no topic can have is not cached in a session.
         let is_odd = view.topics().any(|topic| topic.name.len() > TOPIC_NAME_BYTES_MAX);
         let reader = match view.session_epoch() {
             epoch if is_odd || matches!(epoch, EPOCH_FIRST | EPOCH_LAST) => {
                 // Close the client's previous session, if any.
-                self.sessions.close(view.session_id());
+                if self.sessions.is_of(view.session_id(), subject) {
+                    self.sessions.close(view.session_id());
+                }
                 match epoch {
                     EPOCH_FIRST if !is_odd => Reader::New { by_id: to.version >= 13 },
                     _ => Reader::Sessionless,
                 }
             }
-            _ => match self.update_session(cx, view) {
+            _ => match self.update_session(cx, view, subject) {
                 Ok(Some(session)) => Reader::Session(session),
                 Ok(None) => Reader::Sessionless,
                 Err(code) => {
@@ -252,7 +267,7 @@ impl Fetches {
                 }
             },
         };
-        let (mut pending, now) = (plan(cx, to, view, reader), cx.core.now());
+        let (mut pending, now) = (plan(cx, to, view, reader, claimant), cx.core.now());
         if pending.isolation == Isolation::Replica && self.is_new_leader_until > Some(now) {
             pending.deadline = pending.deadline.min(now + NEW_LEADER_WAIT_MAX);
         }
@@ -319,6 +334,14 @@ impl Fetches {
         }
     }
 
+    /// The ACLs have changed. Has all waiting fetches and idle partitions of sessions judged anew.
+    pub fn rights_changed(&mut self, cx: &mut Context<'_>) {
+        self.sessions.activate_all();
+        for key in self.pending.keys_where(|pending| pending.claimant.is_some()) {
+            self.wake_fetch(cx, key);
+        }
+    }
+
     /// A partition has more: wakes the fetches and sessions that watch it, on any shard.
     pub fn notify(&mut self, cx: &mut Context<'_>, advanced: &mut Advanced) {
         for Watcher { shard, request } in advanced.woken.drain(..) {
@@ -348,6 +371,9 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(key) else { return };
         if let Some(fetches) = fetches {
             (pending.topics, pending.fetches) = fetches;
+        }
+        if let Some(claimant) = &pending.claimant {
+            claimant.refuse_forbidden(cx.world, &pending.topics, &mut pending.fetches);
         }
         pending.pass = pending.pass.wrapping_add(1);
         (pending.woken, pending.is_short) = (false, false);
@@ -703,6 +729,7 @@ impl Fetches {
         let pending = PendingFetch {
             origin: Origin::Shard { shard, request, pass, session },
             requester,
+            claimant: None,
             reader: Reader::Sessionless,
             topics: Vec::new(),
             bytes_max,

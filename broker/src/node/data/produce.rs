@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use ringlog_machines::access::{Operation, Resource};
 use ringlog_machines::gather::{ByShard, Gathers};
 use ringlog_machines::metadata::names;
 use ringlog_machines::partition::early::{EarlyProducers, UnknownPartitions};
@@ -221,7 +222,8 @@ impl Produces {
             entries: SmallVec::new(),
         };
 
-        let refused_first = refuse_transaction(view, landed.as_deref());
+        let refused_first =
+            refuse_transaction(&cx.world.policy().guard(request), view, landed.as_deref());
         let transactional_id = view.transactional_id().map(Arc::from);
         let mut plan = Plan {
             terms: Terms { landed, ..Terms::new(pending.acks, request.version, transactional_id) },
@@ -234,7 +236,7 @@ impl Produces {
         };
         self.codecs.allow(INFLATED_BYTES_MAX);
         for topic in view.topics() {
-            self.produce_topic(cx, &mut plan, &topic);
+            self.produce_topic(cx, request, &mut plan, &topic);
         }
         let decompressed = (INFLATED_BYTES_MAX - self.codecs.left()) as usize;
         let Plan { pending, key, remote, mut terms, .. } = plan;
@@ -285,7 +287,13 @@ impl Produces {
         MemoryUse { name: "bus", used, budget: config.memory_per_shard / 16 }
     }
 
-    fn produce_topic(&mut self, cx: &mut Context<'_>, plan: &mut Plan, view: &TopicView<'_>) {
+    fn produce_topic(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &Request<'_>,
+        plan: &mut Plan,
+        view: &TopicView<'_>,
+    ) {
         let by_id = plan.terms.version >= 13;
         let topic = match by_id {
             true => cx.world.topics.with_id(view.topic_id).cloned(),
@@ -303,6 +311,18 @@ impl Produces {
         }
         plan.pending.topics.push((Arc::clone(&name), view.partitions().len()));
         plan.pending.entries.reserve(view.partitions().len());
+        // An unknown id has no name to judge, and is unknown for every client.
+        if !plan.refused_first
+            && (topic.is_some() || !by_id)
+            && let Err(code) = cx
+                .world
+                .policy()
+                .guard(request)
+                .check(Operation::Write, Resource::topic(&name.name))
+        {
+            let refused = view.partitions().map(|it| Entry::refused(it.index, code));
+            return plan.pending.entries.extend(refused);
+        }
         for partition in view.partitions() {
             let index = partition.index;
             let place = topic.as_ref().and_then(|topic| topic.place(index));

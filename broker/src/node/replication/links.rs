@@ -5,12 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ringlog_machines::access::{Operation, Resource, Subject};
 use ringlog_machines::metadata::placement::shard_of;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::partition::pusher::LinkId;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
-use ringlog_wire::link::{Entry, PUSH_BYTES, Push, Report, Terms};
+use ringlog_wire::link::{API, Entry, PUSH_BYTES, Push, Report, Terms};
 
 use crate::api::Request;
 use crate::node::context::Context;
@@ -27,6 +28,8 @@ const SILENCE_MS_MIN: i64 = 5000;
 
 struct OpenLink {
     conn: ConnId,
+    /// The follower, if the broker has an authorizer.
+    subject: Option<Subject>,
     /// The shards that have got entries of this link.
     owners: BTreeSet<usize>,
     /// Every report on the bus holds a clone of this.
@@ -54,6 +57,7 @@ impl Links {
         };
         let link = self.0.entry(conn.as_u64()).or_insert_with(|| OpenLink {
             conn,
+            subject: cx.world.policy().guard(request).subject(),
             owners: BTreeSet::new(),
             waiting: Arc::new(()),
             heard_ms: 0,
@@ -103,6 +107,21 @@ impl Links {
         let id = LinkId { shard: cx.world.shard, conn: conn.as_u64() };
         for owner in self.0.remove(&id.conn).into_iter().flat_map(|link| link.owners) {
             cx.post(owner, Message::Link(id, LinkMessage::Closed));
+        }
+    }
+
+    /// The ACLs have changed. Closes the links whose followers have lost ClusterAction, because a
+    /// stream goes on without further requests.
+    pub fn rights_changed(&mut self, cx: &mut Context<'_>) {
+        let is_revoked = |link: &&OpenLink| {
+            link.subject.as_ref().is_some_and(|Subject { principal, host }| {
+                let guard = cx.world.policy().guard_of(&API, principal, *host);
+                guard.check(Operation::ClusterAction, Resource::CLUSTER).is_err()
+            })
+        };
+        for conn in self.0.values().filter(is_revoked).map(|it| it.conn).collect::<Vec<_>>() {
+            self.disconnected(cx, conn);
+            cx.close(conn, "the follower on this peer link has lost ClusterAction".into());
         }
     }
 

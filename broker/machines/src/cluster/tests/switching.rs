@@ -102,7 +102,7 @@ fn what_does_not_work_is_warned_about() {
     for words in ["tiered storage: t", "max.connection.creation.rate", "client quotas"] {
         assert!(lines.contains(words), "{lines}");
     }
-    assert!(!image.security.has_acls());
+    assert_eq!(image.acls.count(), 0);
 }
 
 /// The survey after [`PEER`] has answered with these settings.

@@ -72,7 +72,7 @@ impl ConsumerGroup {
         let join = read_join(at, client, request)?;
         let after = joined(&before, &join);
         let owned = Some(join.owned.as_slice());
-        let update = MemberUpdate { before, after, owned, records, regex_bumps: true };
+        let update = MemberUpdate { client, before, after, owned, records, regex_bumps: true };
         if downgrades {
             return self.join_and_downgrade(at, update);
         }

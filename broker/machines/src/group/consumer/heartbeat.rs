@@ -32,6 +32,7 @@ pub(super) struct Decided {
 
 /// A requested change to a member, with the partitions that it reports as owned.
 pub(super) struct MemberUpdate<'a> {
+    pub client: &'a Client,
     pub before: Member,
     pub after: Member,
     pub owned: Option<&'a [TopicPartitions]>,
@@ -98,7 +99,7 @@ impl ConsumerGroup {
         };
         let after = updated(&before, client, request);
         let owned = request.topic_partitions.as_deref();
-        let update = MemberUpdate { before, after, owned, records, regex_bumps: false };
+        let update = MemberUpdate { client, before, after, owned, records, regex_bumps: false };
         let decided = self.decide(at, update)?;
         self.check_batch(&decided.records, at.config)?;
 
@@ -154,7 +155,7 @@ impl ConsumerGroup {
             records.push(records::member_metadata(&self.id, &update.after));
         }
         let names_changed = update.before.topics != update.after.topics;
-        let regex = self.change_regex(at, change, &mut records)?;
+        let regex = self.change_regex(at, update.client, change, &mut records)?;
         let regex_bumps = if update.regex_bumps { regex.changed } else { regex.resolved };
         let bumped = self.bump_epoch(at, change, names_changed || regex_bumps, &mut records);
         let changed = names_changed || regex.changed;

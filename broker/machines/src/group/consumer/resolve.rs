@@ -3,6 +3,7 @@
 //! As in Kafka, resolution is asynchronous: a heartbeat requests it and the next
 //! [`ConsumerGroup::timer`] performs it. All expressions of a group are resolved together, at most
 //! every [`REFRESH_MS_MIN`], and [`STEPS_PER_TURN`] at a time so that they cannot stall the shard.
+//! They match only the topics that the member who requested the resolution may describe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,7 @@ use super::resolving::{Current, Resolving};
 use super::step::Context;
 use super::target::Change;
 use super::{ConsumerGroup, GroupError, Resolved, records, regex};
+use crate::group::event::Client;
 
 /// The minimum time between two resolutions of a group's regular expressions, in milliseconds.
 const REFRESH_MS_MIN: i64 = 10_000;
@@ -37,6 +39,7 @@ impl ConsumerGroup {
     pub(super) fn change_regex(
         &self,
         at: &Context<'_>,
+        client: &Client,
         change: Change<'_>,
         records: &mut Vec<GroupRecord>,
     ) -> Result<RegexChange, GroupError> {
@@ -60,13 +63,14 @@ impl ConsumerGroup {
                 None => result.resolved = old.is_some(),
             }
         }
-        result.resolve = self.refresh(at, old, new, refresh);
+        result.resolve = self.refresh(at, client, old, new, refresh);
         Ok(result)
     }
 
     fn refresh(
         &self,
         at: &Context<'_>,
+        client: &Client,
         old: Option<&str>,
         new: Option<&str>,
         must: bool,
@@ -93,8 +97,8 @@ impl ConsumerGroup {
             || todo.len() != self.resolved.len()
             || last_version < at.topics.created_version()
             || !(last_ms..=due).contains(&at.now_ms);
-        let (since_ms, done) = (at.now_ms, BTreeMap::new());
-        let resolving = Resolving { since_ms, todo, current: None, done, begun: None };
+        let (since_ms, done, rights) = (at.now_ms, BTreeMap::new(), client.rights.clone());
+        let resolving = Resolving { since_ms, rights, todo, current: None, done, begun: None };
         (refresh && !resolving.todo.is_empty()).then_some(resolving)
     }
 
@@ -114,7 +118,7 @@ impl ConsumerGroup {
             let current = resolving.current.take();
             let next = || Some(Current::new(resolving.todo.pop_first()?, &mut steps));
             let Some(mut current) = current.or_else(next) else { break };
-            if current.advance(at, &mut steps) {
+            if current.advance(at, resolving.rights.as_deref(), &mut steps) {
                 resolving.done.insert(current.pattern, current.topics);
             } else {
                 resolving.current = Some(current);

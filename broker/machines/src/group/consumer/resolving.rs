@@ -2,9 +2,11 @@
 //! several turns of the shard.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::regex;
 use super::step::Context;
+use crate::access::{KeptRights, Operation, Resource};
 
 /// The cost of compiling 1 byte of a regular expression, in matching steps.
 const COMPILE_STEPS_PER_BYTE: usize = 1_000;
@@ -14,6 +16,8 @@ const COMPILE_STEPS_PER_BYTE: usize = 1_000;
 pub(super) struct Resolving {
     /// When the resolution was requested.
     pub since_ms: i64,
+    /// The rights of the member who requested it, if the broker has an authorizer.
+    pub rights: Option<Arc<KeptRights>>,
     pub todo: BTreeSet<String>,
     pub current: Option<Current>,
     pub done: BTreeMap<String, BTreeSet<String>>,
@@ -41,7 +45,12 @@ impl Current {
     }
 
     /// Tests topic names until `steps` is used up. Returns true if all names have been tested.
-    pub fn advance(&mut self, at: &Context<'_>, steps: &mut usize) -> bool {
+    pub fn advance(
+        &mut self,
+        at: &Context<'_>,
+        rights: Option<&KeptRights>,
+        steps: &mut usize,
+    ) -> bool {
         let Some(regex) = &self.regex else { return true };
         for name in at.topics.names().skip(self.position) {
             if *steps == 0 {
@@ -49,7 +58,8 @@ impl Current {
             }
             self.position += 1;
             *steps = steps.saturating_sub(regex.steps(name));
-            if regex.is_match(name) {
+            let may_see = |it: &KeptRights| it.allows(Operation::Describe, Resource::topic(name));
+            if regex.is_match(name) && rights.is_none_or(may_see) {
                 self.topics.insert(name.to_string());
             }
         }

@@ -60,7 +60,8 @@ impl Bench {
         request: &ConsumerGroupHeartbeatRequest,
     ) -> ConsumerGroupHeartbeatResponse {
         let to = self.ticket();
-        let client = Client { id: "client".to_owned(), host: "/127.0.0.1".to_owned() };
+        let client =
+            Client { id: "client".to_owned(), host: "/127.0.0.1".to_owned(), rights: None };
         let request = request.clone();
         self.step(Event::ConsumerHeartbeat { to, client, version: 1, request });
         match self.answers.remove(&to) {

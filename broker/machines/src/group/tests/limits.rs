@@ -159,7 +159,7 @@ fn long_ids_are_refused_and_none_is_given_out() {
     assert_eq!(bench.join_error(asks("").instance(&long)), ErrorCode::InvalidRequest);
     // A client with a very long client id still gets a usable member id.
     let to = bench.ticket();
-    let client = Client { id: "\u{e9}".repeat(16_000), host: String::new() };
+    let client = Client { id: "\u{e9}".repeat(16_000), host: String::new(), rights: None };
     bench.step(Event::Join { to, client, version: 9, request: asks("").request });
     let told = bench.joined(to);
     assert_eq!(told.error_code, ErrorCode::MemberIdRequired);

@@ -223,7 +223,8 @@ impl Bench {
 
     pub fn join(&mut self, asks: JoinBuilder) -> Ticket {
         let to = self.ticket();
-        let client = Client { id: "client".to_owned(), host: "/127.0.0.1".to_owned() };
+        let client =
+            Client { id: "client".to_owned(), host: "/127.0.0.1".to_owned(), rights: None };
         self.step(Event::Join { to, client, version: asks.version, request: asks.request });
         to
     }

@@ -49,8 +49,8 @@ fn what_ringlog_does_not_serve_survives_a_snapshot_unless_it_was_removed() {
     };
     let one_of_each = |number: i8| -> [MetadataRecord; 4] {
         [
-            quota(["user", "client-id"], &number.to_string(), false),
             AccessControlEntryRecord { id: id(number as u128), ..Default::default() }.into(),
+            quota(["user", "client-id"], &number.to_string(), false),
             UserScramCredentialRecord { mechanism: number, ..Default::default() }.into(),
             DelegationTokenRecord { token_id: number.to_string(), ..Default::default() }.into(),
         ]
@@ -68,7 +68,8 @@ fn what_ringlog_does_not_serve_survives_a_snapshot_unless_it_was_removed() {
         fold.apply(&record, Position { offset, epoch: 3 }).expect("it applies");
     }
     let image = fold.published();
-    assert_eq!(image.security.records().cloned().collect::<Vec<_>>(), one_of_each(1));
+    let acls = image.acls.all().cloned().map(MetadataRecord::from);
+    assert_eq!(acls.chain(image.security.records().cloned()).collect::<Vec<_>>(), one_of_each(1));
     let bytes = snapshot::encode(image, NOW_MS);
     assert_eq!(snapshot::decode("cluster", SnapshotId::of(image), &bytes).as_ref(), Ok(image));
 }

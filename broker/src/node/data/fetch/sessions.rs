@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ringlog_machines::access::Subject;
 use ringlog_machines::fetch_session::{Named, Owner, RequestedPartition, Seen, Wanted};
 use ringlog_machines::partition::{Isolation, SessionWatcher, TopicPartition};
 use ringlog_machines::slab::Key;
@@ -42,7 +43,11 @@ impl Fetches {
         &mut self,
         cx: &mut Context<'_>,
         view: &RequestView<'_>,
+        subject: Option<&Subject>,
     ) -> Result<Option<Key>, ErrorCode> {
+        if !self.sessions.is_of(view.session_id(), subject) {
+            return Err(ErrorCode::FetchSessionIdNotFound);
+        }
         let by_id = view.version() >= 13;
         let key = self.sessions.find(view.session_id(), view.session_epoch(), by_id)?;
         // A new request supersedes the session's waiting fetch.
@@ -239,6 +244,7 @@ impl Fetches {
         let Some(session) = created.and_then(|key| self.sessions.get_mut(key)) else {
             return 0;
         };
+        session.subject = pending.claimant.as_ref().map(|it| it.subject.clone());
         for ((named, index), fetched) in places.iter().zip(results) {
             if let Some(place) = session.place_of(named, *index) {
                 session.mark_sent(place, &seen(fetched));

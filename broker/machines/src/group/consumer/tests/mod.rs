@@ -75,7 +75,7 @@ impl TopicsView for World {
 }
 
 fn client() -> Client {
-    Client { id: "client".to_string(), host: "/127.0.0.1".to_string() }
+    Client { id: "client".to_string(), host: "/127.0.0.1".to_string(), rights: None }
 }
 
 /// One group with its log, topics, settings and clock.

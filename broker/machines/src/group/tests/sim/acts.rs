@@ -29,7 +29,7 @@ impl World {
                 let member = &mut self.members[who];
                 member.phase = Phase::Waits;
                 let id = format!("c{}", member.number);
-                let client = Client { id, host: "/127.0.0.1".to_owned() };
+                let client = Client { id, host: "/127.0.0.1".to_owned(), rights: None };
                 let (version, request) = (member.version, member.join());
                 self.step(Event::Join { to, client, version, request });
             }

@@ -1,0 +1,314 @@
+//! The roads around a check that Kafka or its relatives have had open.
+
+use std::io::Write as _;
+
+use ringlog_machines::access::Operation::{ClusterAction, Describe, Read, Write};
+use ringlog_machines::access::acls::ALLOW;
+use ringlog_machines::access::{Principal, Resource};
+use ringlog_wire::ErrorCode::{self, ClusterAuthorizationFailed, TopicAuthorizationFailed};
+use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
+use ringlog_wire::api::produce::{self, ProduceResponse};
+use ringlog_wire::client::encode_request;
+use ringlog_wire::link::{self, Report};
+use ringlog_wire::message::Message;
+use ringlog_wire::{api, header};
+
+use super::cases::envelope_of;
+use super::{AUTHORIZER, GUEST, acl, connect, create, grant, guest, revoke, start, with};
+use crate::common::client::{fetch_request, produce_request};
+use crate::common::exposition::scrape_fresh;
+use crate::common::process::Launch;
+use crate::common::records::{batch, batch_of_size};
+use crate::common::{Broker, Client, Dir, LONG_MS, Options, eventually, free_ports};
+
+#[test]
+fn a_forbidden_topic_fails_alone_and_nothing_is_written_to_it() {
+    let broker = start();
+    let mut admin = broker.client();
+    let (own, other) = (admin.create("own", 1), admin.create("other", 2));
+    grant(&broker, &[(Write, Resource::topic("own"))]);
+    let mut request = produce_request(-1, &other, 0, batch(&[b"v"]));
+    request.topic_data.extend(produce_request(-1, &own, 0, batch(&[b"v"])).topic_data);
+    let response: ProduceResponse = guest(&broker).call(&produce::API, 13, &request);
+    assert_eq!(response.errors(), [TopicAuthorizationFailed]);
+    for index in 0..2 {
+        // A batch of this size would be received into the log's memory.
+        let large = guest(&broker).produce(&other, index, batch_of_size(900_000));
+        assert_eq!(large.error_code, TopicAuthorizationFailed);
+        let mut silent = guest(&broker);
+        silent.send(&produce::API, 9, &produce_request(0, &other, index, batch(&[b"v"])));
+        assert!(silent.is_closed(), "acks=0 has no other way to refuse");
+        assert_eq!(admin.offset_as(4, &other, index, -1).offset, 0);
+    }
+    assert_eq!(admin.offset_as(4, &own, 0, -1).offset, 1);
+}
+
+#[test]
+fn a_revoked_right_holds_for_the_idle_partitions_of_a_session_on_every_shard() {
+    let broker = start();
+    let topic = broker.client().create("t", 4);
+    grant(&broker, &[(Read, Resource::topic("t"))]);
+    let mut client = guest(&broker);
+    let full = fetch_request(&topic, &[(0, 0), (1, 0), (2, 0), (3, 0)]);
+    let first: FetchResponse =
+        client.call(&fetch::API, 13, &FetchRequest { session_epoch: 0, ..full });
+    let session_id = first.session_id;
+    let next = |session_epoch| with!(FetchRequest { session_id, session_epoch });
+    let idle: FetchResponse = client.call(&fetch::API, 13, &next(1));
+    assert_eq!((idle.errors(), idle.responses), (vec![], vec![]));
+    revoke(&broker);
+    let refused: FetchResponse = client.call(&fetch::API, 13, &next(2));
+    assert_eq!(refused.errors(), [TopicAuthorizationFailed; 4]);
+}
+
+#[test]
+fn a_session_cannot_be_used_or_closed_by_another_client() {
+    let broker = Broker::start_with(Options {
+        set: vec![AUTHORIZER, "super.users=User:ANONYMOUS"],
+        ..Options::default()
+    });
+    let (mut owner, mut thief) = (broker.client(), guest(&broker));
+    let full = fetch_request(&owner.create("t", 1), &[(0, 0)]);
+    let first: FetchResponse =
+        owner.call(&fetch::API, 12, &FetchRequest { session_epoch: 0, ..full });
+    let session_id = first.session_id;
+    let next = |session_epoch| with!(FetchRequest { session_id, session_epoch });
+    let stolen: FetchResponse = thief.call(&fetch::API, 12, &next(1));
+    assert_eq!(stolen.errors(), [ErrorCode::FetchSessionIdNotFound]);
+    thief.call::<_, FetchResponse>(&fetch::API, 12, &next(-1));
+    assert_eq!(owner.call::<_, FetchResponse>(&fetch::API, 12, &next(1)).errors(), []);
+}
+
+#[test]
+fn a_waiting_fetch_ends_when_its_right_is_revoked() {
+    let broker = start();
+    let topic = broker.client().create("t", 2);
+    grant(&broker, &[(Read, Resource::topic("t"))]);
+    let mut client = guest(&broker);
+    let request = FetchRequest { max_wait_ms: LONG_MS, ..fetch_request(&topic, &[(0, 0), (1, 0)]) };
+    let id = client.send(&fetch::API, 12, &request);
+    eventually("the fetch has arrived", || {
+        let name = "kafka_network_requestmetrics_requests_total";
+        (scrape_fresh(&broker).sum(name, &[("request", "Fetch")]) > 0.0).then_some(())
+    });
+    revoke(&broker);
+    let response: FetchResponse = client.receive(&fetch::API, 12, id);
+    assert_eq!(response.errors(), [TopicAuthorizationFailed; 2]);
+}
+
+#[test]
+fn only_cluster_action_lets_a_client_fetch_as_a_follower_or_for_a_repair() {
+    let broker = start();
+    let topic = broker.client().create("t", 1);
+    let errors = |client_id, replica_id| {
+        let request = FetchRequest { replica_id, ..fetch_request(&topic, &[(0, 0)]) };
+        let mut client = guest(&broker);
+        let id = client.send_as(client_id, &fetch::API, 13, &request);
+        client.receive::<FetchResponse>(&fetch::API, 13, id).errors()
+    };
+    assert_eq!(errors("ringlog-2-repair", -1), [TopicAuthorizationFailed]);
+    grant(&broker, &[(Read, Resource::topic("t"))]);
+    assert_eq!(errors("test", 2), [TopicAuthorizationFailed]);
+    revoke(&broker);
+    grant(&broker, &[(ClusterAction, Resource::CLUSTER)]);
+    assert_eq!(errors("ringlog-2-repair", -1), []);
+    assert_eq!(errors("test", -1), [TopicAuthorizationFailed]);
+}
+
+#[test]
+fn a_peer_link_needs_cluster_action_for_as_long_as_it_is_open() {
+    // Without this setting, the broker would also close a link for its silence.
+    let set = vec![AUTHORIZER, super::OPEN_AT_FIRST, "replica.socket.timeout.ms=600000"];
+    let broker = Broker::start_with(Options { set, ..Options::two_shards() });
+    super::close_to_others(&mut broker.client());
+    let open = || {
+        let (mut client, report) = (guest(&broker), with!(Report { is_keepalive: true }));
+        let frame = encode_request(&link::API, 0, 1, None, |out| report.encode(out));
+        client.stream.write_all(&frame).unwrap();
+        client
+    };
+    let is_open = |client: &mut Client| {
+        std::io::Read::read(&mut client.stream, &mut [0; 1024]).map_or_else(
+            |error| {
+                assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+                false
+            },
+            |bytes| bytes > 0,
+        )
+    };
+    assert!(!is_open(&mut open()));
+    grant(&broker, &[(ClusterAction, Resource::CLUSTER)]);
+    let mut streaming = open();
+    assert!(is_open(&mut streaming), "the leader answers the keepalive");
+    revoke(&broker);
+    assert!(!is_open(&mut streaming));
+}
+
+#[test]
+fn a_setting_is_not_looked_at_before_the_rights() {
+    use api::incremental_alter_configs::*;
+    let broker = start();
+    let setting = with!(AlterableConfig {
+        name: "log.retention.ms".into(),
+        value: Some("${file:/etc/passwd:root}".into())
+    });
+    let resource = |name: &str| AlterConfigsResource {
+        resource_type: 4,
+        resource_name: name.into(),
+        configs: vec![setting.clone()],
+    };
+    let request =
+        with!(IncrementalAlterConfigsRequest { resources: vec![resource("1"), resource("x")] });
+    let errors = |mut client: Client| {
+        client.call::<_, IncrementalAlterConfigsResponse>(&API, 1, &request).errors()
+    };
+    assert_eq!(errors(guest(&broker)), [ClusterAuthorizationFailed; 2]);
+    assert_eq!(errors(broker.client()), [ErrorCode::InvalidRequest; 2]);
+}
+
+#[test]
+fn the_coordinators_topic_is_created_only_for_a_client_with_a_right_on_its_group() {
+    use api::find_coordinator::*;
+    use api::metadata::{self, MetadataRequest, MetadataResponse};
+    let broker = start();
+    let request = with!(FindCoordinatorRequest { key: "g".into() });
+    let find = || guest(&broker).call::<_, FindCoordinatorResponse>(&API, 3, &request).error_code;
+    assert_eq!(find(), ErrorCode::GroupAuthorizationFailed);
+    // The controller takes a broker's requests in order, so this one comes after any creation.
+    grant(&broker, &[(Describe, Resource::group("g"))]);
+    let all: MetadataResponse =
+        broker.client().call(&metadata::API, 9, &with!(MetadataRequest { topics: None }));
+    assert_eq!(all.topics, []);
+    eventually("a coordinator, without the right to create topics", || {
+        find().is_none().then_some(())
+    });
+}
+
+#[test]
+fn a_regular_expression_matches_only_the_topics_that_the_member_may_describe() {
+    use api::consumer_group_heartbeat::*;
+    use api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
+    let broker = start();
+    let mut admin = broker.client();
+    let (own, _) = (admin.create("t-own", 1), admin.create("t-other", 1));
+    grant(&broker, &[(Read, Resource::group("g")), (Read, Resource::topic("t-own"))]);
+    let find = with!(FindCoordinatorRequest { key: "g".into() });
+    admin.call::<_, FindCoordinatorResponse>(&find_coordinator::API, 3, &find);
+    let request = with!(ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_regex: Some("t-.*".into()),
+        topic_partitions: Some(Vec::new()),
+    });
+    let mut client = guest(&broker);
+    let assigned = eventually("an assignment", || {
+        let response: ConsumerGroupHeartbeatResponse = client.call(&API, 1, &request);
+        response.assignment.map(|it| it.topic_partitions).filter(|it| !it.is_empty())
+    });
+    assert_eq!(assigned.iter().map(|it| it.topic_id).collect::<Vec<_>>(), [own.id]);
+}
+
+#[test]
+fn a_controller_judges_the_sender_of_an_envelope_and_then_the_client_in_it() {
+    use api::envelope::*;
+    use api::list_partition_reassignments::{self as inner, ListPartitionReassignmentsResponse};
+    let broker = start();
+    let controller = broker.options.controller.unwrap();
+    let mut for_alice = acl(GUEST, ALLOW, (Describe, Resource::CLUSTER));
+    for_alice.principal = "User:alice".into();
+    create(&mut broker.client(), vec![for_alice]);
+    let errors = |mut sender: Client, request: &EnvelopeRequest| {
+        let response: EnvelopeResponse = sender.call(&API, 0, request);
+        let Some(data) = response.response_data else { return Err(response.error_code) };
+        let (_, body) = header::parse_response(&inner::API, 0, &data).unwrap();
+        Ok(ListPartitionReassignmentsResponse::read(0, body).unwrap().errors())
+    };
+    let node = || Client::connect(controller);
+    let alice = Principal { is_token: true, ..Principal::user("alice") };
+    let allowed = envelope_of(&alice, GUEST.octets());
+    assert_eq!(errors(node(), &allowed), Ok(vec![]));
+    assert_eq!(errors(connect(GUEST, controller), &allowed), Err(ClusterAuthorizationFailed));
+    for other in
+        [envelope_of(&alice, [127, 0, 0, 1]), envelope_of(&Principal::ANONYMOUS, GUEST.octets())]
+    {
+        assert_eq!(errors(node(), &other), Ok(vec![ClusterAuthorizationFailed]));
+    }
+    let nameless = EnvelopeRequest { request_principal: None, ..allowed.clone() };
+    assert_eq!(errors(node(), &nameless), Err(ErrorCode::PrincipalDeserializationFailure));
+    let mut admin = broker.client();
+    admin.send(&API, 0, &allowed);
+    assert!(admin.is_closed(), "a broker's listener takes no envelopes");
+}
+
+#[test]
+fn the_first_request_after_a_start_meets_the_acls() {
+    let dir = Dir::fresh();
+    let launch = Launch { flags: OPEN, data: Some(dir.path().into()), ..Launch::default() };
+    let process = launch.clone().start();
+    let topic = process.client().create("t", 1);
+    super::close_to_others(&mut process.client());
+    drop(process);
+    let process = launch.start_unready();
+    eventually("the port", || std::net::TcpStream::connect(process.address).ok());
+    let first = connect(GUEST, process.address).fetch(&topic, 0, 0);
+    assert_eq!(first.error_code, TopicAuthorizationFailed);
+}
+
+/// The flags of a process with [`AUTHORIZER`] and [`super::OPEN_AT_FIRST`].
+pub const OPEN: &str = "--shards 1 --memory 64M --set allow.everyone.if.no.acl.found=true \
+    --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+#[test]
+fn only_a_super_user_can_take_part_in_founding_a_cluster() {
+    use api::found_quorum::*;
+    for (super_user, is_answered) in [("User:node", false), ("User:ANONYMOUS", true)] {
+        let own = free_ports(2);
+        let other = own.port() + 1;
+        let flags = format!(
+            "{OPEN} --node-id 1 --voters 1@{own},2@127.0.0.1:{other} --set super.users={super_user}"
+        );
+        let _process = Launch { flags: flags.leak(), ..Launch::default() }.start_unready();
+        eventually("the controller's port", || std::net::TcpStream::connect(own).ok());
+        let mut client = Client::connect(own);
+        client.send(&API, 0, &FoundQuorumRequest { node_id: 2 });
+        assert_eq!(client.frame().is_some(), is_answered, "{super_user}");
+    }
+}
+
+#[test]
+fn a_controller_without_a_leader_serves_only_super_users() {
+    use api::describe_quorum::*;
+    let own = free_ports(2);
+    let voters = format!("1@{own},2@127.0.0.1:{}", own.port() + 1);
+    let dirs = [Dir::fresh(), Dir::fresh()];
+    let launch = |id: usize, super_user: &str| {
+        let flags =
+            format!("{OPEN} --node-id {id} --voters {voters} --set super.users={super_user}");
+        let data = Some(dirs[id - 1].path().into());
+        Launch { flags: flags.leak(), data, ..Launch::default() }.start_unready()
+    };
+    let is_answered = || {
+        eventually("the controller's port", || std::net::TcpStream::connect(own).ok());
+        let mut client = Client::connect(own);
+        client.send(&API, 0, &DescribeQuorumRequest::default());
+        client.frame().is_some()
+    };
+    let both = [1, 2].map(|id| launch(id, "User:ANONYMOUS"));
+    eventually("a cluster", || both.iter().all(|it| it.get("/ready").0 == 200).then_some(()));
+    drop(both);
+    let alone = launch(1, "User:node");
+    assert!(!is_answered(), "allow.everyone.if.no.acl.found must not apply yet");
+    drop(alone);
+    let _alone = launch(1, "User:ANONYMOUS");
+    assert!(is_answered());
+}
+
+#[test]
+fn asking_for_all_users_without_the_right_gets_an_answer() {
+    use api::describe_user_scram_credentials::*;
+    let broker = start();
+    let request = DescribeUserScramCredentialsRequest { users: None };
+    let response: DescribeUserScramCredentialsResponse = guest(&broker).call(&API, 0, &request);
+    assert_eq!(response.errors(), [ClusterAuthorizationFailed]);
+}
