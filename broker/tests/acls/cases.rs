@@ -595,10 +595,14 @@ fn controllers() -> Vec<Case> {
     vec![
         case!(fetch FetchResponse "of the metadata" [NODE]
             |_| with!(FetchRequest { cluster_id: Some("other".into()) })).only_on(Controller),
-        case!(fetch_snapshot FetchSnapshotResponse "" [NODE] |_| FetchSnapshotRequest::default()),
-        case!(vote VoteResponse "" [NODE] |_| VoteRequest::default()),
-        case!(begin_quorum_epoch EpochResponse "" [NODE] |_| BeginQuorumEpochRequest::default()),
-        case!(end_quorum_epoch EpochResponse "" [NODE] |_| EndQuorumEpochRequest::default()),
+        case!(fetch_snapshot FetchSnapshotResponse "" [NODE]
+            |_| with!(FetchSnapshotRequest { cluster_id: Some("other".into()) })),
+        case!(vote VoteResponse "" [NODE]
+            |_| with!(VoteRequest { cluster_id: Some("other".into()) })),
+        case!(begin_quorum_epoch EpochResponse "" [NODE]
+            |_| with!(BeginQuorumEpochRequest { cluster_id: Some("other".into()) })),
+        case!(end_quorum_epoch EpochResponse "" [NODE]
+            |_| with!(EndQuorumEpochRequest { cluster_id: Some("other".into()) })),
         case!(update_raft_voter UpdateRaftVoterResponse "" [NODE]
             |_| with!(UpdateRaftVoterRequest { cluster_id: Some("other".into()) })),
         case!(envelope EnvelopeResponse "" [NODE]
