@@ -24,6 +24,7 @@ mod kafka_configuration;
 mod landing;
 mod leadership;
 mod log_tool;
+mod logins;
 mod metadata_changes;
 mod metadata_snapshots;
 mod offsets;

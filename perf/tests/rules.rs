@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 /// Rules that no test can meet yet, and why.
 const NOT_YET: &[(std::ops::RangeInclusive<u32>, &str)] = &[
-    (13..=13, "SASL is not served"),
     (50..=50, "quotas are not served, so no fetch is throttled"),
     (53..=54, "`cargo perf cluster clients` reads from a follower; no log has an old format"),
     (72..=72, "cooperative rebalancing is the clients' own: their matrix has it"),
