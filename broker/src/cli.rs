@@ -12,6 +12,7 @@ use crate::tool::cluster::ClusterArgs;
 use crate::tool::local::LocalArgs;
 use crate::tool::log::LogArgs;
 use crate::tool::topic::TopicArgs;
+use crate::tool::user::UserArgs;
 
 /// What `--version` prints after the program's name.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("RINGLOG_COMMIT"), ")");
@@ -55,6 +56,8 @@ pub enum Command {
     Check(Box<BrokerArgs>),
     /// Create, list, describe, alter and delete topics on Ringlog or any other Kafka broker
     Topic(TopicArgs),
+    /// Add, list and delete the users who log in with SCRAM, and change their passwords
+    User(UserArgs),
     /// Add, list and delete the ACLs that say who may do what
     Acl(Box<AclArgs>),
     /// Show the health of a cluster, balance it, or take a broker out of it

@@ -134,6 +134,12 @@ fn default_cell(default: Option<&str>) -> String {
     }
 }
 
+/// Whether the page on logins describes a setting.
+fn is_read_for_logins(name: &str) -> bool {
+    let is_of_name = |text: &str| text.contains(&code(name)) || text.contains(&format!("{name}="));
+    is_of_name(include_str!("../docs/logins.md")) || name.starts_with("sasl.mechanism.")
+}
+
 fn broker_settings() -> String {
     let rows = broker_config::SETTINGS.iter().map(|setting| {
         [
@@ -145,8 +151,9 @@ fn broker_settings() -> String {
         ]
     });
     let others = unused_config::DYNAMIC.iter().map(|(name, _)| name).chain(unused_config::STATIC);
-    let (obeyed, unused): (BTreeSet<&str>, BTreeSet<&str>) =
-        others.copied().partition(|name| no_effect::of_broker(name).is_none());
+    let (obeyed, unused): (BTreeSet<&str>, BTreeSet<&str>) = others
+        .copied()
+        .partition(|name| no_effect::of_broker(name).is_none() || is_read_for_logins(name));
     format!(
         "\n## Broker settings\n\nYou can change a dynamic setting while the broker runs, for \
          example with `kafka-configs`. The broker reads the others only when it starts.\n{}\n\

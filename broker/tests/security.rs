@@ -3,7 +3,7 @@
 
 use ringlog_wire::ErrorCode::{
     self, DelegationTokenRequestNotAllowed, DuplicateResource, IllegalSaslState, InvalidRequest,
-    ResourceNotFound, SecurityDisabled, UnsupportedSaslMechanism, UnsupportedVersion,
+    ResourceNotFound, SecurityDisabled, UnsupportedVersion,
 };
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::message::Message;
@@ -165,21 +165,4 @@ fn no_user_has_a_scram_credential() {
     let users = ["a", "b", "b"].map(|name| UserName { name: name.into() });
     let named = DescribeUserScramCredentialsRequest { users: Some(users.into()) };
     check(&mut target.client(), &API, &named, &[ResourceNotFound, DuplicateResource]);
-}
-
-#[test]
-fn a_scram_credential_can_be_neither_deleted_nor_stored() {
-    use api::alter_user_scram_credentials::*;
-    let request = AlterUserScramCredentialsRequest {
-        deletions: vec![ScramCredentialDeletion { name: "a".into(), mechanism: 1 }],
-        upsertions: vec![ScramCredentialUpsertion {
-            name: "b".into(),
-            mechanism: 1,
-            iterations: 4096,
-            ..Default::default()
-        }],
-    };
-    // This test always runs against Ringlog, because Kafka would store the new credential.
-    let (broker, errors) = (Broker::start(), [ResourceNotFound, UnsupportedSaslMechanism]);
-    check::<AlterUserScramCredentialsResponse>(&mut broker.client(), &API, &request, &errors);
 }

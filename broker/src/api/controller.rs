@@ -47,6 +47,8 @@ pub struct Call<'a> {
     /// What clients may do, according to the committed ACLs.
     pub policy: Policy<'a>,
     now_ms: i64,
+    /// The wall clock, in milliseconds since 1970.
+    pub(super) wall_ms: i64,
     pub(super) new_uuid: fn() -> Uuid,
     /// A broker that has sent a valid heartbeat.
     pub alive: Option<i32>,
@@ -70,14 +72,14 @@ pub enum Answer {
 pub type Handled = Result<Answer, DecodeError>;
 
 impl<'a> Call<'a> {
-    /// A call at `now_ms` on the steady clock.
+    /// A call at `now_ms` on the steady clock, which is `wall_ms` on the wall clock.
     pub fn new(
         node: &'a mut ControllerNode,
         policy: Policy<'a>,
-        now_ms: i64,
+        (now_ms, wall_ms): (i64, i64),
         new_uuid: fn() -> Uuid,
     ) -> Call<'a> {
-        Call { node, policy, now_ms, new_uuid, alive: None, suspect: None }
+        Call { node, policy, now_ms, wall_ms, new_uuid, alive: None, suspect: None }
     }
 
     /// Runs a decision of the active controller that can fail.

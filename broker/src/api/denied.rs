@@ -6,10 +6,6 @@ use ringlog_wire::api::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryResult,
 };
 use ringlog_wire::api::alter_partition::AlterPartitionResponse;
-use ringlog_wire::api::alter_user_scram_credentials::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    AlterUserScramCredentialsResult,
-};
 use ringlog_wire::api::assign_replicas_to_dirs::AssignReplicasToDirsResponse;
 use ringlog_wire::api::broker_heartbeat::BrokerHeartbeatResponse;
 use ringlog_wire::api::broker_registration::BrokerRegistrationResponse;
@@ -112,23 +108,5 @@ pub fn describe_users(request: &Request<'_>) -> Outcome {
             error_message: message(),
             results: results.collect(),
         }
-    })
-}
-
-/// For AlterUserScramCredentials.
-pub fn alter_users(request: &Request<'_>) -> Outcome {
-    let count =
-        |body: &AlterUserScramCredentialsRequest| body.deletions.len() + body.upsertions.len();
-    request.answer_bounded(count, |body| {
-        let deleted = body.deletions.into_iter().map(|it| it.name);
-        let users: std::collections::BTreeSet<_> =
-            deleted.chain(body.upsertions.into_iter().map(|it| it.name)).collect();
-        let result = |user| AlterUserScramCredentialsResult {
-            user,
-            error_code: CODE,
-            error_message: message(),
-        };
-        let results = users.into_iter().map(result).collect();
-        AlterUserScramCredentialsResponse { throttle_time_ms: 0, results }
     })
 }

@@ -38,6 +38,8 @@ pub enum Right {
     Screened(&'static str, Screen),
     /// A right on each resource of the request. The handler gets a [`View`](super::View).
     Viewed(&'static str),
+    /// A right on a controller that depends on the request's body. The handler checks it.
+    Checked(&'static str),
 }
 
 impl Right {
@@ -55,7 +57,7 @@ impl Right {
     ) -> Result<Option<Screened>, Outcome> {
         match *self {
             _ if !guard.is_on() => Ok(None),
-            Right::Nothing | Right::Viewed(_) => Ok(None),
+            Right::Nothing | Right::Viewed(_) | Right::Checked(_) => Ok(None),
             Right::Cluster(operations, refuse) => {
                 let is_allowed =
                     operations[1..].iter().any(|it| guard.allows(*it, Resource::CLUSTER))
@@ -79,7 +81,9 @@ impl fmt::Display for Right {
                 let names: Vec<_> = operations.iter().map(|it| format!("{it:?}")).collect();
                 write!(out, "{} on the cluster", names.join(" or "))
             }
-            Right::Screened(text, _) | Right::Viewed(text) => out.write_str(text),
+            Right::Screened(text, _) | Right::Viewed(text) | Right::Checked(text) => {
+                out.write_str(text)
+            }
         }
     }
 }

@@ -1,73 +1,52 @@
 //! DescribeUserScramCredentials · key 50, AlterUserScramCredentials · key 51 · v0 (KIP-554)
 //!
-//! SASL is not served, so storing a credential is refused and no user ever has one. Listing and
-//! deleting are answered as Kafka answers them while it has no credentials: one result per user.
+//! A broker describes credentials itself, without their salts and keys, and forwards changes.
 
 use std::collections::BTreeMap;
 
+use ringlog_machines::controller::Controller;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::alter_user_scram_credentials::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-    AlterUserScramCredentialsResult,
-};
 use ringlog_wire::api::describe_user_scram_credentials::{
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
 };
 
-use super::{Outcome, Request};
+use super::controller::{Call, Handled};
+use super::{Outcome, Request, World};
 
-type ScramError = (ErrorCode, &'static str);
-
-const NOT_FOUND: ScramError = (ErrorCode::ResourceNotFound, "The user has no SCRAM credential.");
-const DUPLICATE: ScramError = (ErrorCode::DuplicateResource, "The request names the user twice.");
-const UNSUPPORTED: ScramError =
-    (ErrorCode::UnsupportedSaslMechanism, "This broker has no SASL, so it stores no credentials.");
-
-/// Answers a DescribeUserScramCredentials request.
-pub fn describe(request: &Request<'_>) -> Outcome {
+/// Answers a DescribeUserScramCredentials request, with one result for each user.
+pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
     let count =
         |body: &DescribeUserScramCredentialsRequest| body.users.as_ref().map_or(0, Vec::len);
-    request.answer_bounded(count, |body| {
-        let users = body.users.into_iter().flatten().map(|user| (user.name, NOT_FOUND));
-        let results = once_per_user(users).map(|(user, (error_code, text))| {
-            DescribeUserScramCredentialsResult {
-                user,
-                error_code,
-                error_message: Some(text.into()),
-                credential_infos: Vec::new(),
+    let security = &world.image.security;
+    let result = |(user, is_repeated): (String, bool)| {
+        let credentials = security.scram_credentials(&user).take_while(|it| it.name == user);
+        let credential_infos: Vec<_> = (credentials.filter(|_| !is_repeated))
+            .map(|it| CredentialInfo { mechanism: it.mechanism, iterations: it.iterations })
+            .collect();
+        let (error_code, text) = match credential_infos[..] {
+            [] if is_repeated => {
+                (ErrorCode::DuplicateResource, "The request names the user twice.")
             }
-        });
-        DescribeUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
-    })
-}
-
-/// Answers an AlterUserScramCredentials request.
-pub fn alter(request: &Request<'_>) -> Outcome {
-    let count =
-        |body: &AlterUserScramCredentialsRequest| body.deletions.len() + body.upsertions.len();
+            [] => (ErrorCode::ResourceNotFound, "The user has no SCRAM credential."),
+            _ => (ErrorCode::None, ""),
+        };
+        let error_message = Some(text.into());
+        DescribeUserScramCredentialsResult { user, error_code, error_message, credential_infos }
+    };
     request.answer_bounded(count, |body| {
-        let deletions = body.deletions.into_iter().map(|user| (user.name, NOT_FOUND));
-        let upsertions = body.upsertions.into_iter().map(|user| (user.name, UNSUPPORTED));
-        let results =
-            once_per_user(deletions.chain(upsertions)).map(|(user, (error_code, text))| {
-                AlterUserScramCredentialsResult {
-                    user,
-                    error_code,
-                    error_message: Some(text.into()),
-                }
-            });
-        AlterUserScramCredentialsResponse { throttle_time_ms: 0, results: results.collect() }
+        let mut users = BTreeMap::new();
+        for user in body.users.into_iter().flatten() {
+            users.entry(user.name).and_modify(|is_repeated| *is_repeated = true).or_insert(false);
+        }
+        if users.is_empty() {
+            users.extend(security.scram_credentials("").map(|it| (it.name.clone(), false)));
+        }
+        let results = users.into_iter().map(result).collect();
+        DescribeUserScramCredentialsResponse { results, ..Default::default() }
     })
 }
 
-/// Replaces the refusals of a user who is named more than once by one [`DUPLICATE`].
-fn once_per_user(
-    refusals: impl Iterator<Item = (String, ScramError)>,
-) -> impl Iterator<Item = (String, ScramError)> {
-    let mut users = BTreeMap::new();
-    for (user, refusal) in refusals {
-        users.entry(user).and_modify(|known| *known = DUPLICATE).or_insert(refusal);
-    }
-    users.into_iter()
+pub(super) fn alter(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+    call.administer(request, Controller::alter_users)
 }

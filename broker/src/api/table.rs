@@ -117,6 +117,7 @@ const fn cluster(operations: &'static [Operation], refuse: Refuse) -> Right {
 const fn row(api: &'static Api, right: Right, handler: Handler) -> Row {
     let checks_itself = matches!(handler, Viewing(_) | Produce | Fetch);
     assert!(checks_itself == matches!(right, Viewed(_)), "the handler must fit the right");
+    assert!(!matches!(right, Right::Checked(_)), "on a broker, the handler takes a view");
     Row { handler: Some(handler), ..unserved(api, right) }
 }
 
@@ -292,10 +293,18 @@ pub static TABLE: &[Row] = &[
         .and_controllers(sasl::authenticate_on_controller),
     forwarded(&wire::create_partitions::API, Screened("Alter on the topic",
         screens::create_partitions), controller::create_partitions),
-    row(&wire::create_delegation_token::API, Nothing, Stateless(delegation_tokens::create)),
-    row(&wire::renew_delegation_token::API, Nothing, Stateless(delegation_tokens::renew)),
-    row(&wire::expire_delegation_token::API, Nothing, Stateless(delegation_tokens::expire)),
-    row(&wire::describe_delegation_token::API, Nothing, Stateless(delegation_tokens::describe)),
+    row(&wire::create_delegation_token::API, Viewed(delegation_tokens::CREATION_RIGHT),
+        Viewing(delegation_tokens::create))
+        .and_controllers_with(Right::Checked(delegation_tokens::CREATION_RIGHT),
+            delegation_tokens::create_on_controller)
+        .forwarded_after_checks(),
+    row(&wire::renew_delegation_token::API, Nothing, Stateless(delegation_tokens::renew))
+        .and_controllers(delegation_tokens::renew_on_controller).forwarded_after_checks(),
+    row(&wire::expire_delegation_token::API, Nothing, Stateless(delegation_tokens::expire))
+        .and_controllers(delegation_tokens::expire_on_controller).forwarded_after_checks(),
+    row(&wire::describe_delegation_token::API,
+        Viewed("for tokens of others, Describe on the token or DescribeTokens on its owner"),
+        Viewing(delegation_tokens::describe)).large_reply(),
     row(&wire::delete_groups::API, Viewed("Delete on the group"), Viewing(delete_groups::handle)),
     forwarded(&wire::elect_leaders::API, cluster(&[Alter], denied::forwarded),
         controller::elect_leaders),
@@ -314,9 +323,9 @@ pub static TABLE: &[Row] = &[
     row(&wire::alter_client_quotas::API, cluster(&[AlterConfigs], denied::alter_quotas),
         Plain(client_quotas::alter)),
     row(&wire::describe_user_scram_credentials::API, cluster(&[Describe], denied::describe_users),
-        Stateless(scram_credentials::describe)),
-    row(&wire::alter_user_scram_credentials::API, cluster(&[Alter], denied::alter_users),
-        Stateless(scram_credentials::alter)),
+        Plain(scram_credentials::describe)).large_reply(),
+    forwarded(&wire::alter_user_scram_credentials::API, cluster(&[Alter], denied::forwarded),
+        scram_credentials::alter),
     only_controllers(&wire::vote::API, cluster(&[ClusterAction], denied::vote), controller::vote),
     only_controllers(&wire::begin_quorum_epoch::API, cluster(&[ClusterAction], denied::epoch),
         controller::begin_epoch),

@@ -7,11 +7,12 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use ringlog_machines::access::{Operation, Resource, Subject};
+use ringlog_machines::access::{Operation, Principal, Resource, ResourceKind, Subject, tokens};
 use ringlog_machines::coordinator::Kind;
 use ringlog_machines::metadata::TopicImage;
 use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_wire::api::leader::NodeEndpoint;
+use ringlog_wire::records::DelegationTokenRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::guard::Guard;
@@ -72,6 +73,18 @@ impl<'a> View<'a> {
     /// As [`Guard::check`].
     pub fn open(&self, operation: Operation, of: Resource<'_>) -> Result<&'a World, ErrorCode> {
         self.guard.check(operation, of).map(|()| self.world)
+    }
+
+    /// The delegation tokens that the client, whose principal is `who`, may see with their secrets.
+    pub fn tokens(&self, who: &Principal) -> impl Iterator<Item = &'a DelegationTokenRecord> {
+        let (guard, who) = (self.guard, who.to_string());
+        self.world.image.security.tokens().filter(move |token| {
+            let id = Resource { kind: ResourceKind::DelegationToken, name: &token.token_id };
+            let owner = Resource { kind: ResourceKind::User, name: &token.owner };
+            tokens::holders(token).any(|holder| *holder == who)
+                || guard.allows(Operation::Describe, id)
+                || guard.allows(Operation::DescribeTokens, owner)
+        })
     }
 
     /// The view without limits, if the client has this right on the cluster.

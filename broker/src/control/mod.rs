@@ -453,6 +453,8 @@ impl Service for ControllerThread {
             self.write(core, is_tick);
         }
         if is_working && is_tick && self.stop.is_none() {
+            let wall_ms = core.wall_ms();
+            self.node.decide(now_ms, |it, out| it.remove_expired_tokens(now_ms, wall_ms, out));
             self.consider_snapshot(core);
         }
         if self.node.quorum.has_live_leader() {

@@ -300,6 +300,7 @@ pub(super) fn run(
         replication_factor: config.defaults.default_replication_factor,
         delete_topic_enable: config.defaults.delete_topic_enable,
         statics: config.statics.clone(),
+        tokens: config.logins.tokens.clone(),
     };
     let (node, joins_voters) =
         (node(config, controller, root.directory, incarnation), controller.joins_voters);

@@ -14,6 +14,7 @@ pub mod log;
 pub mod settings;
 pub mod table;
 pub mod topic;
+pub mod user;
 
 #[allow(clippy::disallowed_methods, reason = "the commands run no shard and are not simulated")]
 fn now() -> std::time::Instant {

@@ -4,6 +4,7 @@
 mod machine;
 mod settings;
 mod sockets;
+mod users;
 
 use std::net::SocketAddr;
 use std::time::Instant;

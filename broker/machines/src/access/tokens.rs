@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringlog_wire::api::create_delegation_token::CreateDelegationTokenRequest;
 use ringlog_wire::records::DelegationTokenRecord;
 use ringlog_wire::sasl::Secret;
 use ringlog_wire::sasl::scram::{self, Hash, Keys};
@@ -45,9 +46,18 @@ pub fn has_expired(token: &DelegationTokenRecord, wall_ms: i64) -> bool {
     token.expiration_timestamp.min(token.max_timestamp) < wall_ms
 }
 
-/// Whether `who` is the token's owner, its requester or one of its renewers.
-pub fn belongs_to(token: &DelegationTokenRecord, who: &str) -> bool {
-    token.owner == who || token.requester == who || token.renewers.iter().any(|it| it == who)
+/// The principals that may see a token without any ACL: its owner, requester and renewers.
+pub fn holders(token: &DelegationTokenRecord) -> impl Iterator<Item = &String> {
+    [&token.owner, &token.requester].into_iter().chain(&token.renewers)
+}
+
+/// The owner of the token that `requester` asks for.
+pub fn owner(request: &CreateDelegationTokenRequest, requester: &Principal) -> Principal {
+    let Some(name) = request.owner_principal_name.as_ref().filter(|name| !name.is_empty()) else {
+        return requester.clone();
+    };
+    let kind = request.owner_principal_type.clone().unwrap_or_default().into();
+    Principal { kind, ..Principal::user(name) }
 }
 
 /// Caches the SCRAM keys of tokens. Deriving them takes 1 to 3 ms, and a stranger who has seen a

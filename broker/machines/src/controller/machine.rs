@@ -14,6 +14,7 @@ use ringlog_wire::records::{
 };
 
 use super::sessions::Sessions;
+use crate::access::tokens::TokenSettings;
 use crate::metadata::batches::{self, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Stamp};
 use crate::metadata::bootstrap::{self, Node};
 use crate::metadata::fold::Fold;
@@ -27,7 +28,7 @@ pub const PRODUCER_IDS_BLOCK: i64 = 1000;
 /// The encoded batches that a decision appends to the metadata log.
 pub type Batches = Vec<Vec<u8>>;
 
-/// What the node's configuration says about topics.
+/// What the node's configuration says about topics and tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// `num.partitions`.
@@ -38,6 +39,8 @@ pub struct Settings {
     pub delete_topic_enable: bool,
     /// The static broker configuration, which gives topics their defaults.
     pub statics: BTreeMap<String, String>,
+    /// Present if delegation tokens are enabled.
+    pub tokens: Option<TokenSettings>,
 }
 
 /// The active controller, which validates metadata changes and writes the metadata log.
@@ -48,6 +51,8 @@ pub struct Controller {
     pub(super) sessions: Sessions,
     /// All records below this offset are committed.
     pub(super) committed_end: i64,
+    /// When expired delegation tokens are next removed, on the steady clock.
+    pub(super) next_token_check_ms: i64,
     epoch: i32,
 }
 
@@ -58,7 +63,15 @@ impl Controller {
     /// A controller that continues the log after the records in `fold`, which are all committed.
     pub(crate) fn new(node: Node, settings: Settings, fold: Fold, epoch: i32) -> Controller {
         let (sessions, committed_end) = (Sessions::default(), fold.staged().applied.offset + 1);
-        Controller { node, settings, sessions, staged: fold, committed_end, epoch }
+        Controller {
+            next_token_check_ms: 0,
+            node,
+            settings,
+            sessions,
+            staged: fold,
+            committed_end,
+            epoch,
+        }
     }
 
     /// The metadata on which the controller decides. It includes uncommitted records.

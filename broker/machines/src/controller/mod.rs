@@ -9,6 +9,7 @@
 //! | partitions: leaders, in-sync replicas, moves | `elections`, `leaders`, `reassign` |
 //! | topics | `create`, `grow`, `delete`, `placement` |
 //! | settings and features | `alter`, `upgrade` |
+//! | SCRAM users and delegation tokens | `users`, `tokens` |
 //! | ACLs | `acls` |
 //!
 //! [`ControllerNode`] is one member of the quorum. It runs a [`Controller`] while its
@@ -34,6 +35,7 @@ mod reassign;
 mod sessions;
 #[cfg(test)]
 mod tests;
+pub mod tokens;
 mod upgrade;
 pub mod users;
 

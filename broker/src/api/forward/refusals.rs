@@ -1,6 +1,8 @@
 //! What a broker has to know about each API that it forwards: the request's size and timeout, and
 //! the error response for when no controller answers.
 
+use std::collections::BTreeSet;
+
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::add_raft_voter::{self, AddRaftVoterRequest};
@@ -8,8 +10,15 @@ use ringlog_wire::api::alter_configs::{self, AlterConfigsRequest};
 use ringlog_wire::api::alter_partition_reassignments::{
     self, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
 };
+use ringlog_wire::api::alter_user_scram_credentials::{
+    self, AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    AlterUserScramCredentialsResult,
+};
 use ringlog_wire::api::create_acls::{
     self, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
+};
+use ringlog_wire::api::create_delegation_token::{
+    self, CreateDelegationTokenRequest, CreateDelegationTokenResponse,
 };
 use ringlog_wire::api::create_partitions::{
     self, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
@@ -29,12 +38,16 @@ use ringlog_wire::api::elect_leaders::{
     self, ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
     TopicPartitions,
 };
+use ringlog_wire::api::expire_delegation_token;
 use ringlog_wire::api::incremental_alter_configs::{self, IncrementalAlterConfigsRequest};
 use ringlog_wire::api::list_partition_reassignments::{
     self, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 use ringlog_wire::api::quorum::StatusResponse;
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
+use ringlog_wire::api::renew_delegation_token::{
+    self, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
+};
 use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
 use ringlog_wire::api::update_features::{self, UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ringlog_wire::codec::DecodeError;
@@ -120,6 +133,12 @@ impl Forwardable {
                     DescribeQuorumResponse { error_code, error_message, ..Default::default() }
                 })
             }
+            alter_user_scram_credentials::API => of_users(Message::read(version, body)?),
+            create_delegation_token::API => of_new_token(Message::read(version, body)?),
+            // The requests of these two APIs have the same layout, and so have their responses.
+            renew_delegation_token::API | expire_delegation_token::API => {
+                of_token(Message::read(version, body)?)
+            }
             unregister_broker::API => with_status(UnregisterBrokerRequest::read(version, body)?),
             add_raft_voter::API => with_status(AddRaftVoterRequest::read(version, body)?),
             remove_raft_voter::API => with_status(RemoveRaftVoterRequest::read(version, body)?),
@@ -134,6 +153,36 @@ fn with_status(_: impl Message) -> Forwardable {
         throttle_time_ms: 0,
         error_code,
         error_message,
+    })
+}
+
+fn of_users(request: AlterUserScramCredentialsRequest) -> Forwardable {
+    let elements = request.deletions.len() + request.upsertions.len();
+    Forwardable::new(None, elements, |error_code, message| {
+        let deleted = request.deletions.into_iter().map(|it| it.name);
+        let users: BTreeSet<_> =
+            deleted.chain(request.upsertions.into_iter().map(|it| it.name)).collect();
+        let result = |user| AlterUserScramCredentialsResult {
+            user,
+            error_code,
+            error_message: message.clone(),
+        };
+        let results = users.into_iter().map(result).collect();
+        AlterUserScramCredentialsResponse { throttle_time_ms: 0, results }
+    })
+}
+
+fn of_new_token(request: CreateDelegationTokenRequest) -> Forwardable {
+    Forwardable::new(None, request.renewers.len(), |error_code, _| CreateDelegationTokenResponse {
+        error_code,
+        ..Default::default()
+    })
+}
+
+fn of_token(_: RenewDelegationTokenRequest) -> Forwardable {
+    Forwardable::new(None, 0, |error_code, _| RenewDelegationTokenResponse {
+        error_code,
+        ..Default::default()
     })
 }
 

@@ -40,6 +40,7 @@ impl Cluster {
     fn with(level: i16, racks: &[&str]) -> Cluster {
         let statics = BTreeMap::from([("min.insync.replicas".into(), "2".into())]);
         let settings = Settings {
+            tokens: None,
             num_partitions: 1,
             replication_factor: 3,
             delete_topic_enable: true,

@@ -63,6 +63,7 @@ pub fn node() -> Node {
 
 pub fn settings() -> Settings {
     Settings {
+        tokens: None,
         num_partitions: 3,
         replication_factor: 1,
         delete_topic_enable: true,
