@@ -1,8 +1,8 @@
 //! Runs the [`Login`] of each connection to the controller listener, if that has SASL.
 //!
-//! Controllers must log in to each other before they can know what is committed. So after its start,
-//! a controller checks SCRAM logins against the end of its own log. If that log has no metadata yet,
-//! it uses the users with which a new cluster begins.
+//! Controllers must log in to each other before they can know what is committed. So after its
+//! start, a controller checks SCRAM logins against the end of its own log. If that log has no
+//! metadata yet, it uses the users with which a new cluster begins.
 //!
 //! Invariant: the users of `--add-user` and of `kafka-storage format` never count on a node whose
 //! log has metadata. A restart therefore revives no deleted user and no old password.

@@ -73,7 +73,8 @@ fn plain_users_can_come_from_kafkas_static_jaas_file() {
         Ok::<_, String>(passwords.keys().cloned().collect::<Vec<_>>().join(","))
     };
     let shared = format!(
-        "Client {{ a.B required; }};\n// users\nKafkaServer{{\n{PLAIN}\nuser_a=\"1\" user_b=\"}}\";}};"
+        "Client {{ a.B required; }};\n// users\nKafkaServer{{\n{PLAIN}\n\
+         user_a=\"1\" user_b=\"}}\";}};"
     );
     assert_eq!(users(&shared).as_deref(), Ok("a,b"));
     let own = format!("{shared} in.KafkaServer {{ {PLAIN} user_c=\"3\"; }};");

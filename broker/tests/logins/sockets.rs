@@ -19,6 +19,7 @@ use ringlog_wire::sasl::scram::Hash;
 
 use super::{Node, OAUTH, Provider, authenticate, bearer, can_log_in, plain, shake_hands};
 use crate::common::client::produce_request;
+use crate::common::process::Launch;
 use crate::common::records::batch;
 use crate::common::{Client, Dir, eventually, now_ms};
 
@@ -115,6 +116,23 @@ fn a_connection_that_never_logs_in_is_closed_although_it_sends() {
         client.stream.write_all(&100_000u32.to_be_bytes()).unwrap();
         eventually("the close", || client.stream.write_all(&[0]).err());
     }
+}
+
+#[test]
+fn a_flood_of_failed_logins_leaves_few_log_lines_and_no_connections() {
+    let flags = "--shards 1 --memory 64M --set sasl.enabled.mechanisms=SCRAM-SHA-256 \
+                 --set listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT \
+                 --set connection.failed.authentication.delay.ms=0";
+    let (process, begun) = (Launch { flags, ..Launch::default() }.start(), Instant::now());
+    for _ in 0..1000 {
+        assert!(!can_log_in(process.client(), Hash::Sha256, "mistyped-secret", ""));
+    }
+    let lines = process.lines_with("login failed").len() as u64;
+    assert!((1..=20 * (begun.elapsed().as_secs() + 2)).contains(&lines), "{lines}");
+    assert_eq!(process.lines_with("-secret"), [""; 0]);
+    assert!(process.get("/metrics").1.contains("failed_authentication_total 1000\n"));
+    let none_open = "socketservermetrics_connections{networkprocessor=\"0\"} 0\n";
+    eventually("the closes", || process.get("/metrics").1.contains(none_open).then_some(()));
 }
 
 #[test]
