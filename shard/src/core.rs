@@ -169,6 +169,11 @@ impl<M: Send + 'static> Core<M> {
         self.clock.now
     }
 
+    /// Reads the clock again, to measure work within a turn. [`Core::now`] is cheaper.
+    pub fn read_clock(&self) -> Instant {
+        crate::seam::now()
+    }
+
     /// When this turn began, in milliseconds since 1970.
     pub fn wall_ms(&self) -> i64 {
         self.clock.wall_ms

@@ -7,6 +7,7 @@
 //! * [`batch`]: the record batch (format v2), the same bytes on the wire and on disk.
 //! * [`link`]: Ringlog's own protocol, over which a leader pushes records to a follower.
 //! * [`security`] and [`sasl`]: how a listener is protected, and how a client logs in.
+//! * [`throttle`]: where a response says for how long its client is throttled.
 //! * [`properties`]: the syntax of Kafka's configuration files.
 //! * [`codec`]: the primitives; [`message`]: the macro that declares messages; [`error`]: Kafka's
 //!   error codes; [`value`]: messages as trees, for printing.
@@ -33,6 +34,7 @@ pub mod sasl;
 pub mod security;
 #[cfg(test)]
 mod tests;
+pub mod throttle;
 mod uuid;
 pub mod value;
 

@@ -11,5 +11,6 @@ mod golden;
 mod hostile;
 mod kafka;
 mod oracle;
+mod throttle;
 mod tree;
 mod views;

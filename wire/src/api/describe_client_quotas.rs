@@ -16,6 +16,13 @@ pub const API: Api = Api {
     flexible_from: 1,
 };
 
+/// The match type for the entity with the given name.
+pub const MATCH_EXACT: i8 = 0;
+/// The match type for the default entity.
+pub const MATCH_DEFAULT: i8 = 1;
+/// The match type for every entity of a type.
+pub const MATCH_ANY: i8 = 2;
+
 messages! {
     /// Lists the quotas of the entities that match a filter.
     DescribeClientQuotasRequest, flexible 1 {
