@@ -11,6 +11,7 @@ use crate::tool::acl::AclArgs;
 use crate::tool::cluster::ClusterArgs;
 use crate::tool::local::LocalArgs;
 use crate::tool::log::LogArgs;
+use crate::tool::quota::QuotaArgs;
 use crate::tool::topic::TopicArgs;
 use crate::tool::user::UserArgs;
 
@@ -60,6 +61,8 @@ pub enum Command {
     User(UserArgs),
     /// Add, list and delete the ACLs that say who may do what
     Acl(Box<AclArgs>),
+    /// Set, list and delete the quotas of users, client ids and addresses
+    Quota(QuotaArgs),
     /// Show the health of a cluster, balance it, or take a broker out of it
     Cluster(ClusterArgs),
     /// Run a cluster on this machine until you press Ctrl-C

@@ -17,7 +17,7 @@ use ringlog_broker::cli::{BrokerArgs, Cli, Command};
 use ringlog_broker::config::{
     Config, Flags, LogFormat, Machine, Network, Sources, canonical_host_name, cores_of_quota,
 };
-use ringlog_broker::tool::{acl, cluster, local, log, topic, user};
+use ringlog_broker::tool::{acl, cluster, local, log, quota, topic, user};
 use ringlog_broker::{check, loggers, serve};
 use ringlog_shard::placement::Cpus;
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -50,6 +50,7 @@ fn main() -> ExitCode {
         Some(Command::Topic(args)) => run_tool(|out| topic::run(&args, out)),
         Some(Command::User(args)) => run_tool(|out| user::run(&args, out)),
         Some(Command::Acl(args)) => run_tool(|out| acl::run(&args, out)),
+        Some(Command::Quota(args)) => run_tool(|out| quota::run(&args, out)),
         Some(Command::Cluster(args)) => cluster::run(&args),
         Some(Command::Local(args)) => local::run(&args).map(|()| ExitCode::SUCCESS),
         Some(Command::ForceQuorum { yes, node }) => with_config(*node, matches, |config| {

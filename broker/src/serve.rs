@@ -34,6 +34,7 @@ use ringlog_machines::datadir::{self, PRODUCER_HISTORIES, PartitionEnd, Root, St
 use ringlog_machines::metadata::topic_config::ConfigSources;
 use ringlog_machines::metadata::{Image, placement};
 use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::quota::{Buckets, Window};
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::probe::{self, Level};
 use ringlog_shard::{ShardConfig, ShardId, ZeroCopy};
@@ -169,6 +170,7 @@ impl Starting {
         connections.reconfigure(ConfigSources { image, statics, node_id });
         let shared = Arc::new(Shared {
             answering: AtomicUsize::new(config.shards),
+            quota_buckets: Buckets::new(Window::of_broker(&config.statics)).into(),
             config,
             cluster,
             status: Arc::clone(&status),

@@ -32,6 +32,7 @@ mod operating;
 mod producer_state;
 mod producing;
 mod protocol;
+mod quotas;
 mod records;
 mod reference;
 mod retention;

@@ -1,4 +1,4 @@
-//! Requests about ACLs, SASL, tokens, quotas and credentials, sent to a broker without these
+//! Requests about ACLs, SASL, tokens and credentials, sent to a broker without these
 //! features. The expected codes are those of Apache Kafka 4.3.1 (see `RINGLOG_ORACLE`).
 
 use ringlog_wire::ErrorCode::{
@@ -9,7 +9,7 @@ use ringlog_wire::api::{self, Api};
 use ringlog_wire::message::Message;
 
 use crate::common::oracle::Target;
-use crate::common::{Broker, Client};
+use crate::common::Client;
 
 /// Matches everything, in each field of an ACL filter.
 const ANY: i8 = 1;
@@ -137,23 +137,6 @@ fn a_quota_filter_is_checked_and_matches_nothing() {
         assert_eq!(response.errors(), error.as_slice(), "{case}");
         assert_eq!(response.entries, error.is_none().then(Vec::new), "{case}");
     }
-}
-
-#[test]
-fn a_quota_can_be_removed_but_not_set() {
-    use api::alter_client_quotas::*;
-    let request = |kind: &str, remove| {
-        let entity = vec![EntityData { entity_type: kind.into(), entity_name: None }];
-        let ops = vec![OpData { key: "producer_byte_rate".into(), value: 1e6, remove }];
-        AlterClientQuotasRequest { entries: vec![EntryData { entity, ops }], validate_only: false }
-    };
-    let (target, check) = (Target::start(), check::<AlterClientQuotasResponse>);
-    let removal = request("user", true);
-    let response = check(&mut target.client(), &API, &removal, &[]);
-    assert_eq!(response.entries[0].entity, removal.entries[0].entity);
-    check(&mut target.client(), &API, &request("rack", true), &[InvalidRequest]);
-    // This case always runs against Ringlog, because Kafka would store the quota.
-    check(&mut Broker::start().client(), &API, &request("user", false), &[InvalidRequest]);
 }
 
 #[test]

@@ -6,10 +6,8 @@ use std::path::{Path, PathBuf};
 
 /// Rules that no test can meet yet, and why.
 const NOT_YET: &[(std::ops::RangeInclusive<u32>, &str)] = &[
-    (50..=50, "quotas are not served, so no fetch is throttled"),
     (53..=54, "`cargo perf cluster clients` reads from a follower; no log has an old format"),
     (72..=72, "cooperative rebalancing is the clients' own: their matrix has it"),
-    (77..=78, "quotas are not served"),
 ];
 const LAST: u32 = 78;
 

@@ -8,6 +8,7 @@
 //! - [`quorum`]: the KRaft protocol, which replicates that log among the controllers.
 //! - [`controller`]: the decisions that are written to that log.
 //! - [`access`]: who a client is, and what it may do.
+//! - [`quota`]: how much a client may do.
 //! - [`cluster`]: a broker's side of a cluster.
 //! - [`group`], [`txn`]: the two kinds of [`coordinator`].
 //! - [`validate`], [`rules`], [`defaults`]: what a batch must satisfy, and the settings behind it.
@@ -30,6 +31,7 @@ pub mod metadata;
 pub mod partition;
 mod planted;
 pub mod quorum;
+pub mod quota;
 pub mod rules;
 pub mod slab;
 pub mod space;

@@ -1,91 +1,83 @@
 //! DescribeClientQuotas · key 48, AlterClientQuotas · key 49 · v0–1 (KIP-546)
 //!
-//! Quotas are not enforced, so setting a quota is refused and no entity ever has one. Listing and
-//! removing quotas get the responses of a Kafka broker without quotas. If the cluster has quotas
-//! from its Apache brokers, removing is refused too.
+//! A broker describes quotas from its own metadata, and forwards changes to the controller.
 
+use ringlog_machines::quota::{CLIENT_ID, Entity, IP, Quotas, USER};
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::alter_client_quotas::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryResult,
-};
 use ringlog_wire::api::describe_client_quotas::{
-    ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
+    ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, EntityData,
+    EntryData, MATCH_ANY, MATCH_DEFAULT, MATCH_EXACT, ValueData,
 };
 
+use super::controller::{Answer, Call, Handled};
 use super::{Outcome, Request, World};
-
-const MATCH_EXACT: i8 = 0;
-const MATCH_DEFAULT: i8 = 1;
-const MATCH_ANY: i8 = 2;
 
 type QuotaError = (ErrorCode, &'static str);
 
 /// Answers a DescribeClientQuotas request.
-pub fn describe(request: &Request<'_>) -> Outcome {
-    request.answer(|body: DescribeClientQuotasRequest| match check_filter(&body.components) {
-        Ok(()) => DescribeClientQuotasResponse { entries: Some(Vec::new()), ..Default::default() },
-        Err((error_code, text)) => DescribeClientQuotasResponse {
-            throttle_time_ms: 0,
-            error_code,
-            error_message: Some(text.into()),
-            entries: None,
-        },
-    })
+pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
+    request.answer(|filter| matching(&world.image.quotas, &filter))
 }
 
-/// Answers an AlterClientQuotas request.
-pub fn alter(world: &World, request: &Request<'_>) -> Outcome {
-    let count = |body: &AlterClientQuotasRequest| body.entries.len();
-    request.answer_bounded(count, |body| AlterClientQuotasResponse {
-        throttle_time_ms: 0,
-        entries: body.entries.into_iter().map(|entry| alter_entity(world, entry)).collect(),
-    })
+/// Like [`describe`], on the controller listener.
+pub fn describe_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+    let filter = DescribeClientQuotasRequest::decode(request.version, request.body)?;
+    let response = matching(&call.node.image().quotas, &filter);
+    Ok(Answer::Now(request.reply_to().answer(&response).bytes))
 }
 
-fn alter_entity(world: &World, EntryData { entity, ops }: EntryData) -> EntryResult {
-    let refusal = match check_entity_types(entity.iter().map(|part| part.entity_type.as_str())) {
-        Err((_, text)) => Some(text),
-        Ok(()) if entity.is_empty() => Some("The entity is empty."),
-        Ok(()) if world.image.security.has_quotas() => {
-            Some("Change this cluster's quotas through an Apache broker.")
-        }
-        Ok(()) if ops.iter().all(|op| op.remove) => None,
-        Ok(()) => Some("This broker does not enforce quotas, so none can be set."),
+fn matching(quotas: &Quotas, filter: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
+    if let Err(error) = check_filter(&filter.components) {
+        return refusal(error);
+    }
+    let found = quotas.entities().filter(|(entity, _)| is_match(entity, filter));
+    let entries = found.map(|(entity, values)| {
+        let entity = entity.parts().map(|(kind, name)| EntityData {
+            entity_type: kind.into(),
+            entity_name: name.map(String::from),
+        });
+        let values = values.iter().map(|(key, &value)| ValueData { key: key.clone(), value });
+        EntryData { entity: entity.collect(), values: values.collect() }
+    });
+    DescribeClientQuotasResponse { entries: Some(entries.collect()), ..Default::default() }
+}
+
+fn refusal((error_code, text): QuotaError) -> DescribeClientQuotasResponse {
+    let error_message = Some(text.into());
+    DescribeClientQuotasResponse { throttle_time_ms: 0, error_code, error_message, entries: None }
+}
+
+fn is_match(entity: &Entity, filter: &DescribeClientQuotasRequest) -> bool {
+    let has = |wanted: &ComponentData| {
+        let name = entity.name_of(&wanted.entity_type);
+        name.is_some_and(|it| wanted.match_type == MATCH_ANY || it == wanted.r#match.as_deref())
     };
-    let error_code = refusal.map_or(ErrorCode::None, |_| ErrorCode::InvalidRequest);
-    EntryResult { error_code, error_message: refusal.map(String::from), entity }
+    let has_further_types = entity.parts().len() > filter.components.len();
+    filter.components.iter().all(has) && !(filter.strict && has_further_types)
 }
 
 fn check_filter(components: &[ComponentData]) -> Result<(), QuotaError> {
-    check_entity_types(components.iter().map(|component| component.entity_type.as_str()))?;
-    components.iter().try_for_each(|component| match (component.match_type, &component.r#match) {
-        (MATCH_EXACT, Some(_)) | (MATCH_DEFAULT | MATCH_ANY, None) => Ok(()),
-        (MATCH_EXACT, None) => invalid("An exact match needs a name."),
-        (MATCH_DEFAULT | MATCH_ANY, Some(_)) => invalid("Only an exact match takes a name."),
-        _ => invalid("The match type must be 0, 1 or 2."),
-    })
-}
-
-/// An entity is a user, a client id, both of these, or an IP address.
-fn check_entity_types<'a>(types: impl Iterator<Item = &'a str>) -> Result<(), QuotaError> {
+    let invalid = |text| Err((ErrorCode::InvalidRequest, text));
     let mut seen = Vec::new();
-    for name in types {
-        match name {
+    for component in components {
+        match component.entity_type.as_str() {
             "" => return invalid("An entity type is empty."),
-            _ if seen.contains(&name) => return invalid("An entity type is named twice."),
-            "user" | "client-id" | "ip" => seen.push(name),
+            kind if seen.contains(&kind) => return invalid("An entity type is named twice."),
+            kind @ (USER | CLIENT_ID | IP) => seen.push(kind),
             _ => {
                 let text = "The entity type must be user, client-id or ip.";
                 return Err((ErrorCode::UnsupportedVersion, text));
             }
         }
+        match (component.match_type, &component.r#match) {
+            (MATCH_EXACT, Some(_)) | (MATCH_DEFAULT | MATCH_ANY, None) => {}
+            (MATCH_EXACT, None) => return invalid("An exact match needs a name."),
+            (MATCH_DEFAULT | MATCH_ANY, _) => return invalid("Only an exact match takes a name."),
+            _ => return invalid("The match type must be 0, 1 or 2."),
+        }
     }
-    if seen.len() > 1 && seen.contains(&"ip") {
+    if seen.len() > 1 && seen.contains(&IP) {
         return invalid("The entity type ip cannot be combined with another.");
     }
     Ok(())
-}
-
-fn invalid(text: &'static str) -> Result<(), QuotaError> {
-    Err((ErrorCode::InvalidRequest, text))
 }

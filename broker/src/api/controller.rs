@@ -30,7 +30,7 @@ use ringlog_wire::api::remove_raft_voter::RemoveRaftVoterRequest;
 use ringlog_wire::api::unregister_broker::UnregisterBrokerRequest;
 use ringlog_wire::api::update_raft_voter::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 use ringlog_wire::message::Message;
-use ringlog_wire::{DecodeError, ErrorCode, Uuid};
+use ringlog_wire::{DecodeError, ErrorCode, Uuid, throttle};
 
 use super::guard::Policy;
 use super::{Request, config_results};
@@ -114,6 +114,30 @@ impl<'a> Call<'a> {
             Ok(response) => self.decided(request, &response),
             Err(_) => Ok(Answer::NotActive),
         }
+    }
+
+    /// Runs a request that creates or deletes partitions, under its client's mutation quota. From
+    /// version `refuses_from` on, the client understands THROTTLING_QUOTA_EXCEEDED (KIP-599).
+    fn mutate<Q: Message, R: Message>(
+        &mut self,
+        request: &Request<'_>,
+        refuses_from: i16,
+        decision: impl FnOnce(&mut Controller, i64, &Q, &mut Batches) -> R,
+    ) -> Handled {
+        let client = (&*request.principal.name, request.client_id.unwrap_or_default());
+        let (may_refuse, mut throttle_ms) = (request.version >= refuses_from, 0);
+        let mut answer = self.administer(request, |it, now_ms, asked, out| {
+            let decide = |it: &mut Controller| decision(it, now_ms, asked, out);
+            let (response, ms) = it.with_mutation_quota(now_ms, client, may_refuse, decide);
+            throttle_ms = ms;
+            response
+        })?;
+        if let Answer::WhenCommitted(frame) = &mut answer
+            && let Some(field) = throttle::field(request.api, request.version, frame)
+        {
+            *field = throttle_ms.to_be_bytes();
+        }
+        Ok(answer)
     }
 
     fn change_voters(
@@ -350,17 +374,19 @@ pub(super) fn list_moves(call: &mut Call<'_>, request: &Request<'_>) -> Handled 
 
 pub(super) fn create_topics(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     let mut ids = call.new_uuid;
-    call.administer(request, |it, now_ms, asked, out| {
-        it.create_topics(now_ms, asked, &mut ids, out)
-    })
+    call.mutate(request, 6, |it, now_ms, asked, out| it.create_topics(now_ms, asked, &mut ids, out))
 }
 
 pub(super) fn create_partitions(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
-    call.administer(request, Controller::create_partitions)
+    call.mutate(request, 3, Controller::create_partitions)
 }
 
 pub(super) fn delete_topics(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
-    call.administer(request, Controller::delete_topics)
+    call.mutate(request, 5, Controller::delete_topics)
+}
+
+pub(super) fn alter_client_quotas(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+    call.administer(request, Controller::alter_client_quotas)
 }
 
 pub(super) fn update_features(call: &mut Call<'_>, request: &Request<'_>) -> Handled {

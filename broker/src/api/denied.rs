@@ -2,9 +2,6 @@
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::allocate_producer_ids::AllocateProducerIdsResponse;
-use ringlog_wire::api::alter_client_quotas::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryResult,
-};
 use ringlog_wire::api::alter_partition::AlterPartitionResponse;
 use ringlog_wire::api::assign_replicas_to_dirs::AssignReplicasToDirsResponse;
 use ringlog_wire::api::broker_heartbeat::BrokerHeartbeatResponse;
@@ -74,20 +71,6 @@ whole! {
     status: StatusResponse { error_message: message() }
     update_voter: UpdateRaftVoterResponse {}
     vote: VoteResponse {}
-}
-
-/// For AlterClientQuotas.
-pub fn alter_quotas(request: &Request<'_>) -> Outcome {
-    let count = |body: &AlterClientQuotasRequest| body.entries.len();
-    request.answer_bounded(count, |body| {
-        let result = |EntryData { entity, .. }| EntryResult {
-            error_code: CODE,
-            error_message: message(),
-            entity,
-        };
-        let entries = body.entries.into_iter().map(result).collect();
-        AlterClientQuotasResponse { throttle_time_ms: 0, entries }
-    })
 }
 
 /// For DescribeUserScramCredentials. Kafka does not answer a request for all users at all.

@@ -32,6 +32,20 @@ pub type Groups = Vec<(Arc<TopicName>, usize)>;
 /// The requested topics, and each requested partition with its location or an error.
 pub type Planned = (Groups, Vec<(PartitionFetch, Result<Place, ErrorCode>)>);
 
+/// What a client's quotas let a fetch read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Grant {
+    /// At most this many bytes of records, or one batch if that is larger.
+    Bytes(usize),
+    /// Nothing. The response is empty, and the client's session goes on.
+    Throttled,
+}
+
+impl Grant {
+    /// The grant of a client without quotas.
+    pub const ALL: Grant = Grant::Bytes(usize::MAX);
+}
+
 /// Who sends a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requester {

@@ -130,8 +130,9 @@ fn to_create(
 /// The error codes of the topics that the controller will never create. A lack of brokers is not
 /// among them: as with Kafka, the client retries until enough brokers run.
 fn refusals(results: Vec<CreatableTopicResult>) -> HashMap<String, ErrorCode> {
-    use ErrorCode::{InvalidReplicationFactor, TopicAlreadyExists};
-    let passing = [ErrorCode::None, TopicAlreadyExists, InvalidReplicationFactor];
+    use ErrorCode::{InvalidReplicationFactor, ThrottlingQuotaExceeded, TopicAlreadyExists};
+    let passing =
+        [ErrorCode::None, TopicAlreadyExists, InvalidReplicationFactor, ThrottlingQuotaExceeded];
     let refused = results.into_iter().filter(|topic| !passing.contains(&topic.error_code));
     refused.map(|topic| (topic.name, topic.error_code)).collect()
 }

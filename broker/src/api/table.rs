@@ -319,9 +319,10 @@ pub static TABLE: &[Row] = &[
     row(&wire::offset_delete::API, Viewed("Delete on the group, and Read on the topic"),
         Viewing(offset_delete::handle)),
     row(&wire::describe_client_quotas::API, cluster(&[DescribeConfigs], denied::describe_quotas),
-        Stateless(client_quotas::describe)),
-    row(&wire::alter_client_quotas::API, cluster(&[AlterConfigs], denied::alter_quotas),
-        Plain(client_quotas::alter)),
+        Plain(client_quotas::describe)).and_controllers(client_quotas::describe_on_controller)
+        .large_reply(),
+    forwarded(&wire::alter_client_quotas::API, cluster(&[AlterConfigs], denied::forwarded),
+        controller::alter_client_quotas),
     row(&wire::describe_user_scram_credentials::API, cluster(&[Describe], denied::describe_users),
         Plain(scram_credentials::describe)).large_reply(),
     forwarded(&wire::alter_user_scram_credentials::API, cluster(&[Alter], denied::forwarded),

@@ -41,7 +41,7 @@ pub(super) fn resolve(
         if report.check(&given.origin, check(setting)).is_none() {
             continue;
         }
-        if broker_config::find(name).is_some() {
+        if broker_config::find(name).is_some() || is_listeners_rate(name) {
             set.insert(name.clone(), given.value.clone());
             warn_of_stronger_synonym(sources, setting, report);
         }
@@ -70,7 +70,12 @@ fn check(setting: &Setting) -> Result<(), String> {
     let base = broker_config::without_listener(name).unwrap_or(name);
     let is_for_ringlog = setting.written_for == WrittenFor::Ringlog;
     check_authorization(name, value)?;
-    if broker_config::find(name).is_none() {
+    if name == "client.quota.callback.class" && !value.trim().is_empty() {
+        return Err("Ringlog does not run plugins, so it would not enforce the quotas of this \
+                    class. Remove the setting, and set quotas with `ringlog quota`"
+            .into());
+    }
+    if broker_config::find(name).is_none() && !is_listeners_rate(name) {
         let is_mistake = is_for_ringlog && !broker_config::is_known(base);
         return if is_mistake { Err(UNKNOWN.into()) } else { Ok(()) };
     }
@@ -96,6 +101,10 @@ fn check_authorization(name: &str, value: &str) -> Result<(), String> {
         _ if !broker_config::is_known(name) && is_misspelled() => Err(UNKNOWN.into()),
         _ => Ok(()),
     }
+}
+
+fn is_listeners_rate(name: &str) -> bool {
+    broker_config::without_listener(name) == Some(broker_config::CREATION_RATE)
 }
 
 /// As in Kafka, `log.retention.ms` wins over `log.retention.hours` wherever each is given. That

@@ -309,3 +309,10 @@ fn an_authorizer_that_would_not_work_as_written_stops_the_start() {
         assert_refused(COMBINED, &format!("{variable}={value}"), variable, why);
     }
 }
+
+#[test]
+fn a_quota_plugin_and_a_bad_connection_rate_stop_the_start() {
+    assert_refused("client.quota.callback.class=a.B", "", "server.properties:1: ", "plugins");
+    let rate = "listener.name.plaintext.max.connection.creation.rate=fast";
+    assert_refused(rate, "", "server.properties:1: ", "Not a number");
+}

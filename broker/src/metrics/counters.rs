@@ -3,6 +3,8 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::metadata::broker_config::CREATION_RATE;
+use ringlog_machines::quota::{Quota, Throttle};
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
@@ -133,6 +135,10 @@ pub enum Refused {
     Connections,
     /// `max.connections.per.ip` is reached.
     Address,
+    /// Too many connections wait for `max.connection.creation.rate`.
+    Rate,
+    /// The quota `connection_creation_rate` of the address is exceeded.
+    AddressRate,
     /// The broker is about to stop.
     Stopping,
     /// The client broke the protocol or a limit.
@@ -141,14 +147,22 @@ pub enum Refused {
 
 impl Refused {
     /// All reasons, in the order of the counter array.
-    pub const ALL: [Refused; 4] =
-        [Refused::Connections, Refused::Address, Refused::Stopping, Refused::Protocol];
+    pub const ALL: [Refused; 6] = [
+        Refused::Connections,
+        Refused::Address,
+        Refused::Rate,
+        Refused::AddressRate,
+        Refused::Stopping,
+        Refused::Protocol,
+    ];
 
     /// The value of the metric label.
     pub fn name(self) -> &'static str {
         match self {
             Refused::Connections => "max.connections",
             Refused::Address => "max.connections.per.ip",
+            Refused::Rate => CREATION_RATE,
+            Refused::AddressRate => Quota::Connections.name(),
             Refused::Stopping => "stopping",
             Refused::Protocol => "protocol",
         }
@@ -162,6 +176,15 @@ pub struct Closed {
     pub all: u64,
     /// Connections closed for exceeding `connections.max.idle.ms`.
     pub idle: u64,
+}
+
+/// The throttling for one kind of quota.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Throttled {
+    /// Requests or new connections that were throttled.
+    pub count: u64,
+    /// The sum of their throttle times, in milliseconds.
+    pub ms: u64,
 }
 
 /// All counters of one shard.
@@ -179,6 +202,8 @@ pub struct Counters {
     pub connections_closed: Closed,
     /// Refused connections, indexed by [`Refused`].
     pub connections_refused: [u64; Refused::ALL.len()],
+    /// Throttling, indexed by [`Quota`].
+    pub throttled: [Throttled; Quota::ALL.len()],
     /// The longest disk operation since this was last taken.
     pub slowest_disk_operation: Option<(Duration, DiskKindOf)>,
     /// Counts of log failures and corrupt reads.
@@ -233,6 +258,7 @@ impl Default for Counters {
             connections_opened: 0,
             connections_closed: Closed::default(),
             connections_refused: [0; Refused::ALL.len()],
+            throttled: Default::default(),
             slowest_disk_operation: None,
             faults: LogFaults::default(),
             replication: Default::default(),
@@ -269,6 +295,13 @@ impl Counters {
     /// A connection was turned away.
     pub fn refused(&mut self, why: Refused) {
         self.connections_refused[why as usize] += 1;
+    }
+
+    /// A request or a new connection was throttled.
+    pub fn throttled(&mut self, throttle: Throttle) {
+        let throttled = &mut self.throttled[throttle.quota as usize];
+        throttled.count += 1;
+        throttled.ms += u64::from(throttle.ms.unsigned_abs());
     }
 
     /// A disk operation is handed out.

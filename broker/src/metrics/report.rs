@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_machines::quota::Quota;
 use ringlog_shard::process::ProcessStats;
 use ringlog_wire::api;
 use ringlog_wire::error::ErrorCode;
@@ -55,6 +56,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     super::tls::families(&mut text, &info.status.tls);
     logins(&mut text, &info.status);
     refusals(&mut text, &shards, &info.status);
+    quotas(&mut text, &shards);
     partitions(&mut text, &shards);
     replicas(&mut text, &shards);
     standing(&mut text, snapshots, &info.status);
@@ -418,7 +420,7 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
             "ringlog_connections_stalled",
             Kind::Gauge,
             "Connections whose next request waits for memory or for their turn.",
-            |figures| figures.connections_stalled as u64,
+            |figures| figures.held_back.stalled as u64,
         ),
     ];
     for (name, kind, help, figure) in each {
@@ -439,6 +441,24 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
     }
     let count = total(shards, |figures| figures.core.connections_refused);
     text.sample(&[("reason", "resources")], count);
+}
+
+fn quotas(text: &mut Text, shards: &[Shard<'_>]) {
+    let help = "Connections that are not read now because of a quota.";
+    let count = total(shards, |figures| figures.held_back.throttled as u64);
+    text.single("ringlog_connections_throttled", Kind::Gauge, help, count);
+    let help = "Requests and new connections that were throttled, by quota.";
+    text.family("ringlog_throttled_total", Kind::Counter, help);
+    for quota in Quota::ALL {
+        let count = total(shards, |figures| figures.held_back.by_quota[quota as usize].count);
+        text.sample(&[("quota", quota.name())], count);
+    }
+    let help = "The sum of the throttle times that clients were given, by quota.";
+    text.family("ringlog_throttled_seconds_total", Kind::Counter, help);
+    for quota in Quota::ALL {
+        let ms = total(shards, |figures| figures.held_back.by_quota[quota as usize].ms);
+        text.sample(&[("quota", quota.name())], ms as f64 / 1000.0);
+    }
 }
 
 fn partitions(text: &mut Text, shards: &[Shard<'_>]) {

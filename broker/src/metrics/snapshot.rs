@@ -60,6 +60,17 @@ pub struct PartitionFigures {
     pub segments: usize,
 }
 
+/// The connections that a shard does not read.
+#[derive(Clone, Debug)]
+pub struct HeldBack {
+    /// Connections that are held back by backpressure.
+    pub stalled: usize,
+    /// Connections that are held back by a quota.
+    pub throttled: usize,
+    /// All throttling since the start, by kind of quota.
+    pub by_quota: Vec<super::counters::Throttled>,
+}
+
 /// All figures of a shard.
 #[derive(Clone, Debug)]
 pub struct Figures {
@@ -78,7 +89,7 @@ pub struct Figures {
     /// Refused connections, by [`super::Refused`].
     pub connections_refused: Vec<u64>,
     /// Connections whose next request waits.
-    pub connections_stalled: usize,
+    pub held_back: HeldBack,
     /// Requests that wait for their answer.
     pub requests_waiting: usize,
     /// Messages for other shards that found their lane full.

@@ -3,7 +3,7 @@
 //!
 //! | part | owns |
 //! |--|--|
-//! | `clients` | connections, frames, backpressure |
+//! | `clients` | connections, frames, backpressure, quotas |
 //! | `data` | produces, fetches and other requests for partitions, across shards |
 //! | `coordinators` | the group and transaction coordinators of this shard's partitions |
 //! | `cluster` | the control thread, which talks to the controllers |
@@ -142,7 +142,8 @@ impl NodeShard {
         let soon = [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL)];
         let upkeep = parts.producers.deadline(now).filter(|_| is_serving);
         let logs = parts.log_timers_deadline(&cx).filter(|_| is_serving);
-        let later = [parts.deadline(&cx), upkeep, logs, clients.login_deadline(), Some(next_tick)];
+        let (logins, throttles) = (clients.login_deadline(), clients.throttles.deadline());
+        let later = [parts.deadline(&cx), upkeep, logs, logins, throttles, Some(next_tick)];
         cx.core.wake_at(soon.into_iter().chain(later).flatten().min());
     }
 }
@@ -152,7 +153,8 @@ impl Service for NodeShard {
 
     fn start(&mut self, core: &mut ShardCore) {
         let Startup { logs, ends } = std::mem::take(&mut self.startup);
-        self.run(core, |cx, _, parts| {
+        self.run(core, |cx, clients, parts| {
+            clients.throttles.follow_metadata(cx);
             disk::caches::claim_granted_memory(cx);
             cx.disk.handles.reserve(cx.shared, logs.len());
             parts.producers.round_ms = cx.core.steady_ms();
@@ -234,12 +236,19 @@ impl Service for NodeShard {
                 // The HTTP thread may have given up waiting.
                 let _ = to.send(snapshot::snapshot(cx, clients, parts, detail));
             }
+            Message::Delta(_) => {
+                parts.message(cx, from.index(), message);
+                clients.throttles.follow_metadata(cx);
+            }
             message => parts.message(cx, from.index(), message),
         });
     }
 
     fn timer(&mut self, core: &mut ShardCore) {
-        self.run(core, |cx, _, parts| parts.timer(cx));
+        self.run(core, |cx, clients, parts| {
+            parts.timer(cx);
+            clients.end_throttles(cx, parts);
+        });
         if self.next_tick.take_if(|at| *at <= core.now()).is_some() {
             self.run(core, |cx, clients, parts| {
                 clients.tick(cx);

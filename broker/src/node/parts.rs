@@ -11,6 +11,7 @@ use ringlog_shard::buf::{Landing, ReadBuf, Slice};
 use ringlog_wire::ErrorCode;
 
 use crate::api;
+use crate::api::fetch::Grant;
 use crate::api::outcome::AfterForward;
 use crate::api::partitions::Answer;
 use crate::api::right::{self, Screened};
@@ -74,14 +75,15 @@ pub struct Parts {
 
 impl Parts {
     /// Handles a client's request. The reply goes through the outbox, now or later. `landed` holds
-    /// a produce request's records if they were received into a separate chunk. Returns how many
-    /// bytes were decompressed.
+    /// a produce request's records if they were received into a separate chunk, and `grant` is what
+    /// a fetch may read. Returns how many bytes were decompressed.
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
         row: &Row,
         request: &Request<'_>,
         landed: Option<Landing>,
+        grant: Grant,
     ) -> usize {
         let (to, mut decompressed) = (request.reply_to(), 0);
         let admitted = row.right.admit(&cx.world.policy().guard(request), &cx.world.image, request);
@@ -96,7 +98,7 @@ impl Parts {
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
             (Ok(None), Handler::Fetch) => match api::fetch::parse(request) {
-                Ok(view) => self.fetches.begin(cx, request, &view),
+                Ok(view) => self.fetches.begin(cx, request, &view, grant),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
             (Ok(None), Handler::Link) => self.replication.links.report(cx, request),

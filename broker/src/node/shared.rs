@@ -1,10 +1,11 @@
 //! What all shards of a process share. Nothing in it is locked on the data path.
 
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::quota::Buckets;
 use ringlog_shard::fs::{DataDir, Volume};
 use ringlog_storage::producer::ProducerHistory;
 
@@ -34,6 +35,8 @@ pub struct Shared {
     pub allocates: bool,
     /// The connections of all shards, and their limits.
     pub connections: Connections,
+    /// The use of quotas. A connection keeps its buckets, and records its use without this lock.
+    pub quota_buckets: Mutex<Buckets>,
     /// How many shards are short of memory.
     pub short_shards: AtomicUsize,
     /// How many shards are in a round of compaction.
@@ -51,6 +54,13 @@ pub struct Shared {
     pub deleted_dirs: Arc<DeletedDirs>,
     /// The closed logs that each shard hands over when it stops.
     pub closed: Mutex<Vec<Vec<ClosedLog>>>,
+}
+
+impl Shared {
+    /// Locks the table of quota buckets.
+    pub fn buckets(&self) -> MutexGuard<'_, Buckets> {
+        self.quota_buckets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// One log that was closed, or could not be.

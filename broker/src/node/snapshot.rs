@@ -10,7 +10,7 @@ use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_wire::Uuid;
 
-use crate::metrics::snapshot::{Figures, MemoryUse};
+use crate::metrics::snapshot::{Figures, HeldBack, MemoryUse};
 use crate::metrics::{Detail, PartitionFigures, Snapshot, TopicCounters, TopicFigures};
 use crate::node::clients::Clients;
 use crate::node::context::Context;
@@ -99,7 +99,11 @@ fn figures(
         connections_opened: counters.connections_opened,
         connections_closed: counters.connections_closed,
         connections_refused: counters.connections_refused.to_vec(),
-        connections_stalled: clients.stalled_count(),
+        held_back: HeldBack {
+            stalled: clients.stalled_count(),
+            throttled: clients.throttles.count(),
+            by_quota: counters.throttled.to_vec(),
+        },
         requests_waiting: clients.requests_in_flight(),
         messages_held: cx.outbox.messages_held(),
         memory: Vec::new(),

@@ -11,6 +11,7 @@ pub mod client;
 pub mod cluster;
 pub mod local;
 pub mod log;
+pub mod quota;
 pub mod settings;
 pub mod table;
 pub mod topic;

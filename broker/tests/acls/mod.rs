@@ -5,6 +5,7 @@ mod administering;
 mod cases;
 mod holes;
 mod matrix;
+mod quotas;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 

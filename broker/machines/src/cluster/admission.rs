@@ -153,8 +153,11 @@ pub fn warnings(image: &Arc<Image>, node_id: i32) -> Vec<String> {
             some_of(&tiered)
         ));
     }
-    if image.security.has_quotas() {
-        lines.push("the cluster has client quotas, and this broker does not enforce them".into());
+    let hosts = image.quotas.entities().filter_map(|(entity, _)| entity.host_name());
+    let hosts: Vec<String> = hosts.map(String::from).collect();
+    if !hosts.is_empty() {
+        let names = some_of(&hosts);
+        lines.push(format!("this broker ignores the quotas that are set for host names: {names}"));
     }
     lines
 }

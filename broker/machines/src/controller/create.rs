@@ -17,6 +17,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::machine::{Batches, Controller};
 use super::{elections, placement};
+use crate::coordinator;
 use crate::metadata::MetadataError;
 use crate::metadata::ids;
 use crate::metadata::image::{Image, RESOURCE_TOPIC};
@@ -114,6 +115,10 @@ impl Controller {
         } else {
             assigned(image, topic)?
         };
+        // Brokers create the coordinators' topics on behalf of whichever client needs them first.
+        if coordinator::Kind::of_topic(&topic.name).is_none() {
+            self.mutations.admit(partitions.len())?;
+        }
         Ok(Plan { topic: ids::draw(ids, |id| image.topics.contains_key(id)), configs, partitions })
     }
 

@@ -113,6 +113,7 @@ impl Controller {
                 "The provided topic name maps to an ID that was already supplied.",
             );
         }
+        self.mutations.admit(topic.partitions.len())?;
         Ok((topic.name.to_string(), topic.id))
     }
 }

@@ -86,6 +86,7 @@ impl Controller {
             Some(assignments) => self.assigned_after(first, factor, assignments),
         };
         let replicas = replicas.map_err(|(code, text)| (code, Some(text)))?;
+        self.mutations.admit(added).map_err(|(code, text)| (code, Some(text)))?;
         for (index, replicas) in (first..).zip(replicas) {
             records.push(self.partition_record(present.id, index, replicas));
         }

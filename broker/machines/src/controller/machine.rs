@@ -21,6 +21,7 @@ use crate::metadata::fold::Fold;
 use crate::metadata::image::{BrokerImage, Image, Position};
 use crate::metadata::topic_config::MIN_INSYNC_REPLICAS;
 use crate::partition::TopicPartition;
+use crate::quota::{Mutations, Window};
 
 /// The number of producer ids that one ProducerIds record allocates.
 pub const PRODUCER_IDS_BLOCK: i64 = 1000;
@@ -49,6 +50,7 @@ pub struct Controller {
     pub(crate) settings: Settings,
     pub(crate) staged: Fold,
     pub(super) sessions: Sessions,
+    pub(super) mutations: Mutations,
     /// All records below this offset are committed.
     pub(super) committed_end: i64,
     /// When expired delegation tokens are next removed, on the steady clock.
@@ -63,11 +65,13 @@ impl Controller {
     /// A controller that continues the log after the records in `fold`, which are all committed.
     pub(crate) fn new(node: Node, settings: Settings, fold: Fold, epoch: i32) -> Controller {
         let (sessions, committed_end) = (Sessions::default(), fold.staged().applied.offset + 1);
+        let mutations = Mutations::new(Window::of_controller(&settings.statics));
         Controller {
             next_token_check_ms: 0,
             node,
             settings,
             sessions,
+            mutations,
             staged: fold,
             committed_end,
             epoch,

@@ -10,7 +10,7 @@
 //! | topics | `create`, `grow`, `delete`, `placement` |
 //! | settings and features | `alter`, `upgrade` |
 //! | SCRAM users and delegation tokens | `users`, `tokens` |
-//! | ACLs | `acls` |
+//! | ACLs and quotas | `acls`, `quotas` |
 //!
 //! [`ControllerNode`] is one member of the quorum. It runs a [`Controller`] while its
 //! [`Quorum`](crate::quorum::Quorum) leads. A single node is a quorum with one member.
@@ -31,6 +31,7 @@ mod leaders;
 mod machine;
 mod node;
 mod placement;
+mod quotas;
 mod reassign;
 mod sessions;
 #[cfg(test)]

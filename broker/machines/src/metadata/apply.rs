@@ -75,6 +75,7 @@ impl Image {
                 self.set_config(kind, resource, &record.name, record.value.as_deref());
                 changed.configs.insert((kind, resource.clone()));
             }
+            MetadataRecord::ClientQuota(record) => Arc::make_mut(&mut self.quotas).apply(record),
             MetadataRecord::FeatureLevel(record) => self.set_feature(record, offset)?,
             MetadataRecord::ProducerIds(record) => self.set_producer_ids(record, offset)?,
             MetadataRecord::BeginTransaction(_)
@@ -88,8 +89,7 @@ impl Image {
             MetadataRecord::RemoveAccessControlEntry(acl) => {
                 Arc::make_mut(&mut self.acls).remove(&acl.id);
             }
-            MetadataRecord::ClientQuota(_)
-            | MetadataRecord::UserScramCredential(_)
+            MetadataRecord::UserScramCredential(_)
             | MetadataRecord::RemoveUserScramCredential(_)
             | MetadataRecord::DelegationToken(_)
             | MetadataRecord::RemoveDelegationToken(_) => self.security.apply(record),

@@ -64,6 +64,9 @@ macro_rules! settings {
 
 use Kind::*;
 
+/// The limit on new connections per second. A listener can have its own (KIP-612).
+pub const CREATION_RATE: &str = "max.connection.creation.rate";
+
 /// The settings that have an effect only on a controller of a cluster.
 pub const OF_CONTROLLERS: [&str; 6] = [
     "auto.leader.rebalance.enable",
@@ -98,6 +101,8 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "controller.quorum.election.timeout.ms", Int(10, INT_MAX), "1000", Static;
     "controller.quorum.fetch.timeout.ms", Int(100, INT_MAX), "2000", Static;
     "controller.quorum.voters", List, "", Static;
+    "controller.quota.window.num", Int(1, INT_MAX), "11", Static;
+    "controller.quota.window.size.seconds", Int(1, INT_MAX), "1", Static;
     "default.replication.factor", Int(1, 32_767), "1", Static;
     "delete.topic.enable", Boolean, "true", Static;
     "fetch.max.bytes", Int(1024, INT_MAX), "57671680", Static;
@@ -161,6 +166,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "log.roll.ms", Long(1, LONG_MAX), NONE, Dynamic;
     "log.segment.bytes", Int(1_048_576, INT_MAX), "1073741824", Dynamic;
     "log.segment.delete.delay.ms", Long(0, LONG_MAX), "60000", Dynamic;
+    "max.connection.creation.rate", Int(0, INT_MAX), "2147483647", Dynamic;
     "max.connections", Int(1, 1_000_000), "16384", Dynamic;
     "max.connections.per.ip", Int(0, INT_MAX), "2147483647", Dynamic;
     "max.connections.per.ip.overrides", AddressLimits, "", Dynamic;
@@ -184,6 +190,8 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "offsets.topic.segment.bytes", Int(1, INT_MAX), "104857600", Static;
     "process.roles", List, NONE, Static;
     "producer.id.expiration.ms", Int(1, INT_MAX), "86400000", Dynamic;
+    "quota.window.num", Int(1, INT_MAX), "11", Static;
+    "quota.window.size.seconds", Int(1, INT_MAX), "1", Static;
     "replica.fetch.max.bytes", Int(0, INT_MAX), "1048576", Static;
     "replica.fetch.response.max.bytes", Int(0, INT_MAX), "10485760", Static;
     "replica.fetch.wait.max.ms", Int(1, INT_MAX), "500", Static;
@@ -289,7 +297,7 @@ fn is_per_listener(name: &str) -> bool {
 fn is_per_broker(name: &str) -> bool {
     let prefixes = ["cordoned.", "principal.", "sasl.", "ssl."];
     match without_listener(name) {
-        Some("max.connection.creation.rate" | "max.connections" | "num.network.threads") => false,
+        Some(CREATION_RATE | "max.connections" | "num.network.threads") => false,
         Some(_) => true,
         None => is_known(name) && prefixes.iter().any(|prefix| name.starts_with(prefix)),
     }

@@ -150,6 +150,10 @@ const BROKERS: &[(&str, &str)] = &[
      "How long a controller waits for a silent leader before it starts an election, in \
       milliseconds."),
     ("controller.quorum.voters", "The ids and addresses of the cluster's controllers."),
+    ("controller.quota.window.num",
+     "The number of samples of controller_mutation_rate that a client may use at once."),
+    ("controller.quota.window.size.seconds",
+     "The length of one sample of controller_mutation_rate, in seconds."),
     ("default.replication.factor",
      "The number of replicas of a topic that is created without a replication factor."),
     ("delete.topic.enable", "Whether clients may delete topics."),
@@ -226,6 +230,9 @@ const BROKERS: &[(&str, &str)] = &[
       milliseconds."),
     ("log.retention.check.interval.ms",
      "How often the broker looks for expired segments, in milliseconds."),
+    ("max.connection.creation.rate",
+     "The most new connections per second that the broker serves. Further connections wait. With \
+      the prefix listener.name.NAME., it is an additional limit for that listener."),
     ("max.connections", "The largest number of connections that the broker accepts in total."),
     ("max.connections.per.ip",
      "The largest number of connections that the broker accepts from one IP address."),
@@ -271,6 +278,10 @@ const BROKERS: &[(&str, &str)] = &[
       node if no other controller is configured."),
     ("producer.id.expiration.ms",
      "How long a partition remembers the sequence numbers of an idle producer, in milliseconds."),
+    ("quota.window.num",
+     "The number of samples over which a client's quota is measured. A client may use the quota of \
+      all samples but one at once."),
+    ("quota.window.size.seconds", "The length of one sample of a client's quota, in seconds."),
     ("replica.fetch.max.bytes",
      "The most bytes that a follower fetches for one partition in one request."),
     ("replica.fetch.response.max.bytes", "The most bytes that a follower fetches in one request."),

@@ -20,6 +20,7 @@ use super::map::PersistentMap;
 use super::names;
 use super::security::SecurityImage;
 use crate::access::acls::Acls;
+use crate::quota::Quotas;
 
 /// The resource type of a topic in `Config` records.
 pub const RESOURCE_TOPIC: i8 = 2;
@@ -70,8 +71,10 @@ pub struct Image {
     pub next_producer_id: i64,
     /// The ACLs. Images share the allocation until an ACL changes.
     pub acls: Arc<Acls>,
-    /// Client quotas, SCRAM credentials and delegation tokens.
+    /// SCRAM credentials and delegation tokens.
     pub security: SecurityImage,
+    /// Client quotas. The pointer changes whenever a quota does.
+    pub quotas: Arc<Quotas>,
     /// The quorum, from control records.
     pub quorum: QuorumImage,
     pub(crate) indexes: Indexes,
@@ -284,6 +287,7 @@ impl Image {
             next_producer_id: 0,
             acls: Arc::default(),
             security: SecurityImage::default(),
+            quotas: Arc::default(),
             quorum: QuorumImage::default(),
             indexes: Indexes::default(),
         }

@@ -45,6 +45,7 @@ pub fn of_broker(name: &str) -> Option<&'static str> {
     match name {
         "controlled.shutdown.enable" | "max.incremental.fetch.session.cache.slots" => Some(UNUSED),
         "follower.replication.throttled.rate" | "leader.replication.throttled.rate" => None,
+        _ if base == broker_config::CREATION_RATE => None,
         _ if broker_config::find(name).is_some() => None,
         _ if base.starts_with("ssl.") && broker_config::is_known(base) => None,
         _ if base.contains("sasl.") => Some(STATIC_SASL),

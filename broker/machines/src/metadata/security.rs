@@ -1,4 +1,4 @@
-//! Client quotas, SCRAM credentials and delegation tokens. Ringlog does not enforce them, but
+//! SCRAM credentials and delegation tokens. Ringlog does not enforce them, but
 //! a Kafka that ran on the directory may have written them, and snapshots must not lose them.
 
 use ringlog_wire::records::{DelegationTokenRecord, MetadataRecord, UserScramCredentialRecord};
@@ -8,14 +8,12 @@ use super::map::PersistentMap;
 /// Identifies the item that a record sets or removes. Keys sort in the order of Kafka's snapshots.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
-    /// The entity as sorted pairs of type and name, and the quota's name.
-    Quota(Vec<(String, Option<String>)>, String),
     /// The user and the mechanism.
     Scram(String, i8),
     Token(String),
 }
 
-/// The latest record of each quota, credential and token that has not been removed.
+/// The latest record of each credential and token that has not been removed.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SecurityImage(PersistentMap<Key, MetadataRecord>);
 
@@ -23,11 +21,6 @@ impl SecurityImage {
     /// The records that rebuild this image.
     pub fn records(&self) -> impl Iterator<Item = &MetadataRecord> {
         self.0.values()
-    }
-
-    /// Whether there is any client quota.
-    pub fn has_quotas(&self) -> bool {
-        self.0.keys().any(|key| matches!(key, Key::Quota(..)))
     }
 
     /// An image of only the SCRAM credentials among `records`.
@@ -81,12 +74,6 @@ impl SecurityImage {
     pub(super) fn apply(&mut self, record: &MetadataRecord) {
         use MetadataRecord::*;
         let (key, removes) = match record {
-            ClientQuota(quota) => {
-                let parts = quota.entity.iter().cloned();
-                let mut entity: Vec<_> = parts.map(|it| (it.entity_type, it.entity_name)).collect();
-                entity.sort();
-                (Key::Quota(entity, quota.key.clone()), quota.remove)
-            }
             UserScramCredential(user) => (Key::Scram(user.name.clone(), user.mechanism), false),
             RemoveUserScramCredential(user) => {
                 (Key::Scram(user.name.clone(), user.mechanism), true)

@@ -167,6 +167,7 @@ pub fn records(image: &Image) -> impl Iterator<Item = MetadataRecord> {
         .chain(image.controllers.values().map(controller))
         .chain(topics)
         .chain(configs)
+        .chain(image.quotas.records().map(MetadataRecord::from))
         .chain((next_producer_id > 0).then(|| MetadataRecord::from(producer_ids)))
         .chain(image.acls.all().cloned().map(MetadataRecord::from))
         .chain(image.security.records().cloned())

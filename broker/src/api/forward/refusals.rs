@@ -6,6 +6,9 @@ use std::collections::BTreeSet;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::add_raft_voter::{self, AddRaftVoterRequest};
+use ringlog_wire::api::alter_client_quotas::{
+    self, AlterClientQuotasRequest, AlterClientQuotasResponse, EntryData, EntryResult,
+};
 use ringlog_wire::api::alter_configs::{self, AlterConfigsRequest};
 use ringlog_wire::api::alter_partition_reassignments::{
     self, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
@@ -96,6 +99,7 @@ impl Forwardable {
             create_acls::API => of_create_acls(Message::read(version, body)?),
             delete_acls::API => of_delete_acls(Message::read(version, body)?),
             elect_leaders::API => of_elect_leaders(Message::read(version, body)?),
+            alter_client_quotas::API => of_quotas(Message::read(version, body)?),
             alter_configs::API => {
                 let resources = AlterConfigsRequest::read(version, body)?.resources.into_iter();
                 of_configs(
@@ -183,6 +187,19 @@ fn of_token(_: RenewDelegationTokenRequest) -> Forwardable {
     Forwardable::new(None, 0, |error_code, _| RenewDelegationTokenResponse {
         error_code,
         ..Default::default()
+    })
+}
+
+fn of_quotas(request: AlterClientQuotasRequest) -> Forwardable {
+    let elements = request.entries.iter().map(|it| 1 + it.entity.len() + it.ops.len()).sum();
+    Forwardable::new(None, elements, |error_code, message| {
+        let result = |entry: EntryData| EntryResult {
+            error_code,
+            error_message: message.clone(),
+            entity: entry.entity,
+        };
+        let entries = request.entries.into_iter().map(result).collect();
+        AlterClientQuotasResponse { throttle_time_ms: 0, entries }
     })
 }
 

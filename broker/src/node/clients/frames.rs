@@ -13,6 +13,7 @@ use ringlog_shard::buf::Slice;
 use ringlog_wire::frame::{SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 
+use crate::api::fetch::Grant;
 use crate::api::table::{self, ListenerKind, Row};
 use crate::api::{Reply, Request};
 use crate::metrics::Refused;
@@ -186,7 +187,13 @@ impl Clients {
             session.hold_behind(sequence);
         }
         let landed = self.take_landed(conn);
-        let decompressed = parts.request(cx, row, &request, landed);
+        let bytes = SIZE_BYTES + frame.len() + landed.as_ref().map_or(0, |landed| landed.len());
+        let measured = self.throttles.begin(cx, &request, bytes);
+        let grant = measured.map_or(Grant::ALL, |measured| measured.grant);
+        let decompressed = parts.request(cx, row, &request, landed, grant);
+        if measured.is_some_and(|measured| self.throttles.end(cx, &request, measured)) {
+            self.stall(cx, conn, Stall::Throttle);
+        }
         if decompressed > 0
             && let Some(session) = self.sessions.get_mut(&conn)
         {
@@ -226,6 +233,9 @@ impl Clients {
         row: Option<&Row>,
         bytes: usize,
     ) -> Option<Stall> {
+        if self.throttles.is_throttled(conn) {
+            return Some(Stall::Throttle);
+        }
         let session = self.sessions.get_mut(&conn)?;
         let bytes = bytes + session.landed_bytes();
         // A follower's confirmations must not wait for the pushes that are queued for it.
@@ -259,7 +269,7 @@ impl Clients {
         if session.stalled.replace(why).is_none() {
             cx.core.pause(conn);
             match why {
-                Stall::Replies | Stall::Start => {}
+                Stall::Replies | Stall::Throttle | Stall::Admission | Stall::Start => {}
                 Stall::Memory => self.stalled.push_back(conn),
                 Stall::Turn => self.rotation.push(conn),
                 Stall::Input => self.input.waiting.push_back(conn),
@@ -273,7 +283,7 @@ impl Clients {
             return;
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return };
-        if session.stalled.take().is_none() {
+        if session.stalled.take_if(|why| *why != Stall::Admission).is_none() {
             return;
         }
         let before = self.input_of(conn);
@@ -351,6 +361,7 @@ impl Clients {
             return self.refuse(cx, conn, "the response exceeds the maximum frame size");
         }
         let Some(session) = self.sessions.get_mut(&conn) else { return };
+        self.throttles.replying(cx, conn, sequence, reply.as_mut());
         let errors =
             reply.as_mut().map_or_else(Vec::new, |reply| std::mem::take(&mut reply.errors));
         let started = session.answer(sequence, reply);

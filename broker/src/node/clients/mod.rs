@@ -1,6 +1,6 @@
 //! The client connections of a shard. [`frames`] turns bytes into requests, [`session`] sends
 //! replies in request order, and [`input`] and [`fair`] apply backpressure to clients that send too
-//! much.
+//! much. [`throttles`] enforces quotas.
 
 mod fair;
 mod frames;
@@ -8,6 +8,7 @@ mod input;
 mod landing;
 mod logins;
 mod session;
+mod throttles;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -20,6 +21,7 @@ use rustc_hash::FxHashMap;
 use self::fair::Rotation;
 use self::input::Input;
 use self::logins::Logins;
+use self::throttles::Throttles;
 use crate::config::ListenerId;
 use crate::metrics::Refused;
 use crate::node::clients::session::{Session, Stall};
@@ -38,6 +40,8 @@ pub struct Clients {
     turn: u64,
     input: Input,
     logins: Logins,
+    /// The quotas of the connections.
+    pub throttles: Throttles,
     /// This shard is counted in `Shared::short_shards`.
     is_short: bool,
     /// Whether requests are read. Until then, new connections wait.
@@ -59,21 +63,38 @@ impl Clients {
             true => Err(Refused::Stopping),
             false => cx.shared.connections.enter(peer.ip()),
         };
+        let entered = entered.and_then(|()| {
+            let admitted = self.throttles.admit(cx, conn, listener, peer.ip());
+            admitted.inspect_err(|_| cx.shared.connections.leave(peer.ip()))
+        });
         if let Err(why) = entered {
             self.count_rejected(cx, peer, why);
             return false;
         }
         cx.counters.connections_opened += 1;
         self.sessions.insert(conn, Session::new(peer, listener, cx.core.steady_ms()));
-        let config = &cx.shared.config;
-        if let Some(tls) = config.tls.of(&config.listener(listener).name) {
-            tls.accept(cx.core, conn);
-        }
-        self.logins.accepted(cx, conn, listener, peer);
-        if !self.is_ready {
-            self.stall(cx, conn, Stall::Start);
+        if self.throttles.is_throttled(conn) {
+            self.stall(cx, conn, Stall::Admission);
+        } else {
+            self.open(cx, conn);
         }
         true
+    }
+
+    /// Begins to serve a connection that the rate of new connections has admitted.
+    fn open(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        let config = &cx.shared.config;
+        if let Some(tls) = config.tls.of(&config.listener(session.listener).name) {
+            tls.accept(cx.core, conn);
+        }
+        self.logins.accepted(cx, conn, session.listener, session.peer);
+        let has_waited = session.stalled.take().is_some();
+        if !self.is_ready {
+            self.stall(cx, conn, Stall::Start);
+        } else if has_waited && !cx.world.stopping {
+            cx.core.resume(conn);
+        }
     }
 
     /// A TLS handshake has ended. The client's certificate, if it has one, gives its principal.
@@ -93,6 +114,17 @@ impl Clients {
         self.is_ready = true;
         for conn in self.connections().collect::<Vec<_>>() {
             self.unstall(cx, parts, conn);
+        }
+    }
+
+    /// Lets the connections go on whose throttle time is over.
+    pub fn end_throttles(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+        while let Some(conn) = self.throttles.pop_ended(cx.core.now()) {
+            match self.sessions.get(&conn).and_then(|session| session.stalled) {
+                Some(Stall::Throttle) => self.unstall(cx, parts, conn),
+                Some(Stall::Admission) => self.open(cx, conn),
+                _ => {}
+            }
         }
     }
 
@@ -144,6 +176,7 @@ impl Clients {
                 tracing::warn!(peer = %session.peer, why = why.to_string(), "connection refused");
             }
             self.logins.closed(conn);
+            self.throttles.closed(conn);
             tracing::debug!(peer = %session.peer, ?why, "connection closed");
         }
     }
@@ -154,6 +187,9 @@ impl Clients {
         self.close_idle_connections(cx);
         self.close_stuck_readers(cx);
         self.close_slow_writers(cx);
+        if cx.world.shard == 0 {
+            cx.shared.buckets().sweep(cx.core.steady_ms());
+        }
     }
 
     /// Whether a connection waits for memory; nothing signals when some is free.
@@ -174,7 +210,9 @@ impl Clients {
     /// How many connections are held back by backpressure.
     pub fn stalled_count(&self) -> usize {
         let stalls = self.sessions.values().filter_map(|session| session.stalled);
-        stalls.filter(|why| *why != Stall::Turn).count()
+        stalls
+            .filter(|why| !matches!(why, Stall::Turn | Stall::Throttle | Stall::Admission))
+            .count()
     }
 
     /// How many requests wait for their replies.

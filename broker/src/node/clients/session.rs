@@ -54,6 +54,11 @@ pub enum Stall {
     Input,
     /// The connection waits for its next share; see [`super::fair`].
     Turn,
+    /// The client is over a quota; see [`super::throttles`].
+    Throttle,
+    /// A new connection waits for `max.connection.creation.rate`. It receives nothing, and its TLS
+    /// handshake has not begun.
+    Admission,
     /// The broker has not been unfenced since its start, so it would tell clients of no leaders.
     Start,
 }

@@ -31,7 +31,7 @@ use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use crate::api::fetch::{Claimant, Fetched, Groups, PartitionFetch, Requester};
+use crate::api::fetch::{Claimant, Fetched, Grant, Groups, PartitionFetch, Requester};
 use crate::api::{ReplyTo, Request, fetch};
 use crate::node::context::Context;
 use crate::node::data::PARTS_WAIT_MAX;
@@ -195,6 +195,13 @@ fn plan(
     pending
 }
 
+/// Answers a fetch without any topics.
+fn reply_empty(cx: &mut Context<'_>, to: ReplyTo, error: ErrorCode, session: i32) {
+    let isolation = Isolation::Uncommitted;
+    let reply = fetch::reply(to, (error, session), isolation, &[], Vec::new(), cx.world);
+    cx.reply(to, reply);
+}
+
 /// How long a fetch rests after a pass over `count` partitions.
 fn rest_after(count: usize) -> Duration {
     if count > PARTITIONS_AT_ONCE { REST_PER_PARTITION * count as u32 } else { Duration::ZERO }
@@ -240,7 +247,13 @@ pub struct Fetches {
 
 impl Fetches {
     /// Begins a client's fetch.
-    pub fn begin(&mut self, cx: &mut Context<'_>, request: &Request<'_>, view: &RequestView<'_>) {
+    pub fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &Request<'_>,
+        view: &RequestView<'_>,
+        grant: Grant,
+    ) {
         let (to, claimant) =
             (request.reply_to(), Claimant::of(cx.world, request, view).map(Box::new));
         let subject = claimant.as_ref().map(|it| &it.subject);
@@ -260,14 +273,17 @@ impl Fetches {
             _ => match self.update_session(cx, view, subject) {
                 Ok(Some(session)) => Reader::Session(session),
                 Ok(None) => Reader::Sessionless,
-                Err(code) => {
-                    let isolation = Isolation::Uncommitted;
-                    let reply = fetch::reply(to, (code, 0), isolation, &[], Vec::new(), cx.world);
-                    return cx.reply(to, reply);
-                }
+                Err(code) => return reply_empty(cx, to, code, 0),
             },
         };
+        let Grant::Bytes(bytes_granted) = grant else {
+            // The session has taken the request's changes, and reports its partitions next time.
+            let session = if let Reader::Session(_) = reader { view.session_id() } else { 0 };
+            return reply_empty(cx, to, ErrorCode::None, session);
+        };
         let (mut pending, now) = (plan(cx, to, view, reader, claimant), cx.core.now());
+        pending.bytes_max = pending.bytes_max.min(bytes_granted);
+        pending.bytes_min = pending.bytes_min.min(bytes_granted);
         if pending.isolation == Isolation::Replica && self.is_new_leader_until > Some(now) {
             pending.deadline = pending.deadline.min(now + NEW_LEADER_WAIT_MAX);
         }

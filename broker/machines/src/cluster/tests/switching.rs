@@ -9,8 +9,7 @@ use ringlog_wire::api::describe_configs::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
 };
 use ringlog_wire::records::{
-    BrokerEndpoint, ClientQuotaRecord, ConfigRecord, PartitionRecord, RegisterBrokerRecord,
-    TopicRecord,
+    BrokerEndpoint, ConfigRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 
 use super::*;
@@ -21,6 +20,7 @@ use crate::coordinator::Kind;
 use crate::defaults::BrokerDefaults;
 use crate::metadata::image::{DIRECTORY_MIGRATING, RESOURCE_BROKER, RESOURCE_TOPIC};
 use crate::metadata::topic_config::ConfigSources;
+use crate::quota::{Entity, IP, Quotas};
 use crate::rules;
 
 const PEER: i32 = 1;
@@ -94,12 +94,13 @@ fn all_reasons_for_a_refusal_are_told_at_once() {
 fn what_does_not_work_is_warned_about() {
     let others = [
         config(RESOURCE_TOPIC, "t", "remote.storage.enable", " True"),
-        config(RESOURCE_BROKER, "", "max.connection.creation.rate", "5"),
-        ClientQuotaRecord { key: "producer_byte_rate".into(), ..Default::default() }.into(),
+        config(RESOURCE_BROKER, "", "num.io.threads", "5"),
+        Quotas::record(&Entity::new([(IP, Some("db"))]), "connection_creation_rate", Some(1.0))
+            .into(),
     ];
     let image = Arc::new(image_of(&[&replica(NODE, DIRECTORY)[..], &others].concat()));
     let lines = admission::warnings(&image, NODE).join("\n");
-    for words in ["tiered storage: t", "max.connection.creation.rate", "client quotas"] {
+    for words in ["tiered storage: t", "num.io.threads", "host names: db"] {
         assert!(lines.contains(words), "{lines}");
     }
     assert_eq!(image.acls.count(), 0);

@@ -11,6 +11,7 @@ mod fold;
 mod golden;
 mod grow;
 mod no_effect;
+mod quotas;
 mod setting_names;
 mod settings;
 mod snapshot;

@@ -49,14 +49,14 @@ fn what_ringlog_does_not_serve_survives_a_snapshot_unless_it_was_removed() {
     };
     let one_of_each = |number: i8| -> [MetadataRecord; 4] {
         [
+            quota(["client-id", "user"], &number.to_string(), false),
             AccessControlEntryRecord { id: id(number as u128), ..Default::default() }.into(),
-            quota(["user", "client-id"], &number.to_string(), false),
             UserScramCredentialRecord { mechanism: number, ..Default::default() }.into(),
             DelegationTokenRecord { token_id: number.to_string(), ..Default::default() }.into(),
         ]
     };
     let removals = [
-        quota(["client-id", "user"], "2", true),
+        quota(["user", "client-id"], "2", true),
         RemoveAccessControlEntryRecord { id: id(2) }.into(),
         RemoveUserScramCredentialRecord { mechanism: 2, ..Default::default() }.into(),
         RemoveDelegationTokenRecord { token_id: "2".into() }.into(),
@@ -68,8 +68,10 @@ fn what_ringlog_does_not_serve_survives_a_snapshot_unless_it_was_removed() {
         fold.apply(&record, Position { offset, epoch: 3 }).expect("it applies");
     }
     let image = fold.published();
+    let quotas = image.quotas.records().map(MetadataRecord::from);
     let acls = image.acls.all().cloned().map(MetadataRecord::from);
-    assert_eq!(acls.chain(image.security.records().cloned()).collect::<Vec<_>>(), one_of_each(1));
+    let records = quotas.chain(acls).chain(image.security.records().cloned());
+    assert_eq!(records.collect::<Vec<_>>(), one_of_each(1));
     let bytes = snapshot::encode(image, NOW_MS);
     assert_eq!(snapshot::decode("cluster", SnapshotId::of(image), &bytes).as_ref(), Ok(image));
 }

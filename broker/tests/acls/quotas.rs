@@ -1,0 +1,56 @@
+//! Only a client with ClusterAction is exempt from quotas when it claims to be a broker.
+
+use ringlog_machines::access::{Operation, Resource};
+use ringlog_wire::api::alter_client_quotas::{
+    self, AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, OpData,
+};
+use ringlog_wire::api::create_topics::{
+    self, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
+};
+use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
+use ringlog_wire::message::Message;
+
+use super::{grant, guest, start, with};
+use crate::common::Broker;
+use crate::common::client::fetch_request;
+use crate::common::records::batch_of_size;
+
+fn limit_every_user(broker: &Broker, key: &str, value: f64) {
+    let entity = vec![EntityData { entity_type: "user".into(), entity_name: None }];
+    let ops = vec![OpData { key: key.into(), value, remove: false }];
+    let request = with!(AlterClientQuotasRequest { entries: vec![EntryData { entity, ops }] });
+    let response: AlterClientQuotasResponse =
+        broker.client().call(&alter_client_quotas::API, 1, &request);
+    assert_eq!(response.errors(), []);
+}
+
+#[test]
+fn a_replica_id_avoids_a_quota_only_with_cluster_action() {
+    let broker = start();
+    let topic = broker.client().create("t", 1);
+    broker.client().append(&topic, 0, batch_of_size(10_000));
+    grant(&broker, &[(Operation::Read, Resource::topic("t"))]);
+    limit_every_user(&broker, "consumer_byte_rate", 1.0);
+    let is_throttled = |replica_id| {
+        let request = FetchRequest { replica_id, ..fetch_request(&topic, &[(0, 0)]) };
+        let response: FetchResponse = guest(&broker).call(&fetch::API, 12, &request);
+        response.throttle_time_ms > 0
+    };
+    assert_eq!([-1, -1, -2, 2].map(is_throttled), [false, true, true, true]);
+    grant(&broker, &[(Operation::ClusterAction, Resource::CLUSTER)]);
+    assert_eq!([-1, 2].map(is_throttled), [true, false]);
+}
+
+#[test]
+fn a_partly_refused_request_keeps_the_controllers_throttle_time() {
+    let broker = start();
+    grant(&broker, &[(Operation::Create, Resource::topic("allowed"))]);
+    limit_every_user(&broker, "controller_mutation_rate", 0.001);
+    let topic = |name: &str| {
+        with!(CreatableTopic { name: name.into(), num_partitions: 1, replication_factor: 1 })
+    };
+    let request = with!(CreateTopicsRequest { topics: vec![topic("allowed"), topic("other")] });
+    let response: CreateTopicsResponse = guest(&broker).call(&create_topics::API, 5, &request);
+    let refused = response.topics.iter().filter(|topic| !topic.error_code.is_none());
+    assert_eq!((refused.count(), response.throttle_time_ms), (1, 989_000));
+}
