@@ -9,7 +9,6 @@ use ringlog_wire::api::describe_client_quotas::{
     EntryData, MATCH_ANY, MATCH_DEFAULT, MATCH_EXACT, ValueData,
 };
 
-use super::controller::{Answer, Call, Handled};
 use super::{Outcome, Request, World};
 
 type QuotaError = (ErrorCode, &'static str);
@@ -17,13 +16,6 @@ type QuotaError = (ErrorCode, &'static str);
 /// Answers a DescribeClientQuotas request.
 pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
     request.answer(|filter| matching(&world.image.quotas, &filter))
-}
-
-/// Like [`describe`], on the controller listener.
-pub fn describe_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
-    let filter = DescribeClientQuotasRequest::decode(request.version, request.body)?;
-    let response = matching(&call.node.image().quotas, &filter);
-    Ok(Answer::Now(request.reply_to().answer(&response).bytes))
 }
 
 fn matching(quotas: &Quotas, filter: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {

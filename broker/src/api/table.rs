@@ -319,8 +319,7 @@ pub static TABLE: &[Row] = &[
     row(&wire::offset_delete::API, Viewed("Delete on the group, and Read on the topic"),
         Viewing(offset_delete::handle)),
     row(&wire::describe_client_quotas::API, cluster(&[DescribeConfigs], denied::describe_quotas),
-        Plain(client_quotas::describe)).and_controllers(client_quotas::describe_on_controller)
-        .large_reply(),
+        Plain(client_quotas::describe)).large_reply(),
     forwarded(&wire::alter_client_quotas::API, cluster(&[AlterConfigs], denied::forwarded),
         controller::alter_client_quotas),
     row(&wire::describe_user_scram_credentials::API, cluster(&[Describe], denied::describe_users),

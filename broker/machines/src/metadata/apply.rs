@@ -67,9 +67,7 @@ impl Image {
                 let topic = self.topic(record.topic_id).cloned().ok_or(missing)?;
                 self.remove_topic(&topic, changed);
             }
-            MetadataRecord::ClearElr(record) => {
-                self.clear_elr(&record.topic_name, offset, changed)?
-            }
+            MetadataRecord::ClearElr(it) => self.clear_elr(&it.topic_name, offset, changed)?,
             MetadataRecord::Config(record) => {
                 let (kind, resource) = (record.resource_type, &record.resource_name);
                 self.set_config(kind, resource, &record.name, record.value.as_deref());
