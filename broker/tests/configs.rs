@@ -33,7 +33,7 @@ const CLIENT_METRICS: i8 = 16;
 pub const GROUP: i8 = 32;
 
 /// Sets each `name=value` and deletes each `-name`. Returns the error code and message.
-fn alter(
+pub fn alter(
     client: &mut Client,
     kind: i8,
     name: &str,

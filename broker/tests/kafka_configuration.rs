@@ -253,7 +253,7 @@ fn kafkas_sample_of_a_controller_runs_once_it_names_its_voters() {
 
 #[test]
 fn a_start_and_a_check_report_all_problems_and_create_nothing() {
-    let (place, file) = (Place::new(), "listeners=SSL://:$ONE\nlog.dirs=a,b");
+    let (place, file) = (Place::new(), "listeners=TLS://:$ONE\nlog.dirs=a,b");
     for arguments in [&[][..], &["check"]] {
         let log = place.refusal(file, "KAFKA_NUM_PARTITIONS=0 RINGLOG_LOG=a=[", arguments);
         let mut places: Vec<_> = log.lines().map(|line| line.split(": ").nth(1).unwrap()).collect();

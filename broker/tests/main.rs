@@ -38,6 +38,7 @@ mod reference;
 mod retention;
 mod security;
 mod switching;
+mod tls;
 mod tool;
 mod transactional_log;
 mod transactions;

@@ -20,7 +20,8 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::message::Message;
 
 use super::config_results::{Resource, reply};
-use super::{Outcome, Request, World, broker_loggers, forward};
+use super::outcome::Check;
+use super::{Outcome, Request, World, broker_loggers, certificates, forward};
 
 /// The result for each resource, by its type and its name in the metadata log.
 type Results = HashMap<Resource, Result<(), MetadataError>>;
@@ -53,11 +54,23 @@ impl Checked {
         });
     }
 
-    /// Forwards `body` unless all resources are refused, and merges the results.
+    /// The check of the TLS settings among the accepted `changes`, if there are any.
+    fn tls_check(
+        &self,
+        world: &World,
+        changes: &[ResourceChange],
+        replaces: bool,
+    ) -> Option<Check> {
+        let accepted = changes.iter().zip(&self.resources).filter(|(_, it)| it.1.is_ok());
+        certificates::check(world, accepted.map(|(change, _)| change), replaces)
+    }
+
+    /// Forwards `body` unless all resources are refused or `check` fails, and merges the results.
     fn forward<R: Message + 'static>(
         self,
         request: &Request<'_>,
         body: &impl Message,
+        check: Option<Check>,
         results_of: fn(R) -> Results,
     ) -> Outcome {
         let to = request.reply_to();
@@ -77,7 +90,14 @@ impl Checked {
             return Outcome::Reply(respond(Ok(Results::new())));
         }
         let api = (request.api, request.version);
-        forward::call(request, api, body, move |_, response| respond(response.map(results_of)))
+        let outcome =
+            forward::call(request, api, body, move |_, response| respond(response.map(results_of)));
+        match (outcome, check) {
+            (Outcome::Forward(wrapped, after), Some(check)) => {
+                Outcome::CheckAndForward(check, wrapped, after)
+            }
+            (outcome, _) => outcome,
+        }
     }
 }
 
@@ -97,9 +117,11 @@ pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
         changes: it.configs.iter().map(|it| (it.name.clone(), Op::Set, it.value.clone())).collect(),
     });
     let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
-    let checked = Checked::new(named, &changes.collect::<Vec<_>>());
+    let changes: Vec<_> = changes.collect();
+    let checked = Checked::new(named, &changes);
+    let check = checked.tls_check(world, &changes, true);
     checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
-    checked.forward(request, &body, |response: AlterConfigsResponse| {
+    checked.forward(request, &body, check, |response: AlterConfigsResponse| {
         let results = response.responses.into_iter().map(|it| {
             ((it.resource_type, it.resource_name), result_of(it.error_code, it.error_message))
         });
@@ -127,8 +149,9 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
         return Outcome::Reply(reply(request.reply_to(), named.zip([result])));
     }
     let checked = Checked::new(named, &changes);
+    let check = checked.tls_check(world, &changes, false);
     checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
-    checked.forward(request, &body, |response: IncrementalAlterConfigsResponse| {
+    checked.forward(request, &body, check, |response: IncrementalAlterConfigsResponse| {
         let results = response.responses.into_iter().map(|it| {
             ((it.resource_type, it.resource_name), result_of(it.error_code, it.error_message))
         });

@@ -143,6 +143,7 @@ fn wrap(request: &Request<'_>) -> Wrapped {
 /// The error that tells a client why its request has no response from the controller.
 fn explain(failure: Failure) -> (ErrorCode, String) {
     let (code, message) = match failure {
+        Failure::Invalid(why) => return (ErrorCode::InvalidRequest, why),
         Failure::ControllerFailed => (
             ErrorCode::KafkaStorageError,
             "The controller has stopped after an error, so topics and settings cannot change. \

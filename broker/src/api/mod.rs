@@ -18,6 +18,7 @@ pub mod alter_configs;
 pub mod alter_replica_log_dirs;
 pub mod api_versions;
 mod broker_loggers;
+mod certificates;
 pub mod client_quotas;
 mod config_results;
 pub mod consumer_group_describe;

@@ -24,6 +24,9 @@ pub type Respond<A> = Box<dyn FnOnce(&World, A) -> Reply<Slice>>;
 /// Each coordinator's response or error, in the order of the requests.
 pub type CoordinatorAnswers = Vec<Result<coordinator::Answer, ErrorCode>>;
 
+/// A check that may block, and so runs on a helper thread. Its error is a message for the user.
+pub type Check = Box<dyn FnOnce() -> Result<(), String> + Send>;
+
 /// The result of a handler.
 pub enum Outcome {
     /// Send this reply.
@@ -38,6 +41,9 @@ pub enum Outcome {
     FindOffsets(Vec<(OffsetLookup, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
     /// Send a request to the active controller.
     Forward(Wrapped, AfterForward),
+    /// Like [`Outcome::Forward`], but the request fails with [`Failure::Invalid`] unless the check
+    /// passes.
+    CheckAndForward(Check, Wrapped, AfterForward),
     /// Take an unused producer id.
     TakeProducerId(Respond<Result<i64, ErrorCode>>),
 }
@@ -90,8 +96,10 @@ pub struct Wrapped {
 }
 
 /// Why a forwarded request has no response from the controller.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
+    /// The request has failed its [`Check`] for this reason, so the controller has not seen it.
+    Invalid(String),
     /// No active controller could be reached in time, so none has seen the request.
     NoController,
     /// The only controller runs in this process, and has stopped after an error.

@@ -37,6 +37,22 @@ pub(super) fn setting_name(variable: &str, value: &str) -> Option<String> {
     is_setting.then(|| name.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_"))
 }
 
+/// Kafka's container image has variables that name files in its directory of secrets. This returns
+/// the setting and the value that such a variable stands for.
+pub(super) fn secret_file(variable: &str, file: &str) -> Option<(String, String)> {
+    const SECRETS: &str = "/etc/kafka/secrets";
+    let (path, content) = (format!("{SECRETS}/{file}"), format!("${{directory:{SECRETS}:{file}}}"));
+    let (name, value) = match variable.strip_prefix("KAFKA_SSL_")? {
+        "KEYSTORE_FILENAME" => ("ssl.keystore.location", path),
+        "TRUSTSTORE_FILENAME" => ("ssl.truststore.location", path),
+        "KEY_CREDENTIALS" => ("ssl.key.password", content),
+        "KEYSTORE_CREDENTIALS" => ("ssl.keystore.password", content),
+        "TRUSTSTORE_CREDENTIALS" => ("ssl.truststore.password", content),
+        _ => return None,
+    };
+    Some((name.into(), value))
+}
+
 /// Kubernetes gives each pod variables for all services of its namespace. A service named `kafka`
 /// or `kafka-ui` leads to `KAFKA_SERVICE_HOST`, `KAFKA_UI_PORT`, `KAFKA_PORT_9092_TCP` and others.
 fn is_service_link(variable: &str, value: &str) -> bool {

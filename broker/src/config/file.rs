@@ -92,7 +92,8 @@ impl Source<'_> {
     fn toml_error(&self, error: &toml::de::Error) -> String {
         let offset = error.span().map_or(0, |span| span.start);
         let line = self.text.lines().nth(self.line_index(offset)).unwrap_or_default().trim();
-        let key = line.split('=').next().unwrap_or_default().trim();
+        // Only the first word is quoted, because a secret may follow without an equals sign.
+        let key = line.split(['=', ' ', ':']).next().unwrap_or_default().trim();
         let mut message = format!("{}: {key}: {}", self.place(offset), error.message());
         // Unquoted, `max.connections` and `max.connections.per.ip` conflict in TOML.
         if key.contains('.') && !key.starts_with(['"', '\'', '[']) {

@@ -100,7 +100,7 @@ fn older_names_count_as_in_kafka() {
 
 #[test]
 fn all_problems_are_reported_at_once_with_their_sources() {
-    let file = "num.partitions=0\nlisteners=SSL://:1\nlog.dirs=a,b\nx=\\u1\nlog.roll.ms=soon\n\
+    let file = "num.partitions=0\nlisteners=TLS://:1\nlog.dirs=a,b\nx=\\u1\nlog.roll.ms=soon\n\
                 log.cleaner.min.compaction.lag.ms=9\nlog.cleaner.max.compaction.lag.ms=5";
     let words = "KAFKA_AUTHORIZER_CLASS_NAME=x --memory=lots --shards=0 --set=a.b=1";
     let error = resolve(file, words).unwrap_err();
@@ -123,8 +123,49 @@ fn what_has_no_effect_is_named_in_a_warning_without_its_value() {
     }
     assert!(!warnings.contains("secret") && !warnings.contains("HEAP"), "{warnings}");
     assert_eq!(resolve(COMBINED, "").unwrap().warnings, [""; 0]);
-    let file = "config.providers=env\nbroker.rack=${env:ZONE}";
-    assert_refused(file, "", "server.properties:2: broker.rack: ", "config.providers");
+}
+
+#[test]
+fn placeholders_are_resolved_once_and_only_as_their_providers_allow() {
+    const CLASS: &str = "org.apache.kafka.common.config.provider.EnvVarConfigProvider";
+    let rack = |file: &str, words| resolve(file, words).unwrap().rack.unwrap();
+    assert_eq!(rack("broker.rack=${env:A}-${x:y}-${env:B}", "A=1 B=${env:A}"), "1-${x:y}-${env:A}");
+    assert_eq!(rack("broker.rack=${env:UNSET}", "KAFKA_BROKER_RACK=b"), "b");
+    assert_refused("broker.rack=${env:A}", "", "server.properties:1: broker.rack: ", "not set");
+    let own = format!(
+        "broker.rack=${{e:A}}\nconfig.providers=e\nconfig.providers.e.class={CLASS}\n\
+         config.providers.e.param.allowlist.pattern=A|Z"
+    );
+    assert_eq!(rack(&own, "A=1"), "1");
+    assert_refused(&own.replace("e:A", "e:AB"), "AB=1", "server.properties:1: ", "allowlist");
+    assert_refused(&own.replace(CLASS, "Vault"), "", "server.properties:3: ", "supports only");
+    let limited = "broker.rack=${file:/a/../b:k}\nconfig.providers.file.param.allowed.paths=/a";
+    assert_refused(limited, "", "server.properties:1: ", "allowed.paths");
+    let image = "KAFKA_SSL_KEY_CREDENTIALS=none";
+    assert_refused("", image, "KAFKA_SSL_KEY_CREDENTIALS: ", "/etc/kafka/secrets:none");
+}
+
+#[test]
+fn a_tls_setting_that_is_misspelled_or_unsupported_stops_the_start() {
+    for (line, advice) in [
+        ("ssl.client.authentication=required", "no TLS setting"),
+        ("ssl.client.auth=true", "required, requested, none"),
+        ("listener.name.extrnal.ssl.client.auth=required", "lower case"),
+        ("listener.name.SSL.ssl.client.auth=required", "lower case"),
+        ("ssl.enabled.protocols=TLSv1.1", "needs TLSv1.2"),
+        ("ssl.cipher.suites=TLS_AES_128_GCM_SHA265", "is unknown"),
+        ("ssl.principal.mapping.rules=RULE:a/b", "RULE:pattern"),
+        ("ssl.engine.factory.class=my.Own", "supports only"),
+        ("ssl.keystore.key=-----BEGIN PRIVATE KEY-----", "backslash"),
+        ("principal.builder.class=my.Own", "Java classes"),
+    ] {
+        assert_refused(line, "", "server.properties:1: ", advice);
+    }
+    let keyless = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:SSL";
+    assert_refused(COMBINED, keyless, "ssl.keystore.location: ", "needs a key store");
+    assert_refused("", "--set=ssl.keystore.location=/x", "--set ssl.", "no listener uses TLS");
+    assert_refused(COMBINED, "KAFKA_SECURITY_INTER_BROKER_PROTOCOL=SSL", "KAFKA_SEC", "not among");
+    assert!(!resolve("", "--set=ssl.key.password:secret").unwrap_err().contains("secret"));
 }
 
 #[test]
@@ -142,17 +183,10 @@ fn only_broker_settings_make_a_configuration_of_kafkas() {
 #[test]
 fn security_that_is_asked_for_stops_the_start_and_a_mention_does_not() {
     const MAP: &str = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
-    for (words, start) in [
-        ("KAFKA_SECURITY_INTER_BROKER_PROTOCOL=SSL".into(), "KAFKA_SECURITY_INTER"),
-        ("KAFKA_LISTENERS=PLAINTEXT://:1,sasl_ssl://:2".into(), "KAFKA_LISTENERS: "),
-        (format!("{MAP}=PLAINTEXT:SSL"), "server.properties:4: listeners: "),
-        (format!("{MAP}=PLAINTEXT:SSL --listen=:1"), "--listen: "),
-        (format!("{MAP}=controller:SASL_PLAINTEXT"), "server.properties:3: "),
-        ("--set=ssl.keystore.location=/x".into(), "--set ssl.keystore.location: "),
-    ] {
-        assert_refused(COMBINED, &words, start, "TLS");
-    }
-    assert_refused("", "KAFKA_ADVERTISED_LISTENERS=SSL://a:1", "KAFKA_ADVERTISED_", "TLS");
+    let logins = format!("{MAP}=PLAINTEXT:SASL_PLAINTEXT");
+    assert!(resolve(COMBINED, &logins).is_err(), "Kerberos is Kafka's default mechanism");
+    let misspelled = format!("{MAP}=CONTROLER:SSL KAFKA_CONTROLLER_QUORUM_VOTERS=7@a:9093,8@b:9093");
+    assert_refused(COMBINED, &misspelled, "server.properties:3: ", "no security protocol");
     assert_refused("listeners=TLS://:1", "", "server.properties:1: ", "no security protocol");
     let mentions = format!(
         "{MAP}=SSL:SSL,OTHER:SASL_SSL KAFKA_AUTHORIZER_CLASS_NAME= KAFKA_SSL_CLIENT_AUTH=none \

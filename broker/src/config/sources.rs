@@ -127,6 +127,8 @@ impl Sources {
                 continue;
             }
             let origin = Origin::new(variable, Level::KafkaVariable);
+            let (name, text) =
+                environment::secret_file(variable, &text).unwrap_or((name, text.into()));
             self.settings.push(Setting::new(&name, &text, origin, WrittenFor::Kafka));
         }
         // Other software uses the name CLUSTER_ID too, so it counts only beside Kafka's settings.

@@ -31,7 +31,7 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::link::{Push, Report};
 
 use crate::api::fetch::{Fetched, PartitionFetch, Requester};
-use crate::api::outcome::Failure;
+use crate::api::outcome::{Failure, Wrapped};
 use crate::api::partitions::{Answer, OffsetFound, OffsetLookup, PartitionRequest};
 use crate::metrics::{Detail, Snapshot};
 use crate::node::disk::handles::FileJob;
@@ -284,6 +284,8 @@ pub enum Completion {
     Flushed(Box<Completion>),
     /// A background job that has moved about `bytes`.
     Background { ticket: Ticket, bytes: u64, result: Box<Completion> },
+    /// The check of the request under this key has ended, and it may be forwarded if that passed.
+    Checked(Key, Wrapped, Result<(), String>),
     /// A step of a read from the disk.
     Read(ColdRead, BlockingRead),
     /// An index of aborted transactions was read for the log in `slot`. `entry_ref` is (fetch,

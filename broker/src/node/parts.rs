@@ -12,7 +12,7 @@ use ringlog_wire::ErrorCode;
 
 use crate::api;
 use crate::api::fetch::Grant;
-use crate::api::outcome::AfterForward;
+use crate::api::outcome::{AfterForward, Failure};
 use crate::api::partitions::Answer;
 use crate::api::right::{self, Screened};
 use crate::api::table::{Handler, Row};
@@ -120,6 +120,10 @@ impl Parts {
             Outcome::Forward(wrapped, after) => {
                 let (shard, key) = (cx.world.shard, self.forwarded.insert((to, after)));
                 cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }));
+            }
+            Outcome::CheckAndForward(check, wrapped, after) => {
+                let key = self.forwarded.insert((to, after));
+                cx.spawn_unordered(move || Completion::Checked(key, wrapped, check()));
             }
             Outcome::TakeProducerId(respond) => {
                 self.coordinators.producer_ids.serve(cx, (to, respond))
@@ -301,6 +305,14 @@ impl Parts {
         match completion {
             Completion::LogOp { token, job, result } => {
                 self.writer.blocking_done(cx, token, job, result);
+            }
+            Completion::Checked(key, wrapped, Ok(())) => {
+                let shard = cx.world.shard;
+                cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }));
+            }
+            Completion::Checked(key, wrapped, Err(why)) => {
+                let failed = Message::Forwarded(key, wrapped.envelope, Err(Failure::Invalid(why)));
+                self.message(cx, cx.world.shard, failed);
             }
             Completion::Flushed(result) => {
                 cx.shared.volume_load.leave(Some(Class::Flush));

@@ -16,6 +16,8 @@ mod failure;
 pub(crate) mod handshakes;
 mod material;
 mod server;
+#[cfg(all(test, feature = "sim"))]
+mod sim_tests;
 mod stores;
 #[cfg(test)]
 mod tests;

@@ -362,8 +362,11 @@ pub fn check_form(resource: &ResourceChange) -> Result<(), MetadataError> {
     Ok(())
 }
 
-/// The settings after the changes.
-fn apply_changes(
+/// The settings `next` after the changes. A list that is changed starts as it is in `existing`.
+///
+/// # Errors
+/// An operation is unknown, or changes the items of something that is not a list.
+pub fn apply_changes(
     resource: &ResourceChange,
     mut next: Configs,
     existing: &Configs,

@@ -44,6 +44,7 @@ pub fn of_broker(name: &str) -> Option<&'static str> {
     let base = broker_config::without_listener(name).unwrap_or(name);
     match name {
         "controlled.shutdown.enable" | "max.incremental.fetch.session.cache.slots" => Some(UNUSED),
+        "config.providers" => None,
         "follower.replication.throttled.rate" | "leader.replication.throttled.rate" => None,
         _ if base == broker_config::CREATION_RATE => None,
         _ if broker_config::find(name).is_some() => None,

@@ -115,7 +115,7 @@ pub(super) fn resolve(
 
 /// Whether a setting concerns TLS or the principals that it gives, also if it is misspelled.
 pub fn is_of_tls(name: &str) -> bool {
-    let has_listener = name.starts_with("listener.");
+    let has_listener = name.starts_with("listener");
     name.starts_with("ssl.")
         || has_listener && name.contains(".ssl.") && !name.contains("sasl.")
         || has_listener && tls_part(name).is_some()

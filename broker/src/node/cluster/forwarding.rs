@@ -122,9 +122,9 @@ impl Forwarding {
     ) {
         for index in (0..self.queue.len()).rev() {
             let Queued { deadline, was_sent, ref request } = self.queue[index];
-            let failure = match outage {
+            let failure = match &outage {
                 Some(Failure::ControllerFailed) => Failure::ControllerFailed,
-                Some(failure) if request.wrapped.is_optional => failure,
+                Some(failure) if request.wrapped.is_optional => failure.clone(),
                 _ if deadline > core.now() => continue,
                 _ if was_sent => Failure::NoResponse,
                 None if index > 0 => Failure::Backlog,

@@ -1,0 +1,108 @@
+//! Certificates for tests, and a [`Client`] that speaks TLS.
+
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
+};
+use ringlog_shard::tls::ClientTls;
+use ringlog_shard::tls::rustls::ClientConnection;
+
+use super::Client;
+
+/// A certificate authority.
+pub struct Authority(CertifiedIssuer<'static, KeyPair>);
+
+fn named(common_name: &str) -> CertificateParams {
+    let mut params = CertificateParams::new(["localhost".into(), "127.0.0.1".into()]).unwrap();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params
+}
+
+impl Authority {
+    pub fn new(name: &str) -> Authority {
+        let mut params = named(name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Authority(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+    }
+
+    /// A trust store in PEM.
+    pub fn pem(&self) -> String {
+        self.0.pem()
+    }
+
+    /// A key store in PEM for `CN=name` on this machine, which is valid until `last_year` begins.
+    pub fn issue(&self, name: &str, last_year: i32) -> String {
+        let (mut params, key) = (named(name), KeyPair::generate().unwrap());
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+        key.serialize_pem() + &params.signed_by(&key, &self.0).unwrap().pem()
+    }
+
+    /// A client that trusts this authority, and shows the certificate of `key_store`.
+    pub fn client(&self, key_store: Option<&str>) -> ClientTls {
+        let setting = |name: &str| match name {
+            "ssl.truststore.certificates" => Some(self.pem()),
+            "ssl.keystore.key" | "ssl.keystore.certificate.chain" => key_store.map(String::from),
+            _ => None,
+        };
+        ClientTls::from_settings(&setting).unwrap()
+    }
+}
+
+/// Connects, and completes the client's side of the handshake. With TLS 1.3 the broker judges the
+/// client's certificate only after that.
+pub fn handshake(to: SocketAddr, tls: &ClientTls) -> io::Result<(ClientConnection, TcpStream)> {
+    let (mut session, mut stream) =
+        (tls.connection("localhost").unwrap(), Client::connect(to).stream);
+    session.complete_io(&mut stream)?;
+    Ok((session, stream))
+}
+
+/// A client whose bytes go through TLS. Each direction has a thread, so backpressure gets through.
+pub fn connect(to: SocketAddr, tls: &ClientTls) -> Client {
+    let (mut session, far) = handshake(to, tls).expect("a handshake");
+    session.set_buffer_limit(None);
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = Client::connect(listener.local_addr().unwrap());
+    let (near, session) = (listener.accept().unwrap().0, Arc::new(Mutex::new(session)));
+    near.set_nodelay(true).unwrap();
+    pump(&near, &far, session.clone(), |session, bytes, out| {
+        session.writer().write_all(bytes)?;
+        while session.wants_write() {
+            session.write_tls(out)?;
+        }
+        Ok(())
+    });
+    pump(&far, &near, session, |session, mut bytes, out| {
+        while !bytes.is_empty() && session.read_tls(&mut bytes)? > 0 {
+            session.process_new_packets().map_err(io::Error::other)?;
+            // This ends with WouldBlock when all plaintext is read.
+            let _ = session.reader().read_to_end(out);
+        }
+        Ok(())
+    });
+    client
+}
+
+fn pump(
+    from: &TcpStream,
+    to: &TcpStream,
+    session: Arc<Mutex<ClientConnection>>,
+    convert: fn(&mut ClientConnection, &[u8], &mut Vec<u8>) -> io::Result<()>,
+) {
+    let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+    std::thread::spawn(move || {
+        let mut buffer = vec![0; 50_000];
+        while let Ok(length @ 1..) = from.read(&mut buffer) {
+            let mut out = Vec::new();
+            let converted = convert(&mut session.lock().unwrap(), &buffer[..length], &mut out);
+            if to.write_all(&out).and(converted).is_err() {
+                break;
+            }
+        }
+        let _ = to.shutdown(Shutdown::Both);
+    });
+}

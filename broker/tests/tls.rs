@@ -1,0 +1,300 @@
+//! Listeners with TLS: who gets in, large requests, bad input, and the change of certificates.
+#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files and sockets")]
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+
+use ringlog_shard::tls::ClientTls;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::api_versions::{self, ApiVersionsRequest};
+use ringlog_wire::api::describe_configs::{
+    self, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
+};
+use ringlog_wire::api::fetch::{self, FetchResponse};
+use ringlog_wire::client::encode_request;
+
+use crate::common::client::fetch_request;
+use crate::common::process::{Launch, Process};
+use crate::common::records::{batch, values};
+use crate::common::tls::{Authority, connect, handshake};
+use crate::common::{Client, Dir, eventually, free_ports};
+use crate::configs::{BROKER, alter};
+
+const KEY_STORE: &str = "listener.name.ssl.ssl.keystore.location";
+const REQUIRED: (&str, &str) = ("KAFKA_SSL_CLIENT_AUTH", "required");
+
+/// An authority, and a directory with a broker's stores.
+struct Site {
+    authority: Authority,
+    dir: Dir,
+}
+
+impl Site {
+    fn new() -> Site {
+        let site = Site { authority: Authority::new("test"), dir: Dir::fresh() };
+        fs::create_dir_all(site.dir.path()).unwrap();
+        site.write("key", &site.authority.issue("broker", 3000));
+        site.write("trust", &site.authority.pem());
+        site
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.dir.path().join(name).display().to_string()
+    }
+
+    /// Replaces a file in one step, and returns its path.
+    fn write(&self, name: &str, text: &str) -> String {
+        fs::write(self.path("next"), text).unwrap();
+        fs::rename(self.path("next"), self.path(name)).unwrap();
+        self.path(name)
+    }
+
+    fn launch(&self, more: &[(&'static str, &str)]) -> Launch {
+        let mut environment = vec![
+            ("KAFKA_SECURITY_INTER_BROKER_PROTOCOL", "SSL".into()),
+            ("KAFKA_SSL_KEYSTORE_LOCATION", self.path("key")),
+            ("KAFKA_SSL_TRUSTSTORE_LOCATION", self.path("trust")),
+        ];
+        environment.extend(more.iter().map(|(name, value)| (*name, value.to_string())));
+        Launch { flags: "--shards 2 --memory 128M", environment, ..Launch::default() }
+    }
+
+    fn user(&self, name: &str) -> ClientTls {
+        self.authority.client(Some(&self.authority.issue(name, 3000)))
+    }
+
+    /// The certificate that a listener shows now.
+    fn shown(&self, at: SocketAddr) -> Vec<u8> {
+        let (session, _) = handshake(at, &self.user("any")).unwrap();
+        session.peer_certificates().unwrap()[0].to_vec()
+    }
+}
+
+fn api_versions_frame() -> Vec<u8> {
+    encode_request(&api_versions::API, 0, 1, None, |_| {})
+}
+
+fn is_served(at: SocketAddr, tls: &ClientTls) -> bool {
+    let mut client = connect(at, tls);
+    client.stream.write_all(&api_versions_frame()).is_ok() && !client.is_closed()
+}
+
+#[track_caller]
+fn await_line(broker: &Process, text: &str) {
+    eventually(text, || broker.lines_with(text).pop());
+}
+
+/// Reads until the broker has closed the connection.
+fn await_close(mut stream: TcpStream) {
+    let kind = stream.read_to_end(&mut Vec::new()).err().map(|error| error.kind());
+    assert!(matches!(kind, None | Some(std::io::ErrorKind::ConnectionReset)), "{kind:?}");
+}
+
+#[test]
+fn large_batches_get_through_and_a_client_that_does_not_read_is_held_back() {
+    let site = Site::new();
+    let (broker, tls) = (site.launch(&[]).start(), site.authority.client(None));
+    let mut client = connect(broker.address, &tls);
+    let topic = client.create("large", 1);
+    let mut random = fastrand::Rng::with_seed(1);
+    let sent = [900_000, 1, 200_000, 16_384, 1_000_000]
+        .map(|length| std::iter::repeat_with(|| random.u8(..)).take(length).collect::<Vec<_>>());
+    for (offset, value) in (0..).zip(&sent) {
+        assert_eq!(client.append(&topic, 0, batch(&[value])), offset);
+        assert!(values(&client.fetch(&topic, 0, offset).records.unwrap())[0] == *value);
+    }
+    let request = fetch_request(&topic, &[(0, 4)]);
+    let ids: Vec<_> = (0..100).map(|_| client.send(&fetch::API, 12, &request)).collect();
+    let sent_bytes = || broker.metrics().sum("ringlog_sent_bytes_total", &[]);
+    eventually("the first responses", || (sent_bytes() > 3e6).then_some(()));
+    assert!(is_served(broker.address, &tls));
+    assert!(sent_bytes() < 9e7, "the responses cannot all have left");
+    for id in ids {
+        let mut response: FetchResponse = client.receive(&fetch::API, 12, id);
+        let records = response.responses.remove(0).partitions.remove(0).records.unwrap();
+        assert!(values(&records)[0] == sent[4]);
+    }
+}
+
+#[test]
+fn only_a_valid_certificate_that_a_rule_maps_gets_in() {
+    let (site, stranger) = (Site::new(), Authority::new("test"));
+    let rules = ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", "RULE:^CN=(a.*)$/$1/");
+    let required = site.launch(&[REQUIRED, rules]).start();
+    let own = ("KAFKA_LISTENER_NAME_SSL_SSL_CLIENT_AUTH", "requested");
+    let requested = site.launch(&[REQUIRED, own, rules]).start();
+    let showing = |store: String| site.authority.client(Some(&store));
+    for broker in [&required, &requested] {
+        assert!(is_served(broker.address, &site.user("alice")));
+        for (tls, line) in [
+            (site.user("bob"), "no rule of ssl.principal.mapping.rules"),
+            (showing(site.authority.issue("alice", 2001)), "certificate has expired"),
+            (showing(stranger.issue("alice", 3000)), "not signed by an authority"),
+        ] {
+            assert!(!is_served(broker.address, &tls), "{line}");
+            await_line(broker, line);
+        }
+    }
+    assert!(is_served(requested.address, &site.authority.client(None)));
+    assert!(!is_served(required.address, &site.authority.client(None)));
+    await_line(&required, "has shown no certificate");
+    eventually("the counts", || {
+        let (page, labels) = (required.metrics(), [("listener", "SSL")]);
+        let counts = ["ringlog_tls_handshakes_total", "ringlog_tls_handshake_failures_total"];
+        (counts.map(|name| page.get(name, &labels)) == [Some(2.0), Some(3.0)]).then_some(())
+    });
+}
+
+#[test]
+fn the_wrong_protocol_and_half_a_handshake_get_one_line_each() {
+    let site = Site::new();
+    let (broker, tls) = (site.launch(&[]).start(), site.authority.client(None));
+    let mut plain = broker.client();
+    plain.send(&api_versions::API, 3, &ApiVersionsRequest::default());
+    await_close(plain.stream);
+    await_line(&broker, "does not speak TLS");
+
+    let mut hello = Vec::new();
+    tls.connection("localhost").unwrap().write_tls(&mut hello).unwrap();
+    let halves: Vec<Client> = (0..200).map(|_| broker.client()).collect();
+    for (length, client) in halves.iter().enumerate() {
+        (&client.stream).write_all(&hello[..(2 * length).min(hello.len())]).unwrap();
+    }
+    assert!(is_served(broker.address, &tls));
+    drop(halves);
+    await_line(&broker, "during the handshake");
+    eventually("199 failures besides the first", || {
+        let failures = broker.metrics().sum("ringlog_tls_handshake_failures_total", &[]);
+        (failures == 200.0).then_some(())
+    });
+
+    let plaintext = Launch { flags: "--shards 1 --memory 64M", ..Launch::default() }.start();
+    handshake(plaintext.address, &tls).map(drop).unwrap_err();
+    await_line(&plaintext, "speaks TLS, but this side does not expect it");
+}
+
+#[test]
+fn a_changed_file_is_taken_in_and_a_bad_one_is_refused() {
+    let site = Site::new();
+    let broker = site.launch(&[REQUIRED]).start();
+    let (first, mut open) = (site.shown(broker.address), connect(broker.address, &site.user("a")));
+    for (store, words) in [
+        ("garbage".to_string(), "neither a PEM file"),
+        (site.authority.issue("other", 3000), "the subject would change"),
+        (site.authority.issue("broker", 2001), "has expired"),
+    ] {
+        site.write("key", &store);
+        eventually(words, || broker.get("/health").1.contains(words).then_some(()));
+        assert_eq!((broker.get("/health").0, broker.get("/ready").0), (503, 200));
+        await_line(&broker, words);
+        assert!(site.shown(broker.address) == first);
+    }
+    site.write("key", &site.authority.issue("broker", 2100));
+    eventually("health", || (broker.get("/health").0 == 200).then_some(()));
+    assert!(site.shown(broker.address) != first);
+    let expiry = "ringlog_tls_certificate_expiry_timestamp_seconds";
+    eventually("the new expiry", || {
+        (broker.metrics().sum(expiry, &[("store", "keystore")]) == 4_102_444_800.0).then_some(())
+    });
+
+    let user = site.user("a");
+    assert!(is_served(broker.address, &user));
+    site.write("trust", &Authority::new("next").pem());
+    eventually("the end of the old trust", || (!is_served(broker.address, &user)).then_some(()));
+    open.create("still-open", 1);
+}
+
+#[test]
+fn a_request_changes_the_store_and_resolves_no_placeholder_and_shows_no_secret() {
+    let site = Site::new();
+    let secrets = site.write("secrets", &format!("password=hunter2\npath={}", site.path("key")));
+    let password = format!("${{file:{secrets}:password}}");
+    let location = format!("${{file:{secrets}:path}}");
+    let variables =
+        [("KAFKA_SSL_KEY_PASSWORD", &*password), ("KAFKA_SSL_KEYSTORE_LOCATION", &*location)];
+    let mut broker = site.launch(&variables).start();
+    let (first, mut admin) = (site.shown(broker.address), connect(broker.address, &site.user("a")));
+    let mut set = |changes: &[&str]| alter(&mut admin, BROKER, "1", changes);
+    for (path, words) in
+        [(&*secrets, "neither a PEM"), ("/dev/zero", "not a file"), (&*location, "${file:")]
+    {
+        let (code, text) = set(&[&format!("{KEY_STORE}={path}")]);
+        let text = text.unwrap();
+        assert!(code == ErrorCode::InvalidRequest && text.contains(words), "{code}: {text}");
+        assert!(!text.contains("hunter"));
+    }
+    let next = site.write("key-2", &site.authority.issue("broker", 3000));
+    let changes = [&format!("{KEY_STORE}={next}"), "listener.name.ssl.ssl.key.password=hunter3"];
+    assert_eq!(set(&changes).0, ErrorCode::None);
+    let second =
+        eventually("the change", || Some(site.shown(broker.address)).filter(|it| *it != first));
+
+    let resource = DescribeConfigsResource {
+        resource_type: BROKER,
+        resource_name: "1".into(),
+        configuration_keys: None,
+    };
+    let resources = vec![resource];
+    let request =
+        DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
+    let told: DescribeConfigsResponse = admin.call(&describe_configs::API, 4, &request);
+    let told = format!("{told:?} {} {:?}", broker.get("/metrics").1, broker.lines_with(""));
+    assert!(told.contains("key-2") && !told.contains("hunter"));
+
+    broker.restart("TERM");
+    assert!(site.shown(broker.address) == second, "the setting holds from the first connection on");
+}
+
+#[test]
+fn the_controller_listener_demands_a_certificate_also_while_it_founds_its_cluster() {
+    let (site, at) = (Site::new(), free_ports(2));
+    let (listeners, own) = (format!("CONTROLLER://{at}"), format!("1@{at}"));
+    let with_absent = format!("{own},2@127.0.0.1:{}", at.port() + 1);
+    for voters in [with_absent, own] {
+        let mut launch = site.launch(&[
+            ("KAFKA_PROCESS_ROLES", "controller"),
+            ("KAFKA_NODE_ID", "1"),
+            ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
+            ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "CONTROLLER:SSL"),
+            ("KAFKA_LISTENER_NAME_CONTROLLER_SSL_CLIENT_AUTH", "required"),
+            ("KAFKA_LISTENERS", &listeners),
+            ("KAFKA_CONTROLLER_QUORUM_VOTERS", &voters),
+        ]);
+        launch.flags = "";
+        let node = launch.start_unready();
+        await_line(&node, if voters.contains(',') { "no cluster yet" } else { "serving" });
+        assert!(is_served(at, &site.user("broker")));
+        assert!(!is_served(at, &site.authority.client(None)));
+        await_line(&node, "has shown no certificate");
+        let mut plain = Client::connect(at);
+        plain.stream.write_all(&api_versions_frame()).unwrap();
+        await_close(plain.stream);
+        await_line(&node, "does not speak TLS");
+    }
+}
+
+#[test]
+fn a_check_warns_of_open_listeners_and_of_old_certificates() {
+    let site = Site::new();
+    let check = |settings: &str| {
+        let file = format!(
+            "log.dirs={}\nssl.keystore.location={}\nssl.truststore.location={}\n{settings}",
+            site.path("data"),
+            site.path("key"),
+            site.path("trust")
+        );
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog"));
+        command.args(["check", "--shards", "1", "--config", &site.write("s.properties", &file)]);
+        let out = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        assert!(out.contains("would run"), "{out}");
+        out.lines().filter(|line| line.starts_with("warn")).collect::<Vec<_>>().join("\n")
+    };
+    assert_eq!(check("listeners=PLAINTEXT://127.0.0.1:1,SSL://:2\nssl.client.auth=required"), "");
+    site.write("key", &site.authority.issue("broker", 2001));
+    let warnings = check("listeners=PLAINTEXT://:1,SSL://:2");
+    for words in ["neither encrypts nor authenticates", "without a certificate", "has expired"] {
+        assert!(warnings.contains(words), "{warnings}");
+    }
+}
