@@ -311,7 +311,8 @@ impl Parts {
                 cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }));
             }
             Completion::Checked(key, wrapped, Err(why)) => {
-                let failed = Message::Forwarded(key, wrapped.envelope, Err(Failure::Invalid(why)));
+                let failed =
+                    Message::Forwarded(key, wrapped.envelope.into(), Err(Failure::Invalid(why)));
                 self.message(cx, cx.world.shard, failed);
             }
             Completion::Flushed(result) => {

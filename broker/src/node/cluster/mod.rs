@@ -290,7 +290,7 @@ impl ControlThread {
         if let Some(epoch) = self.membership.epoch() {
             self.requests.poll(core, &cluster.resolver, self.start.node_id, epoch);
         }
-        self.forwarding.expire(core, &shards.remote, outage);
+        self.forwarding.expire(core, &shards.remote, outage.clone());
         self.forwarding.release(core.now(), &shards.remote, applied_offset);
         self.forwarding.poll(core, &cluster.resolver, outage.is_none());
     }
