@@ -157,7 +157,7 @@ fn broker_settings() -> String {
     format!(
         "\n## Broker settings\n\nYou can change a dynamic setting while the broker runs, for \
          example with `kafka-configs`. The broker reads the others only when it starts.\n{}\n\
-         These dynamic settings take effect too: {}.\n\n\
+         These settings take effect too: {}.\n\n\
          ### Kafka's other broker settings\n\nThe following settings have no effect. Ringlog \
          warns about them, or refuses to start if they ask for something that it must not ignore, \
          such as security.\n\n{}.\n",
