@@ -148,6 +148,32 @@ fn only_a_valid_certificate_that_a_rule_maps_gets_in() {
 }
 
 #[test]
+fn the_mapped_subject_is_the_principal_and_no_file_is_read_without_the_right() {
+    let site = Site::new();
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let launch = site.launch(&[
+        ("KAFKA_SSL_CLIENT_AUTH", "requested"),
+        ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", "RULE:^CN=(A.*)$/$1/L,DEFAULT"),
+        ("KAFKA_AUTHORIZER_CLASS_NAME", authorizer),
+        ("KAFKA_SUPER_USERS", "User:alice;User:CN=bob"),
+    ]);
+    let broker = launch.start();
+    for (tls, code) in [
+        (site.user("Alice"), ErrorCode::InvalidRequest),
+        (site.user("bob"), ErrorCode::InvalidRequest),
+        (site.user("alice"), ErrorCode::ClusterAuthorizationFailed),
+        (site.authority.client(None), ErrorCode::ClusterAuthorizationFailed),
+    ] {
+        let change = format!("{KEY_STORE}=/no/such/file");
+        let (found, text) = alter(&mut connect(broker.address, &tls), BROKER, "1", &[&change]);
+        let tells_of_file = text.is_some_and(|text| text.contains("cannot be read"));
+        assert_eq!((found, tells_of_file), (code, code == ErrorCode::InvalidRequest));
+    }
+    await_line(&broker, "User:CN=alice");
+    await_line(&broker, "User:ANONYMOUS");
+}
+
+#[test]
 fn the_wrong_protocol_and_half_a_handshake_get_one_line_each() {
     let site = Site::new();
     let (broker, tls) = (site.launch(&[]).start(), site.authority.client(None));

@@ -376,6 +376,22 @@ fn check_protocols(sources: &Sources, bound: Option<&Entries>, report: &mut Repo
     }
 }
 
+/// Refuses a controller listener that the protocol map leaves out although it protects others. Its
+/// name is probably misspelled there, and the listener would be PLAINTEXT.
+pub(super) fn check_controller_is_mapped(sources: &Sources, report: &mut Report) {
+    let (Some(names), Some(map)) =
+        (sources.setting(CONTROLLER_NAMES), sources.setting(PROTOCOL_MAP))
+    else {
+        return;
+    };
+    let name = controller_name(sources);
+    let protects = map.items().any(|item| !item.to_uppercase().ends_with(":PLAINTEXT"));
+    if protects && !protocol_map(sources, &mut Report::default()).contains_key(&name) {
+        let why = format!("the listener {name} has no security protocol. Add it to {PROTOCOL_MAP}");
+        report.problem(names.origin, why);
+    }
+}
+
 /// The names that a listener of this cluster may have, in capitals. Nodes that share a file have
 /// settings for each other's listeners.
 pub(super) fn all_names(sources: &Sources) -> Vec<String> {

@@ -185,7 +185,8 @@ fn security_that_is_asked_for_stops_the_start_and_a_mention_does_not() {
     const MAP: &str = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP";
     let logins = format!("{MAP}=PLAINTEXT:SASL_PLAINTEXT");
     assert!(resolve(COMBINED, &logins).is_err(), "Kerberos is Kafka's default mechanism");
-    let misspelled = format!("{MAP}=CONTROLER:SSL KAFKA_CONTROLLER_QUORUM_VOTERS=7@a:9093,8@b:9093");
+    let misspelled =
+        format!("{MAP}=CONTROLER:SSL KAFKA_CONTROLLER_QUORUM_VOTERS=7@a:9093,8@b:9093");
     assert_refused(COMBINED, &misspelled, "server.properties:3: ", "no security protocol");
     assert_refused("listeners=TLS://:1", "", "server.properties:1: ", "no security protocol");
     let mentions = format!(

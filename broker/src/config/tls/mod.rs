@@ -74,6 +74,7 @@ pub(super) fn resolve(
         uses.push((name, *protocol, Use { accepts: true, connects }));
     }
     if has_peers {
+        listeners::check_controller_is_mapped(sources, report);
         let used = Use { accepts: controller.is_some(), connects: true };
         uses.push((&controller_name, cluster.controller_protocol, used));
     }
