@@ -90,14 +90,12 @@ impl Checked {
             return Outcome::Reply(respond(Ok(Results::new())));
         }
         let api = (request.api, request.version);
-        let outcome =
+        let mut outcome =
             forward::call(request, api, body, move |_, response| respond(response.map(results_of)));
-        match (outcome, check) {
-            (Outcome::Forward(wrapped, after), Some(check)) => {
-                Outcome::CheckAndForward(check, wrapped, after)
-            }
-            (outcome, _) => outcome,
+        if let Outcome::Forward(wrapped, _) = &mut outcome {
+            wrapped.check = check;
         }
+        outcome
     }
 }
 

@@ -137,7 +137,7 @@ fn wrap(request: &Request<'_>) -> Wrapped {
         (!Bug::ForwardWithoutPrincipal.is_planted()).then(|| request.principal.encode());
     let bytes = request_data.len();
     let envelope = EnvelopeRequest { request_data, request_principal, client_host_address };
-    Wrapped { envelope, wait: WAIT_MAX, is_optional: false, own: None, bytes }
+    Wrapped { envelope, wait: WAIT_MAX, is_optional: false, check: None, own: None, bytes }
 }
 
 /// The error that tells a client why its request has no response from the controller.

@@ -41,9 +41,6 @@ pub enum Outcome {
     FindOffsets(Vec<(OffsetLookup, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
     /// Send a request to the active controller.
     Forward(Wrapped, AfterForward),
-    /// Like [`Outcome::Forward`], but the request fails with [`Failure::Invalid`] unless the check
-    /// passes.
-    CheckAndForward(Check, Wrapped, AfterForward),
     /// Take an unused producer id.
     TakeProducerId(Respond<Result<i64, ErrorCode>>),
 }
@@ -91,6 +88,8 @@ pub struct Wrapped {
     pub is_optional: bool,
     /// A request that the broker sends under its own principal, in place of the envelope.
     pub own: Option<CreateTopicsRequest>,
+    /// What must pass before the request is forwarded. Otherwise it is [`Failure::Invalid`].
+    pub check: Option<Check>,
     /// The approximate bytes of memory that the request holds while it waits.
     pub bytes: usize,
 }

@@ -117,13 +117,16 @@ impl Parts {
                 self.partition_calls.begin(cx, &mut self.coordinators, to, call)
             }
             Outcome::FindOffsets(lookups, respond) => self.offsets.begin(cx, to, lookups, respond),
-            Outcome::Forward(wrapped, after) => {
+            Outcome::Forward(mut wrapped, after) => {
                 let (shard, key) = (cx.world.shard, self.forwarded.insert((to, after)));
-                cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }));
-            }
-            Outcome::CheckAndForward(check, wrapped, after) => {
-                let key = self.forwarded.insert((to, after));
-                cx.spawn_unordered(move || Completion::Checked(key, wrapped, check()));
+                match wrapped.check.take() {
+                    Some(check) => {
+                        cx.spawn_unordered(move || Completion::Checked(key, wrapped, check()))
+                    }
+                    None => {
+                        cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }))
+                    }
+                }
             }
             Outcome::TakeProducerId(respond) => {
                 self.coordinators.producer_ids.serve(cx, (to, respond))
