@@ -8,8 +8,8 @@ use ringlog_wire::ErrorCode::{
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::message::Message;
 
-use crate::common::oracle::Target;
 use crate::common::Client;
+use crate::common::oracle::Target;
 
 /// Matches everything, in each field of an ACL filter.
 const ANY: i8 = 1;
