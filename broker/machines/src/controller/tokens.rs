@@ -92,8 +92,12 @@ impl Controller {
         (hmac, asked_ms): (&[u8], i64),
         out: &mut Batches,
     ) -> Result<i64, ErrorCode> {
+        let token = self.find_token(hmac)?;
+        if tokens::has_expired(&token, caller.wall_ms) {
+            return Err(ErrorCode::DelegationTokenExpired);
+        }
         let period_ms = period_ms(asked_ms, self.token_settings()?.renewal_ms_max);
-        self.expire_token(caller, (hmac, period_ms), out)
+        self.set_expiry(caller, token, period_ms, out)
     }
 
     /// Lets a token expire in `period_ms`, or removes it if that is negative. Returns its new
@@ -103,21 +107,33 @@ impl Controller {
     /// As [`Controller::renew_token`].
     pub fn expire_token(
         &mut self,
-        TokenCaller { principal, now_ms, wall_ms }: TokenCaller<'_>,
+        caller: TokenCaller<'_>,
         (hmac, period_ms): (&[u8], i64),
         out: &mut Batches,
     ) -> Result<i64, ErrorCode> {
-        let key = &self.token_settings()?.key;
-        let is_meant =
-            |it: &&DelegationTokenRecord| scram::are_equal(&tokens::hmac(key, &it.token_id), hmac);
-        let token = self.image().security.tokens().find(is_meant).cloned();
-        let (token, who) =
-            (token.ok_or(ErrorCode::DelegationTokenNotFound)?, principal.to_string());
-        if period_ms >= 0 && tokens::has_expired(&token, wall_ms) {
-            return Err(ErrorCode::DelegationTokenExpired);
-        }
+        let token = self.find_token(hmac)?;
+        self.set_expiry(caller, token, period_ms, out)
+    }
+
+    fn find_token(&self, hmac: &[u8]) -> Result<DelegationTokenRecord, ErrorCode> {
+        let (key, mut all) = (&self.token_settings()?.key, self.image().security.tokens());
+        let found = all.find(|it| scram::are_equal(&tokens::hmac(key, &it.token_id), hmac));
+        found.cloned().ok_or(ErrorCode::DelegationTokenNotFound)
+    }
+
+    fn set_expiry(
+        &mut self,
+        TokenCaller { principal, now_ms, wall_ms }: TokenCaller<'_>,
+        token: DelegationTokenRecord,
+        period_ms: i64,
+        out: &mut Batches,
+    ) -> Result<i64, ErrorCode> {
+        let who = principal.to_string();
         if token.owner != who && !token.renewers.contains(&who) {
             return Err(ErrorCode::DelegationTokenOwnerMismatch);
+        }
+        if period_ms >= 0 && tokens::has_expired(&token, wall_ms) {
+            return Err(ErrorCode::DelegationTokenExpired);
         }
         let expiration_timestamp =
             token.max_timestamp.min(wall_ms.saturating_add(period_ms.max(0)));
