@@ -278,8 +278,7 @@ fn api_row(row: &Row) -> [String; 5] {
 fn the_page_of_apis_is_current() {
     let intro = "# Supported APIs\n\nRinglog answers these requests of the Kafka protocol. It \
                  closes the connection on any other request or version, except that it answers \
-                 every version of ApiVersions. The APIs for SASL and delegation \
-                 tokens answer only as far as a broker without these features can.\n\nA broker \
+                 every version of ApiVersions.\n\nA broker \
                  forwards some requests to the active controller. On a single node, that \
                  controller runs in the same process.\n\nThe column \"Right\" says what a client \
                  needs if the node [enforces ACLs](../acls.md).\n";

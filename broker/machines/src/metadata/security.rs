@@ -1,5 +1,4 @@
-//! SCRAM credentials and delegation tokens. Ringlog does not enforce them, but
-//! a Kafka that ran on the directory may have written them, and snapshots must not lose them.
+//! SCRAM credentials and delegation tokens. Logins check them, and snapshots keep them.
 
 use ringlog_wire::records::{DelegationTokenRecord, MetadataRecord, UserScramCredentialRecord};
 
