@@ -122,7 +122,8 @@ impl Claimant {
         world.policy().guard_of(&API, &self.subject.principal, self.subject.host)
     }
 
-    fn may_read(&self, world: &World, topic: &str) -> bool {
+    /// Whether the client may read a topic. A follower may read all topics or none.
+    pub fn may_read(&self, world: &World, topic: &str) -> bool {
         let guard = self.guard(world);
         let (operation, resource) = self.needs(&guard, topic);
         guard.allows(operation, resource)

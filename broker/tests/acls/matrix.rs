@@ -25,9 +25,6 @@ const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/kafka-4.
 
 const LISTENERS: [ListenerKind; 2] = [ListenerKind::Broker, ListenerKind::Controller];
 
-/// The answers in which Ringlog differs from Kafka on purpose.
-const DIFFERENCES: &[&str] = &[];
-
 /// What a response shows about rights: its errors if any of them is a refusal, the names that the
 /// scene keeps secret, and the authorized operations.
 pub fn summary(response: &impl Message) -> String {
@@ -35,7 +32,7 @@ pub fn summary(response: &impl Message) -> String {
     let is_refused = errors.iter().any(|code| code.name().ends_with("AUTHORIZATION_FAILED"));
     let mut words: Vec<String> = match is_refused {
         true => errors.iter().map(|code| code.name().into()).collect(),
-        false => vec!["allowed".into()],
+        false => vec!["no refusal".into()],
     };
     let mut shown = BTreeSet::new();
     collect("", &response.describe(), &mut shown);
@@ -158,8 +155,7 @@ fn every_api_refuses_and_allows_as_kafka_does() {
     let head = |line: &str| line.rsplit_once(" | ").map(|(head, _)| head.to_owned());
     let mut wrong = Vec::new();
     for line in &found {
-        let mut known = DIFFERENCES.iter().copied().chain(recorded.lines());
-        let expected = known.find(|it| head(it) == head(line));
+        let expected = recorded.lines().find(|it| head(it) == head(line));
         if expected != Some(line) {
             wrong.push(format!("found    {line}\nexpected {}", expected.unwrap_or("nothing")));
         }

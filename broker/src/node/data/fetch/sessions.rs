@@ -239,7 +239,10 @@ impl Fetches {
             ringlog_shard::fs::random(&mut bytes).expect("the kernel's random source works");
             u32::from_le_bytes(bytes)
         };
-        let owner = Owner { by_id, is_follower: pending.isolation == Isolation::Replica };
+        // A follower's session may evict others, so a client must not get one just by asking.
+        let is_follower = pending.isolation == Isolation::Replica
+            && pending.claimant.as_ref().is_none_or(|it| it.may_read(cx.world, ""));
+        let owner = Owner { by_id, is_follower };
         let created = self.sessions.create(cx.core.steady_ms(), &mut draw, shards, owner, asked);
         let Some(session) = created.and_then(|key| self.sessions.get_mut(key)) else {
             return 0;
