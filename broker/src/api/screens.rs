@@ -162,7 +162,8 @@ macro_rules! settings_screen {
     ($(#[$doc:meta])* $name:ident, $request:ty, $response:ty, $module:ident) => {
         $(#[$doc])*
         pub fn $name(guard: &Guard<'_>, _: &Image, request: &Request<'_>) -> Screening {
-            let (mut body, mut refused) = (<$request>::read(request.version, request.body)?, vec![]);
+            let mut body = <$request>::read(request.version, request.body)?;
+            let mut refused = Vec::new();
             body.resources.retain(|it| {
                 let resource = of_settings(it.resource_type, &it.resource_name);
                 let Err(error_code) = guard.check(AlterConfigs, resource) else { return true };

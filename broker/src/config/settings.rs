@@ -93,8 +93,8 @@ fn check_authorization(name: &str, value: &str) -> Result<(), String> {
     match name {
         "authorizer.class.name" if !["", STANDARD_AUTHORIZER].contains(&value.trim()) => {
             Err(format!(
-                "Ringlog cannot run this authorizer, and does not start without the protection that it \
-             gives. The only authorizer is {STANDARD_AUTHORIZER}"
+                "Ringlog cannot run this authorizer, and does not start without the protection \
+                 that it gives. The only authorizer is {STANDARD_AUTHORIZER}"
             ))
         }
         "super.users" => access::super_users(value).map(drop),

@@ -275,6 +275,7 @@ mod tests {
     fn shard(shard: usize) -> Snapshot {
         Snapshot {
             shard,
+            refusals: 0,
             stopping: false,
             is_fenced: false,
             is_leaving: false,

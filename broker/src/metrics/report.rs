@@ -55,7 +55,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     connections(&mut text, &shards);
     super::tls::families(&mut text, &info.status.tls);
     logins(&mut text, &info.status);
-    refusals(&mut text, &shards, &info.status);
+    refusals(&mut text, snapshots, &info.status);
     quotas(&mut text, &shards);
     partitions(&mut text, &shards);
     replicas(&mut text, &shards);
@@ -88,10 +88,10 @@ fn total(shards: &[Shard<'_>], figure: impl Fn(&Figures) -> u64) -> u64 {
     shards.iter().map(|shard| figure(shard.figures)).sum()
 }
 
-fn refusals(text: &mut Text, shards: &[Shard<'_>], status: &ProcessStatus) {
+fn refusals(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
     let of_controller = status.controller.as_ref().map_or(0, |it| it.refusals);
     let help = "Rights that this node's broker and controller have refused to clients.";
-    let count = total(shards, |figures| figures.refusals) + of_controller;
+    let count = snapshots.iter().map(|shard| shard.refusals).sum::<u64>() + of_controller;
     text.single("ringlog_authorization_refusals_total", Kind::Counter, help, count);
 }
 

@@ -104,8 +104,6 @@ pub struct Figures {
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory, since the start.
     pub producers_evicted: u64,
-    /// Rights that were refused to clients, since the start.
-    pub refusals: u64,
     /// Replicas on this shard whose logs are open and usable, whether they lead or follow.
     pub partitions_online: usize,
     /// Partitions of this shard that cannot be used.
@@ -160,6 +158,8 @@ pub struct Snapshot {
     pub configuration_problems: Vec<String>,
     /// The disk space of the data directory. Every shard reports the same values.
     pub space: SpaceFigures,
+    /// Rights that were refused to clients, since the start.
+    pub refusals: u64,
     /// The full metrics, if they were requested.
     pub figures: Option<Box<Figures>>,
 }

@@ -63,6 +63,7 @@ pub fn snapshot(
     let (shard, stopping) = (cx.world.shard, cx.world.stopping);
     let own = cx.world.image.brokers.get(&cx.shared.config.node_id);
     Snapshot {
+        refusals: cx.world.audit.refusals(),
         shard,
         stopping,
         is_fenced: own.is_none_or(|broker| broker.fenced),
@@ -111,7 +112,6 @@ fn figures(
         faults: counters.faults,
         replication: counters.replication,
         producers_evicted: counters.producers_evicted,
-        refusals: cx.world.audit.refusals(),
         partitions_online: 0,
         partitions_offline: 0,
         topics: Vec::new(),

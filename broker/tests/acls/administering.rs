@@ -79,7 +79,10 @@ fn refusals_are_counted_and_logged_at_a_limited_rate_without_control_characters(
     eventually("the metric", || (count() == 500.0).then_some(()));
     eventually("the count of the others", || process.lines_with("were not logged").pop());
     let lines = process.lines_with("access refused");
-    let expected = r#"principal="User:ANONYMOUS" host=127.0.0.2 operation=Read resource="Group:g\nforged\u{1b}""#;
+    let expected = concat!(
+        r#"principal="User:ANONYMOUS" host=127.0.0.2 "#,
+        r#"operation=Read resource="Group:g\nforged\u{1b}""#
+    );
     assert!(lines[0].contains(expected) && lines[0].contains("api=Heartbeat"), "{}", lines[0]);
     assert!(lines.len() < 500);
 }

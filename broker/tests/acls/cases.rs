@@ -76,7 +76,10 @@ impl Case {
 
 /// Makes a [`Case`]. The request may use the types of the API's module.
 macro_rules! case {
-    ($module:ident $response:ident $what:literal [$($need:expr),*] |$scene:pat_param| $request:expr) => {{
+    (
+        $module:ident $response:ident $what:literal [$($need:expr),*]
+        |$scene:pat_param| $request:expr
+    ) => {{
         #[allow(unused_imports)]
         use api::{$module::*, quorum::{EpochResponse, StatusResponse}};
         let call = |client: &mut Client, $scene: &Scene, version| {

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use ringlog_broker::api::table::{self, ListenerKind, TABLE};
+use ringlog_broker::api::table::{ListenerKind, TABLE};
 use ringlog_machines::access::Operation::Describe;
 use ringlog_machines::access::acls::{ALLOW, DENY};
 use ringlog_machines::access::{Resource, ResourceKind};
@@ -75,20 +75,16 @@ fn clients(number: usize, case: &Case) -> Vec<(String, Ipv4Addr, Vec<AclCreation
 }
 
 /// One client's answers in all versions. A version is listed only if its answer is a new one.
-fn answers(client: &mut Client, scene: &Scene, case: &Case) -> String {
-    let served: ApiVersionsResponse =
-        client.call(&api_versions::API, 0, &ApiVersionsRequest::default());
-    let served =
-        served.api_keys.iter().find(|it| it.api_key == case.api.key).expect("it is served");
+fn answers(client: &mut Client, scene: &Scene, case: &Case, newest: i16) -> String {
     let versions = case.api.versions().filter(|it| case.versions.contains(it));
-    let versions = versions.filter(|it| *it <= served.max_version);
+    let versions = versions.filter(|it| *it <= newest);
     let mut all: Vec<_> = versions.map(|it| (it, (case.call)(client, scene, it))).collect();
     all.dedup_by(|later, earlier| later.1 == earlier.1);
     let all = all.iter().map(|(version, answer)| format!("from v{version}: {answer}"));
     all.collect::<Vec<_>>().join("; ")
 }
 
-/// Runs every case, and returns one line for each client of each case.
+/// Runs every case on each listener that serves its API. Returns one line for each client.
 fn transcript(addresses: [SocketAddr; 2]) -> Vec<String> {
     let (cases, mut admin) = (cases::all(), Client::connect(addresses[0]));
     let mut scene = Scene::build(&mut admin);
@@ -102,11 +98,17 @@ fn transcript(addresses: [SocketAddr; 2]) -> Vec<String> {
     });
     let mut lines = Vec::new();
     for (listener, address) in LISTENERS.into_iter().zip(addresses) {
+        let ApiVersionsResponse { api_keys, .. } =
+            Client::connect(address).call(&api_versions::API, 0, &ApiVersionsRequest::default());
         for (number, case) in cases.iter().enumerate().filter(|(_, it)| runs_on(it, listener)) {
+            let Some(served) = api_keys.iter().find(|it| it.api_key == case.api.key) else {
+                continue;
+            };
             scene.prepare(&mut admin, case.api);
             let mut found = Vec::new();
             for (name, host, _) in clients(number, case) {
-                let answers = answers(&mut connect(host, address), &scene, case);
+                let answers =
+                    answers(&mut connect(host, address), &scene, case, served.max_version);
                 let (api, what) = (case.api.name, case.what);
                 lines.push(format!("{listener:?} | {api} | {what} | {name} | {answers}"));
                 found.push((name, answers));
@@ -123,7 +125,7 @@ fn transcript(addresses: [SocketAddr; 2]) -> Vec<String> {
 }
 
 fn runs_on(case: &Case, listener: ListenerKind) -> bool {
-    table::find(listener, case.api.key).is_some() && case.only_on.is_none_or(|it| it == listener)
+    case.only_on.is_none_or(|it| it == listener)
 }
 
 #[test]

@@ -19,6 +19,7 @@ use super::image::{
     PartitionImage, RESOURCE_GROUP, RESOURCE_TOPIC, TopicImage,
 };
 use super::{features, names};
+use crate::access::acls::Acl;
 
 /// The leader id in a PartitionChange record that leaves the leader and its epoch unchanged.
 const LEADER_UNCHANGED: i32 = -2;
@@ -80,10 +81,7 @@ impl Image {
             | MetadataRecord::EndTransaction(_)
             | MetadataRecord::AbortTransaction(_) => unreachable!("the fold frames transactions"),
             MetadataRecord::NoOp(_) | MetadataRecord::ZkMigrationState(_) => {}
-            MetadataRecord::AccessControlEntry(acl) => {
-                let has_ranges = self.written_version() >= super::features::ACL_RANGES_FROM;
-                Arc::make_mut(&mut self.acls).add(acl.clone(), has_ranges);
-            }
+            MetadataRecord::AccessControlEntry(acl) => self.add_acl(acl),
             MetadataRecord::RemoveAccessControlEntry(acl) => {
                 Arc::make_mut(&mut self.acls).remove(&acl.id);
             }
@@ -93,6 +91,11 @@ impl Image {
             | MetadataRecord::RemoveDelegationToken(_) => self.security.apply(record),
         }
         Ok(())
+    }
+
+    fn add_acl(&mut self, acl: &Acl) {
+        let has_ranges = self.written_version() >= super::features::ACL_RANGES_FROM;
+        Arc::make_mut(&mut self.acls).add(acl.clone(), has_ranges);
     }
 
     fn register_broker(&mut self, record: &RegisterBrokerRecord) {
