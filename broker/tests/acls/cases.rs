@@ -559,10 +559,11 @@ fn security() -> Vec<Case> {
                 entity: vec![EntityData { entity_type: "user".into(), entity_name: None }],
                 ops: Vec::new(),
             }] }),
+        // Kafka's controllers list this API, but do not serve it.
         case!(describe_user_scram_credentials DescribeUserScramCredentialsResponse ""
             [(Describe, CLUSTER)] |_| DescribeUserScramCredentialsRequest {
                 users: Some(vec![UserName { name: "nobody".into() }]),
-            }),
+            }).only_on(Broker),
         case!(alter_user_scram_credentials AlterUserScramCredentialsResponse "" [(Alter, CLUSTER)]
             |_| with!(AlterUserScramCredentialsRequest {
                 deletions: vec![ScramCredentialDeletion { name: "nobody".into(), mechanism: 1 }],

@@ -157,6 +157,10 @@ fn every_api_refuses_and_allows_as_kafka_does() {
     let head = |line: &str| line.rsplit_once(" | ").map(|(head, _)| head.to_owned());
     let mut wrong = Vec::new();
     for line in &found {
+        // Where Kafka's controllers lack an API, Ringlog's must answer as Kafka's brokers do.
+        let is_recorded = recorded.lines().any(|it| head(it) == head(line));
+        let line =
+            &if is_recorded { line.clone() } else { line.replacen("Controller", "Broker", 1) };
         let expected = recorded.lines().find(|it| head(it) == head(line));
         if expected != Some(line) {
             wrong.push(format!("found    {line}\nexpected {}", expected.unwrap_or("nothing")));
