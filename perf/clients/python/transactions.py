@@ -7,6 +7,9 @@ from groups import Groups, Joining, Ledger
 
 DEADLINE = 20.0
 TIMEOUT_MS = 60_000
+# A transaction's first write has to end within its timeout. In a cluster, that write to a new
+# topic can take seconds: an Apache follower pauses for 1 s if it hears of the topic before its leader.
+SHORT_TIMEOUT_MS = 6_000
 COMMITTED, UNCOMMITTED = "read_committed", "read_uncommitted"
 
 
@@ -125,7 +128,7 @@ class Transactions(Groups):
     def transactions_timeout(self):
         topic = self.topic("transactions-timeout")
         self.make(topic, 1)
-        late = self.producer("transactions-timeout", 1000)
+        late = self.producer("transactions-timeout", SHORT_TIMEOUT_MS)
         late.begin()
         late.send(topic, 0, ["a"])
         # The marker of its end stands between, once the broker has aborted it.

@@ -210,7 +210,7 @@ func Timeout(client TransactionalClient) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	late, err := client.Transactional("transactions-timeout", time.Second)
+	late, err := client.Transactional("transactions-timeout", 6*time.Second)
 	if err != nil {
 		return "", err
 	}

@@ -214,7 +214,7 @@ fn fencing(broker: &Broker) -> Answer {
 
 fn timeout(broker: &Broker) -> Answer {
     let topic = broker.topic("transactions-timeout", 1, &[])?;
-    let settings = [("transaction.timeout.ms", "1000"), ("delivery.timeout.ms", "1000")];
+    let settings = [("transaction.timeout.ms", "6000"), ("delivery.timeout.ms", "6000")];
     let late = Transactional::new(broker, "transactions-timeout", &settings)?;
     late.begun(&topic, &["a"])?;
     // When the broker aborts the transaction, its abort marker moves the end offset to 2.

@@ -213,7 +213,7 @@ final class Transactions {
         TopicPartition place = new TopicPartition(topic, 0);
         Failures.Answers answers = new Failures.Answers();
         KafkaProducer<byte[], byte[]> late =
-                producer(broker, "transactions-timeout", "transaction.timeout.ms", "1000");
+                producer(broker, "transactions-timeout", "transaction.timeout.ms", "6000");
         late.beginTransaction();
         send(late, topic, "a");
         // The marker of its end stands behind, once the broker has aborted it.
