@@ -57,7 +57,7 @@ use crate::connections::{self, Connections};
 use crate::http::health::Survey;
 use crate::http::{self, Http};
 use crate::node::{
-    BrokerMessage, ClosedLog, Cluster, Control, DeletedDirs, DiskSpace, Message, NodeShard,
+    BrokerMessage, ClosedLog, Cluster, Control, DeletedDirs, DiskSpace, Growth, Message, NodeShard,
     OpenedLog, Shared, Startup, carry_out, random_uuid,
 };
 use crate::status::SharedStatus;
@@ -163,7 +163,7 @@ impl Starting {
             open_logs(&config, &data, &mut root, image, &deleted_dirs, &progress)?;
         let ends = write_recovery_points(&data, &root, image, &logs)?;
         let partitions: usize = logs.iter().map(Vec::len).sum();
-        let allocates = probe_volume(&mut config, &data);
+        let growth = probe_volume(&mut config, &data);
         space.measure(false);
         let connections = Connections::new(connection_limits(&config));
         let (statics, node_id) = (&config.statics, config.node_id);
@@ -176,7 +176,7 @@ impl Starting {
             status: Arc::clone(&status),
             data,
             volume,
-            allocates,
+            growth,
             connections,
             short_shards: Default::default(),
             cleaning_shards: Default::default(),
@@ -222,14 +222,20 @@ fn log_serving(config: &Config, partitions: usize, elapsed: Duration) {
     );
 }
 
-/// Adapts the way of writing to the file system; says whether that can preallocate.
-fn probe_volume(config: &mut Config, data: &DataDir) -> bool {
+/// Adapts the way of writing to the file system; says how segments grow on it.
+fn probe_volume(config: &mut Config, data: &DataDir) -> Growth {
     let findings = probe::directory(data.root());
     if config.io != Io::Buffered && probe::loses_direct_writes(&findings) {
         tracing::warn!("btrfs before Linux 6.14 can lose direct writes: using --io buffered");
         config.io = Io::Buffered;
     }
-    findings.iter().all(|finding| finding.name != "fallocate" || finding.level == Level::Ok)
+    if probe::is_in_memory(&findings) {
+        Growth::ByWrites
+    } else if findings.iter().all(|it| it.name != "fallocate" || it.level == Level::Ok) {
+        Growth::Allocated
+    } else {
+        Growth::Resized
+    }
 }
 
 fn create_directory(config: &Config) -> Result<DataDir, String> {

@@ -264,6 +264,11 @@ pub fn loses_direct_writes(findings: &[Finding]) -> bool {
     findings.iter().any(is_btrfs) && version_of(&kernel_release()) < (6, 14)
 }
 
+/// Whether the file system keeps its files in memory only.
+pub fn is_in_memory(findings: &[Finding]) -> bool {
+    findings.iter().any(|it| it.name == FILE_SYSTEM && it.found == "tmpfs")
+}
+
 fn version_of(release: &str) -> (u32, u32) {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().ok());
     let mut next = || numbers.next().flatten().unwrap_or(0);

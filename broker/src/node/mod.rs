@@ -67,7 +67,7 @@ pub use self::message::Message;
 pub(crate) use self::own_controller::{BrokerMessage, OwnController};
 pub(crate) use self::peers::link::Link;
 pub(crate) use self::peers::resolver::Resolver;
-pub(crate) use self::shared::{ClosedLog, Shared};
+pub(crate) use self::shared::{ClosedLog, Growth, Shared};
 use self::shutdown::Shutdown;
 use crate::config::ListenerId;
 use crate::node::clients::Clients;

@@ -31,8 +31,8 @@ pub struct Shared {
     /// The volume of the data directory. It is opened before the first write, so that flushing it
     /// reports every write-back error since then.
     pub volume: Arc<Volume>,
-    /// Whether its file system allocates space ahead (fallocate).
-    pub allocates: bool,
+    /// How segments grow on its file system.
+    pub growth: Growth,
     /// The connections of all shards, and their limits.
     pub connections: Connections,
     /// The use of quotas. A connection keeps its buckets, and records its use without this lock.
@@ -72,4 +72,16 @@ pub struct ClosedLog {
     pub clean: bool,
     /// The producer history that the log's producer snapshot does not contain.
     pub history: Option<(TopicPartition, ProducerHistory)>,
+}
+
+/// How the file of a segment grows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Growth {
+    /// `fallocate` reserves space ahead of the writes.
+    Allocated,
+    /// The file system lacks `fallocate`, so the file's size is set ahead of the writes.
+    Resized,
+    /// The writes extend the file. This is for tmpfs, where `fallocate` saves no later work, and
+    /// blocks all writes to the file while it allocates each page.
+    ByWrites,
 }

@@ -29,6 +29,7 @@ use crate::node::disk::state::{DiskWork, Queued};
 use crate::node::event::Event;
 use crate::node::memory::LogWrite;
 use crate::node::message::Completion;
+use crate::node::shared::Growth;
 use crate::planted::Bug;
 
 /// The most attempts per turn to take a write handle from a log. It bounds the turn's length when
@@ -128,7 +129,9 @@ impl DiskWriter {
         if let Some(result) = self.write_now(cx, slot, &op, way) {
             return self.log_done(cx, slot, op.id, result);
         }
-        let preallocates = !cx.shared.volume_load.is_flushing() && may_preallocate(cx, slot, &op);
+        let preallocates = cx.shared.growth != Growth::ByWrites
+            && !cx.shared.volume_load.is_flushing()
+            && may_preallocate(cx, slot, &op);
         if !preallocates && !skip_preallocation(&mut op.kind) {
             return self.log_done(cx, slot, op.id, Ok(0));
         }
@@ -168,7 +171,9 @@ impl DiskWriter {
                 let flush = move || file.sync_data().and_then(|()| data.sync_dir(&dir));
                 spawn_job(cx, token, Box::new(move || flush().map(|()| None)));
             }
-            (DiskKind::Allocate { from, to }, Some(file)) if cx.shared.allocates => {
+            (DiskKind::Allocate { from, to }, Some(file))
+                if cx.shared.growth == Growth::Allocated =>
+            {
                 cx.core.allocate(&file.main, from, to, token);
             }
             (DiskKind::Allocate { from, to }, Some(file)) => {
