@@ -51,11 +51,11 @@ fn restart(broker: Broker) -> (Broker, Client) {
 }
 
 #[test]
-fn with_the_default_memory_nothing_is_evicted_while_there_is_room() {
+fn with_the_default_memory_even_a_busy_shard_keeps_its_recent_records() {
     let (broker, mut client) = start(Options { memory: "", ..Options::default() });
     let topic = client.create("t", 4);
-    fill(&mut client, &topic, 0..4, 100);
-    (0..4).for_each(|index| consume(&mut client, &topic, index, 0..100));
+    fill(&mut client, &topic, 0..4, 60);
+    (0..4).for_each(|index| consume(&mut client, &topic, index, 0..60));
     assert_eq!(bytes_read(&broker), 0.0);
 }
 

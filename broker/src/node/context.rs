@@ -19,6 +19,7 @@ use crate::api::outcome::Respond;
 use crate::api::{Reply, ReplyTo, World};
 use crate::config::Io;
 use crate::metrics::{Counters, TopicCounters};
+use crate::node::disk::caches;
 use crate::node::disk::scheduler::Class;
 use crate::node::disk::state::{DiskState, Queued};
 use crate::node::event::{Event, Verification};
@@ -215,6 +216,7 @@ impl Context<'_> {
         // A request larger than the pool must not wait for ever. The log refuses records that do
         // not fit.
         let wanted = (bytes + MEMORY_RESERVE).min(self.core.pool().budget_bytes() / 2);
+        caches::avoid_page_faults(self.core.pool(), self.logs, wanted);
         self.make_room(wanted)
     }
 

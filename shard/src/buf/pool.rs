@@ -145,6 +145,14 @@ impl Pool {
         }
     }
 
+    /// Whether the pool can hand out `bytes` without touching memory for the first time. A pool
+    /// that does not pre-fault always says yes.
+    pub fn has_touched_room(&mut self, bytes: usize) -> bool {
+        self.collect_touched();
+        let touched_bytes = (self.supers.len() - self.untouched) * CHUNK_BYTES_MAX;
+        self.prefaulter.is_none() || touched_bytes - self.used_bytes() >= bytes
+    }
+
     /// A logical clock for comparing ages: the [`AppendChunk::serial`] of the latest piece.
     pub fn clock(&self) -> u64 {
         self.taken

@@ -3,18 +3,23 @@
 //! The first access to a page can cost more CPU than producing into it, so a thread pre-faults the
 //! pool while the core is idle. If the operator has set `--memory`, that memory is claimed from the
 //! start. The default is only a guess at what the machine can spare, so then the pool is claimed as
-//! the caches grow. Either way, nothing is evicted before the pool is full.
+//! the caches grow. On a core without idle time, the cache of written records grows only to a part
+//! of the pool; see [`avoid_page_faults`].
 
 use std::cmp::Reverse;
 
 use ringlog_machines::slab::Key;
+use ringlog_shard::buf::Pool;
 
 use crate::node::context::Context;
-use crate::node::logs::table::Hosted;
+use crate::node::logs::table::{Hosted, Logs};
 
 /// A pool of at most this many bytes is always claimed as it is used. Its page faults add up to a
 /// fraction of a second, and small brokers often share their machine.
 const SMALL_POOL_BYTES: usize = 256 << 20;
+
+/// Written records may take one in this many bytes of the pool, even if that costs page faults.
+const BUSY_SHARE: usize = 4;
 
 /// A segment is rolled to free index memory only if its indexes take at least this many bytes. At
 /// Kafka's default index interval, such a segment has at least 5 MiB. Without this minimum, a shard
@@ -27,6 +32,19 @@ pub fn claim_granted_memory(cx: &mut Context<'_>) {
     if cx.shared.config.is_memory_granted && pool.budget_bytes() > SMALL_POOL_BYTES {
         pool.touch_all();
     }
+}
+
+/// Evicts written records until `bytes` of pre-faulted memory are free. It evicts nothing while
+/// written records take less than [`BUSY_SHARE`] of the pool.
+///
+/// Pre-faulted memory runs out only if the core has no idle time. A shard that then takes the page
+/// faults itself writes at 0.4 of its rate on a virtual machine (`perf/DECISIONS.md`).
+pub fn avoid_page_faults(pool: &mut Pool, logs: &mut Logs, bytes: usize) {
+    let kept = SMALL_POOL_BYTES.max(pool.budget_bytes() / BUSY_SHARE);
+    while !pool.has_touched_room(bytes)
+        && pool.used_bytes() - pool.reading_bytes() > kept
+        && logs.evict_oldest()
+    {}
 }
 
 /// Counts `bytes` of indexes that a read has loaded for the log in `slot`.
