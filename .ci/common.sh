@@ -55,6 +55,7 @@ install_suite_tools() {
     install_compiler
     need curl curl --version
     need kcat kcat -V
+    need openssl openssl version
     need procps pkill --version
     need default-jdk-headless javac -version
     need maven mvn --version

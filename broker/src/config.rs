@@ -11,6 +11,7 @@ mod file;
 mod flags;
 mod listeners;
 mod origin;
+mod outgoing;
 mod providers;
 mod role;
 mod sasl;
@@ -304,7 +305,10 @@ impl Membership {
         let own = controller.as_ref().map(|own| own.advertised.clone());
         controllers.extend(own.filter(|own| !controllers.contains(own)));
         cluster::resolve_replica_counts(sources, is_single_node, &mut defaults, report);
-        let cluster = cluster::resolve(sources, controllers, inter_broker, &defaults, report);
+        let mut cluster = cluster::resolve(sources, controllers, inter_broker, &defaults, report);
+        if !is_single_node {
+            outgoing::resolve(sources, is_broker, &mut cluster, report);
+        }
         Membership { listeners, cluster, controller, is_broker, defaults }
     }
 }

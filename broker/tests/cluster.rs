@@ -15,6 +15,7 @@ use serde_json::Value;
 
 use crate::common::client::Topic;
 use crate::common::records::{batch, values};
+use crate::common::tls::Authority;
 use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports};
 
 const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
@@ -28,6 +29,10 @@ struct Cluster {
     first_port: u16,
     /// The session of brokers. It is long, so that a slow machine gets no healthy node fenced.
     session_ms: u32,
+    /// The next node's `--listen`, if it has more than its usual listener.
+    listen: Option<String>,
+    /// Further settings of the next node, as `name=value`.
+    settings: Vec<String>,
 }
 
 impl Drop for Cluster {
@@ -41,9 +46,16 @@ impl Drop for Cluster {
 
 impl Cluster {
     fn new() -> Cluster {
-        let (dir, first_port) = (Dir::fresh(), free_ports(2 * NODES_MAX as usize).port());
+        let (dir, first_port) = (Dir::fresh(), free_ports(3 * NODES_MAX as usize).port());
         fs::create_dir_all(dir.path()).unwrap();
-        Cluster { running: BTreeMap::new(), dir, first_port, session_ms: 15_000 }
+        Cluster {
+            running: BTreeMap::new(),
+            dir,
+            first_port,
+            session_ms: 15_000,
+            listen: None,
+            settings: Vec::new(),
+        }
     }
 
     fn of_three() -> Cluster {
@@ -75,10 +87,11 @@ impl Cluster {
         let flags = format!(
             "{words} --node-id {id} --listen {} --http-listen none --shards {} --cpus none \
              --memory 128M --spin-micros 0 --set log.retention.ms=-1",
-            self.address(id),
+            self.listen.clone().unwrap_or(self.address(id).to_string()),
             1 + id % 2
         );
         command.args(flags.split_whitespace()).arg("--data-dir").arg(self.data(id));
+        command.args(self.settings.iter().map(|setting| format!("--set={setting}")));
         let listed: Vec<_> =
             voters.iter().map(|id| format!("{id}@{}", self.controller_address(*id))).collect();
         if !listed.is_empty() {
@@ -324,4 +337,51 @@ fn garbage_on_the_controller_listener_harms_nobody() {
     let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
     cluster.write(&topic, "still there");
     assert!(cluster.log(1).lines().count() < 100, "the lines about bad requests are limited");
+}
+
+#[test]
+fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_stays_out() {
+    let (mut cluster, authority) = (Cluster::new(), Authority::new("ca"));
+    let [keys, trusted] = ["node.pem", "ca.pem"].map(|name| cluster.dir.path().join(name));
+    fs::write(&keys, authority.issue("node", 2100)).unwrap();
+    fs::write(&trusted, authority.pem()).unwrap();
+    let peers =
+        |id| SocketAddr::from(([127, 0, 0, 1], cluster.first_port + 2 * NODES_MAX + id - 1));
+    let peers = [1, 2, 3].map(peers);
+    let start = |cluster: &mut Cluster, id: u16, password: &str| {
+        let login = format!(
+            "plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
+             required username=node password={password} user_node=right;"
+        );
+        cluster.listen =
+            Some(format!("PLAINTEXT://{},PEERS://{}", cluster.address(id), peers[id as usize - 1]));
+        cluster.settings = vec![
+            "listener.security.protocol.map=PEERS:SASL_SSL,CONTROLLER:SASL_SSL".into(),
+            "inter.broker.listener.name=PEERS".into(),
+            format!("ssl.keystore.location={}", keys.display()),
+            format!("ssl.truststore.location={}", trusted.display()),
+            "sasl.enabled.mechanisms=PLAIN".into(),
+            "sasl.mechanism.inter.broker.protocol=PLAIN".into(),
+            "sasl.mechanism.controller.protocol=PLAIN".into(),
+            format!("listener.name.peers.{login}"),
+            format!("listener.name.controller.{login}"),
+            "connections.max.reauth.ms=2000".into(),
+        ];
+        cluster.start(id, &[1, 2, 3]);
+    };
+    (1..=3).for_each(|id| start(&mut cluster, id, "right"));
+    cluster.await_healthy(3);
+    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    cluster.write(&topic, "first");
+    cluster.kill(3);
+    start(&mut cluster, 3, "wrong");
+    eventually("the reason", || cluster.log(3).contains("login with PLAIN failed").then_some(()));
+    cluster.kill(3);
+    // Every session ends at least once during this time.
+    std::thread::sleep(std::time::Duration::from_millis(2500));
+    cluster.write(&topic, "second");
+    start(&mut cluster, 3, "right");
+    cluster.await_healthy(3);
+    cluster.kill(1);
+    cluster.assert_holds(&topic, &["first", "second"]);
 }

@@ -14,6 +14,7 @@ use std::net::TcpStream as BlockingStream;
 use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
+use ringlog_shard::Stream;
 use ringlog_wire::frame;
 
 use crate::error::Error;
@@ -47,7 +48,7 @@ impl From<&Event> for Readiness {
 /// One connection to a broker.
 #[derive(Debug)]
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream<TcpStream>,
     peer: String,
     incoming: Vec<u8>,
     start: usize,
@@ -59,16 +60,16 @@ pub struct Connection {
 impl Connection {
     /// Takes over a connected stream and registers it with the poll.
     pub fn new(
-        stream: BlockingStream,
+        stream: Stream<BlockingStream>,
         peer: &str,
         registry: &Registry,
         token: Token,
     ) -> Result<Connection, Error> {
         let what = || format!("prepare the connection to {peer}");
-        stream.set_nonblocking(true).map_err(|error| Error::io(what(), error))?;
-        let mut stream = TcpStream::from_std(stream);
+        stream.socket.set_nonblocking(true).map_err(|error| Error::io(what(), error))?;
+        let mut stream = stream.map(TcpStream::from_std);
         registry
-            .register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)
+            .register(&mut stream.socket, token, Interest::READABLE | Interest::WRITABLE)
             .map_err(|error| Error::io(what(), error))?;
         Ok(Connection {
             stream,
@@ -95,6 +96,10 @@ impl Connection {
     pub fn note(&mut self, ready: Readiness) {
         self.is_writable |= ready.writable;
         self.has_ended |= ready.ended;
+        if ready.writable {
+            // This sends what TLS has left behind. A broken socket fails the next read too.
+            let _ = self.stream.flush();
+        }
     }
 
     /// Writes as much as the socket accepts without blocking, and returns the number of bytes.
@@ -126,7 +131,7 @@ impl Connection {
                 Ok(read) => {
                     self.filled += read;
                     self.deliver(&mut each)?;
-                    if read < room && !self.has_ended {
+                    if read < room && !self.has_ended && !self.stream.has_tls() {
                         return Ok(());
                     }
                 }
@@ -189,7 +194,8 @@ mod tests {
     #[test]
     fn an_end_that_comes_with_the_last_frame_is_seen() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let stream = BlockingStream::connect(listener.local_addr().unwrap()).unwrap();
+        let stream =
+            Stream::plain(BlockingStream::connect(listener.local_addr().unwrap()).unwrap());
         let (mut peer, _) = listener.accept().unwrap();
         let mut poll = Poll::new().unwrap();
         let mut connection = Connection::new(stream, "it", poll.registry(), Token(0)).unwrap();

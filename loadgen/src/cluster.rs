@@ -15,6 +15,7 @@ use api::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use crate::control::{CONTROL_TIMEOUT, Control, SETTLE_PAUSE, check};
 use crate::error::Error;
 use crate::options::Common;
+use crate::security::Security;
 
 /// The minimum interval between Metadata refreshes, however many connections fail at once.
 pub const REFRESH_INTERVAL: Duration = Duration::from_millis(20);
@@ -27,6 +28,7 @@ pub const PARTITIONS_DEFAULT: i32 = 4;
 #[derive(Clone, Debug)]
 pub struct Cluster {
     bootstrap: Vec<String>,
+    security: Security,
     topic: String,
     topic_id: Uuid,
     leaders: Vec<i32>,
@@ -42,6 +44,7 @@ impl Cluster {
         let bootstrap = common.bootstrap.split(',').map(|address| address.trim().to_owned());
         let mut cluster = Cluster {
             bootstrap: bootstrap.collect(),
+            security: common.security.clone().unwrap_or_default(),
             topic: common.topic.clone(),
             topic_id: Uuid::ZERO,
             leaders: Vec::new(),
@@ -135,7 +138,7 @@ impl Cluster {
     /// Opens a connection to a leader.
     pub fn connect(&self, leader: i32) -> Result<Control, Error> {
         match self.brokers.get(&leader) {
-            Some(address) => Control::connect(address),
+            Some(address) => self.connect_to(address),
             None => Err(Error::protocol(format!(
                 "broker {leader} leads a partition of {} and is not among the brokers",
                 self.topic
@@ -249,11 +252,16 @@ impl Cluster {
         Ok(())
     }
 
+    /// Opens a connection to the broker at `address`.
+    pub fn connect_to(&self, address: &str) -> Result<Control, Error> {
+        Control::connect(address, &self.security)
+    }
+
     /// Opens a connection to the first broker that answers.
     pub fn any(&self) -> Result<Control, Error> {
         let mut last = None;
         for address in self.bootstrap.iter().chain(self.brokers.values()) {
-            match Control::connect(address) {
+            match self.connect_to(address) {
                 Ok(control) => return Ok(control),
                 Err(error) => last = Some(error),
             }

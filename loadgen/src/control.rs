@@ -8,8 +8,10 @@ use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+use ringlog_shard::Stream;
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::message::Message;
+use ringlog_wire::sasl::login::{self, Login};
 use ringlog_wire::{ErrorCode, client, frame, header};
 
 use api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
@@ -21,6 +23,7 @@ use api::list_offsets::{
 
 use crate::error::Error;
 use crate::options::Isolation;
+use crate::security::Security;
 
 /// The client id in this program's requests.
 pub const CLIENT_ID: &str = "ringlog-loadgen";
@@ -78,27 +81,37 @@ impl Versions {
 /// A blocking connection to one broker.
 #[derive(Debug)]
 pub struct Control {
-    stream: TcpStream,
+    stream: Stream<TcpStream>,
     peer: String,
     versions: Versions,
     correlation_id: i32,
 }
 
 impl Control {
-    /// Connects and asks for the versions.
-    pub fn connect(address: &str) -> Result<Control, Error> {
-        let stream = connect(address)?;
-        let versions = Versions::default();
+    /// Connects, asks for the versions, and logs in if `security` has credentials.
+    pub fn connect(address: &str, security: &Security) -> Result<Control, Error> {
+        let failed = |error| Error::io(format!("connect to {address}"), error);
+        let stream = Stream::open(connect(address)?, address, security.tls.as_ref());
+        let (stream, versions) = (stream.map_err(failed)?, Versions::default());
         let peer = address.to_owned();
         let mut control = Control { stream, peer, versions, correlation_id: 0 };
         control.versions = control.ask_versions()?;
+        if let Some(credentials) = &security.credentials {
+            let mut nonce = login::Nonce::default();
+            ringlog_shard::fs::random(&mut nonce).map_err(failed)?;
+            let exchange = |api, body: &[u8]| {
+                control.exchange(api, login::VERSION, |out| out.extend_from_slice(body))
+            };
+            let refused = |why| Error::Broker(format!("{address}: {why}"));
+            Login::run(credentials, nonce, exchange, refused)?;
+        }
         Ok(control)
     }
 
     /// Replaces [`CONTROL_TIMEOUT`] as the time limit of each read and write.
     pub fn set_timeout(&self, timeout: Duration) -> Result<(), Error> {
-        let set = self.stream.set_read_timeout(Some(timeout));
-        set.and_then(|()| self.stream.set_write_timeout(Some(timeout)))
+        let set = self.stream.socket.set_read_timeout(Some(timeout));
+        set.and_then(|()| self.stream.socket.set_write_timeout(Some(timeout)))
             .map_err(|error| Error::io(format!("set the timeout for {}", self.peer), error))
     }
 
@@ -113,7 +126,7 @@ impl Control {
     }
 
     /// Gives up the stream, with no request in flight on it.
-    pub fn into_stream(self) -> TcpStream {
+    pub fn into_stream(self) -> Stream<TcpStream> {
         self.stream
     }
 
@@ -231,7 +244,7 @@ impl Control {
         let api = &api::api_versions::API;
         let mut version = api.max;
         let answer = loop {
-            let body = self.exchange(api, version, &request)?;
+            let body = self.exchange(api, version, |out| request.write(version, out))?;
             // A broker that does not know this version answers in version 0 and lists its own.
             let refused =
                 body.get(..2) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes());
@@ -274,7 +287,7 @@ impl Control {
         request: &impl Message,
     ) -> Result<Answer, Error> {
         let version = self.versions.negotiate(api, Some(version_max))?;
-        let body = self.exchange(api, version, request)?;
+        let body = self.exchange(api, version, |out| request.write(version, out))?;
         Answer::read(version, &body).map_err(|error| self.unreadable(api, version, error))
     }
 
@@ -282,23 +295,21 @@ impl Control {
         &mut self,
         api: &Api,
         version: i16,
-        request: &impl Message,
+        body: impl FnOnce(&mut Vec<u8>),
     ) -> Result<Vec<u8>, Error> {
         self.correlation_id += 1;
         let sent = self.correlation_id;
-        let bytes = client::encode_request(api, version, sent, Some(CLIENT_ID), |out| {
-            request.write(version, out);
-        });
+        let bytes = client::encode_request(api, version, sent, Some(CLIENT_ID), body);
         let what = |peer: &str| format!("{} v{version} at {peer}", api.name);
         let io_error = |error| Error::io(what(&self.peer), error);
-        (&self.stream).write_all(&bytes).map_err(io_error)?;
+        self.stream.write_all(&bytes).map_err(io_error)?;
         let mut head = [0; frame::SIZE_BYTES];
-        (&self.stream).read_exact(&mut head).map_err(io_error)?;
+        self.stream.read_exact(&mut head).map_err(io_error)?;
         let size = frame::frame_size(&head, CONTROL_FRAME_BYTES_MAX)
             .map_err(|error| Error::protocol(format!("{}: {error}", what(&self.peer))))?
             .expect("the head is whole");
         let mut content = vec![0; size - frame::SIZE_BYTES];
-        (&self.stream).read_exact(&mut content).map_err(io_error)?;
+        self.stream.read_exact(&mut content).map_err(io_error)?;
         let (received, body) = header::parse_response(api, version, &content)
             .map_err(|error| self.unreadable(api, version, error))?;
         if received != sent {

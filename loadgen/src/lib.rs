@@ -36,6 +36,7 @@ pub mod produce;
 pub mod rate;
 pub mod raw;
 pub mod report;
+pub mod security;
 pub mod sweep;
 pub mod tally;
 pub mod workers;

@@ -11,6 +11,7 @@ use serde::Serialize;
 use crate::error::Error;
 use crate::keys::Keys;
 use crate::payload::STAMP_BYTES;
+use crate::security::Security;
 
 /// The limit of `--inflight`. More requests on one connection would only measure queueing.
 pub const INFLIGHT_MAX: usize = 1024;
@@ -160,6 +161,11 @@ pub struct Common {
         value_name = "HOST:PORT"
     )]
     pub bootstrap: String,
+    /// A Kafka client's properties file with the settings for TLS and SASL
+    #[arg(long = "command-config", env = "RINGLOG_COMMAND_CONFIG")]
+    #[arg(value_name = "FILE", value_parser = Security::read)]
+    #[serde(skip)]
+    pub security: Option<Security>,
     /// Topic to use; it is created when it does not exist
     #[arg(long, default_value = "loadgen")]
     pub topic: String,

@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use mio::{Poll, Registry, Token};
+use ringlog_shard::Stream;
 use ringlog_wire::api;
 
 mod coordination;
@@ -222,7 +223,7 @@ impl Producer {
         let token = Token(index);
         let Some(cluster) = &self.cluster else {
             let address = &self.common.bootstrap;
-            let stream = control::connect(address)?;
+            let stream = Stream::plain(control::connect(address)?);
             lane.connection = Some(Connection::new(stream, address, &self.registry, token)?);
             return Ok(());
         };

@@ -323,12 +323,17 @@ pub struct TemporaryFolder(PathBuf);
 impl TemporaryFolder {
     /// Creates `parent/name-PID`, empty.
     pub fn new(parent: &Path, name: &str) -> Result<Self, Failure> {
-        let path = parent.join(format!("{name}-{}", std::process::id()));
+        let path = Self::path_in(parent, name);
         if path.exists() {
             fs::remove_dir_all(&path)?;
         }
         fs::create_dir_all(&path)?;
         Ok(Self(path))
+    }
+
+    /// The path of the folder that [`TemporaryFolder::new`] creates.
+    pub fn path_in(parent: &Path, name: &str) -> PathBuf {
+        parent.join(format!("{name}-{}", std::process::id()))
     }
 
     /// The folder's path.

@@ -2,9 +2,11 @@
 //!
 //! * [`Mechanism`] names the supported mechanisms, and [`Secret`] keeps passwords out of logs.
 //! * [`scram`] has the arithmetic of SCRAM (RFC 5802).
+//! * [`login`] is the client's side of a login.
 //! * [`jaas`] reads Kafka's setting `sasl.jaas.config`.
 
 pub mod jaas;
+pub mod login;
 pub mod scram;
 
 use std::fmt;

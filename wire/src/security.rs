@@ -1,6 +1,10 @@
 //! Kafka's four security protocols. Each listener has one of them.
 
+mod client;
+
 use std::fmt;
+
+pub use self::client::ClientProperties;
 
 /// Says whether the connections of a listener use TLS, and whether they log in with SASL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ringlog_machines::defaults::BrokerDefaults;
 use ringlog_shard::tls::ClientTls;
+use ringlog_wire::sasl::login::Credentials;
 use ringlog_wire::security::SecurityProtocol;
 
 use super::flags::Replication;
@@ -75,6 +76,10 @@ pub struct ClusterConfig {
     pub broker_tls: Option<ClientTls>,
     /// The same for connections to the controllers.
     pub controller_tls: Option<ClientTls>,
+    /// What this node logs in with at other brokers, if their listener has SASL.
+    pub broker_login: Option<Arc<Credentials>>,
+    /// What this node logs in with at controllers, if their listener has SASL.
+    pub controller_login: Option<Arc<Credentials>>,
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i64,
     /// `replica.lag.time.max.ms`.
@@ -185,6 +190,8 @@ pub(super) fn resolve(
         controller_protocol: super::listeners::controller_protocol(sources),
         broker_tls: None,
         controller_tls: None,
+        broker_login: None,
+        controller_login: None,
         heartbeat_interval_ms: defaults.number("broker.heartbeat.interval.ms"),
         lag_ms_max: defaults.number("replica.lag.time.max.ms"),
         fetch_wait,

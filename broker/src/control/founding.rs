@@ -85,11 +85,13 @@ impl FoundingThread {
             },
             listener: controller.listener.clone(),
             voters: controller.voters.iter().map(|(id, at)| (*id, at.host_port())).collect(),
-            links: others.map(|at| (at.host_port(), Link::new("founding", node_id))).collect(),
+            links: others
+                .map(|at| (at.host_port(), Link::to_controller("founding", node_id)))
+                .collect(),
             answers: BTreeMap::new(),
             inbound,
             authorizer: config.authorizer.clone(),
-            resolver: Resolver::default(),
+            resolver: Resolver::new(&config.cluster, None),
             status,
             warns_at: None,
             verdicts,

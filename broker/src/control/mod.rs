@@ -114,6 +114,7 @@ impl ControllerThread {
     pub fn new(
         node: ControllerNode,
         store: Store,
+        resolver: Resolver,
         status: Arc<SharedStatus>,
         is_alone: bool,
         logins: Logins,
@@ -124,7 +125,7 @@ impl ControllerThread {
             node,
             store: Arc::new(Mutex::new(store)),
             status,
-            resolver: Resolver::default(),
+            resolver,
             requests: Requests::new(logins, authorizer),
             probes: Probes::default(),
             is_alone,

@@ -39,8 +39,10 @@ fn address(it: Option<HostPort>) -> Option<Address> {
 
 impl Peers {
     pub fn new(node_id: i32) -> Peers {
-        let (fetches, own) =
-            (Link::new("quorum-fetch", node_id), Link::new("quorum-self", node_id));
+        let (fetches, own) = (
+            Link::to_controller("quorum-fetch", node_id),
+            Link::to_controller("quorum-self", node_id),
+        );
         Peers { node_id, voters: BTreeMap::new(), fetches, own, refusal: None }
     }
 
@@ -92,7 +94,9 @@ impl Peers {
     ) {
         let (now_ms, node_id) = (core.steady_ms(), self.node_id);
         for voter in quorum.voters().iter().filter(|voter| voter.id != node_id) {
-            self.voters.entry(voter.id).or_insert_with(|| (Link::new("quorum", node_id), None));
+            self.voters
+                .entry(voter.id)
+                .or_insert_with(|| (Link::to_controller("quorum", node_id), None));
         }
         for (&id, (link, in_flight)) in &mut self.voters {
             link.set_address(core, address(quorum.address_of(id)));

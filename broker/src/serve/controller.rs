@@ -24,7 +24,7 @@ use crate::control::founding::FoundingThread;
 use crate::control::load::{Loaded, START_EMPTY};
 use crate::control::logins::{Logins, first_user};
 use crate::control::{ControllerMessage, ControllerThread};
-use crate::node::{BrokerMessage, OwnController, random_uuid};
+use crate::node::{BrokerMessage, OwnController, Resolver, random_uuid};
 
 /// A thread that has its own io_uring but no logs, and never spins.
 pub(super) fn thread_config() -> ShardConfig {
@@ -309,7 +309,7 @@ pub(super) fn run(
     let parts = Mutex::new(Some((quorum, stored, start, store, logins)));
     let (status, is_alone, wall_ms) =
         (Arc::clone(status), !config.is_broker, starting.clocks.wall_ms);
-    let tls = controller.tls.clone();
+    let (tls, cluster) = (controller.tls.clone(), config.cluster.clone());
     let authorizer = config.authorizer.clone();
     let make = move |_| {
         let (quorum, stored, start, store, logins) =
@@ -317,15 +317,9 @@ pub(super) fn run(
         let seed = u128::from_be_bytes(random_uuid().0) as u64;
         // The thread's steady clock begins at the wall clock.
         let node = ControllerNode::new(Quorum::new(wall_ms(), quorum, stored, seed), start);
-        ControllerThread::new(
-            node,
-            store,
-            Arc::clone(&status),
-            is_alone,
-            logins,
-            authorizer.clone(),
-        )
-        .with_tls(tls.clone())
+        let (resolver, status) = (Resolver::new(&cluster, None), Arc::clone(&status));
+        ControllerThread::new(node, store, resolver, status, is_alone, logins, authorizer.clone())
+            .with_tls(tls.clone())
     };
     let thread = ringlog_shard::run(listening_thread(controller), make).map_err(cannot_listen)?;
     if let ControllerConfig { address: Some(address), advertised, listener: name, .. } = controller

@@ -72,11 +72,13 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
 /// What decides whether the broker may join its cluster with a directory of these `contents`.
 pub(super) fn applicant(config: &Config, contents: Option<&Contents>) -> Applicant {
     let partitions = contents.iter().flat_map(|it| &it.found.partitions);
+    let listener = config.listeners.iter().find(|it| it.name == config.cluster.listener);
     let new_id = || ids::draw(&mut random_uuid, |_| false);
     Applicant {
         node_id: config.node_id,
         directory: contents.map_or_else(new_id, |it| it.root.directory),
         listener: config.cluster.listener.clone(),
+        protocol: listener.map(|it| it.protocol).unwrap_or_default(),
         is_authorizer_decided: config.is_authorizer_decided(),
         is_takeover: contents.is_some_and(|it| it.is_takeover),
         partitions: partitions.map(|(_, topic, number)| (topic.clone(), *number)).collect(),

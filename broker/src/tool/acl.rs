@@ -12,7 +12,7 @@ use ringlog_wire::api::delete_acls::{
 };
 use ringlog_wire::api::describe_acls::{self, DescribeAclsRequest, DescribeAclsResponse};
 
-use super::client::{Client, refusal};
+use super::client::{Client, ConnectArgs, refusal};
 use super::table;
 
 const HEAD: [&str; 7] =
@@ -21,16 +21,9 @@ const HEAD: [&str; 7] =
 /// Which broker, and what to do.
 #[derive(Args, Clone, Debug)]
 pub struct AclArgs {
-    /// The address of a broker, or several separated by commas. The command uses the first one that
-    /// answers
-    #[arg(
-        long,
-        visible_alias = "bootstrap",
-        env = "RINGLOG_BOOTSTRAP_SERVER",
-        default_value = "127.0.0.1:9092",
-        global = true
-    )]
-    pub bootstrap_server: String,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub connect: ConnectArgs,
     /// What to do
     #[command(subcommand)]
     pub command: AclCommand,
@@ -224,7 +217,7 @@ impl Selection {
 /// # Errors
 /// One sentence that says what is wrong, and what to do where that is known.
 pub fn run(args: &AclArgs, out: &mut String) -> Result<(), String> {
-    let client = &mut Client::connect(&args.bootstrap_server)?;
+    let client = &mut Client::connect(&args.connect.bootstrap()?)?;
     let mut rows = BTreeSet::new();
     let done = match &args.command {
         AclCommand::Add(selection) => add(client, selection, &mut rows),

@@ -14,6 +14,7 @@ use clap::Args;
 use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
+use super::client::SecurityArgs;
 use super::cluster::wait_until_healthy;
 use super::now;
 
@@ -36,6 +37,9 @@ pub struct LocalArgs {
     /// The directory in which each node gets a data directory and a log file
     #[arg(long, value_name = "DIR", default_value = "./ringlog-local")]
     pub data_dir: PathBuf,
+    /// How this command asks the nodes whether they are ready.
+    #[command(flatten)]
+    pub security: SecurityArgs,
     /// Further flags for every node, after `--`
     #[arg(last = true, value_name = "FLAGS")]
     pub flags: Vec<String>,
@@ -127,10 +131,11 @@ pub fn run(args: &LocalArgs) -> Result<(), String> {
         signal_hook::flag::register(signal, Arc::clone(&is_stopping))
             .map_err(|it| it.to_string())?;
     }
+    let bootstrap = (1..=args.nodes).map(|id| args.address(id, 0)).collect::<Vec<_>>().join(",");
+    let brokers = args.security.bootstrap(&bootstrap)?;
     let nodes: Result<Vec<Node>, _> = (1..=args.nodes).map(|id| args.start(id)).collect();
     let mut nodes =
         nodes.map_err(|error| format!("--data-dir {}: {error}", args.data_dir.display()))?;
-    let bootstrap = (1..=args.nodes).map(|id| args.address(id, 0)).collect::<Vec<_>>().join(",");
     let mut outcome = Ok(());
     let mut goes_on = || {
         if outcome.is_ok() {
@@ -138,7 +143,7 @@ pub fn run(args: &LocalArgs) -> Result<(), String> {
         }
         outcome.is_ok() && !is_stopping.load(Ordering::Relaxed)
     };
-    if wait_until_healthy(&bootstrap, args.nodes.into(), &mut goes_on) {
+    if wait_until_healthy(&brokers, args.nodes.into(), &mut goes_on) {
         println!("The cluster is ready at {bootstrap}. Press Ctrl-C to stop it.");
     }
     while goes_on() {

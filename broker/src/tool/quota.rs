@@ -10,7 +10,7 @@ use ringlog_wire::api::describe_client_quotas::{
     MATCH_EXACT,
 };
 
-use super::client::{Client, refusal};
+use super::client::{Client, ConnectArgs, refusal};
 use super::table;
 
 /// How the output names the default of an entity type.
@@ -19,16 +19,9 @@ const DEFAULT: &str = "(default)";
 /// Which broker, and what to do.
 #[derive(Args, Clone, Debug)]
 pub struct QuotaArgs {
-    /// The address of a broker, or several separated by commas. The command uses the first one that
-    /// answers
-    #[arg(
-        long,
-        visible_alias = "bootstrap",
-        env = "RINGLOG_BOOTSTRAP_SERVER",
-        default_value = "127.0.0.1:9092",
-        global = true
-    )]
-    pub bootstrap_server: String,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub connect: ConnectArgs,
     /// What to do
     #[command(subcommand)]
     pub command: QuotaCommand,
@@ -124,7 +117,7 @@ fn name_and_value(text: &str) -> Result<(String, f64), String> {
 /// # Errors
 /// One sentence that says what is wrong.
 pub fn run(args: &QuotaArgs, out: &mut String) -> Result<(), String> {
-    let client = &mut Client::connect(&args.bootstrap_server)?;
+    let client = &mut Client::connect(&args.connect.bootstrap()?)?;
     match &args.command {
         QuotaCommand::Set { entity, quotas } => {
             let set = |(key, value): &(String, f64)| OpData {

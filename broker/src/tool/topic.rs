@@ -20,7 +20,7 @@ use ringlog_wire::api::metadata::{
 use ringlog_wire::api::{create_partitions, create_topics, delete_topics, metadata};
 use ringlog_wire::error::ErrorCode;
 
-use super::client::{Client, refusal};
+use super::client::{Client, ConnectArgs, refusal};
 use super::settings::{self, setting};
 use super::table;
 
@@ -31,16 +31,9 @@ const TIMEOUT_MS: i32 = 15_000;
 /// Which broker, and what to do.
 #[derive(Args, Clone, Debug)]
 pub struct TopicArgs {
-    /// The address of a broker, or several separated by commas. The command uses the first one that
-    /// answers
-    #[arg(
-        long,
-        visible_alias = "bootstrap",
-        env = "RINGLOG_BOOTSTRAP_SERVER",
-        default_value = "127.0.0.1:9092",
-        global = true
-    )]
-    pub bootstrap_server: String,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub connect: ConnectArgs,
     /// What to do
     #[command(subcommand)]
     pub command: TopicCommand,
@@ -119,7 +112,7 @@ pub struct AlterArgs {
 /// # Errors
 /// One sentence that says what is wrong, and what to do where that is known.
 pub fn run(args: &TopicArgs, out: &mut String) -> Result<(), String> {
-    let mut client = Client::connect(&args.bootstrap_server)?;
+    let mut client = Client::connect(&args.connect.bootstrap()?)?;
     match &args.command {
         TopicCommand::Create(args) => create(&mut client, args, out),
         TopicCommand::List { exclude_internal } => list(&mut client, !exclude_internal, out),

@@ -17,7 +17,7 @@ use ringlog_wire::api::describe_user_scram_credentials::{
 use ringlog_wire::sasl::scram::Hash;
 use ringlog_wire::sasl::{Mechanism, Secret};
 
-use super::client::{Client, refusal};
+use super::client::{Client, ConnectArgs, refusal};
 use super::table;
 
 const PASSWORD_VARIABLE: &str = "RINGLOG_USER_PASSWORD";
@@ -27,16 +27,9 @@ const SALT_BYTES: usize = 24;
 /// Which broker, and what to do.
 #[derive(Args, Clone, Debug)]
 pub struct UserArgs {
-    /// The address of a broker, or several separated by commas. The command uses the first one that
-    /// answers
-    #[arg(
-        long,
-        visible_alias = "bootstrap",
-        env = "RINGLOG_BOOTSTRAP_SERVER",
-        default_value = "127.0.0.1:9092",
-        global = true
-    )]
-    pub bootstrap_server: String,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub connect: ConnectArgs,
     /// What to do
     #[command(subcommand)]
     pub command: UserCommand,
@@ -74,7 +67,7 @@ pub struct PasswordArgs {
 /// # Errors
 /// One sentence that says what is wrong, and what to do where that is known.
 pub fn run(args: &UserArgs, out: &mut String) -> Result<(), String> {
-    let client = &mut Client::connect(&args.bootstrap_server)?;
+    let client = &mut Client::connect(&args.connect.bootstrap()?)?;
     let text = match &args.command {
         UserCommand::Add(user @ PasswordArgs { name, .. }) => {
             if existing(client, name)?.is_some() {

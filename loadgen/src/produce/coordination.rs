@@ -49,7 +49,7 @@ pub(super) fn transactional_id(run: u64, index: usize) -> String {
 impl Producer {
     fn coordinator(&self, id: &str) -> Result<Control, Error> {
         let cluster = self.cluster.as_ref().expect("the bare protocol has no transactions");
-        Control::connect(&cluster.any()?.find_coordinator(id)?)
+        cluster.connect_to(&cluster.any()?.find_coordinator(id)?)
     }
 
     /// Connects to the coordinator and gets the producer's id and epoch. It retries on timeouts,

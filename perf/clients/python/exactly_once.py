@@ -17,6 +17,7 @@ default timeouts, and prints each record's partition, and when it was sent and a
 """
 
 import argparse
+import os
 import signal
 import sys
 import time
@@ -36,6 +37,10 @@ def base(options):
         "reconnect.backoff.ms": 50,
         "reconnect.backoff.max.ms": 500,
     }
+    if path := os.environ.get("KCAT_CONFIG"):
+        # The settings for a secured cluster.
+        with open(path, encoding="utf-8") as file:
+            settings.update(line.strip().split("=", 1) for line in file)
     if libversion()[1] >= 0x020A0000:
         # By default librdkafka forgets all brokers when none is there, and then waits for ever, in
         # send_offsets_to_transaction, for one that it forgot: confluentinc/librdkafka issue 5511.

@@ -20,6 +20,7 @@ mod replace;
 mod replicas;
 mod sandbox;
 mod saturation;
+mod secured;
 mod stalls;
 mod takeover;
 mod tools;

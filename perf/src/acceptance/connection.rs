@@ -34,7 +34,8 @@ pub struct Connection(Control);
 impl Connection {
     /// Connects, waiting for a broker that is still starting.
     pub fn open(address: SocketAddr) -> Result<Self, Failure> {
-        let control = eventually(|| Ok(Control::connect(&address.to_string())?))?;
+        let control =
+            eventually(|| Ok(Control::connect(&address.to_string(), &Default::default())?))?;
         control.set_timeout(Duration::from_millis(TIMEOUT_MS as u64))?;
         Ok(Self(control))
     }

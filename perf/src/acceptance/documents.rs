@@ -1,4 +1,4 @@
-//! `cargo perf documents`: runs every command of the README and of the getting-started page, and
+//! `cargo perf documents`: runs every command of the README and of the two guides, and
 //! compares the output with what the pages show.
 //!
 //! The suite reads a page as a person would:
@@ -26,14 +26,9 @@ use crate::Failure;
 use crate::place::Place;
 use crate::process::{self, TemporaryFolder};
 
-const PAGES: [&str; 2] = ["README.md", "broker/docs/getting-started.md"];
-/// The commands that run in the foreground until Ctrl-C.
-const SERVERS: [&str; 4] = [
-    "cargo run --release",
-    "ringlog",
-    "target/release/ringlog local --nodes 3",
-    "ringlog local --nodes 3",
-];
+const PAGES: [&str; 3] = ["README.md", "broker/docs/getting-started.md", "broker/docs/security.md"];
+/// The commands that run in the foreground until Ctrl-C, beside `ringlog local`.
+const SERVERS: [&str; 2] = ["cargo run --release", "ringlog"];
 /// Stands in for `cargo` under `--binaries`.
 const CARGO: &str = "#!/bin/bash
 case $1 in
@@ -54,6 +49,11 @@ enum Step {
     Run(String, Vec<String>),
     Interrupt,
     NewTerminal,
+}
+
+fn is_server(commands: &str) -> bool {
+    let command = commands.trim_start_matches("target/release/");
+    SERVERS.contains(&command) || command.starts_with("ringlog local ")
 }
 
 fn steps_of(page: &str) -> Vec<Step> {
@@ -114,7 +114,7 @@ impl Terminal {
     /// `expected` lines.
     fn run(&mut self, commands: &str, expected: &[String]) -> Result<(), Failure> {
         let (began, from) = (Instant::now(), fs::metadata(&self.output)?.len() as usize);
-        let is_server = SERVERS.contains(&commands);
+        let is_server = is_server(commands);
         let input = self.shell.stdin.as_mut().ok_or("the terminal is closed")?;
         match is_server {
             true => writeln!(input, "exec {commands}")?,
@@ -176,7 +176,7 @@ fn prepare(place: &Place, folder: &Path) -> Result<(), Failure> {
     Ok(fs::set_permissions(&cargo, fs::Permissions::from_mode(0o755))?)
 }
 
-/// Follows both pages.
+/// Follows all pages.
 pub fn run(place: &Place) -> Result<(), Failure> {
     let folder = TemporaryFolder::new(place.work(), "documents")?;
     let folder = folder.path();
@@ -188,7 +188,7 @@ pub fn run(place: &Place) -> Result<(), Failure> {
             match step {
                 Step::Run(commands, expected) => {
                     println!("{page}: {}", commands.lines().next().unwrap_or_default());
-                    match SERVERS.contains(&commands.as_str()) {
+                    match is_server(&commands) {
                         true => server.insert(Terminal::open(folder, "server.log")?),
                         false => &mut shell,
                     }

@@ -8,15 +8,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
+use ringlog_wire::security::SecurityProtocol;
 
 use crate::access::STANDARD_AUTHORIZER;
 use crate::metadata::{BrokerImage, Delta, Image, features, no_effect, tiering};
 
 /// How many partitions or topics a message names.
 const NAMED_MAX: usize = 5;
-
-/// Kafka's number for the security protocol PLAINTEXT.
-const PLAINTEXT: i16 = 0;
 
 /// What the rules need to know about the broker that wants to join.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +25,8 @@ pub struct Applicant {
     pub directory: Uuid,
     /// The name of the listener through which brokers reach each other.
     pub listener: String,
+    /// The security protocol of that listener.
+    pub protocol: SecurityProtocol,
     /// Whether the operator has set `authorizer.class.name`, if only to the empty string.
     pub is_authorizer_decided: bool,
     /// Whether an Apache broker has run on the data directory and Ringlog never has.
@@ -82,14 +82,16 @@ fn no_common_listener(image: &Image, applicant: &Applicant) -> Option<String> {
     let mut endpoints = image.brokers.values().filter(is_peer).flat_map(|it| &it.endpoints);
     let names: BTreeSet<&str> = endpoints.clone().map(|it| it.name.as_str()).collect();
     let is_shared = endpoints.any(|it| {
-        it.name.eq_ignore_ascii_case(&applicant.listener) && it.security_protocol == PLAINTEXT
+        it.name.eq_ignore_ascii_case(&applicant.listener)
+            && it.security_protocol == applicant.protocol.id()
     });
     (!is_shared && !names.is_empty()).then(|| {
         format!(
-            "no other broker has a listener named {} that works without TLS and SASL; their \
+            "no other broker has a listener named {} with the protocol {}; their \
              listeners are {}. Set inter.broker.listener.name to the one that they use for \
              replication",
             applicant.listener,
+            applicant.protocol,
             Vec::from_iter(names).join(", ")
         )
     })

@@ -79,7 +79,7 @@ fn as_if_wrapped(response: CreateTopicsResponse) -> EnvelopeResponse {
 
 impl Forwarding {
     pub fn new(node_id: i32) -> Forwarding {
-        let link = Link::new("forwarding", node_id);
+        let link = Link::to_controller("forwarding", node_id);
         Forwarding { link, queue: VecDeque::new(), held: Vec::new(), bytes: 0 }
     }
 

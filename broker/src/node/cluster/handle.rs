@@ -67,8 +67,8 @@ pub struct Cluster {
 impl Cluster {
     pub fn new(settings: ClusterConfig, own: Option<OwnController>) -> Cluster {
         Cluster {
+            resolver: Resolver::new(&settings, own),
             settings,
-            resolver: Resolver::beside(own),
             leader_throttle: Throttle::default(),
             follower_throttle: Throttle::default(),
             control: OnceLock::new(),

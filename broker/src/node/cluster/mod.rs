@@ -149,7 +149,7 @@ impl ControlThread {
             surveyor: Surveyor::new(node_id, start.data.clone(), start.answers.clone()),
             start,
             membership,
-            heartbeats: Link::new("heartbeats", node_id),
+            heartbeats: Link::to_controller("heartbeats", node_id),
             last_refusal: ErrorCode::None,
             requests: Requests::new(node_id),
             forwarding: Forwarding::new(node_id),

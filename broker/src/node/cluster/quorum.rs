@@ -69,7 +69,7 @@ impl Quorum {
         status: Arc<SharedStatus>,
     ) -> Quorum {
         Quorum {
-            link: Link::new("metadata", identity.0),
+            link: Link::to_controller("metadata", identity.0),
             controllers,
             identity,
             is_controller,

@@ -38,7 +38,7 @@ pub struct Requests {
 impl Requests {
     pub fn new(node_id: i32) -> Requests {
         Requests {
-            link: Link::new("controller", node_id),
+            link: Link::to_controller("controller", node_id),
             isr_changes: IsrChanges::default(),
             wanting_ids: VecDeque::new(),
             directories: Vec::new(),

@@ -48,7 +48,7 @@ impl Surveyor {
     /// `answers` are those in the file in `data`.
     pub fn new(node_id: i32, data: DataDir, answers: Answers) -> Surveyor {
         Surveyor {
-            link: Link::new("settings", node_id),
+            link: Link::to_broker("settings", node_id),
             survey: Survey::new(node_id, answers.clone()),
             turn: None,
             has_news: true,

@@ -1,19 +1,21 @@
 //! An outgoing connection to a broker or controller: it connects on demand, negotiates API
-//! versions, and has one request in flight. It can also become a stream, on which its owner
+//! versions, logs in, and has one request in flight. It can also become a stream, on which its owner
 //! sends requests without responses and reads the arriving bytes itself.
 //!
 //! Invariant: a request ends either in [`Link::received`] or in [`Link::closed`]. Timeouts and
 //! malformed responses close the connection, so its owner handles every failure in one place.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_shard::{CloseReason, ConnId, Core};
 use ringlog_wire::api::Api;
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::message::Message;
+use ringlog_wire::sasl::login::{self, Credentials, Login, Step};
 use ringlog_wire::{ErrorCode, client, frame, header};
 
-use super::resolver::Resolver;
+use super::resolver::{Protection, Resolver, Target};
 use crate::config::cluster::Address;
 
 /// How long connecting and ApiVersions may take: enough for one lost packet to be sent again.
@@ -67,9 +69,22 @@ enum State {
     Closing(Option<String>),
 }
 
+/// How far the connection has come with its SASL login.
+enum Session {
+    /// The listener needs no login, or the login holds for as long as the connection.
+    Open,
+    /// The login begins when the peer has answered ApiVersions.
+    Due(Arc<Credentials>),
+    LoggingIn(Arc<Credentials>, Login),
+    /// The peer ends the session soon after this time (KIP-368).
+    Until(Arc<Credentials>, Instant),
+}
+
 /// An outgoing connection to one broker or controller.
 pub struct Link {
     client_id: String,
+    target: Target,
+    session: Session,
     address: Option<Address>,
     conn: Option<ConnId>,
     state: State,
@@ -84,10 +99,22 @@ pub struct Link {
 }
 
 impl Link {
-    /// A link without an address. The peer's logs show `purpose` and `node_id` as its client id.
-    pub fn new(purpose: &str, node_id: i32) -> Link {
+    /// A link to a broker, without an address so far. The peer's logs show `purpose` and `node_id`
+    /// as its client id.
+    pub fn to_broker(purpose: &str, node_id: i32) -> Link {
+        Link::new(Target::Broker, purpose, node_id)
+    }
+
+    /// Like [`Link::to_broker`], but for the listener of a controller.
+    pub fn to_controller(purpose: &str, node_id: i32) -> Link {
+        Link::new(Target::Controller, purpose, node_id)
+    }
+
+    fn new(target: Target, purpose: &str, node_id: i32) -> Link {
         Link {
             client_id: format!("ringlog-{node_id}-{purpose}"),
+            target,
+            session: Session::Open,
             address: None,
             conn: None,
             state: State::Down,
@@ -158,6 +185,9 @@ impl Link {
             }
             _ if !has_work || self.paused_until.is_some_and(|until| core.now() < until) => {}
             State::Down => self.connect(core, resolver),
+            State::Idle if self.is_lapsing(core.now()) => self.log_in(core),
+            // A stream has no room for a login, so its owner starts a new one.
+            State::Streaming { .. } if self.is_lapsing(core.now()) => self.abort(core, None),
             State::Idle | State::Streaming { .. } => return true,
             State::Waiting { .. } | State::Closing(_) => {}
         }
@@ -167,13 +197,53 @@ impl Link {
     fn connect<M: Send + 'static>(&mut self, core: &mut Core<M>, resolver: &Resolver) {
         let Some(address) = &self.address else { return };
         self.conn = resolver.connect(core, address, self.attempt);
-        if self.conn.is_none() {
-            return self.back_off(core.now());
+        let Some(conn) = self.conn else { return self.back_off(core.now()) };
+        let Protection { tls, credentials } = resolver.protection(self.target, address);
+        if let Some(tls) = tls {
+            core.start_tls(conn, tls, &address.host);
         }
+        self.session = credentials.clone().map_or(Session::Open, Session::Due);
         // Every peer answers version 0.
         let api_key = api_versions::API.key;
         self.versions = vec![ApiVersion { api_key, min_version: 0, max_version: 0 }];
         self.send(core, &api_versions::API, CONNECT_TIMEOUT, |_| ApiVersionsRequest::default());
+    }
+
+    fn is_lapsing(&self, now: Instant) -> bool {
+        matches!(self.session, Session::Until(_, renewal) if renewal <= now)
+    }
+
+    /// Begins the first login of the connection, or a further one. It does nothing if none is due.
+    fn log_in<M: Send + 'static>(&mut self, core: &mut Core<M>) {
+        let (Session::Due(credentials) | Session::Until(credentials, _)) = &self.session else {
+            return;
+        };
+        let mut nonce = login::Nonce::default();
+        ringlog_shard::fs::random(&mut nonce).expect("the kernel's random source works");
+        let (login, step) = Login::begin(credentials, nonce);
+        self.take_step(core, Arc::clone(credentials), login, step);
+    }
+
+    fn take_step<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        credentials: Arc<Credentials>,
+        login: Login,
+        step: Step,
+    ) {
+        self.session = match step {
+            Step::Call(api, body) => {
+                let (version, timeout) = (login::VERSION, CONNECT_TIMEOUT);
+                self.post_as(core, api, version, |out| out.extend(body));
+                self.state =
+                    State::Waiting { api, version, timeout, deadline: core.now() + timeout };
+                Session::LoggingIn(credentials, login)
+            }
+            Step::Done(lifetime) => {
+                let renewal = lifetime.and_then(|it| core.now().checked_add(it / 4 * 3));
+                renewal.map_or(Session::Open, |at| Session::Until(credentials, at))
+            }
+        };
     }
 
     fn back_off(&mut self, now: Instant) {
@@ -212,7 +282,19 @@ impl Link {
         api: &Api,
         body: impl FnOnce(&mut Vec<u8>),
     ) {
-        let (Some(conn), Some(version)) = (self.conn, self.version(api)) else { return };
+        if let Some(version) = self.version(api) {
+            self.post_as(core, api, version, body);
+        }
+    }
+
+    fn post_as<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        api: &Api,
+        version: i16,
+        body: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let Some(conn) = self.conn else { return };
         self.correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
         let client_id = Some(&*self.client_id);
         core.send(
@@ -252,7 +334,18 @@ impl Link {
         self.state = State::Idle;
         if response.api.key == api_versions::API.key {
             self.versions = self.decode::<M, ApiVersionsResponse>(core, &response)?.api_keys;
+            self.log_in(core);
             return None;
+        }
+        match std::mem::replace(&mut self.session, Session::Open) {
+            Session::LoggingIn(credentials, mut login) => {
+                match login.advance(response.body()) {
+                    Ok(step) => self.take_step(core, credentials, login, step),
+                    Err(why) => self.abort(core, Some(why)),
+                }
+                return None;
+            }
+            session => self.session = session,
         }
         self.failures = 0;
         Some(response)
@@ -265,7 +358,7 @@ impl Link {
         *deadline = now + timeout;
         self.input.extend_from_slice(bytes);
         let size = frame::frame_size(&self.input, RESPONSE_BYTES_MAX)
-            .map_err(|_| "it does not speak Kafka's protocol in plain text")?;
+            .map_err(|_| "it does not speak Kafka's protocol, or it expects TLS")?;
         let Some(size) = size.filter(|size| *size <= self.input.len()) else { return Ok(None) };
         let frame = std::mem::take(&mut self.input);
         match header::parse_response(api, version, &frame[frame::SIZE_BYTES..]) {

@@ -52,7 +52,7 @@ pub struct Peers {
 impl Peers {
     fn peer(&mut self, cx: &mut Context<'_>, id: i32) -> &mut Peer {
         self.by_id.entry(id).or_insert_with(|| {
-            let link = |purpose| Link::new(purpose, cx.shared.config.node_id);
+            let link = |purpose| Link::to_broker(purpose, cx.shared.config.node_id);
             let mut peer = Peer {
                 follower: Follower::new(link("fetcher"), id),
                 markers: Sender::new(link("markers")),

@@ -6,9 +6,11 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use ringlog_shard::tls::ClientTls;
 use ringlog_shard::{ConnId, Core, Pipe};
+use ringlog_wire::sasl::login::Credentials;
 
-use crate::config::cluster::Address;
+use crate::config::cluster::{Address, ClusterConfig};
 use crate::node::own_controller::{BrokerMessage, OwnController};
 
 #[derive(Default)]
@@ -23,18 +25,57 @@ fn lock(cache: &Cache) -> MutexGuard<'_, BTreeMap<Address, Entry>> {
     cache.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// The two kinds of listener that a node connects to.
+#[derive(Clone, Copy, Debug)]
+pub enum Target {
+    /// The inter-broker listener of a broker.
+    Broker,
+    /// The listener of a controller.
+    Controller,
+}
+
+/// What a listener demands of this node.
+pub struct Protection {
+    pub tls: Option<ClientTls>,
+    pub credentials: Option<Arc<Credentials>>,
+}
+
 /// A cache of the addresses of brokers and controllers. A background thread fills it.
-#[derive(Default)]
 pub struct Resolver {
     cache: Arc<Cache>,
     thread: OnceLock<Sender<Address>>,
     own: Option<OwnController>,
+    brokers: Protection,
+    controllers: Protection,
 }
 
 impl Resolver {
-    /// A resolver for a broker whose process also runs this controller.
-    pub fn beside(own: Option<OwnController>) -> Resolver {
-        Resolver { own, ..Resolver::default() }
+    /// `own` is the controller that runs in the same process as this broker.
+    pub fn new(config: &ClusterConfig, own: Option<OwnController>) -> Resolver {
+        let protection = |tls: &Option<_>, credentials: &Option<_>| Protection {
+            tls: tls.clone(),
+            credentials: credentials.clone(),
+        };
+        Resolver {
+            cache: Arc::default(),
+            thread: OnceLock::new(),
+            own,
+            brokers: protection(&config.broker_tls, &config.broker_login),
+            controllers: protection(&config.controller_tls, &config.controller_login),
+        }
+    }
+
+    /// What the listener at `address` demands. The process's own controller demands nothing.
+    pub fn protection(&self, target: Target, address: &Address) -> &Protection {
+        match target {
+            _ if self.own_at(address).is_some() => &Protection { tls: None, credentials: None },
+            Target::Broker => &self.brokers,
+            Target::Controller => &self.controllers,
+        }
+    }
+
+    fn own_at(&self, address: &Address) -> Option<&OwnController> {
+        self.own.as_ref().filter(|own| own.address == *address)
     }
 
     /// The controller of this process.
@@ -50,7 +91,7 @@ impl Resolver {
         address: &Address,
         attempt: usize,
     ) -> Option<ConnId> {
-        let Some(own) = self.own.as_ref().filter(|own| own.address == *address) else {
+        let Some(own) = self.own_at(address) else {
             return core.connect(self.resolve(address, attempt)?).ok();
         };
         let [near, far] = Pipe::pair().ok()?;

@@ -232,7 +232,8 @@ impl Repairs {
         mut brokers: Vec<i32>,
         copies: Vec<Vec<u8>>,
     ) -> Stage {
-        let link = self.link.get_or_insert_with(|| Link::new("repair", cx.shared.config.node_id));
+        let link =
+            self.link.get_or_insert_with(|| Link::to_broker("repair", cx.shared.config.node_id));
         while brokers.pop_if(|id| cx.world.address_of(*id).is_none()).is_some() {}
         link.set_address(cx.core, brokers.last().and_then(|id| cx.world.address_of(*id)));
         let (Some(hosted), false) = (cx.logs.get(task.slot), brokers.is_empty()) else {

@@ -18,7 +18,7 @@ use ringlog_wire::api::list_offsets::{
 
 use super::moves::{SHOWN_MAX, is_confirmed, reassign};
 use super::view::{Partition, View, address_of, check, say};
-use crate::tool::client::Client;
+use crate::tool::client::{Bootstrap, Client};
 use crate::tool::table;
 
 /// The end of one replica's log.
@@ -30,11 +30,11 @@ struct LogEnd {
     offset: i64,
 }
 
-pub fn force_leaders(bootstrap: &str, is_yes: bool) -> Result<(), String> {
+pub fn force_leaders(bootstrap: &Bootstrap, is_yes: bool) -> Result<(), String> {
     let view = View::read(&mut Client::connect(bootstrap)?)?;
     let offline: Vec<_> = view.partitions.iter().filter(|it| it.leader < 0).collect();
     say(&format!("{} partitions have no leader.", offline.len()));
-    let ends = log_ends(&view, &offline)?;
+    let ends = log_ends(bootstrap, &view, &offline)?;
     let choices: Vec<_> =
         offline.iter().zip(ends).filter_map(|(it, ends)| Some((*it, best(it, &ends)?))).collect();
     let mut elected = 0;
@@ -62,7 +62,11 @@ pub fn force_leaders(bootstrap: &str, is_yes: bool) -> Result<(), String> {
 }
 
 /// For each partition, the ends of the logs of its running replicas.
-fn log_ends(view: &View, partitions: &[&Partition]) -> Result<Vec<Vec<LogEnd>>, String> {
+fn log_ends(
+    bootstrap: &Bootstrap,
+    view: &View,
+    partitions: &[&Partition],
+) -> Result<Vec<Vec<LogEnd>>, String> {
     let mut ends = vec![Vec::new(); partitions.len()];
     for broker in view.running() {
         let id = broker.broker_id;
@@ -79,8 +83,8 @@ fn log_ends(view: &View, partitions: &[&Partition]) -> Result<Vec<Vec<LogEnd>>, 
         });
         let (replica_id, topics) = (DEBUGGING_REPLICA, topics.collect());
         let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
-        let response: ListOffsetsResponse =
-            Client::connect(&address_of(broker))?.call(&list_offsets::API, &request)?;
+        let response: ListOffsetsResponse = Client::connect(&bootstrap.at(address_of(broker)))?
+            .call(&list_offsets::API, &request)?;
         for (name, it) in response
             .topics
             .iter()

@@ -12,14 +12,14 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 
 pub use self::status::wait_until_healthy;
+use super::client::ConnectArgs;
 
 /// Which cluster, and what to do.
 #[derive(Args, Clone, Debug)]
 pub struct ClusterArgs {
-    /// The address of a broker, or several separated by commas. The command uses the first one that
-    /// answers
-    #[arg(long, env = "RINGLOG_BOOTSTRAP_SERVER", default_value = "127.0.0.1:9092", global = true)]
-    pub bootstrap_server: String,
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub connect: ConnectArgs,
     /// What to do
     #[command(subcommand)]
     pub command: ClusterCommand,
@@ -70,7 +70,7 @@ pub enum ClusterCommand {
 /// # Errors
 /// What went wrong, and what to do about it.
 pub fn run(args: &ClusterArgs) -> Result<ExitCode, String> {
-    let bootstrap = &args.bootstrap_server;
+    let bootstrap = &args.connect.bootstrap()?;
     let done = match &args.command {
         ClusterCommand::Status(args) => return status::run(bootstrap, args),
         ClusterCommand::Balance { replication_factor, min_insync_replicas, moves } => {

@@ -31,7 +31,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::plan::Plan;
 use super::view::{Partition, Quorum, View, address_of, check, say};
 use crate::config::parse_bytes;
-use crate::tool::client::Client;
+use crate::tool::client::{Bootstrap, Client};
 use crate::tool::table;
 
 /// How many moves of a plan are listed.
@@ -73,7 +73,7 @@ fn racks(view: &View) -> BTreeMap<i32, Option<String>> {
 }
 
 pub fn balance(
-    bootstrap: &str,
+    bootstrap: &Bootstrap,
     factor: Option<usize>,
     min_isr: Option<u16>,
     args: &MoveArgs,
@@ -113,7 +113,7 @@ pub fn balance(
 }
 
 /// Sets the cluster's default, and the value that the transaction log has of its own.
-fn set_min_isr(bootstrap: &str, view: &View, count: u16) -> Result<(), String> {
+fn set_min_isr(bootstrap: &Bootstrap, view: &View, count: u16) -> Result<(), String> {
     let resource = |resource_type, name: &str| AlterConfigsResource {
         resource_type,
         resource_name: name.into(),
@@ -131,17 +131,17 @@ fn change(name: String, value: Option<String>) -> AlterableConfig {
     AlterableConfig { name, config_operation: if value.is_some() { SET } else { DELETE }, value }
 }
 
-/// Changes settings through the broker at `address`. A topic that is gone is no error.
-fn configure(address: &str, resources: Vec<AlterConfigsResource>) -> Result<(), String> {
+/// Changes settings through `broker`. A topic that is gone is no error.
+fn configure(broker: &Bootstrap, resources: Vec<AlterConfigsResource>) -> Result<(), String> {
     let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
     let response: IncrementalAlterConfigsResponse =
-        Client::connect(address)?.call(&incremental_alter_configs::API, &request)?;
+        Client::connect(broker)?.call(&incremental_alter_configs::API, &request)?;
     let mut results =
         response.responses.iter().filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition);
     results.try_for_each(|it| check(it.error_code, &it.error_message))
 }
 
-pub fn decommission(bootstrap: &str, id: i32, args: &MoveArgs) -> Result<(), String> {
+pub fn decommission(bootstrap: &Bootstrap, id: i32, args: &MoveArgs) -> Result<(), String> {
     let view = read_at_rest(&mut Client::connect(bootstrap)?)?;
     let broker = view.brokers.iter().find(|it| it.broker_id == id);
     let is_voter = |it: Quorum| it.state.current_voters.iter().any(|it| it.replica_id == id);
@@ -179,7 +179,7 @@ pub fn decommission(bootstrap: &str, id: i32, args: &MoveArgs) -> Result<(), Str
 }
 
 /// Removes a stopped node from the voters and from the brokers.
-fn remove(bootstrap: &str, id: i32) -> Result<(), String> {
+fn remove(bootstrap: &Bootstrap, id: i32) -> Result<(), String> {
     let quorum = Quorum::read(&mut Client::connect(bootstrap)?)?;
     // This comes first, because it may be refused.
     if let Some(voter) = quorum.state.current_voters.iter().find(|it| it.replica_id == id) {
@@ -201,7 +201,7 @@ fn remove(bootstrap: &str, id: i32) -> Result<(), String> {
 }
 
 /// Waits until a broker shows the result of the moves that have just ended.
-fn await_view(bootstrap: &str, is_done: impl Fn(&View) -> bool) -> Result<View, String> {
+fn await_view(bootstrap: &Bootstrap, is_done: impl Fn(&View) -> bool) -> Result<View, String> {
     for _ in 0..CATCH_UP_POLLS {
         match View::read(&mut Client::connect(bootstrap)?)? {
             view if is_done(&view) => return Ok(view),
@@ -213,13 +213,17 @@ fn await_view(bootstrap: &str, is_done: impl Fn(&View) -> bool) -> Result<View, 
         .into())
 }
 
-pub fn cancel(bootstrap: &str) -> Result<(), String> {
+pub fn cancel(bootstrap: &Bootstrap) -> Result<(), String> {
     let view = View::read(&mut Client::connect(bootstrap)?)?;
     cancel_moves(bootstrap, &view, &view.partitions.iter().collect::<Vec<_>>())
 }
 
 /// Cancels the moves of these partitions, and removes their throttle even if that fails.
-fn cancel_moves(bootstrap: &str, view: &View, partitions: &[&Partition]) -> Result<(), String> {
+fn cancel_moves(
+    bootstrap: &Bootstrap,
+    view: &View,
+    partitions: &[&Partition],
+) -> Result<(), String> {
     let mut client = Client::connect(bootstrap)?;
     let wanted: BTreeSet<_> = partitions.iter().map(|it| (it.topic.clone(), it.index)).collect();
     let moving = in_progress(&mut client)?.into_iter().filter(|it| wanted.contains(it));
@@ -268,7 +272,7 @@ fn show(moves: &[(&Partition, Vec<i32>)], args: &MoveArgs) {
 /// Shows the moves and the caller's `last_step`, and makes the moves if the user agrees. Returns
 /// whether they are done.
 fn carry_out(
-    bootstrap: &str,
+    bootstrap: &Bootstrap,
     view: &View,
     moves: Vec<(&Partition, Vec<i32>)>,
     last_step: Option<&str>,
@@ -311,7 +315,7 @@ fn carry_out(
 }
 
 /// Shows a progress bar until no move is left. A broker that is away for a while does not end it.
-fn watch(bootstrap: &str, total: usize, interrupted: &AtomicBool) -> Result<(), String> {
+fn watch(bootstrap: &Bootstrap, total: usize, interrupted: &AtomicBool) -> Result<(), String> {
     let (end, mut shown) = (if std::io::stderr().is_terminal() { '\r' } else { '\n' }, None);
     while !interrupted.load(Ordering::Relaxed) {
         if let Ok(moving) = Client::connect(bootstrap).and_then(|mut it| in_progress(&mut it)) {
@@ -365,7 +369,7 @@ pub fn reassign(client: &mut Client, targets: Targets) -> Result<(), String> {
 /// Throttles the replicas of the partitions' topics that are not in sync, on all running brokers.
 /// Without a `rate`, it removes the throttle.
 fn set_throttle<'a>(
-    bootstrap: &str,
+    bootstrap: &Bootstrap,
     view: &View,
     partitions: impl Iterator<Item = &'a Partition>,
     rate: Option<u64>,
@@ -391,8 +395,8 @@ fn set_throttle<'a>(
             "rate",
             rate.map(|it| it.to_string()),
         );
-        (address_of(it), vec![own])
+        (bootstrap.at(address_of(it)), vec![own])
     });
-    let mut all = [(bootstrap.to_string(), topics.collect())].into_iter().chain(brokers);
-    all.try_for_each(|(address, resources)| configure(&address, resources))
+    let mut all = [(bootstrap.clone(), topics.collect())].into_iter().chain(brokers);
+    all.try_for_each(|(broker, resources)| configure(&broker, resources))
 }

@@ -9,7 +9,7 @@ use ringlog_wire::api::describe_quorum::ReplicaState;
 use serde_json::json;
 
 use super::view::{Partition, Quorum, View, address_of, say};
-use crate::tool::client::Client;
+use crate::tool::client::{Bootstrap, Client};
 use crate::tool::table;
 
 /// A voter counts as unreachable if it has not fetched for this many milliseconds.
@@ -101,7 +101,7 @@ impl Quorum {
 }
 
 impl Status {
-    fn read(bootstrap: &str, brokers_min: usize) -> Result<Status, String> {
+    fn read(bootstrap: &Bootstrap, brokers_min: usize) -> Result<Status, String> {
         let mut client = Client::connect(bootstrap)?;
         let quorum = Quorum::read_confirmed(&mut client);
         let view = View::read(&mut client)?;
@@ -249,7 +249,7 @@ fn shortage<'a>(partitions: impl Iterator<Item = &'a Partition>, what: &str) -> 
 
 /// Looks at the cluster until it is healthy, `seconds` have passed, or `goes_on` returns false.
 fn wait(
-    bootstrap: &str,
+    bootstrap: &Bootstrap,
     brokers_min: usize,
     seconds: u32,
     mut goes_on: impl FnMut() -> bool,
@@ -270,11 +270,15 @@ fn wait(
 
 /// Waits until a cluster with this many brokers is healthy. Returns false if `goes_on` has returned
 /// false before that.
-pub fn wait_until_healthy(bootstrap: &str, brokers: usize, goes_on: impl FnMut() -> bool) -> bool {
+pub fn wait_until_healthy(
+    bootstrap: &Bootstrap,
+    brokers: usize,
+    goes_on: impl FnMut() -> bool,
+) -> bool {
     wait(bootstrap, brokers, u32::MAX, goes_on).is_ok_and(|status| status.problems.is_empty())
 }
 
-pub fn run(bootstrap: &str, args: &StatusArgs) -> Result<ExitCode, String> {
+pub fn run(bootstrap: &Bootstrap, args: &StatusArgs) -> Result<ExitCode, String> {
     let status = wait(bootstrap, args.brokers, args.wait.unwrap_or(0), || true)?;
     say(&if args.json { status.json() } else { status.text() });
     Ok(if status.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

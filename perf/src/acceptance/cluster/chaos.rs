@@ -5,6 +5,7 @@
 //! fault until the preferred leaders are back.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -13,6 +14,7 @@ use fastrand::Rng;
 use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Quorum, Topology};
 use super::replicas;
 use super::sandbox::{self, host};
+use super::secured::{self, Secrets};
 use super::workload::{ClientErrors, PROTOCOLS, Workload};
 use crate::Failure;
 use crate::acceptance::clients::install;
@@ -51,6 +53,9 @@ pub struct Arguments {
     /// Then run the same faults on Apache brokers, and compare the stalls
     #[arg(long)]
     compare: bool,
+    /// Use SASL_SSL and ACLs on every listener, and replace the certificates after each fault
+    #[arg(long)]
+    secure: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -90,12 +95,13 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     place.build(&["ringlog", "ringlog-loadgen"])?;
     Kafka::fetch(place)?;
     install::exactly_once(place, install::Python::CLUSTER)?;
-    sandbox::enter()?;
+    sandbox::enter(if arguments.secure { secured::environment(place)? } else { Vec::new() })?;
+    let secrets = arguments.secure.then(|| Secrets::new(place)).transpose()?.map(Rc::new);
 
     let (mut began, length) = (None, Duration::from_secs(60 * arguments.minutes));
     let steps = schedule(arguments)
         .take_while(|_| began.get_or_insert_with(Instant::now).elapsed() < length);
-    let ours = play(place, &arguments.topology, steps, promises)?;
+    let ours = play(place, &arguments.topology, secrets.clone(), steps, promises)?;
     if !arguments.compare {
         return Ok(());
     }
@@ -106,7 +112,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         topology.quorum = Quorum::Apache;
     }
     let steps = schedule(arguments).take(ours.values().map(Vec::len).sum());
-    let theirs = play(place, &topology, steps, promises)?;
+    let theirs = play(place, &topology, secrets, steps, promises)?;
 
     promises.part = "comparison";
     let median = |stalls: &[f64]| Spread::of(stalls.iter().copied()).map_or(0.0, |it| it.median);
@@ -142,6 +148,7 @@ fn schedule(arguments: &Arguments) -> impl Iterator<Item = Step> {
 fn play(
     place: &Place,
     topology: &Topology,
+    secrets: Option<Rc<Secrets>>,
     steps: impl Iterator<Item = Step>,
     promises: &mut Promises,
 ) -> Result<Stalls, Failure> {
@@ -152,9 +159,13 @@ fn play(
         },
         apache_settings: vec![HEARTBEAT_INTERVAL, SESSION_TIMEOUT],
         is_sandboxed: true,
+        secrets: secrets.clone(),
         ..Options::default()
     };
     let mut cluster = Cluster::start(place, topology, options)?;
+    if secrets.is_some() {
+        secured::admit_workload(&mut cluster)?;
+    }
     let mut workload = Workload::start(&mut cluster, PROTOCOLS)?;
     let mut stalls = Stalls::new();
     let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).map(|it| it.as_millis() as u64);
@@ -170,6 +181,12 @@ fn play(
         let stall = workload.history.longest_stall_ms(began..now_ms()?) as f64 / 1000.0;
         println!("    writes stood still for {stall:.1} s; in sync {recovery:.1?} after its end");
         stalls.entry(fault).or_default().push(stall);
+        if let Some(secrets) = &secrets {
+            secured::change_certificates(&mut cluster, secrets)?;
+        }
+    }
+    if let Some(secrets) = &secrets {
+        secured::check_stranger(&mut cluster, secrets, promises)?;
     }
     for (fault, seconds) in &stalls {
         let spread = Spread::of(seconds.iter().copied()).expect("it happened");

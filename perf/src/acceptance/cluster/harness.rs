@@ -8,6 +8,7 @@ use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::relay;
 use super::sandbox::{self, Sandbox};
+use super::secured::{self, Secrets};
 use super::tools::{self, Tools};
 use crate::Failure;
 use crate::kafka::{self, CLUSTER_ID, Kafka};
@@ -130,6 +132,8 @@ pub struct Options {
     pub fetching: Vec<u8>,
     /// How long bytes take from one Ringlog broker to another. Clients are not delayed.
     pub peer_delay: Option<Duration>,
+    /// With these, all listeners of a sandboxed cluster use SASL_SSL and ACLs.
+    pub secrets: Option<Rc<Secrets>>,
 }
 
 /// A partition as a broker's Metadata response shows it.
@@ -296,7 +300,8 @@ impl<'a> Cluster<'a> {
 
     fn settings(&self, id: u8) -> Vec<String> {
         let shared = SETTINGS.iter().chain(&self.options.settings).map(ToString::to_string);
-        shared.chain([format!("broker.rack=rack-{id}")]).collect()
+        let secured = self.options.secrets.iter().flat_map(|secrets| secrets.settings());
+        shared.chain(secured).chain([format!("broker.rack=rack-{id}")]).collect()
     }
 
     /// Writes an Apache node's configuration, formats its directory if it is new, and returns its
@@ -306,7 +311,8 @@ impl<'a> Cluster<'a> {
         let (mut roles, mut listeners) = (Vec::new(), Vec::new());
         if is_broker {
             roles.push("broker");
-            listeners.push(format!("PLAINTEXT://{}", self.address(id)));
+            let name = if self.options.secrets.is_some() { secured::LISTENER } else { "PLAINTEXT" };
+            listeners.push(format!("{name}://{}", self.address(id)));
         }
         if self.controller_ids.contains(&id) {
             roles.push("controller");
@@ -510,7 +516,9 @@ impl Cluster<'_> {
     pub fn tool(&mut self, class: &str, arguments: &str) -> Result<String, Failure> {
         self.tool_calls += 1;
         let address = self.address(self.ids()[self.tool_calls % self.brokers.len()]);
-        self.tools.call(class, &format!("--bootstrap-server {address} {arguments}"))
+        let file = self.options.secrets.as_ref().map(|secrets| secrets.client("admin"));
+        let login = file.map_or(String::new(), |file| format!(" --command-config {file}"));
+        self.tools.call(class, &format!("--bootstrap-server {address}{login} {arguments}"))
     }
 
     /// Calls one of [`tools`] with only these arguments.

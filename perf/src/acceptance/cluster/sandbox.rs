@@ -34,15 +34,16 @@ fn is_entered() -> Result<bool, Failure> {
 }
 
 /// Re-executes this program in new namespaces, unless it is already in them. There is no outside
-/// network afterwards, so download everything first.
-pub fn enter() -> Result<(), Failure> {
+/// network afterwards, so download everything first. The program gets the further variables of
+/// `environment`.
+pub fn enter(environment: Vec<(&str, PathBuf)>) -> Result<(), Failure> {
     if is_entered()? {
         return Ok(());
     }
     let mut command = Command::new("unshare");
     command.args(["--net", "--mount"]).arg(std::env::current_exe()?);
     command.args(std::env::args_os().skip(1));
-    command.env(OUTER_NAMESPACE, fs::read_link("/proc/self/ns/net")?);
+    command.envs(environment).env(OUTER_NAMESPACE, fs::read_link("/proc/self/ns/net")?);
     Err(format!("cannot run unshare: {}", command.exec()).into())
 }
 

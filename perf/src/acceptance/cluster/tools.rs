@@ -8,6 +8,7 @@ use crate::acceptance::clients::install;
 use crate::kafka::Kafka;
 use crate::place::Place;
 
+pub const ACLS: &str = "org.apache.kafka.tools.AclCommand";
 pub const CLUSTER: &str = "org.apache.kafka.tools.ClusterTool";
 pub const CONFIGS: &str = "kafka.admin.ConfigCommand";
 pub const DELETE_RECORDS: &str = "org.apache.kafka.tools.DeleteRecordsCommand";

@@ -2,8 +2,11 @@ package ringlog;
 
 import java.io.BufferedOutputStream;
 import java.io.FileDescriptor;
+import java.io.FileInputStream;
 import java.io.FileOutputStream;
+import java.io.IOException;
 import java.io.PrintStream;
+import java.io.UncheckedIOException;
 import java.nio.charset.StandardCharsets;
 import java.util.HashMap;
 import java.util.Map;
@@ -72,6 +75,14 @@ public final class ExactlyOnce {
         settings.put("bootstrap.servers", options.text("bootstrap"));
         settings.put("reconnect.backoff.ms", "50");
         settings.put("reconnect.backoff.max.ms", "500");
+        String security = System.getenv("RINGLOG_COMMAND_CONFIG");
+        if (security != null) {
+            try (FileInputStream file = new FileInputStream(security)) {
+                settings.load(file);
+            } catch (IOException error) {
+                throw new UncheckedIOException(error);
+            }
+        }
         return settings;
     }
 

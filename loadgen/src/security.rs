@@ -1,0 +1,32 @@
+//! How the load generator reaches a secured listener: `--command-config`.
+
+use std::sync::Arc;
+
+use ringlog_shard::tls::ClientTls;
+use ringlog_wire::sasl::login::Credentials;
+use ringlog_wire::security::ClientProperties;
+
+/// What protects a connection. The default is Kafka's PLAINTEXT.
+#[derive(Clone, Debug, Default)]
+pub struct Security {
+    /// How to encrypt, if at all.
+    pub tls: Option<ClientTls>,
+    /// What to log in with, if at all.
+    pub credentials: Option<Arc<Credentials>>,
+}
+
+impl Security {
+    /// Reads a Kafka client's properties file, and warns of the settings that have no effect.
+    ///
+    /// # Errors
+    /// The file or a store that it names cannot be used.
+    pub fn read(path: &str) -> Result<Security, String> {
+        let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+        let file = ClientProperties::parse(&bytes, |path| std::fs::read(path))?;
+        if let Some(warning) = file.warning() {
+            eprintln!("ringlog-loadgen: {path}: {warning}");
+        }
+        let tls = file.protocol.has_tls().then(|| ClientTls::from_settings(&|name| file.get(name)));
+        Ok(Security { tls: tls.transpose()?, credentials: file.credentials })
+    }
+}

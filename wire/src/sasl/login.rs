@@ -1,0 +1,302 @@
+//! The client's side of a SASL login, without I/O. Ringlog's commands, the load generator and the
+//! connections between nodes all use it.
+//!
+//! The login uses SaslHandshake and SaslAuthenticate in [`VERSION`], which Kafka has had since 2.2.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+
+use super::jaas::LoginModule;
+use super::scram::{self, Hash};
+use super::{Mechanism, Secret};
+use crate::api::Api;
+use crate::api::sasl_authenticate::{self, SaslAuthenticateRequest, SaslAuthenticateResponse};
+use crate::api::sasl_handshake::{self, SaslHandshakeRequest, SaslHandshakeResponse};
+use crate::message::Message;
+
+/// The version of both requests of a login.
+pub const VERSION: i16 = 1;
+
+/// Random bytes for one login. They must come from a cryptographically secure source.
+pub type Nonce = [u8; 24];
+
+/// What a client logs in with.
+pub struct Credentials {
+    mechanism: Mechanism,
+    /// Empty for OAUTHBEARER.
+    user: String,
+    /// The password, or the token of OAUTHBEARER.
+    secret: Secret,
+    /// Whether `user` and `secret` are the id and the HMAC of a delegation token.
+    is_delegation_token: bool,
+    /// The last result of PBKDF2, which takes milliseconds. All brokers name the same salt.
+    salted: Mutex<Option<Salted>>,
+}
+
+struct Salted {
+    salt: Vec<u8>,
+    iterations: u32,
+    password: Vec<u8>,
+}
+
+impl Credentials {
+    /// Takes the `username` and `password` of a login module, for PLAIN or SCRAM.
+    ///
+    /// # Errors
+    /// The module lacks one of the two options.
+    pub fn of_module(mechanism: Mechanism, module: &LoginModule) -> Result<Credentials, String> {
+        let option = |name: &str| {
+            let value = module.options.get(name).filter(|value| !value.expose().is_empty());
+            value.ok_or(format!("a login with {mechanism} needs the option {name}"))
+        };
+        let is_true = |value: &Secret| value.expose().eq_ignore_ascii_case("true");
+        Ok(Credentials {
+            mechanism,
+            user: option("username")?.expose().into(),
+            secret: option("password")?.clone(),
+            is_delegation_token: option("tokenauth").is_ok_and(is_true),
+            salted: Mutex::default(),
+        })
+    }
+
+    /// Credentials for OAUTHBEARER.
+    pub fn of_token(token: Secret) -> Credentials {
+        Credentials {
+            mechanism: Mechanism::OAuthBearer,
+            user: String::new(),
+            secret: token,
+            is_delegation_token: false,
+            salted: Mutex::default(),
+        }
+    }
+
+    fn salted_password(&self, hash: Hash, salt: Vec<u8>, iterations: u32) -> Vec<u8> {
+        let last = || self.salted.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(same) =
+            last().as_ref().filter(|it| (&it.salt, it.iterations) == (&salt, iterations))
+        {
+            return same.password.clone();
+        }
+        let password = hash.salt_password(self.secret.expose().as_bytes(), &salt, iterations);
+        *last() = Some(Salted { salt, iterations, password: password.clone() });
+        password
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} as {:?}", self.mechanism, self.user)
+    }
+}
+
+/// What the client has to do next.
+pub enum Step {
+    /// Send a request with this body, and pass the response's body to [`Login::advance`].
+    Call(&'static Api, Vec<u8>),
+    /// The client is logged in. The broker ends the session after this time, if there is one.
+    Done(Option<Duration>),
+}
+
+/// The response that a login waits for.
+enum Awaited {
+    Handshake,
+    /// SCRAM's challenge to this first message.
+    Challenge(Hash, String),
+    /// SCRAM's last message, which must be this text.
+    Signature(String),
+    /// An empty message.
+    Success,
+}
+
+/// One login in progress.
+pub struct Login {
+    credentials: Arc<Credentials>,
+    nonce: String,
+    awaited: Awaited,
+}
+
+impl Login {
+    /// Begins a login, and returns its first step.
+    pub fn begin(credentials: &Arc<Credentials>, nonce: Nonce) -> (Login, Step) {
+        let request = SaslHandshakeRequest { mechanism: credentials.mechanism.name().into() };
+        let (credentials, nonce) = (Arc::clone(credentials), URL_SAFE_NO_PAD.encode(nonce));
+        let login = Login { credentials, nonce, awaited: Awaited::Handshake };
+        (login, call(&sasl_handshake::API, &request))
+    }
+
+    /// Runs a whole login on a blocking connection. `exchange` sends a request's body and returns
+    /// the response's body.
+    ///
+    /// # Errors
+    /// The error of `exchange`, or the one that `refused` makes from the reason of a refusal.
+    pub fn run<E>(
+        credentials: &Arc<Credentials>,
+        nonce: Nonce,
+        mut exchange: impl FnMut(&'static Api, &[u8]) -> Result<Vec<u8>, E>,
+        refused: impl Fn(String) -> E,
+    ) -> Result<(), E> {
+        let (mut login, mut step) = Login::begin(credentials, nonce);
+        while let Step::Call(api, body) = step {
+            step = login.advance(&exchange(api, &body)?).map_err(&refused)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the body of the response to the last step.
+    ///
+    /// # Errors
+    /// The broker has refused the login, or has not proved that it knows the password.
+    pub fn advance(&mut self, body: &[u8]) -> Result<Step, String> {
+        let step = match std::mem::replace(&mut self.awaited, Awaited::Success) {
+            Awaited::Handshake => self.after_handshake(body),
+            awaited => self.after_message(awaited, body),
+        };
+        step.map_err(|why| format!("the login with {} failed: {why}", self.credentials.mechanism))
+    }
+
+    fn after_handshake(&mut self, body: &[u8]) -> Result<Step, String> {
+        let response = SaslHandshakeResponse::read(VERSION, body).map_err(|it| it.to_string())?;
+        if !response.error_code.is_none() {
+            return Err(match &response.mechanisms[..] {
+                [] => "the listener does not use SASL".into(),
+                offered => format!("the listener offers only {}", offered.join(", ")),
+            });
+        }
+        let Credentials { user, secret, .. } = &*self.credentials;
+        Ok(authenticate(match self.credentials.mechanism {
+            Mechanism::Plain => format!("\0{user}\0{}", secret.expose()),
+            Mechanism::OAuthBearer => format!("n,,\x01auth=Bearer {}\x01\x01", secret.expose()),
+            Mechanism::Scram(hash) => {
+                let user = user.replace('=', "=3D").replace(',', "=2C");
+                let is_token = self.credentials.is_delegation_token;
+                let extension = if is_token { ",tokenauth=true" } else { "" };
+                let first = format!("n={user},r={}{extension}", self.nonce);
+                self.awaited = Awaited::Challenge(hash, first.clone());
+                format!("n,,{first}")
+            }
+        }))
+    }
+
+    fn after_message(&mut self, awaited: Awaited, body: &[u8]) -> Result<Step, String> {
+        let response =
+            SaslAuthenticateResponse::read(VERSION, body).map_err(|it| it.to_string())?;
+        if !response.error_code.is_none() {
+            let message = response.error_message.filter(|message| !message.is_empty());
+            return Err(message.unwrap_or(response.error_code.name().into()));
+        }
+        let message = String::from_utf8_lossy(&response.auth_bytes);
+        match awaited {
+            Awaited::Challenge(hash, first) => {
+                let answer = self.answer(hash, &first, &message);
+                return answer.ok_or("the broker's challenge is not valid".into());
+            }
+            Awaited::Signature(expected) => {
+                let found = message.split(',').next().unwrap_or_default();
+                if !scram::are_equal(found.as_bytes(), expected.as_bytes()) {
+                    return Err("the broker has not proved that it knows the password".into());
+                }
+            }
+            // OAUTHBEARER refuses with a message in place of an error code.
+            _ if !message.is_empty() => return Err(format!("the broker answered {message:.200}")),
+            _ => {}
+        }
+        let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
+        Ok(Step::Done(lifetime_ms.map(Duration::from_millis)))
+    }
+
+    /// Answers SCRAM's `challenge`, unless it is malformed, replayed, or asks for a number of
+    /// iterations that would weaken the password or stall this thread.
+    fn answer(&mut self, hash: Hash, first: &str, challenge: &str) -> Option<Step> {
+        let mut parts = challenge.split(',');
+        let mut part = |name: &str| parts.next()?.strip_prefix(name);
+        let nonce = part("r=").filter(|nonce| nonce.starts_with(&self.nonce))?;
+        let salt = STANDARD.decode(part("s=")?).ok()?;
+        let iterations = part("i=")?.parse().ok().filter(|it| scram::ITERATIONS.contains(it))?;
+        let salted = self.credentials.salted_password(hash, salt, iterations);
+        let last = format!("c=biws,r={nonce}");
+        let transcript = format!("{first},{challenge},{last}").into_bytes();
+        let signature = hash.hmac(&hash.keys(&salted).server_key, &transcript);
+        self.awaited = Awaited::Signature(format!("v={}", STANDARD.encode(signature)));
+        Some(authenticate(format!(
+            "{last},p={}",
+            STANDARD.encode(hash.proof(&salted, &transcript))
+        )))
+    }
+}
+
+fn authenticate(message: String) -> Step {
+    call(&sasl_authenticate::API, &SaslAuthenticateRequest { auth_bytes: message.into_bytes() })
+}
+
+fn call(api: &'static Api, request: &impl Message) -> Step {
+    let mut body = Vec::new();
+    request.write(VERSION, &mut body);
+    Step::Call(api, body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NONCE: &str = "rOprNGfwEbeRWgbNEkqO";
+    const SERVER_NONCE: &str = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
+
+    fn body(response: &impl Message) -> Vec<u8> {
+        let mut body = Vec::new();
+        response.write(VERSION, &mut body);
+        body
+    }
+
+    /// Gives the login a message of the server. Returns its answer, or "" if it is done.
+    fn tell(login: &mut Login, message: &str) -> Result<String, String> {
+        let response =
+            SaslAuthenticateResponse { auth_bytes: message.into(), ..Default::default() };
+        Ok(match login.advance(&body(&response))? {
+            Step::Call(_, body) => {
+                let request = SaslAuthenticateRequest::read(VERSION, &body).unwrap();
+                String::from_utf8(request.auth_bytes).unwrap()
+            }
+            Step::Done(_) => String::new(),
+        })
+    }
+
+    /// The login of RFC 7677's example, which waits for its challenge.
+    fn example() -> Login {
+        let module = LoginModule::parse("A required username=user password=pencil;").unwrap();
+        let credentials = Credentials::of_module(Mechanism::Scram(Hash::Sha256), &module).unwrap();
+        let (mut login, _) = Login::begin(&Arc::new(credentials), Nonce::default());
+        login.nonce = NONCE.into();
+        assert!(login.advance(&body(&SaslHandshakeResponse::default())).is_ok());
+        login
+    }
+
+    fn challenge(nonce: &str, iterations: u32) -> String {
+        format!("r={nonce}{SERVER_NONCE},s=W22ZaJ0SNY7soEsUEjb6gQ==,i={iterations}")
+    }
+
+    #[test]
+    fn scram_ends_only_with_the_servers_true_signature() {
+        for (signature, is_accepted) in [
+            ("v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=", true),
+            ("v=7rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=", false),
+            ("", false),
+        ] {
+            let mut login = example();
+            let answer = tell(&mut login, &challenge(NONCE, 4096)).unwrap();
+            assert!(answer.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
+            assert_eq!(tell(&mut login, signature).is_ok(), is_accepted, "{signature}");
+        }
+    }
+
+    #[test]
+    fn a_replayed_weak_or_endless_challenge_gets_no_proof() {
+        for bad in [challenge("old", 4096), challenge(NONCE, 1), challenge(NONCE, 1 << 30)] {
+            assert!(tell(&mut example(), &bad).is_err(), "{bad}");
+        }
+        assert!(tell(&mut example(), "").is_err());
+    }
+}
