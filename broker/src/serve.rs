@@ -155,7 +155,7 @@ impl Starting {
         let Starting { mut config, clocks, begun, http, status, data, volume, space, .. } = self;
         // The listeners begin with the stores that dynamic settings name.
         config.tls.reconfigure(image, config.node_id);
-        self.watcher.iter().for_each(Watcher::refresh);
+        self.watcher.iter().try_for_each(Watcher::refresh)?;
         admission::warnings(image, config.node_id).iter().for_each(|line| tracing::warn!("{line}"));
         let progress = Progress::new(&status, clocks);
         let deleted_dirs = Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space)));

@@ -112,8 +112,20 @@ fn choose(
     let option = sources.option("--listen", sources.flags.listen.as_ref());
     let option = option.filter(|it| overrides(it, setting.as_ref().or(implied.as_ref()), report));
     let bound = match (option, setting, implied) {
-        (Some(option), replaced, _) => {
+        (Some(option), replaced, implied) => {
             let is_plain = !option.value.contains("://");
+            if let Some(replaced) = replaced.as_ref().or(implied.as_ref())
+                && is_plain
+                && protocol_of(sources, &name) == SecurityProtocol::Plaintext
+                && has_protected(sources, replaced)
+            {
+                let why = format!(
+                    "this would replace the protected listeners of {} by one without protection. \
+                     Write NAME://HOST:PORT",
+                    replaced.origin
+                );
+                report.problem(&option.origin, why);
+            }
             let is_outdated = |it: &mut Given| it.origin.level < option.origin.level;
             if is_plain
                 && replaced.is_some()
@@ -376,20 +388,25 @@ fn check_protocols(sources: &Sources, bound: Option<&Entries>, report: &mut Repo
     }
 }
 
-/// Refuses a controller listener that the protocol map leaves out although it protects others. Its
-/// name is probably misspelled there, and the listener would be PLAINTEXT.
-pub(super) fn check_controller_is_mapped(sources: &Sources, report: &mut Report) {
-    let (Some(names), Some(map)) =
-        (sources.setting(CONTROLLER_NAMES), sources.setting(PROTOCOL_MAP))
-    else {
-        return;
-    };
-    let name = controller_name(sources);
-    let protects = map.items().any(|item| !item.to_uppercase().ends_with(":PLAINTEXT"));
-    if protects && !protocol_map(sources, &mut Report::default()).contains_key(&name) {
+/// Refuses a controller listener without a protocol if another listener is protected. It would be
+/// PLAINTEXT, and whoever reaches a controller can change every password.
+pub(super) fn check_controller_is_mapped(sources: &Sources, own: &[Listener], report: &mut Report) {
+    let (name, map) = (controller_name(sources), sources.setting(PROTOCOL_MAP));
+    let protects = |item: &str| !item.to_uppercase().ends_with(":PLAINTEXT");
+    let is_any_protected = map.iter().flat_map(Given::items).any(protects)
+        || own.iter().any(|listener| listener.protocol != SecurityProtocol::Plaintext);
+    if is_any_protected && !protocol_map(sources, &mut Report::default()).contains_key(&name) {
+        let place = sources.setting(CONTROLLER_NAMES).or(map).map(|given| given.origin.place);
         let why = format!("the listener {name} has no security protocol. Add it to {PROTOCOL_MAP}");
-        report.problem(names.origin, why);
+        report.problem(place.unwrap_or(PROTOCOL_MAP.into()), why);
     }
+}
+
+/// Whether a list of listeners has one for clients with TLS or SASL.
+fn has_protected(sources: &Sources, listeners: &Given) -> bool {
+    let entries = listeners.items().filter_map(|text| Entry::parse(text, None));
+    let mut of_clients = entries.filter(|it| !controller_names(sources).contains(&it.name));
+    of_clients.any(|it| protocol_of(sources, &it.name) != SecurityProtocol::Plaintext)
 }
 
 /// The names that a listener of this cluster may have, in capitals. Nodes that share a file have

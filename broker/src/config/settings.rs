@@ -82,13 +82,14 @@ fn check(setting: &Setting) -> Result<(), String> {
     defaults::check(name, value)
 }
 
-/// Refuses the settings with which a node would not decide about rights as its operator expects.
+/// Refuses the settings with which a node would not protect its clients' data as its operator expects.
 fn check_authorization(name: &str, value: &str) -> Result<(), String> {
     let is_misspelled = || {
-        let plain: String = name.chars().filter(char::is_ascii_alphabetic).collect();
+        let plain: String = name.to_lowercase().chars().filter(|it| it.is_alphabetic()).collect();
         ["authorizer", "authoriser", "superuser", "alloweveryone"]
             .iter()
             .any(|it| plain.starts_with(it))
+            || ["clientauth", "protocolmap"].iter().any(|it| plain.contains(it))
     };
     match name {
         "authorizer.class.name" if !["", STANDARD_AUTHORIZER].contains(&value.trim()) => {

@@ -351,3 +351,19 @@ fn a_quota_plugin_and_a_bad_connection_rate_stop_the_start() {
     let rate = "listener.name.plaintext.max.connection.creation.rate=fast";
     assert_refused(rate, "", "server.properties:1: ", "Not a number");
 }
+
+#[test]
+fn a_slip_in_the_security_settings_leaves_no_port_open() {
+    let sasl = "sasl.enabled.mechanisms=SCRAM-SHA-512\nlisteners=SASL_PLAINTEXT://:9092\n";
+    for (more, words, advice) in [
+        ("", "--listen=0.0.0.0:9092", "would replace the protected listeners"),
+        ("", "--node-id=1 --voters=1@a:9093", "CONTROLLER has no security protocol"),
+        ("listener.name.controller.ssl.client.auth=required", "", "has no TLS"),
+        ("SSL_client_auth=required", "", "no broker setting of this name"),
+        ("listener.security.protocol.maps=CONTROLLER:SSL", "", "no broker setting of this name"),
+    ] {
+        let error = resolve(&format!("{sasl}{more}"), words).map(drop).unwrap_err();
+        assert!(error.contains(advice), "{error}");
+    }
+    assert!(resolve(sasl, "").is_ok());
+}

@@ -157,7 +157,9 @@ impl Inbound {
         let Some(connection) = self.connections.get_mut(&conn) else { return false };
         connection.input.extend_from_slice(bytes);
         self.input_bytes += bytes.len();
-        let is_short = self.input_bytes > ALL_INPUT_BYTES_MAX;
+        // Strangers may take only a part of the memory, so that they cannot shut peers out.
+        let is_stranger = self.logins.frame_bytes_max(conn).is_some();
+        let is_short = self.input_bytes > ALL_INPUT_BYTES_MAX / if is_stranger { 4 } else { 1 };
         // A request may follow the last frame of a login at once.
         let bytes_max = self.logins.frame_bytes_max(conn).map_or(INPUT_BYTES_MAX, |max| 2 * max);
         if connection.input.len() > if is_short { INPUT_BYTES_GRANTED } else { bytes_max } {

@@ -19,6 +19,7 @@ use ringlog_machines::metadata::security::SecurityImage;
 use ringlog_machines::metadata::{Image, Position};
 use ringlog_shard::{ConnId, Core};
 use ringlog_wire::records::MetadataRecord;
+use ringlog_wire::sasl::scram::Hash;
 use rustc_hash::FxHashMap;
 
 use crate::config::Config;
@@ -50,6 +51,9 @@ pub struct Logins {
     security: SecurityImage,
     /// The position in the log that `security` reflects.
     position: Position,
+    /// Until the controller has caught up, this has who has logged in, and against which
+    /// credentials. Those may be outdated.
+    early: Option<FxHashMap<ConnId, (Principal, SecurityImage)>>,
     token_keys: TokenKeys,
     status: Arc<SharedStatus>,
 }
@@ -63,6 +67,7 @@ impl Logins {
             delayed: VecDeque::new(),
             security: SecurityImage::of_users(initial),
             position: Position::START,
+            early: Some(FxHashMap::default()),
             token_keys: TokenKeys::default(),
             status,
         }
@@ -78,6 +83,19 @@ impl Logins {
         }
     }
 
+    /// Call this when the controller has caught up. The first call returns the connections that
+    /// have logged in with a credential that was outdated, or with a delegation token.
+    pub fn take_outdated(&mut self) -> Vec<ConnId> {
+        let is_outdated = |(_, (who, then)): &(ConnId, (Principal, SecurityImage))| {
+            let differs = |hash: Hash| {
+                then.scram_credential(&who.name, hash.id())
+                    != self.security.scram_credential(&who.name, hash.id())
+            };
+            who.is_token || [Hash::Sha256, Hash::Sha512].into_iter().any(differs)
+        };
+        self.early.take().into_iter().flatten().filter(is_outdated).map(|it| it.0).collect()
+    }
+
     /// Demands a login of a new connection if the listener has SASL.
     pub fn accepted(&mut self, conn: ConnId, peer: IpAddr) {
         self.of.extend(self.settings.clone().map(|it| (conn, (Login::new(it), peer))));
@@ -86,6 +104,7 @@ impl Logins {
     /// Drops the login of a connection that has ended, or that needs none.
     pub fn forget(&mut self, conn: ConnId) {
         self.of.remove(&conn);
+        self.early.iter_mut().for_each(|early| drop(early.remove(&conn)));
     }
 
     /// The size limit of the connection's next frame in bytes, while it has yet to log in.
@@ -125,7 +144,12 @@ impl Logins {
                 self.delayed.push_back((due_ms, conn, reply));
                 Guarded::Refused
             }
-            Some(Event::LoggedIn(principal)) => Guarded::Answered(reply, Some(principal)),
+            Some(Event::LoggedIn(principal)) => {
+                if let Some(early) = &mut self.early {
+                    early.insert(conn, (principal.clone(), self.security.clone()));
+                }
+                Guarded::Answered(reply, Some(principal))
+            }
             _ => Guarded::Answered(reply, None),
         }
     }

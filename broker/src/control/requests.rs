@@ -80,6 +80,13 @@ impl Requests {
     ) {
         let now_ms = core.steady_ms();
         self.inbound.logins.follow(node.image());
+        if node.is_loaded() {
+            // Peers log in again at once, so this is no fault.
+            for conn in self.inbound.logins.take_outdated() {
+                self.inbound.forget(conn);
+                core.abort(conn);
+            }
+        }
         for frame in self.inbound.take_frames(core) {
             let waiting = frame.parse(|key| row_of(key).map(|row| row.api)).and_then(|parsed| {
                 let request = match parsed {

@@ -60,8 +60,20 @@ impl Watcher {
     }
 
     /// Takes changed settings and files in now, and waits for that.
-    pub fn refresh(&self) {
+    ///
+    /// # Errors
+    /// A listener's dynamic settings cannot be used. The broker must then not start, because the
+    /// static settings may protect less.
+    pub fn refresh(&self) -> Result<(), String> {
         refresh(&self.tls, &self.refreshing);
+        self.tls.listeners().iter().try_for_each(|listener| match listener.state().refusal {
+            None => Ok(()),
+            Some(why) => Err(format!(
+                "the listener {} cannot use the TLS settings that were given to this broker while \
+                 it ran: {why}. Put valid stores into these files",
+                listener.name
+            )),
+        })
     }
 }
 

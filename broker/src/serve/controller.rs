@@ -287,8 +287,11 @@ pub(super) fn run(
     // The controller writes these records only to a log that has no metadata.
     loaded.initial.extend(first_user(config));
     let mut logins = Logins::new(config, &loaded.initial, Arc::clone(status));
-    if config.logins.of_controller.is_some() {
-        logins.follow(&loaded.final_image().map_err(in_dir(config))?);
+    // A single node's log has been checked already.
+    if !config.is_single_node() {
+        let image = loaded.final_image().map_err(in_dir(config))?;
+        admission::unenforced_acls(&image, config.is_authorizer_decided()).map_or(Ok(()), Err)?;
+        logins.follow(&image);
     }
     let Loaded { stored, image, initial, repairs } = loaded;
     run_steps(data, &contents.controller_steps).map_err(in_dir(config))?;

@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::der::{self, Decode, Encode, Tag, Tagged};
-use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{BasicConstraints, SubjectAltName};
 use x509_cert::name::Name;
 
 const COMMON_NAME: &str = "2.5.4.3";
@@ -35,6 +35,8 @@ pub struct Certificate {
     pub hosts: Vec<String>,
     /// Whether it has X.509 version 1. Ringlog can show such a certificate, but accepts none.
     pub is_version_1: bool,
+    /// Whether it may sign other certificates. Version 1 cannot say so, and counts as in Java.
+    pub(super) is_authority: bool,
     pub(super) issuer: String,
     /// The most specific common name.
     common_name: Option<String>,
@@ -49,12 +51,15 @@ impl Certificate {
         let fields = parsed.tbs_certificate();
         let names = fields.get_extension::<SubjectAltName>()?;
         let common_names = fields.subject().iter().filter(|it| it.oid.to_string() == COMMON_NAME);
+        let is_version_1 = fields.version() == x509_cert::Version::V1;
+        let constraints = fields.get_extension::<BasicConstraints>()?;
         Ok(Certificate {
             subject: rfc_2253(fields.subject())?,
             serial: hex(fields.serial_number().as_bytes()),
             expires_seconds: fields.validity().not_after.to_unix_duration().as_secs() as i64,
             hosts: names.iter().flat_map(|(_, names)| &names.0).filter_map(host).collect(),
-            is_version_1: fields.version() == x509_cert::Version::V1,
+            is_version_1,
+            is_authority: constraints.map_or(is_version_1, |(_, it)| it.ca),
             issuer: rfc_2253(fields.issuer())?,
             common_name: common_names.last().and_then(text),
             public_key: fields.subject_public_key_info().to_der()?,

@@ -4,16 +4,15 @@ use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{Resumption, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{
-    ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-};
+use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme};
 
 use super::certificate::Certificate;
-use super::material::{Material, WallClock, system_roots};
+use super::material::{Material, WallClock, system_trust};
+use super::trust::Trust;
 
 /// How to open TLS connections. All clones follow [`ClientTls::replace`].
 #[derive(Clone)]
@@ -36,7 +35,7 @@ impl ClientTls {
     /// There is neither a trust store nor a bundle of the system.
     pub fn new(material: &Material) -> Result<ClientTls, String> {
         let verifier = Verifier {
-            roots: material.roots.clone().map_or_else(|| system_roots().map(Arc::new), Ok)?,
+            trust: material.trust.clone().map_or_else(|| system_trust().map(Arc::new), Ok)?,
             algorithms: material.provider.signature_verification_algorithms,
             checks_host: material.checks_host,
         };
@@ -84,7 +83,7 @@ impl fmt::Debug for ClientTls {
 /// Verifies a server as rustls does, except that it treats host names as Java does.
 #[derive(Debug)]
 struct Verifier {
-    roots: Arc<RootCertStore>,
+    trust: Arc<Trust>,
     algorithms: WebPkiSupportedAlgorithms,
     checks_host: bool,
 }
@@ -98,8 +97,8 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (parsed, algorithms) = (ParsedCertificate::try_from(own)?, self.algorithms.all);
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, issuers, now, algorithms)?;
+        self.trust.check_server(own, issuers, now, &self.algorithms)?;
+        let parsed = ParsedCertificate::try_from(own)?;
         let is_common_name = || match (host, Certificate::parse(own)) {
             (ServerName::DnsName(host), Ok(own)) => own.has_only_common_name(host.as_ref()),
             _ => false,

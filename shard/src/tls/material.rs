@@ -4,16 +4,15 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::time_provider::TimeProvider;
-use rustls::{RootCertStore, SupportedCipherSuite, SupportedProtocolVersion, version};
+use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 
 use super::certificate::Certificate;
 use super::stores::{self, Passwords, Store};
+use super::trust::Trust;
 use crate::seam;
 
 const CIPHER_SUITES: &str = "ssl.cipher.suites";
@@ -75,7 +74,7 @@ pub struct Material {
     /// The certificates of the trust store. It is empty without a trust store.
     pub trusted: Vec<Certificate>,
     pub(super) key: Option<Arc<SingleCertAndKey>>,
-    pub(super) roots: Option<Arc<RootCertStore>>,
+    pub(super) trust: Option<Arc<Trust>>,
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) versions: Vec<&'static SupportedProtocolVersion>,
     pub(super) checks_host: bool,
@@ -102,12 +101,12 @@ impl Material {
             return Err(format!("{CIPHER_SUITES}: none of these fits {PROTOCOLS}"));
         }
         let (chain, key) = key_store(&given, &provider)?.unzip();
-        let (trusted, roots) = trust_store(&given)?.unzip();
+        let (trusted, trust) = trust_store(&given)?.unzip();
         Ok(Material {
             chain: chain.unwrap_or_default(),
             trusted: trusted.unwrap_or_default(),
             key: key.map(|key| Arc::new(key.into())),
-            roots: roots.map(Arc::new),
+            trust: trust.map(Arc::new),
             provider,
             versions,
             checks_host: setting(HOST_CHECK).is_none_or(|value| !value.is_empty()),
@@ -137,14 +136,12 @@ impl Material {
     /// its host name. The nodes of a cluster usually have the same trust store.
     pub fn trusts_itself(&self) -> bool {
         let chain: Vec<_> = self.chain.iter().map(|it| CertificateDer::from(&it.der[..])).collect();
-        let (Some((own, issuers)), Some(roots)) = (chain.split_first(), &self.roots) else {
+        let (Some((own, issuers)), Some(trust)) = (chain.split_first(), &self.trust) else {
             return false;
         };
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        ParsedCertificate::try_from(own).is_ok_and(|own| {
-            verify_server_cert_signed_by_trust_anchor(&own, roots, issuers, now(), algorithms)
-                .is_ok()
-        })
+        trust
+            .check_server(own, issuers, now(), &self.provider.signature_verification_algorithms)
+            .is_ok()
     }
 }
 
@@ -259,7 +256,7 @@ fn identity(
     Ok((chain, key))
 }
 
-fn trust_store(given: Lookup<'_>) -> Result<Option<(Vec<Certificate>, RootCertStore)>, String> {
+fn trust_store(given: Lookup<'_>) -> Result<Option<(Vec<Certificate>, Trust)>, String> {
     let password = given(TRUST_STORE_PASSWORD).unwrap_or_default();
     let passwords = Passwords { store: &password, key: None };
     let (name, store) = match (given(TRUST_STORE), given(INLINE_TRUSTED)) {
@@ -268,33 +265,31 @@ fn trust_store(given: Lookup<'_>) -> Result<Option<(Vec<Certificate>, RootCertSt
         (None, Some(text)) => (INLINE_TRUSTED, Store::of_pem(&text, passwords)),
         _ => (TRUST_STORE, Err(format!("give either this or {INLINE_TRUSTED}, not both"))),
     };
-    let store = store.map_err(about(name))?;
-    let trusted = store.trusted.iter().filter_map(|der| Certificate::parse(der).ok()).collect();
-    Ok(Some((trusted, roots(&store).map_err(about(name))?)))
+    let trusted = certificates_of(&store.map_err(about(name))?);
+    let trust = Trust::new(&trusted).map_err(about(name))?;
+    Ok(Some((trusted, trust)))
 }
 
 /// Large bundles have a few certificates that cannot be parsed. Those are not trusted.
-fn roots(store: &Store) -> Result<RootCertStore, String> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(store.trusted.iter().map(|der| der[..].into()));
-    if roots.is_empty() { Err("the store has no usable certificate".into()) } else { Ok(roots) }
+fn certificates_of(store: &Store) -> Vec<Certificate> {
+    store.trusted.iter().filter_map(|der| Certificate::parse(der).ok()).collect()
 }
 
 /// The authorities that the operating system trusts.
-pub(super) fn system_roots() -> Result<RootCertStore, String> {
+pub(super) fn system_trust() -> Result<Trust, String> {
     const BUNDLES: [&str; 4] = [
         "/etc/ssl/certs/ca-certificates.crt",
         "/etc/pki/tls/certs/ca-bundle.crt",
         "/etc/ssl/ca-bundle.pem",
         "/etc/ssl/cert.pem",
     ];
-    let read = |path| roots(&Store::of_file(path, Passwords::default())?);
+    let read = |path| Trust::new(&certificates_of(&Store::of_file(path, Passwords::default())?));
     BUNDLES.into_iter().find_map(|path| read(path).ok()).ok_or_else(|| {
         format!("{TRUST_STORE}: this is needed, because the system has no {}", BUNDLES[0])
     })
 }
 
-fn now() -> UnixTime {
+pub(super) fn now() -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_millis(seam::wall_ms().max(0) as u64))
 }
 

@@ -21,6 +21,7 @@ mod sim_tests;
 mod stores;
 #[cfg(test)]
 mod tests;
+mod trust;
 
 pub use rustls;
 

@@ -9,6 +9,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ServerConfig, ServerConnection};
 
 use super::material::{ClientAuth, Material, WallClock};
+use super::trust::ClientVerifier;
 
 /// How one listener accepts TLS connections. All clones follow [`ServerTls::replace`].
 #[derive(Clone)]
@@ -82,13 +83,10 @@ fn client_verifier(material: &Material) -> Result<Arc<dyn ClientCertVerifier>, S
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
     // Kafka falls back to Java's public authorities, so that anyone can buy a way in.
-    let roots = material.roots.clone().ok_or(
+    let trust = material.trust.clone().ok_or(
         "ssl.client.auth: this needs ssl.truststore.location, with the authorities that sign the \
          clients' certificates",
     )?;
-    let mut builder = WebPkiClientVerifier::builder_with_provider(roots, material.provider.clone());
-    if material.client_auth == ClientAuth::Requested {
-        builder = builder.allow_unauthenticated();
-    }
-    builder.build().map_err(|error| format!("ssl.truststore.location: {error}"))
+    let is_mandatory = material.requires_certificates();
+    Ok(Arc::new(ClientVerifier::new(trust, material.provider.clone(), is_mandatory)))
 }

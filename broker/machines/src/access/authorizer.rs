@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::acls::{Acls, Found};
 use super::principal::Principal;
-use super::resource::{Operation, Resource};
+use super::resource::{Operation, Resource, ResourceKind};
 use crate::defaults::BrokerDefaults;
 
 /// The only value of `authorizer.class.name` that turns authorization on.
@@ -95,7 +95,10 @@ impl Rights<'_> {
         }
         let Found { is_protected, mut allowed, denied } =
             self.acls.find(resource, self.principal, self.host);
-        if !is_protected && self.authorizer.allows_unprotected {
+        // Unlike in Kafka, no default lets a client make or read a token of another user.
+        let is_identity =
+            matches!(resource.kind, ResourceKind::User | ResourceKind::DelegationToken);
+        if !is_protected && !is_identity && self.authorizer.allows_unprotected {
             return !0;
         }
         if allowed & (Read.bit() | Write.bit() | Delete.bit() | Alter.bit()) != 0 {

@@ -47,8 +47,10 @@ impl Model<'_> {
             DescribeConfigs => vec![DescribeConfigs, AlterConfigs],
             other => vec![other],
         };
+        let is_identity =
+            [ResourceKind::User, ResourceKind::DelegationToken].contains(&resource.kind);
         self.authorizer.super_users.contains(self.principal)
-            || (covering.is_empty() && self.authorizer.allows_unprotected)
+            || (covering.is_empty() && self.authorizer.allows_unprotected && !is_identity)
             || (covering.iter().any(|acl| self.says(acl, ALLOW, &sufficient))
                 && !covering.iter().any(|acl| self.says(acl, DENY, &[operation])))
     }

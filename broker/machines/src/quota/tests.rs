@@ -99,6 +99,13 @@ fn ten_seconds_pass_at_once_and_the_rest_is_throttled() {
 }
 
 #[test]
+fn a_client_that_never_waits_runs_up_at_most_five_minutes_for_the_others() {
+    let bucket = Bucket::new(Quota::Produce, 1000.0, WINDOW);
+    (0..10_000).for_each(|_| _ = bucket.record(NOW, 1000));
+    assert_eq!(bucket.wait_ms(NOW), 301_000);
+}
+
+#[test]
 fn extreme_values_do_not_overflow() {
     let window = Window { sample_ms: i64::from(i32::MAX) * 1000, burst_ms: i64::MAX };
     for (quota, window) in [(Quota::Request, window), (Quota::Mutations, WINDOW)] {

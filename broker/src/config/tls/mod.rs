@@ -74,7 +74,7 @@ pub(super) fn resolve(
         uses.push((name, *protocol, Use { accepts: true, connects }));
     }
     if has_peers {
-        listeners::check_controller_is_mapped(sources, report);
+        listeners::check_controller_is_mapped(sources, listeners, report);
         let used = Use { accepts: controller.is_some(), connects: true };
         uses.push((&controller_name, cluster.controller_protocol, used));
     }
@@ -150,7 +150,11 @@ fn check(sources: &Sources, setting: &Setting) -> Result<(), String> {
         ));
     }
     let is_one_of = |valid: &[&str]| valid.iter().any(|it| it.eq_ignore_ascii_case(value));
+    let lacks_tls = |name| is_prefix(name) && !listeners::protocol_of(sources, name).has_tls();
     match known {
+        listener::CLIENT_AUTH if names.iter().any(lacks_tls) && !is_one_of(&["", "none"]) => {
+            Err("this listener has no TLS, so its clients cannot show certificates".into())
+        }
         PRINCIPAL_BUILDER if !is_one_of(&["", DEFAULT_BUILDER]) => Err(format!(
             "Ringlog cannot run Java classes, and supports only {DEFAULT_BUILDER}. See whether \
              ssl.principal.mapping.rules can give the same names"

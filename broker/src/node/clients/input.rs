@@ -5,7 +5,8 @@
 //! connections resume in order, each until its request is complete, as long as their missing bytes
 //! fit into twice the budget. One connection always resumes, which prevents deadlock. Load alone
 //! never closes a connection. The broker closes a connection only if it sends slowly while others
-//! wait, or if it starts a second concurrent request that is larger than twice the budget.
+//! wait, or if it starts a second concurrent request that is larger than twice the budget. A
+//! connection that has not logged in never waits: it is closed.
 
 use std::collections::VecDeque;
 
@@ -66,11 +67,22 @@ impl Clients {
         if held == now || held <= budget || session.stalled.is_some() || session.closing {
             return;
         }
+        self.close_strangers_with_input(cx);
+        let Some(session) = self.sessions.get(&conn).filter(|it| !it.closing) else { return };
         // Only one such huge request is received at a time: a queue of them would block all others.
         if session.missing_bytes().min(self.input.reserved) > 2 * budget {
             return self.refuse(cx, conn, "the shard's memory for unfinished requests is used up");
         }
         self.stall(cx, conn, Stall::Input);
+    }
+
+    /// Closes the connections that hold much input and have not logged in. Otherwise the clients
+    /// that have logged in would queue behind them.
+    fn close_strangers_with_input(&mut self, cx: &mut Context<'_>) {
+        let strangers = self.logins.strangers().filter(|conn| self.input_of(*conn) > INPUT_SMALL);
+        for conn in strangers.collect::<Vec<_>>() {
+            self.refuse(cx, conn, "the client has not logged in, and memory for requests is low");
+        }
     }
 
     /// Releases the memory that was reserved for the request of `conn` that was just handled.

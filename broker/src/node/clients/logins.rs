@@ -62,6 +62,11 @@ impl Logins {
         self.of.get(&conn)?.0.frame_bytes_max()
     }
 
+    /// The connections that have yet to log in.
+    pub fn strangers(&self) -> impl Iterator<Item = ConnId> {
+        self.of.keys().copied().filter(|conn| self.frame_bytes_max(*conn).is_some())
+    }
+
     /// Says why a frame's size is refused.
     pub fn explain(&self, conn: ConnId, error: FrameError) -> String {
         match (error, self.frame_bytes_max(conn)) {

@@ -20,6 +20,7 @@ use super::member::{Member, MemberState};
 use super::step::Context;
 use super::timers::TimerKind;
 use super::{Answer, Client, ConsumerGroup, GroupError, MigrationPolicy, check, migrate};
+use crate::access::{Operation, Resource};
 
 /// From this JoinGroup version on, a dynamic member must obtain its id before it can join.
 const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
@@ -320,7 +321,12 @@ fn joined(before: &Member, join: &Join<'_>) -> Member {
     let rack_id = join.subscription.rack_id.clone().filter(|rack| !rack.is_empty());
     member.rack_id = rack_id.or(member.rack_id);
     member.rebalance_timeout_ms = join.rebalance_timeout_ms;
-    member.topics = join.subscription.topics.iter().cloned().collect();
+    // An assignment would tell the member that a topic exists, and how many partitions it has.
+    let may_see = |name: &&String| {
+        let rights = join.client.rights.as_ref();
+        rights.is_none_or(|it| it.allows(Operation::Describe, Resource::topic(name)))
+    };
+    member.topics = join.subscription.topics.iter().filter(may_see).cloned().collect();
     member.regex = Some(String::new());
     member.client_id = join.client.id.clone();
     member.client_host = join.client.host.clone();
