@@ -12,8 +12,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// A socket that encrypts if it has been [opened](Stream::open) with TLS.
 ///
-/// If a non-blocking socket is full, a write may leave encrypted bytes behind. The owner has to call
-/// `flush` when the socket is writable again.
+/// If a non-blocking socket is full, a write may leave encrypted bytes behind. The owner has to
+/// call `flush` when the socket is writable again.
 #[derive(Debug)]
 pub struct Stream<S> {
     /// The socket, for its options. Reads and writes must go through the stream.
@@ -35,8 +35,8 @@ impl<S: Read + Write> Stream<S> {
         Stream { socket, tls: None }
     }
 
-    /// Takes a blocking socket that is connected to `address` (`HOST:PORT`). With `tls`, it runs the
-    /// handshake first.
+    /// Takes a blocking socket that is connected to `address` (`HOST:PORT`). With `tls`, it runs
+    /// the handshake first.
     ///
     /// # Errors
     /// The socket has failed, or one side has refused the handshake.

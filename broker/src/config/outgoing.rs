@@ -26,8 +26,8 @@ pub(super) fn resolve(
     cluster.controller_login = credentials(sources, &controller_name(sources), choice, report);
 }
 
-/// The credentials for the other nodes' listener of the name `listener`, if it has SASL. The setting
-/// `choice` names the mechanism.
+/// The credentials for the other nodes' listener of the name `listener`, if it has SASL. The
+/// setting `choice` names the mechanism.
 fn credentials(
     sources: &Sources,
     listener: &str,

@@ -82,7 +82,7 @@ fn check(setting: &Setting) -> Result<(), String> {
     defaults::check(name, value)
 }
 
-/// Refuses the settings with which a node would not protect its clients' data as its operator expects.
+/// Refuses the settings with which a node would protect less than its operator expects.
 fn check_authorization(name: &str, value: &str) -> Result<(), String> {
     let is_misspelled = || {
         let plain: String = name.to_lowercase().chars().filter(|it| it.is_alphabetic()).collect();

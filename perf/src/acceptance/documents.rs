@@ -203,7 +203,8 @@ pub fn run(place: &Place) -> Result<(), Failure> {
         }
         // Each page begins without data.
         for data in ["ringlog-data", "ringlog-local"] {
-            fs::remove_dir_all(folder.join("clone").join(data))?;
+            let data = folder.join("clone").join(data);
+            data.exists().then(|| fs::remove_dir_all(data)).transpose()?;
         }
     }
     println!("All commands did what the pages say.");

@@ -1,6 +1,6 @@
 //! An outgoing connection to a broker or controller: it connects on demand, negotiates API
-//! versions, logs in, and has one request in flight. It can also become a stream, on which its owner
-//! sends requests without responses and reads the arriving bytes itself.
+//! versions, logs in, and has one request in flight. It can also become a stream, on which its
+//! owner sends requests without responses and reads the arriving bytes itself.
 //!
 //! Invariant: a request ends either in [`Link::received`] or in [`Link::closed`]. Timeouts and
 //! malformed responses close the connection, so its owner handles every failure in one place.

@@ -1,8 +1,8 @@
 //! A sandboxed cluster with SASL_SSL and ACLs on every listener, for `chaos --secure`.
 //!
 //! Nodes and Kafka's tools log in with PLAIN as super users. The workload has no rights but those
-//! of its ACLs: its Java clients and the load generator log in with SCRAM, and librdkafka with PLAIN.
-//! The clients find their settings through the variables of [`environment`].
+//! of its ACLs: its Java clients and the load generator log in with SCRAM, and librdkafka with
+//! PLAIN. The clients find their settings through the variables of [`environment`].
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -46,8 +46,8 @@ impl Secrets {
         let ca = secrets.file("ca.pem");
         let java = |mechanism: &str, module: &str, user: &str| {
             format!(
-                "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={ca}\n\
-                 sasl.mechanism={mechanism}\n\
+                "security.protocol=SASL_SSL\nssl.truststore.type=PEM\n\
+                 ssl.truststore.location={ca}\nsasl.mechanism={mechanism}\n\
                  sasl.jaas.config={module} username={user} password={user};\n"
             )
         };
