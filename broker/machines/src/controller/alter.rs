@@ -162,7 +162,7 @@ impl Controller {
                 return refuse(ErrorCode::InvalidRequest, format!("Unknown resource type {kind}"));
             }
         };
-        Ok(records_between(resource.kind, name, &existing, &next))
+        Ok(records_between(resource, name, &existing, &next))
     }
 
     fn check_topic(&self, name: &str, next: &Configs) -> Result<(), MetadataError> {
@@ -446,16 +446,20 @@ fn changed_list(list: &[String], append: bool, value: &str) -> String {
 }
 
 fn records_between(
-    kind: i8,
+    resource: &ResourceChange,
     name: &str,
     existing: &Configs,
     next: &Configs,
 ) -> Vec<MetadataRecord> {
     let keys: BTreeSet<&String> = existing.keys().chain(next.keys()).collect();
-    let changed = keys.into_iter().filter(|key| existing.get(*key) != next.get(*key));
+    // An Apache broker reloads a key store when its location is set again, also to the same path.
+    let is_reload = |key: &str| {
+        key.ends_with("store.location") && resource.changes.iter().any(|(name, ..)| name == key)
+    };
+    let changed = keys.into_iter().filter(|key| existing.get(*key) != next.get(*key) || is_reload(key));
     let record = |key: &String| {
         MetadataRecord::Config(ConfigRecord {
-            resource_type: kind,
+            resource_type: resource.kind,
             resource_name: name.to_string(),
             name: key.clone(),
             value: next.get(key).cloned(),

@@ -352,3 +352,12 @@ fn too_much_at_once_changes_nothing() {
     assert!(results.iter().all(|result| code(result) == Some(ErrorCode::PolicyViolation)));
     assert!(log.is_empty());
 }
+
+#[test]
+fn a_key_store_that_is_set_to_the_same_path_again_gets_a_record() {
+    let mut controller = with_topics();
+    let changes = ["listener.name.ssl.ssl.keystore.location=/a", "log.retention.ms=5"];
+    assert_eq!(changed(&mut controller, RESOURCE_BROKER, "1", &changes).len(), 2);
+    assert_eq!(changed(&mut controller, RESOURCE_BROKER, "1", &changes).len(), 1);
+    assert_eq!(changed(&mut controller, RESOURCE_BROKER, "1", &changes[1..]).len(), 0);
+}
