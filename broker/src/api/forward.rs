@@ -117,7 +117,7 @@ pub fn create_on_first_use<R: Message>(
     });
     if let Outcome::Forward(wrapped, _) = &mut outcome {
         wrapped.is_optional = true;
-        wrapped.own = (creator == Creator::Broker).then_some(create);
+        wrapped.own = (creator == Creator::Broker).then(|| Box::new(create));
     }
     outcome
 }

@@ -87,7 +87,7 @@ pub struct Wrapped {
     /// briefly for a controller in another process, and not at all if there is none.
     pub is_optional: bool,
     /// A request that the broker sends under its own principal, in place of the envelope.
-    pub own: Option<CreateTopicsRequest>,
+    pub own: Option<Box<CreateTopicsRequest>>,
     /// What must pass before the request is forwarded. Otherwise it is [`Failure::Invalid`].
     pub check: Option<Check>,
     /// The approximate bytes of memory that the request holds while it waits.

@@ -456,7 +456,8 @@ fn records_between(
     let is_reload = |key: &str| {
         key.ends_with("store.location") && resource.changes.iter().any(|(name, ..)| name == key)
     };
-    let changed = keys.into_iter().filter(|key| existing.get(*key) != next.get(*key) || is_reload(key));
+    let changed =
+        keys.into_iter().filter(|key| existing.get(*key) != next.get(*key) || is_reload(key));
     let record = |key: &String| {
         MetadataRecord::Config(ConfigRecord {
             resource_type: resource.kind,
