@@ -30,7 +30,8 @@ use crate::common::{Client, Dir, eventually, free_ports, now_ms};
 const SASL: &str = "listener.security.protocol.map=IN:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT
 sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
 listener.name.in.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
-required user_root=\"root-secret\" user_alice=\"alice-secret\" user_bob=\"bob-secret\";
+required user_root=\"root-secret\" user_alice=\"alice-secret\" user_bob=\"bob-secret\" \
+username=\"root\" password=\"root-secret\";
 ";
 
 /// The settings for OAUTHBEARER that follow [`SASL`], but for the address of the keys.

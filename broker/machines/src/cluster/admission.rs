@@ -87,9 +87,9 @@ fn no_common_listener(image: &Image, applicant: &Applicant) -> Option<String> {
     });
     (!is_shared && !names.is_empty()).then(|| {
         format!(
-            "no other broker has a listener named {} with the protocol {}; their \
-             listeners are {}. Set inter.broker.listener.name to the one that they use for \
-             replication",
+            "no other broker has a listener named {} with the protocol {}; their listeners are \
+             {}. Give inter.broker.listener.name the name and the protocol of the one that they \
+             use for replication",
             applicant.listener,
             applicant.protocol,
             Vec::from_iter(names).join(", ")

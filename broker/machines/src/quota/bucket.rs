@@ -14,10 +14,11 @@ use crate::metadata::config_value::trim;
 
 const NS_PER_MS: i64 = 1_000_000;
 
-/// The most that earlier uses add to a wait, in milliseconds. The first request of a connection is
-/// always served, so a client that keeps reconnecting could otherwise run up hours of waiting for
-/// all who share its quota.
+/// A use adds nothing to a wait of more than this many milliseconds, and of more than
+/// [`DEBT_USES_MAX`] such uses. The first request of a connection is always served, so a client
+/// that keeps reconnecting could otherwise run up hours of waiting for all who share its quota.
 const DEBT_MS_MAX: i64 = 300_000;
+const DEBT_USES_MAX: i64 = 100;
 
 /// How much of a quota a client may save up, derived from Kafka's settings for sampled windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,12 +99,12 @@ impl Bucket {
         let now_ns = now_ms.saturating_mul(NS_PER_MS);
         let cost_ns = (units as f64 * self.unit_ns) as i64;
         let latest_ns = now_ns.saturating_add(self.ahead_ns_max);
-        let debt_ms_max = self.window.burst_ms.saturating_add(DEBT_MS_MAX);
-        let forgiven_from_ns = now_ns.saturating_add(debt_ms_max.saturating_mul(NS_PER_MS));
+        let debt_ms_max = DEBT_MS_MAX.max((cost_ns / NS_PER_MS).saturating_mul(DEBT_USES_MAX));
         let mut wait_ms = 0;
         let update = |full_at_ns: i64| {
-            let next_ns =
-                full_at_ns.clamp(now_ns, forgiven_from_ns).saturating_add(cost_ns).min(latest_ns);
+            let is_capped = self.excess_ms(now_ms, full_at_ns) > debt_ms_max;
+            let added_ns = if is_capped { 0 } else { cost_ns };
+            let next_ns = full_at_ns.max(now_ns).saturating_add(added_ns).min(latest_ns);
             wait_ms = self.excess_ms(now_ms, next_ns).max(0);
             (wait_ms <= wait_ms_max).then_some(next_ns)
         };

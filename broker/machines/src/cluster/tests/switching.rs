@@ -82,9 +82,12 @@ fn all_reasons_for_a_refusal_are_told_at_once() {
         RegisterBrokerRecord { is_migrating_zk_broker: true, ..broker(PEER, &[DIRECTORY]) };
     peer.end_points[0].security_protocol = 1;
     let image = image_of(&[feature("share.version", 1), peer.into()]);
-    for words in
-        ["share.version=1", "ZooKeeper", "without TLS", "a copy of a directory of broker 1"]
-    {
+    for words in [
+        "share.version=1",
+        "ZooKeeper",
+        "the protocol PLAINTEXT",
+        "a copy of a directory of broker 1",
+    ] {
         assert_fails(admission::check(&image, &applicant()), words);
     }
     assert_eq!(admission::check(&image_of(&[broker(PEER, &[]).into()]), &applicant()), Ok(()));
