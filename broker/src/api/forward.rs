@@ -65,7 +65,7 @@ pub fn handle(request: &Request<'_>) -> Outcome {
             }
         }
     };
-    Outcome::Forward(Wrapped { wait, ..wrap(request) }, Box::new(after))
+    Outcome::Forward(Box::new(Wrapped { wait, ..wrap(request) }), Box::new(after))
 }
 
 /// Sends the controller `body` on behalf of the client of `request`. `respond` builds the client's
@@ -88,7 +88,7 @@ pub fn call<R: Message>(
         let result = result.and_then(|it| decode(it).ok_or(Failure::NoResponse));
         Outcome::Reply(respond(world, result.map_err(explain)))
     };
-    Outcome::Forward(wrapped, Box::new(after))
+    Outcome::Forward(Box::new(wrapped), Box::new(after))
 }
 
 /// Whose rights the controller checks when a topic is created on its first use.
@@ -117,7 +117,7 @@ pub fn create_on_first_use<R: Message>(
     });
     if let Outcome::Forward(wrapped, _) = &mut outcome {
         wrapped.is_optional = true;
-        wrapped.own = (creator == Creator::Broker).then(|| Box::new(create));
+        wrapped.own = (creator == Creator::Broker).then_some(create);
     }
     outcome
 }

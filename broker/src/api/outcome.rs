@@ -40,7 +40,7 @@ pub enum Outcome {
     /// Look up offsets in partitions, which may take reads from the disk.
     FindOffsets(Vec<(OffsetLookup, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
     /// Send a request to the active controller.
-    Forward(Wrapped, AfterForward),
+    Forward(Box<Wrapped>, AfterForward),
     /// Take an unused producer id.
     TakeProducerId(Respond<Result<i64, ErrorCode>>),
 }
@@ -87,7 +87,7 @@ pub struct Wrapped {
     /// briefly for a controller in another process, and not at all if there is none.
     pub is_optional: bool,
     /// A request that the broker sends under its own principal, in place of the envelope.
-    pub own: Option<Box<CreateTopicsRequest>>,
+    pub own: Option<CreateTopicsRequest>,
     /// What must pass before the request is forwarded. Otherwise it is [`Failure::Invalid`].
     pub check: Option<Check>,
     /// The approximate bytes of memory that the request holds while it waits.

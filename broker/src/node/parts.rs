@@ -117,7 +117,8 @@ impl Parts {
                 self.partition_calls.begin(cx, &mut self.coordinators, to, call)
             }
             Outcome::FindOffsets(lookups, respond) => self.offsets.begin(cx, to, lookups, respond),
-            Outcome::Forward(mut wrapped, after) => {
+            Outcome::Forward(wrapped, after) => {
+                let mut wrapped = *wrapped;
                 let (shard, key) = (cx.world.shard, self.forwarded.insert((to, after)));
                 match wrapped.check.take() {
                     Some(check) => {

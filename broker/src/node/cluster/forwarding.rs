@@ -160,9 +160,7 @@ impl Forwarding {
             next.was_sent = true;
             let Wrapped { envelope, own, .. } = &next.request.wrapped;
             match own {
-                Some(own) => {
-                    self.link.send(core, &create_topics::API, TIMEOUT, |_| (**own).clone())
-                }
+                Some(own) => self.link.send(core, &create_topics::API, TIMEOUT, |_| own.clone()),
                 None => self.link.send(core, &envelope::API, TIMEOUT, |_| envelope.clone()),
             }
         }
