@@ -64,6 +64,7 @@ impl Attempt<'_> {
                 gaps_below: i64::MAX,
                 epoch: -1,
                 crc_from: i64::MIN,
+                recovery_point: 0,
             };
             let found = |header: &BatchHeader, _, marker: Option<&Marker>| {
                 if header.base_offset < upto {

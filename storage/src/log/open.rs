@@ -24,7 +24,7 @@ use super::{Checkpoints, EPOCHS_NAME, Log, Removals};
 use crate::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use crate::config::LogConfig;
 use crate::epochs::EpochCache;
-use crate::ops::{Disk, DiskError, DiskErrorKind, FileId, Memory};
+use crate::ops::{Chunk, Disk, DiskError, DiskErrorKind, FileId, Memory};
 use crate::segment::{Indexes, SEGMENT_SUFFIXES, Segment, Writer, file_name, parse_name};
 use crate::tail::Tail;
 use crate::transaction::encode_index;
@@ -86,6 +86,8 @@ pub struct RecoveryReport {
     pub removed_segments: Vec<i64>,
     /// The log ends below its recovery point: what had been flushed is gone.
     pub lost_below_recovery_point: bool,
+    /// The offsets of the batches whose damaged base offset was written again.
+    pub corrected_offsets: Vec<i64>,
     /// Segments whose indexes were rebuilt.
     pub rebuilt_indexes: Vec<i64>,
     /// The offset of the producer snapshot that was loaded.
@@ -213,6 +215,32 @@ fn forget_unflushed(
     Ok(())
 }
 
+/// Like [`Attempt::settle`], but first writes the right base offset into each misplaced batch.
+fn settle<C: Chunk>(
+    disk: &mut dyn Disk,
+    dir: &Path,
+    config: &LogConfig,
+    hints: (RecoveryHint, LookBack<'_>),
+    listing: &Listing,
+) -> Result<Outcome<C>, OpenError> {
+    let mut corrected = Vec::new();
+    loop {
+        let mut outcome = Attempt::settle(disk, dir, config, hints, listing)?;
+        let Some(cut) = outcome.report.cut.filter(|it| it.reason == CutReason::Misplaced) else {
+            outcome.report.corrected_offsets = corrected;
+            return Ok(outcome);
+        };
+        let path = dir.join(file_name(cut.base_offset, "log"));
+        if corrected.contains(&cut.offset) {
+            // The disk has not kept the correction.
+            return Err(OpenError::Disk { path, error: DiskError::new(DiskErrorKind::Io) });
+        }
+        at(&path, disk.write_at(&path, cut.position, &cut.offset.to_be_bytes()))?;
+        flushed(&path, disk.sync(&path))?;
+        corrected.push(cut.offset);
+    }
+}
+
 fn refuse_old_format(disk: &mut dyn Disk, path: PathBuf, position: u64) -> Result<(), OpenError> {
     let mut read = |size| {
         let mut bytes = vec![0; size];
@@ -288,7 +316,7 @@ impl<M: Memory> Log<M> {
         if !hint.clean && occasion == Occasion::Recovery {
             forget_unflushed(disk, &dir, &listing, hint.recovery_point)?;
         }
-        let outcome = Attempt::settle(disk, &dir, &config, (hint, look_back), &listing)?;
+        let outcome = settle(disk, &dir, &config, (hint, look_back), &listing)?;
         // Old messages are the first of their log, unless its format was ever set back.
         let first = listing.segments.iter().find(|it| it.size > 0).map(|it| (it.base_offset, 0));
         let cut = outcome.report.cut.map(|cut| (cut.base_offset, cut.position));

@@ -65,6 +65,7 @@ pub(super) struct Attempt<'a> {
     pub(super) listing: &'a Listing,
     clean: bool,
     trusted: i64,
+    recovery_point: i64,
     anchor: Option<i64>,
     base_snapshots: VecDeque<(i64, Vec<u8>)>,
     epochs: EpochCache,
@@ -82,6 +83,9 @@ pub(super) struct Attempt<'a> {
     files: u32,
 }
 
+/// Whether the stop was clean, the offset `trusted`, and the offset of the [`anchor`].
+type Trust = (bool, i64, Option<i64>);
+
 /// What became of a segment.
 enum Step<C: Chunk> {
     /// The segment is kept, possibly truncated. The number is its end offset.
@@ -91,7 +95,8 @@ enum Step<C: Chunk> {
 }
 
 impl<'a> Attempt<'a> {
-    /// Runs attempts, each trusting less than the previous one, until the result is consistent.
+    /// Runs attempts, each trusting less than the previous one, until the result is consistent
+    /// or ends at a [`CutReason::Misplaced`] batch.
     pub fn settle<C: Chunk>(
         disk: &mut dyn Disk,
         dir: &Path,
@@ -108,7 +113,10 @@ impl<'a> Attempt<'a> {
         let mut is_first = true;
         loop {
             let trust = (clean, trusted, anchor);
-            let outcome = Attempt::run(disk, dir, config, (trust, look_back), listing)?;
+            let outcome = Attempt::run(disk, dir, config, (trust, hint, look_back), listing)?;
+            if outcome.report.cut.is_some_and(|cut| cut.reason == CutReason::Misplaced) {
+                return Ok(outcome);
+            }
             // The recovery point was outdated. Compacted batches are already flushed, and cannot be
             // replayed onto an older snapshot: the marker of its open transaction may be gone.
             if std::mem::take(&mut is_first)
@@ -146,7 +154,7 @@ impl<'a> Attempt<'a> {
         disk: &mut dyn Disk,
         dir: &Path,
         config: &LogConfig,
-        ((clean, trusted, anchor), look_back): ((bool, i64, Option<i64>), LookBack<'_>),
+        ((clean, trusted, anchor), hint, look_back): (Trust, RecoveryHint, LookBack<'_>),
         listing: &Listing,
     ) -> Result<Outcome<C>, OpenError> {
         let mut attempt = Attempt {
@@ -156,6 +164,7 @@ impl<'a> Attempt<'a> {
             listing,
             clean,
             trusted,
+            recovery_point: hint.recovery_point,
             anchor,
             base_snapshots: VecDeque::new(),
             epochs: EpochCache::new(),
@@ -490,6 +499,7 @@ impl<'a> Attempt<'a> {
             gaps_below,
             epoch: self.epoch_before(segment, position),
             crc_from: self.crc_from(),
+            recovery_point: self.recovery_point,
         };
         let path = self.dir.join(file_name(base_offset, "log"));
         let interval = self.config.index_interval_bytes;

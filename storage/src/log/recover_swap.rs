@@ -71,6 +71,7 @@ fn offsets_of(
         gaps_below: i64::MAX,
         epoch: -1,
         crc_from: i64::MIN,
+        recovery_point: 0,
     };
     let path = dir.join(&entry.name);
     let ended = at(&path, Scanner::new(disk).scan(&path, from, |_, _, _| {}))?;

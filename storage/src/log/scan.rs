@@ -36,6 +36,9 @@ pub enum CutReason {
         /// The batch's base offset.
         found: i64,
     },
+    /// The batch's base offset is damaged, and its neighbours show what it must be. Opening a log
+    /// corrects such a batch, and never reports this.
+    Misplaced,
     /// The leader epoch is older than the one before.
     Epoch {
         /// The previous leader epoch.
@@ -60,6 +63,8 @@ pub(super) struct ScanFrom {
     pub epoch: i32,
     /// Batches that end below this offset are taken whatever their CRC.
     pub crc_from: i64,
+    /// The log's recovery point. A batch below it may be found [`CutReason::Misplaced`].
+    pub recovery_point: i64,
 }
 
 /// Where a scan ended.
@@ -143,10 +148,41 @@ impl<'a> Scanner<'a> {
         if head.iter().all(|&byte| byte == 0) {
             return Ok(Err(CutReason::Unwritten));
         }
-        Ok(match BatchHeader::parse(head) {
-            Err(_) => Err(CutReason::Header),
-            Ok(header) => check(&header, from, position, next, epoch).map(|()| header),
-        })
+        let Ok(header) = BatchHeader::parse(head) else { return Ok(Err(CutReason::Header)) };
+        if let Some(expected) = next.filter(|it| *it != header.base_offset)
+            && self.belongs_at(
+                path,
+                from,
+                position,
+                BatchHeader { base_offset: expected, ..header },
+            )?
+        {
+            return Ok(Err(CutReason::Misplaced));
+        }
+        Ok(check(&header, from, position, next, epoch).map(|()| header))
+    }
+
+    /// Whether the batch at `position` must have the base offset in `header`, whatever the file
+    /// says. That is so if the batch is intact and was flushed, and if its records fill the offsets
+    /// up to the next batch, or up to the recovery point, exactly.
+    fn belongs_at(
+        &mut self,
+        path: &Path,
+        from: &ScanFrom,
+        position: u64,
+        header: BatchHeader,
+    ) -> Result<bool, DiskError> {
+        let next_offset = header.base_offset.saturating_add(header.last_offset_delta.into());
+        let next_offset = next_offset.saturating_add(1);
+        if next_offset > from.recovery_point || check(&header, from, position, None, 0).is_err() {
+            return Ok(false);
+        }
+        let mut next = [0; size_of::<i64>()];
+        let read = self.disk.read_at(path, position + header.size() as u64, &mut next)?;
+        let fits = next_offset == from.recovery_point
+            || (read == next.len() && i64::from_be_bytes(next) == next_offset);
+        let always = ScanFrom { crc_from: i64::MIN, ..*from };
+        Ok(fits && self.crc_is_right(path, &always, position, &header)?)
     }
 
     fn crc_is_right(

@@ -163,6 +163,7 @@ impl<M: Memory> Log<M> {
             gaps_below: i64::MAX,
             epoch: -1,
             crc_from: i64::MIN,
+            recovery_point: 0,
         };
         let path = self.dir.join(segment.log_name());
         let (mut end, mut cut) = (segment.base_offset, None);

@@ -160,6 +160,23 @@ fn bit_rot_after_a_clean_stop_costs_no_other_batch() {
 }
 
 #[test]
+fn a_damaged_base_offset_below_the_recovery_point_is_corrected() {
+    let places =
+        (0..3).flat_map(|batch| [(batch, 7, 1), (batch, 7, 4), (batch, 2, 8), (batch, 0, 128)]);
+    for (hint, (batch, byte, bit)) in places.flat_map(|it| [(CLEAN, it), (CRASHED, it)]) {
+        let mut bench = Bench::new(config());
+        bench.append(3, 100);
+        let written = bench.read_all(0, 1 << 20);
+        bench.close();
+        let at = batch * written.len() / 3 + byte;
+        bench.disk.write_at(&path(LOG), at as u64, &[written[at] ^ bit]).expect("written");
+        reopened(&mut bench, RecoveryHint { recovery_point: 3, ..hint });
+        assert_eq!(bench.report.corrected_offsets, [batch as i64], "byte {at}");
+        assert!(!bench.report.is_loss() && bench.read_all(0, 1 << 20) == written, "byte {at}");
+    }
+}
+
+#[test]
 fn a_bad_batch_in_an_older_segment_removes_the_later_ones() {
     let mut bench = Bench::new(config());
     bench.append(3, 500_000);
