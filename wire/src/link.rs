@@ -20,8 +20,9 @@ use crate::api::Api;
 use crate::frame::FRAME_BYTES_MAX;
 
 /// The key and the versions of a link. The key is "RL" in ASCII, far from those of Kafka's vendors.
+/// Version 0 had no `headers_crc`. A broker that has only that version replicates by Fetch.
 pub const API: Api =
-    Api { key: 0x524c, name: "PeerLink", min: 0, max: 0, advertised_min: 0, flexible_from: 0 };
+    Api { key: 0x524c, name: "PeerLink", min: 1, max: 1, advertised_min: 1, flexible_from: 0 };
 
 /// The most entries in one [`Report`].
 pub const ENTRIES_MAX: usize = 1024;
@@ -124,6 +125,8 @@ pub enum Push {
         from: i64,
         /// How many bytes of whole batches follow this header. It may be 0.
         bytes: u32,
+        /// The [checksum of their headers](crate::batch::Run::headers_crc).
+        headers_crc: u32,
         /// The leader's high watermark.
         high_watermark: i64,
         /// The leader's log start offset.
@@ -256,7 +259,15 @@ mod tests {
 
     fn records(bytes: u32) -> Push {
         let (from, high_watermark, log_start, wants_confirmation) = (5, 4, 3, true);
-        Push::Records { stream: STREAM, from, bytes, high_watermark, log_start, wants_confirmation }
+        Push::Records {
+            stream: STREAM,
+            from,
+            bytes,
+            headers_crc: 6,
+            high_watermark,
+            log_start,
+            wants_confirmation,
+        }
     }
 
     fn encoded(push: Push) -> Vec<u8> {
@@ -267,10 +278,11 @@ mod tests {
 
     /// Brokers of different releases share these bytes, so a new `rkyv` must not change them.
     #[test]
-    fn the_bytes_of_version_0_stay_as_they_are() {
+    fn the_bytes_of_version_1_stay_as_they_are() {
         let stream = [&[7; 16][..], &[1, 0, 0, 0], &[2, 0, 0, 0]].concat();
         let long = |value: i64| value.to_le_bytes();
-        let header = [&[1][..], &stream, &long(5), &[9, 0, 0, 0], &long(4), &long(3), &[1]];
+        let header =
+            [&[1][..], &stream, &long(5), &[9, 0, 0, 0, 6, 0, 0, 0], &long(4), &long(3), &[1]];
         assert_eq!(encoded(records(9))[..HEADER_BYTES], header.concat());
 
         let action = Action::Confirm { offset: 5, log_start: 3 };

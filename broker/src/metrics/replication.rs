@@ -18,6 +18,8 @@ pub struct ReplicationFigures {
     pub links: u64,
     /// Connections to leaders that have failed while they had partitions.
     pub connection_failures: u64,
+    /// Times that records from a leader arrived with a wrong checksum.
+    pub damaged_transfers: u64,
     /// Damaged places in segments that were repaired.
     pub repairs: u64,
     /// Attempts at such a repair that have failed.
@@ -52,7 +54,7 @@ type Metric = (&'static str, Kind, &'static str, fn(&ReplicationFigures) -> u64)
 
 /// The metrics that are sums over the shards.
 #[rustfmt::skip]
-const SUMS: [Metric; 15] = [
+const SUMS: [Metric; 16] = [
     ("kafka_server_replicamanager_leadercount", Kind::Gauge,
      "Partitions led here.", |it| it.leaders),
     ("kafka_server_replicamanager_underreplicatedpartitions", Kind::Gauge,
@@ -81,6 +83,9 @@ const SUMS: [Metric; 15] = [
     ("ringlog_replication_connection_failures_total", Kind::Counter,
      "Times that a connection to a leader broke, stalled or carried invalid bytes.",
      |it| it.connection_failures),
+    ("ringlog_replication_damaged_transfers_total", Kind::Counter,
+     "Times that records from a leader arrived with a wrong checksum and were refused.",
+     |it| it.damaged_transfers),
     ("ringlog_repairs_total", Kind::Counter,
      "Damaged places in segments that were repaired from another replica.", |it| it.repairs),
     ("ringlog_repairs_failed_total", Kind::Counter,

@@ -124,7 +124,7 @@ fn a_peer_link_needs_cluster_action_for_as_long_as_it_is_open() {
     super::close_to_others(&mut broker.client());
     let open = || {
         let (mut client, report) = (guest(&broker), with!(Report { is_keepalive: true }));
-        let frame = encode_request(&link::API, 0, 1, None, |out| report.encode(out));
+        let frame = encode_request(&link::API, link::API.max, 1, None, |out| report.encode(out));
         client.stream.write_all(&frame).unwrap();
         client
     };

@@ -12,6 +12,35 @@ const _: () = assert!(LENGTH_AT + size_of::<i32>() == OVERHEAD_BYTES);
 /// The offset after the last of these batches. A batch may span two slices. The batches must be
 /// whole and valid, as those that a log returns are. Returns `None` if there is no batch.
 pub fn end_offset<'a>(slices: impl Iterator<Item = &'a [u8]>) -> Option<i64> {
+    walk(slices, |_| {})
+}
+
+/// A summary of consecutive batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Run {
+    /// The offset after the last batch.
+    pub end_offset: i64,
+    /// The size of all batches in bytes.
+    pub bytes: usize,
+    /// The CRC-32C of the first 27 bytes of each batch. These include the base offset, the length
+    /// and the leader epoch, which a batch's own CRC does not cover.
+    pub headers_crc: u32,
+}
+
+impl Run {
+    /// Summarizes the batches in `slices`, which may be any bytes. Returns `None` if they are too
+    /// short for a batch.
+    pub fn of<'a>(slices: impl Iterator<Item = &'a [u8]>) -> Option<Run> {
+        let (mut bytes, mut headers_crc) = (0, 0);
+        let end_offset = walk(slices.inspect(|slice| bytes += slice.len()), |header| {
+            headers_crc = crc32c::crc32c_append(headers_crc, header)
+        })?;
+        Some(Run { end_offset, bytes, headers_crc })
+    }
+}
+
+/// Calls `visit` with the first bytes of each batch, and returns the offset after the last batch.
+fn walk<'a>(slices: impl Iterator<Item = &'a [u8]>, mut visit: impl FnMut(&[u8])) -> Option<i64> {
     let (mut end, mut header, mut have, mut skip) = (None, [0; LOOKED_AT_BYTES], 0, 0);
     for mut rest in slices {
         while !rest.is_empty() {
@@ -21,13 +50,14 @@ pub fn end_offset<'a>(slices: impl Iterator<Item = &'a [u8]>) -> Option<i64> {
             header[have..have + taken].copy_from_slice(&rest[..taken]);
             (rest, have) = (&rest[taken..], have + taken);
             if have == header.len() {
-                let i32_at = |at: usize| {
-                    i32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"))
+                let u32_at = |at: usize| {
+                    u32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"))
                 };
-                let base = header[..LENGTH_AT].try_into().expect("eight bytes");
-                end = Some(i64::from_be_bytes(base) + i64::from(i32_at(LAST_OFFSET_DELTA_AT)) + 1);
-                skip = OVERHEAD_BYTES + i32_at(LENGTH_AT) as usize - LOOKED_AT_BYTES;
-                have = 0;
+                let base = i64::from_be_bytes(header[..LENGTH_AT].try_into().expect("eight bytes"));
+                end = Some(base.saturating_add(i64::from(u32_at(LAST_OFFSET_DELTA_AT)) + 1));
+                let size = OVERHEAD_BYTES + u32_at(LENGTH_AT) as usize;
+                (skip, have) = (size.saturating_sub(LOOKED_AT_BYTES), 0);
+                visit(&header);
             }
         }
     }
@@ -55,5 +85,13 @@ mod tests {
             assert_eq!(end_offset([front, back].into_iter()), Some(100), "cut at {at}");
         }
         assert_eq!(end_offset(bytes.chunks(1)), Some(100));
+
+        let run = Run::of(bytes.chunks(7)).unwrap();
+        assert_eq!((run.end_offset, run.bytes), (100, bytes.len()));
+        for bit in 0..8 * LOOKED_AT_BYTES {
+            let mut flipped = bytes.clone();
+            flipped[batch(5, 3).len() + bit / 8] ^= 1 << (bit % 8);
+            assert_ne!(Run::of(flipped.chunks(7)).unwrap().headers_crc, run.headers_crc, "{bit}");
+        }
     }
 }

@@ -13,6 +13,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use ringlog_storage::Memory;
 use ringlog_wire::ErrorCode;
+use ringlog_wire::batch::Run;
 use ringlog_wire::link::{Action, Entry, Push, StreamId, Terms};
 
 use super::{FetchPosition, FollowerFetch, Partition, TopicPartition};
@@ -123,13 +124,14 @@ fn refusal<M: Memory>(stream: StreamId, code: ErrorCode, partition: Option<&Part
 }
 
 impl Stream {
-    /// The header for `bytes` of records from the stream's next offset.
-    fn header<M: Memory>(&mut self, partition: &Partition<M>, bytes: usize) -> Push {
+    /// The header for the `records` from the stream's next offset, if there are any.
+    fn header<M: Memory>(&mut self, partition: &Partition<M>, records: Option<Run>) -> Push {
         self.told = (partition.high_watermark(), partition.log.log_start_offset());
         Push::Records {
             stream: self.id,
             from: self.next,
-            bytes: bytes as u32,
+            bytes: records.map_or(0, |it| it.bytes as u32),
+            headers_crc: records.map_or(0, |it| it.headers_crc),
             high_watermark: self.told.0,
             log_start: self.told.1,
             wants_confirmation: std::mem::take(&mut self.must_tell) && !self.is_in_sync,
@@ -371,20 +373,20 @@ impl Pusher {
             || (has_new_high_watermark && (stream.must_tell || is_urgent))
             || stream.told.1 != partition.log.log_start_offset();
         if has_news {
-            return Step::Send(stream.header(partition, 0));
+            return Step::Send(stream.header(partition, None));
         }
         stream.must_tell = false;
         Step::Wait
     }
 
-    /// Ends a [`Step::Read`], and returns the header to send before the records. `read` has the
-    /// offset after the batches and their bytes. If it is `Ok(None)`, nothing could be read, and
-    /// the caller must [wake](Pusher::wake) the stream later.
+    /// Ends a [`Step::Read`], and returns the header to send before the records. If `read` is
+    /// `Ok(None)`, nothing could be read, and the caller must [wake](Pusher::wake) the stream
+    /// later.
     pub fn read_done<M: Memory>(
         &mut self,
         (link_id, id): (LinkId, StreamId),
         partition: Option<&mut Partition<M>>,
-        read: Result<Option<(i64, usize)>, ErrorCode>,
+        read: Result<Option<Run>, ErrorCode>,
     ) -> Option<Push> {
         let key = (id.into(), link_id);
         let is_reading = |it: &&mut Stream| it.id == id && it.state == State::Reading;
@@ -399,7 +401,7 @@ impl Pusher {
             return Some(refusal::<M>(id, ErrorCode::NotLeaderOrFollower, None));
         };
         let checked = partition.check_stream(stream.leader_epoch, link.terms.node_id, stream.next);
-        let (end, bytes) = match checked.and(read) {
+        let records @ Run { end_offset: end, bytes, .. } = match checked.and(read) {
             Ok(read) => read?,
             Err(code) => {
                 self.end(key);
@@ -407,7 +409,7 @@ impl Pusher {
             }
         };
         partition.note_pushed(end);
-        let header = stream.header(partition, bytes);
+        let header = stream.header(partition, Some(records));
         link.reserve(stream, end, bytes);
         stream.next = end;
         if stream.is_single {

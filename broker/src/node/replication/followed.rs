@@ -38,7 +38,7 @@ pub enum Records<'a> {
 }
 
 impl Records<'_> {
-    fn bytes(&self) -> &[u8] {
+    pub fn bytes(&self) -> &[u8] {
         match self {
             Records::Received(bytes) => bytes,
             Records::Landed(landing) => landing,
@@ -149,6 +149,23 @@ impl Followed {
         self.delay(cx, of, backoff(failures - 1));
     }
 
+    /// Counts and logs damaged records from the leader, which are requested again after a pause.
+    pub fn refuse_damaged(&mut self, cx: &mut Context<'_>, of: TopicPartition, why: &dyn Display) {
+        cx.counters.replication.damaged_transfers += 1;
+        let failures = self.schedule.count_failure(of);
+        if [1, FAILURES_LOGGED].contains(&failures) && cx.lines.allow() {
+            tracing::warn!(
+                topic = cx.world.image.topic(of.topic).map(|it| &*it.name),
+                partition = of.index,
+                leader = self.leader,
+                %why,
+                "records from a leader arrived damaged: asking again. Check the network and the \
+                 memory of both brokers"
+            );
+        }
+        self.delay(cx, of, backoff(failures - 1));
+    }
+
     /// Has a log truncated that diverges from the leader's. The partition is added again
     /// afterwards.
     pub fn diverged(&self, cx: &mut Context<'_>, of: TopicPartition, epoch: i32, end_offset: i64) {
@@ -212,6 +229,7 @@ impl Followed {
                 self.fail(cx, of, &"a batch is too large for this shard's memory: raise --memory")
             }
             FollowerError::Append(AppendError::NoMemory) => self.delay(cx, of, backoff(0)),
+            FollowerError::Corrupt(why) => self.refuse_damaged(cx, of, &why),
             _ => self.fail(cx, of, &error),
         }
         None

@@ -12,7 +12,7 @@ use ringlog_machines::topics::Place;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::ReadPlan;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::batch::end_offset;
+use ringlog_wire::batch::Run;
 use ringlog_wire::link::{Action, Entry, Push, Report, StreamId};
 
 use super::upkeep;
@@ -202,10 +202,8 @@ impl Pushing {
         (link, stream, slot): (LinkId, StreamId, Key),
         slices: Result<Vec<Slice>, ErrorCode>,
     ) {
-        let read = slices.as_ref().map_err(|code| *code).map(|slices| {
-            let end = end_offset(slices.iter().map(|slice| &slice[..]))?;
-            Some((end, slices.iter().map(|slice| slice.len()).sum()))
-        });
+        let read = slices.as_ref().map_err(|code| *code);
+        let read = read.map(|slices| Run::of(slices.iter().map(|slice| &slice[..])));
         let partition = cx.logs.get_mut(slot).filter(|it| !it.deleted).map(|it| &mut it.partition);
         match self.pusher.read_done((link, stream), partition, read) {
             Some(push @ Push::Records { bytes, .. }) => {

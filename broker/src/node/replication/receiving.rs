@@ -8,6 +8,7 @@ use ringlog_machines::partition::{FetchPosition, TopicPartition};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Landing;
 use ringlog_wire::ErrorCode;
+use ringlog_wire::batch::Run;
 use ringlog_wire::link::{self, ENTRIES_MAX, Push, PushDecoder, Report, StreamId, Terms};
 
 use super::followed::{
@@ -29,8 +30,9 @@ const BUFFER_KEPT_MAX: usize = 1 << 20;
 pub struct Receiving {
     pub receiver: Receiver,
     decoder: PushDecoder,
-    /// The stream whose records are arriving, and their total size in bytes.
-    arriving: Option<(StreamId, usize)>,
+    /// The stream whose records are arriving, their total size in bytes, and the checksum of their
+    /// headers.
+    arriving: Option<(StreamId, usize, u32)>,
     /// What has arrived of those records, unless they are received into a chunk.
     buffer: Vec<u8>,
     keepalive_at: Option<Instant>,
@@ -118,7 +120,7 @@ impl Receiving {
         conn: ConnId,
         input: &mut &[u8],
     ) -> bool {
-        let Some((stream, bytes)) = self.arriving else { return true };
+        let Some((stream, bytes, _)) = self.arriving else { return true };
         let (arrived, rest) = input.split_at(input.len().min(bytes - self.buffer.len()));
         *input = rest;
         if arrived.len() == bytes {
@@ -147,9 +149,13 @@ impl Receiving {
 
     /// Appends the records of the last header, unless their stream has ended.
     pub fn append(&mut self, cx: &mut Context<'_>, followed: &mut Followed, records: Records<'_>) {
-        let Some((stream, _)) = self.arriving.take() else { return };
+        let Some((stream, _, headers_crc)) = self.arriving.take() else { return };
         let Some(position) = self.position(cx, followed, stream) else { return };
         let of = stream.into();
+        if Run::of([records.bytes()].into_iter()).is_none_or(|it| it.headers_crc != headers_crc) {
+            followed.refuse_damaged(cx, of, &"the checksum of the batch headers does not match");
+            return self.receiver.stop(of);
+        }
         match followed.append(cx, of, position, records) {
             Some(end) => {
                 self.receiver.appended(cx.core.now(), of, end, throttled_rate(cx, of).is_some())
@@ -192,8 +198,8 @@ impl Receiving {
         else {
             return Ok(());
         };
-        if let Push::Records { bytes: bytes @ 1.., .. } = push {
-            self.arriving = Some((stream, bytes as usize));
+        if let Push::Records { bytes: bytes @ 1.., headers_crc, .. } = push {
+            self.arriving = Some((stream, bytes as usize, headers_crc));
         }
         let of = TopicPartition::from(stream);
         let Some(position) = self.position(cx, followed, stream) else { return Ok(()) };

@@ -8,7 +8,7 @@ use ringlog_broker::config::{Flags, Io, Replication};
 use ringlog_shard::sim::{self, DiskFault, Listener, Stream};
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsResponse};
 use ringlog_wire::api::{Api, fetch};
-use ringlog_wire::batch::{BatchBuilder, BatchOptions};
+use ringlog_wire::batch::{BatchBuilder, BatchOptions, Run};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::header::{self, RequestHeader};
 use ringlog_wire::link::{self, Action, Entry, Push, PushDecoder, Report, StreamId, Terms};
@@ -205,8 +205,17 @@ fn push(stream: StreamId, from: i64, epoch: i32) -> Vec<u8> {
     builder.push(sim::wall_ms(), None, Some(&[7; 100_000]), &[]);
     let (batch, mut out) = (builder.finish(), Vec::new());
     let (bytes, wants_confirmation) = (batch.len() as u32, false);
-    Push::Records { stream, from, bytes, high_watermark: 1, log_start: 0, wants_confirmation }
-        .encode(&mut out);
+    let headers_crc = Run::of([&batch[..]].into_iter()).expect("a batch").headers_crc;
+    Push::Records {
+        stream,
+        from,
+        bytes,
+        headers_crc,
+        high_watermark: 1,
+        log_start: 0,
+        wants_confirmation,
+    }
+    .encode(&mut out);
     [out, batch].concat()
 }
 
@@ -245,6 +254,25 @@ fn a_follower_closes_a_bad_link_with_one_log_line_and_catches_up() {
     }
 }
 
+#[test]
+fn a_follower_refuses_a_push_with_a_flipped_bit_and_says_so() {
+    // These bytes are in the base offset, the length, the leader epoch and the value.
+    for at in [7, 10, 15, 5000] {
+        tell_with_log(PAIR, async move |story, log| {
+            orders(&story, &[1, 2]).await;
+            let (stream, _, request) = pose_as_leader(&story, link::API.max).await;
+            let (_, body) = RequestHeader::parse(&link::API, &request).expect("a report");
+            let mut bytes = push(Report::decode(body).expect("a report").entries[0].stream, 1, 0);
+            bytes[link::PUSH_BYTES + at] ^= 2;
+            log.take();
+            stream.send(bytes);
+            sim::sleep(seconds(1)).await;
+            assert_logged(&log.take(), &["records from a leader arrived damaged"]);
+            assert_eq!(story.stored(2, "orders-0"), ["first"]);
+        });
+    }
+}
+
 fn report_frame(version: i16, body: &[u8]) -> Vec<u8> {
     let api = Api { max: version, ..link::API };
     encode_request(&api, version, 1, Some("ringlog-2-fetcher"), |out| out.extend(body))
@@ -257,9 +285,9 @@ fn a_leader_closes_a_bad_link_with_one_log_line() {
         let mut valid = Vec::new();
         Report::default().encode(&mut valid);
         for (request, why) in [
-            (report_frame(0, &[0x55; 100]), "malformed"),
+            (report_frame(link::API.max, &[0x55; 100]), "malformed"),
             (report_frame(link::API.max + 1, &valid), "is not served"),
-            (report_frame(0, &valid), "stopped reporting"),
+            (report_frame(link::API.max, &valid), "stopped reporting"),
         ] {
             log.take();
             let stream = Stream::connect(story.broker(1).address);
@@ -289,7 +317,7 @@ fn a_stream_with_a_stale_epoch_is_refused() {
             let (entries, mut body) = (vec![Entry { stream: id, action }], Vec::new());
             Report { terms, is_keepalive: false, entries }.encode(&mut body);
             let stream = Stream::connect(story.broker(2).address);
-            stream.send(report_frame(0, &body));
+            stream.send(report_frame(link::API.max, &body));
             let answer = stream.receive(seconds(5)).await.expect("an answer");
             let refusal =
                 Push::Refused { stream: id, error_code: code.code(), log_start: 0, log_end: 2 };

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use ringlog_wire::batch::Run;
 use ringlog_wire::link::{Action, Entry, Push, Terms};
 
 use super::*;
@@ -61,7 +62,8 @@ impl Leading {
         while let Some((link, id, ..)) = self.pusher.next_turn() {
             let partition = &mut self.benches[id.index as usize].partition;
             if let Step::Read { from, .. } = self.pusher.step((link, id), Some(partition), false) {
-                let read = Ok(Some((from + 1, PUSH_BYTES)));
+                let read =
+                    Ok(Some(Run { end_offset: from + 1, bytes: PUSH_BYTES, headers_crc: 0 }));
                 self.pusher.read_done((link, id), Some(partition), read).expect("a header");
                 counts[id.index as usize] += 1;
             }
