@@ -106,6 +106,11 @@ impl Cluster {
         self.running.insert(id, self.command("", id, voters).stderr(log).spawn().unwrap());
     }
 
+    fn pause(&self, id: u16) {
+        let pid = self.running[&id].id().to_string();
+        assert!(Command::new("kill").args(["-STOP", &pid]).status().unwrap().success());
+    }
+
     fn kill(&mut self, id: u16) {
         if let Some(mut child) = self.running.remove(&id) {
             let _ = child.kill().and_then(|()| child.wait());
@@ -263,8 +268,7 @@ fn a_forced_election_chooses_the_replica_with_the_most_records() {
     cluster.kill(1);
     cluster.write(&topic, "not on node 1");
     // The pause keeps node 3 in the ISR: without a majority, nobody can change it.
-    let pid = cluster.running[&3].id().to_string();
-    assert!(Command::new("kill").args(["-STOP", &pid]).status().unwrap().success());
+    cluster.pause(3);
     [2, 3].into_iter().for_each(|id| cluster.kill(id));
     cluster.session_ms = 3000;
     [1, 2].into_iter().for_each(|id| cluster.start(id, &[1, 2, 3]));
@@ -273,6 +277,30 @@ fn a_forced_election_chooses_the_replica_with_the_most_records() {
     });
     eventually("the election", || cluster.tool("force-leaders --yes").0.then_some(()));
     cluster.assert_holds(&topic, &["before", "not on node 1"]);
+}
+
+#[test]
+fn a_damaged_last_leader_costs_no_records_after_a_crash_of_all_nodes() {
+    let mut cluster = Cluster::of_three();
+    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    let written = ["first", "second", "third"];
+    written.iter().for_each(|value| cluster.write(&topic, value));
+    // The pauses keep the ISRs whole: without a majority, nobody can change them.
+    (1..=3).for_each(|id| cluster.pause(id));
+    (1..=3).for_each(|id| cluster.kill(id));
+    // Each partition keeps one intact replica, on another node for each partition.
+    for (index, id) in (0..PARTITIONS).flat_map(|it| [(it, it + 1), (it, (it + 1) % 3 + 1)]) {
+        let path = cluster.data(id as u16).join(format!("orders-{index}/{:020}.log", 0));
+        let mut bytes = fs::read(&path).unwrap();
+        let at = bytes.windows(6).position(|it| it == b"second").unwrap();
+        bytes[at] ^= 1;
+        fs::write(path, bytes).unwrap();
+    }
+    cluster.session_ms = 3000;
+    (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
+    cluster.await_healthy(3);
+    cluster.assert_holds(&topic, &written);
+    assert!((1..=3).any(|id| cluster.log(id).contains("the last leaders had lost")));
 }
 
 #[test]

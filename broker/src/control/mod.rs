@@ -258,6 +258,10 @@ impl ControllerThread {
                     partitions,
                     "elected leaders that are not known to be in sync, so records may be lost"
                 ),
+                Notice::LastLeadersReplaced(partitions) => tracing::warn!(
+                    partitions,
+                    "elected the replicas that have the records which the last leaders had lost"
+                ),
                 Notice::Rebalanced(partitions) => {
                     tracing::info!(partitions, "returned partitions to their preferred leaders")
                 }

@@ -216,7 +216,8 @@ fn leaderless_partitions(survey: &Survey) -> Vec<String> {
         format!(
             "Partitions of the cluster have no leader and cannot be read or written ({} in all: \
              {partitions}). They wait for {}. Start each broker that is down, and look at the \
-             health of those that run.",
+             health of those that run. If a broker is lost for good, run `ringlog cluster \
+             force-leaders`.",
             partitions.count(),
             named(brokers),
         )

@@ -28,6 +28,25 @@ messages! {
         offline_log_dirs: Vec<Uuid> => 1+, tag 0;
         /// The ids of the directories that take no new replicas, once the broker knows them.
         cordoned_log_dirs: Option<Vec<Uuid>> => 2+, null 2+, tag 1;
+        /// Ringlog's own field, which Kafka ignores: the broker's replicas of the partitions whose
+        /// in-sync replicas have all crashed.
+        log_ends: Vec<LogEnd> => 0+ ignorable, tag 10000;
+    }
+
+    /// Where the log of a replica without a leader ends.
+    LogEnd, flexible 0 {
+        /// The topic's id.
+        topic_id: Uuid => 0+;
+        /// The partition's index.
+        partition_index: i32 => 0+;
+        /// The leader epoch in which the partition has no leader.
+        leader_epoch: i32 => 0+;
+        /// The leader epoch of the last record, or -1.
+        last_epoch: i32 => 0+;
+        /// The offset after the last record.
+        end_offset: i64 => 0+;
+        /// Whether recovery has cut off more than unwritten space, or has found records missing.
+        is_damaged: bool => 0+;
     }
 
     /// The broker's state at the controller.

@@ -18,7 +18,7 @@ use crate::records::control;
 
 const ROUNDS: u64 = 300;
 /// The tagged fields that only Ringlog has.
-const OWN: [&str; 1] = ["metadata_offset"];
+const OWN: [&str; 2] = ["metadata_offset", "log_ends"];
 
 fn check<Ours, Theirs>(version: i16)
 where
@@ -65,6 +65,17 @@ fn envelope_agrees() {
     check_with::<_, theirs::EnvelopeResponse>(0, without_own_field);
 }
 
+#[test]
+fn broker_heartbeat_agrees() {
+    let without_own_field = |it: &mut broker_heartbeat::BrokerHeartbeatRequest| it.log_ends.clear();
+    for version in 0..=1 {
+        check_with::<_, theirs::BrokerHeartbeatRequest>(version, without_own_field);
+        check::<broker_heartbeat::BrokerHeartbeatResponse, theirs::BrokerHeartbeatResponse>(
+            version,
+        );
+    }
+}
+
 macro_rules! apis {
     ($($test:ident: $module:ident $request:ident $response:ident $versions:expr;)*) => {$(
         #[test]
@@ -86,9 +97,6 @@ apis! {
     broker_registration_agrees: broker_registration
         BrokerRegistrationRequest BrokerRegistrationResponse
         broker_registration::API.versions();
-    broker_heartbeat_agrees: broker_heartbeat
-        BrokerHeartbeatRequest BrokerHeartbeatResponse
-        0..=1;
     alter_partition_agrees: alter_partition
         AlterPartitionRequest AlterPartitionResponse
         alter_partition::API.versions();

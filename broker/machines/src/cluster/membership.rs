@@ -12,14 +12,18 @@
 //!   complete: an older copy of the same files looks the same. The broker also withdraws the claim
 //!   before it is unfenced if opening the logs shows that records are missing.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ringlog_wire::api::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use ringlog_wire::api::broker_heartbeat::{
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, LogEnd,
+};
 use ringlog_wire::api::broker_registration::{
     BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
+use crate::controller::outage;
 use crate::metadata::{BrokerImage, Image, features, ids};
 
 /// The interval between requests, in milliseconds, while this or another broker waits for a state
@@ -83,6 +87,8 @@ pub struct Membership {
     /// How many heartbeats that asked for the shutdown were accepted.
     shutdown_heartbeats: u32,
     duplicate_since_ms: Option<i64>,
+    /// The ends of this broker's logs whose partitions have no leader.
+    log_ends: BTreeMap<(Uuid, i32), LogEnd>,
 }
 
 impl Membership {
@@ -101,6 +107,7 @@ impl Membership {
             reported_phase: Phase::Starting,
             shutdown_heartbeats: 0,
             duplicate_since_ms: None,
+            log_ends: BTreeMap::new(),
         }
     }
 
@@ -200,8 +207,26 @@ impl Membership {
             current_metadata_offset: applied,
             want_fence: self.phase < Phase::Running,
             want_shut_down: self.phase == Phase::ShuttingDown,
+            log_ends: self.wanted_log_ends(image),
             ..BrokerHeartbeatRequest::default()
         })
+    }
+
+    /// Notes where a log ends whose partition has no leader. The log does not change until the
+    /// partition has a new leader epoch.
+    pub fn note_log_end(&mut self, end: LogEnd) {
+        self.log_ends.insert((end.topic_id, end.partition_index), end);
+    }
+
+    /// The log ends that the controller needs for an election. Outdated ones are forgotten.
+    fn wanted_log_ends(&mut self, image: &Image) -> Vec<LogEnd> {
+        let partition = |end: &LogEnd| image.partition(end.topic_id, end.partition_index);
+        self.log_ends
+            .retain(|_, end| partition(end).is_some_and(|it| it.leader_epoch == end.leader_epoch));
+        let is_wanted = |end: &&LogEnd| {
+            partition(end).is_some_and(|it| outage::leader_to_compare(image, it).is_some())
+        };
+        self.log_ends.values().filter(is_wanted).cloned().collect()
     }
 
     /// Before the first registration, returns this node's last broker epoch if the data directory

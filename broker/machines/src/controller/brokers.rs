@@ -216,6 +216,7 @@ impl Controller {
             }
             (_, false) => false,
         };
+        self.compare_logs(now_ms, request, out);
         let (end, is_fenced) = (self.next_offset(), self.image().brokers[&id].fenced);
         let waits = end > before || should_shut_down;
         if should_shut_down {

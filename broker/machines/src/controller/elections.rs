@@ -11,6 +11,7 @@
 use ringlog_wire::Uuid;
 use ringlog_wire::records::{MetadataRecord, PartitionChangeRecord};
 
+use super::outage;
 use crate::metadata::config_value::trim;
 use crate::metadata::features::{DIRECTORIES_FROM, ELR_VERSION};
 use crate::metadata::image::{DIRECTORY_MIGRATING, NO_LEADER, RESOURCE_TOPIC};
@@ -97,6 +98,8 @@ pub(super) struct PartitionChange<'a> {
     pub new: PartitionImage,
     pub election: Election,
     pub leaving: Option<Leaving<'a>>,
+    /// The replica that a [comparison of the logs](super::outage) has chosen.
+    pub best_log: Option<i32>,
 }
 
 impl<'a> PartitionChange<'a> {
@@ -108,7 +111,7 @@ impl<'a> PartitionChange<'a> {
     ) -> PartitionChange<'a> {
         let old = &topic.partitions[&index];
         let (new, election) = (old.clone(), Election::IfNeeded);
-        PartitionChange { sources, topic, index, old, new, election, leaving: None }
+        PartitionChange { sources, topic, index, old, new, election, leaving: None, best_log: None }
     }
 
     fn setting(&self, name: &str) -> String {
@@ -209,10 +212,13 @@ impl<'a> PartitionChange<'a> {
             }
             return;
         }
-        // If every complete replica has restarted uncleanly, the last leader has lost the least.
-        let last_leader = last_known_elr.first().filter(|_| complete.is_empty());
+        // If every complete replica has restarted uncleanly, the last leader is the best guess.
+        let least_loss = match outage::leader_to_compare(self.sources.image, &self.new) {
+            Some(_) => self.best_log.as_ref(),
+            None => last_known_elr.first().filter(|_| complete.is_empty()),
+        };
         let is_any_allowed = self.election == Election::Unclean || self.allows_unclean();
-        self.new.leader = last_leader
+        self.new.leader = least_loss
             .into_iter()
             .chain(replicas.iter().filter(|_| is_any_allowed))
             .find(|id| self.can_lead(**id))

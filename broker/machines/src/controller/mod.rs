@@ -6,7 +6,7 @@
 //! | subject | files |
 //! |--|--|
 //! | brokers: registration, heartbeats, fencing | `brokers`, `sessions` |
-//! | partitions: leaders, in-sync replicas, moves | `elections`, `leaders`, `reassign` |
+//! | partitions: leaders, in-sync replicas, moves | `elections`, `leaders`, `outage`, `reassign` |
 //! | topics | `create`, `grow`, `delete`, `placement` |
 //! | settings and features | `alter`, `upgrade` |
 //! | SCRAM users and delegation tokens | `users`, `tokens` |
@@ -30,6 +30,7 @@ mod grow;
 mod leaders;
 mod machine;
 mod node;
+pub(crate) mod outage;
 mod placement;
 mod quotas;
 mod reassign;

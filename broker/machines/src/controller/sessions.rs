@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use super::outage::Report;
+
 /// Something that the operator should read in the controller's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
@@ -10,6 +12,8 @@ pub enum Notice {
     Fenced(i32, &'static str),
     /// This many partitions got a leader that may lack committed records.
     UncleanElections(usize),
+    /// In this many partitions, another replica had records that the last leader had lost.
+    LastLeadersReplaced(usize),
     /// This many partitions went back to their preferred leaders.
     Rebalanced(usize),
 }
@@ -37,6 +41,8 @@ impl Session {
 #[derive(Default)]
 pub(super) struct Sessions {
     pub by_broker: BTreeMap<i32, Session>,
+    /// The ends of the logs that have no leader, by broker.
+    pub log_ends: BTreeMap<i32, Report>,
     /// When the sessions were last checked.
     pub checked_ms: i64,
     /// When partitions were last returned to their preferred leaders.

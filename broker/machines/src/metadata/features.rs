@@ -53,6 +53,20 @@ pub fn has_fast_heartbeats(features: &[FeatureRange]) -> bool {
     features.iter().any(|range| range.name == FAST_HEARTBEATS)
 }
 
+/// Another feature that only marks a registration. A broker that has it reports where its logs end
+/// if all in-sync replicas of their partition have crashed.
+const LOG_ENDS: &str = "ringlog.log.ends";
+
+/// The range with which a broker says that it reports the ends of its logs.
+pub fn log_ends() -> FeatureRange {
+    FeatureRange { name: LOG_ENDS.into(), min: 0, max: 1 }
+}
+
+/// Whether a registration has the feature of [`log_ends`].
+pub fn has_log_ends(features: &[FeatureRange]) -> bool {
+    features.iter().any(|range| range.name == LOG_ENDS)
+}
+
 /// The feature ranges of a controller in a quorum. It only stores the levels of share groups and
 /// streams groups, so it can serve Apache brokers that use them.
 pub fn supported_as_controller() -> Vec<FeatureRange> {

@@ -8,6 +8,7 @@ use ringlog_machines::cluster::throttle::Throttle;
 use ringlog_machines::partition::{IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_shard::{Remote, ShardId};
+use ringlog_wire::api::broker_heartbeat::LogEnd;
 
 use crate::api::outcome::Wrapped;
 use crate::config::cluster::ClusterConfig;
@@ -42,6 +43,8 @@ pub enum Control {
     DeltaApplied,
     /// A leader proposes a new ISR.
     ChangeIsr(TopicPartition, IsrChange),
+    /// Where a log ends whose partition has no leader.
+    LogEnd(LogEnd),
     /// This shard needs a block of producer ids.
     WantProducerIds(usize),
     /// A client's request for the controller.

@@ -402,6 +402,7 @@ impl Service for ControlThread {
                 self.unsent = self.deltas.as_mut().and_then(DeltaQueue::shard_applied);
             }
             (Control::ChangeIsr(of, change), _) => self.requests.isr_changes.propose(of, change),
+            (Control::LogEnd(end), _) => self.membership.note_log_end(end),
             (Control::WantProducerIds(shard), _) => self.requests.wanting_ids.push_back(shard),
             (Control::Forward(request), Some(shards)) => {
                 let is_remote = self.quorum.active != self.quorum.own;

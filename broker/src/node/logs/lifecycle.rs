@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ringlog_machines::datadir;
 use ringlog_machines::datadir::PartitionEnd;
+use ringlog_machines::metadata::image::NO_LEADER;
 use ringlog_machines::partition::lifecycle::{Attempt, ClosedLogs, REOPEN_AFTER_MS, retry_time};
 use ringlog_machines::partition::{Advanced, Partition, Role, TopicName, TopicPartition};
 use ringlog_machines::slab::Key;
@@ -18,8 +19,10 @@ use ringlog_storage::{
     AppendError, Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport, Truncation,
 };
 use ringlog_wire::Uuid;
+use ringlog_wire::api::broker_heartbeat::LogEnd;
 use ringlog_wire::error::ErrorCode;
 
+use crate::node::cluster::handle::Control;
 use crate::node::context::{Context, random_uuid};
 use crate::node::disk::blocking::{BlockingDisk, disk_error, partition_dir};
 use crate::node::disk::deleted_dirs::DeletedDirs;
@@ -87,10 +90,11 @@ impl Lifecycle {
         &mut self,
         cx: &mut Context<'_>,
         of: TopicPartition,
-        log: Log<LogMemory>,
+        (log, report): (Log<LogMemory>, RecoveryReport),
         name: Arc<TopicName>,
         high_watermark: i64,
     ) -> Result<(), AppendError> {
+        let is_damaged = report.is_loss() || log.end_offset() < high_watermark;
         // The settings may have changed while the log was being opened.
         let (rules, config) = cx.world.settings_of(&name.name);
         let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
@@ -103,7 +107,9 @@ impl Lifecycle {
         if let Some(leader) = self.closed.forget(of) {
             partition.resume(leader);
         }
-        let slot = cx.logs.insert(Hosted::new(of, partition));
+        let mut hosted = Hosted::new(of, partition);
+        hosted.is_damaged = is_damaged;
+        let slot = cx.logs.insert(hosted);
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
         lead_or_follow(cx, slot);
         Ok(())
@@ -125,7 +131,9 @@ impl Lifecycle {
             Ok((log, report)) => {
                 let dir = partition_dir(&name.name, of.index);
                 log_recovery(&dir, &report, self.outages.contains(of));
-                let Err(error) = self.host(cx, of, log, name, hint.high_watermark) else { return };
+                let Err(error) = self.host(cx, of, (log, report), name, hint.high_watermark) else {
+                    return;
+                };
                 self.outages.went_offline(cx, of, Cause::Io, &error);
                 Some(now_ms + REOPEN_AFTER_MS)
             }
@@ -421,6 +429,18 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
         cx.counters.replication.isr_shrinks += u64::from(metadata.isr.len() < in_sync_before);
         cx.counters.replication.isr_expands += u64::from(metadata.isr.len() > in_sync_before);
     }
+    hosted.is_damaged &= metadata.leader == NO_LEADER;
+    if metadata.leader == NO_LEADER && metadata.replicas.len() > 1 {
+        let end_offset = partition.log.end_offset();
+        cx.shared.cluster.post(Control::LogEnd(LogEnd {
+            topic_id: of.topic,
+            partition_index: of.index,
+            leader_epoch: metadata.leader_epoch,
+            last_epoch: partition.log.epochs().epoch_for_offset(end_offset - 1).unwrap_or(-1),
+            end_offset,
+            is_damaged: hosted.is_damaged,
+        }));
+    }
     // A leader that resumes with a reopened log has lost its coordinator.
     let is_new = has_changed || cx.world.place(of) != Some(Place::Leader(slot));
     cx.world.set_place(of, if leads { Place::Leader(slot) } else { Place::Follower(slot) });
@@ -489,6 +509,13 @@ fn log_recovery(dir: &str, report: &RecoveryReport, is_offline: bool) {
                 "recovery trimmed unwritten space"
             ),
         }
+    }
+    if !report.corrected_offsets.is_empty() {
+        tracing::warn!(
+            partition = dir,
+            offsets = ?report.corrected_offsets,
+            "recovery corrected the damaged base offsets of batches: check the disk"
+        );
     }
     if report.lost_below_recovery_point {
         tracing::error!(partition = dir, "flushed records are missing: check the disk");

@@ -36,6 +36,8 @@ pub struct Hosted {
     /// It leaves the table when nothing is in flight. Its directory goes too, unless it leaves
     /// because its topic has become tiered.
     pub deleted: bool,
+    /// Whether recovery has found records missing, and the partition has had no leader since.
+    pub is_damaged: bool,
     /// When the log failed, in steady-clock milliseconds.
     pub failed_ms: Option<i64>,
     /// The leader epoch at the time of the failure.
@@ -67,6 +69,7 @@ impl Hosted {
             read_at: None,
             waits_to_write: false,
             deleted: false,
+            is_damaged: false,
             failed_ms: None,
             failed_epoch: 0,
             partition_epoch: -1,

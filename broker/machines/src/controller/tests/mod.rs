@@ -1,6 +1,7 @@
 //! The active controller of a cluster: brokers, elections, placement and moves. The tests of topics
 //! and settings are in `metadata/tests`.
 
+mod outage;
 mod seeds;
 
 use std::collections::{BTreeMap, BTreeSet};
