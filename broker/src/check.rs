@@ -15,7 +15,7 @@ use crate::serve::{self, Rehearsal};
 pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
     // The broker raises its soft limit too, so only the hard one matters.
     probe::raise_open_files();
-    let mut findings = probe::kernel();
+    let mut findings = probe::kernel(config.io_backend.demanded());
     let Rehearsal { refusals, warnings } = serve::rehearse(config);
     // The probe writes a file, so it stays out of a directory that is not this broker's to use.
     if refusals.is_empty() {

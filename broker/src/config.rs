@@ -35,7 +35,7 @@ use ringlog_machines::rules;
 use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
-pub use self::flags::{DurabilityFlag, FetchPath, Flags, Io, LogFormat, Replication};
+pub use self::flags::{DurabilityFlag, FetchPath, Flags, Io, IoBackend, LogFormat, Replication};
 pub use self::listeners::{Listener, ListenerId};
 pub use self::origin::Origins;
 use self::origin::Report;
@@ -103,6 +103,8 @@ pub struct Config {
     pub durability: DurabilityFlag,
     /// Whether segments use direct or buffered I/O.
     pub io: Io,
+    /// Whether the node's threads use io_uring or epoll.
+    pub io_backend: IoBackend,
     /// How fetched records are sent: from memory or with zero-copy sends.
     pub fetch_path: FetchPath,
     /// Bytes of memory for each shard.
@@ -421,6 +423,7 @@ impl Config {
             cpus,
             durability: DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str)),
             io: flags.io.unwrap_or(Io::Auto),
+            io_backend: flags.io_backend.unwrap_or(IoBackend::Auto),
             fetch_path: flags.fetch_path.unwrap_or(FetchPath::Auto),
             memory_per_shard,
             is_memory_granted: flags.memory.is_some(),

@@ -37,7 +37,7 @@ use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::quota::{Buckets, Window};
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::probe::{self, Level};
-use ringlog_shard::{ShardConfig, ShardId, ZeroCopy};
+use ringlog_shard::{Backend, ShardConfig, ShardId, ZeroCopy};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_storage::producer::{ProducerHistory, history};
 use ringlog_storage::{Log, LookBack, RecoveryHint};
@@ -190,6 +190,8 @@ impl Starting {
             logs.into_iter().map(|logs| Startup { logs, ..Startup::default() }).collect();
         startups[0].ends = ends;
         let handle = run_shards(&shared, image, startups)?;
+        let backend = handle.backend();
+        status.lock().io_backend = Some(backend);
         for (address, listener) in handle.local_addrs().iter().zip(&shared.config.listeners) {
             let Listener { name, advertised, .. } = listener;
             tracing::info!(%address, name, %advertised, "listening");
@@ -199,7 +201,7 @@ impl Starting {
         }
         let (config, serving) = (shared.config.clone(), Arc::clone(&status));
         let on_ready = Box::new(move || {
-            log_serving(&config, partitions, (clocks.now)() - begun);
+            log_serving(&config, backend, partitions, (clocks.now)() - begun);
             serving.lock().has_served = true;
         });
         let (shards, offline) = (handle.remote(), Arc::clone(&shared.offline));
@@ -209,11 +211,12 @@ impl Starting {
 }
 
 /// Writes the log line that ends a start, which took `elapsed`.
-fn log_serving(config: &Config, partitions: usize, elapsed: Duration) {
+fn log_serving(config: &Config, backend: Backend, partitions: usize, elapsed: Duration) {
     tracing::info!(
         version = VERSION,
         node_id = config.node_id,
         shards = config.shards,
+        io_backend = backend.name(),
         durability = config.durability.name(),
         partitions,
         elapsed_ms = elapsed.as_millis() as u64,
@@ -444,6 +447,7 @@ fn run_shards(
         shards: config.shards,
         cpus: config.cpus.clone(),
         listeners: config.listeners.iter().map(|listener| listener.address).collect(),
+        backend: config.io_backend.demanded(),
         spin: config.spin,
         memory: config.pool_memory_per_shard(),
         zero_copy: match config.fetch_path {

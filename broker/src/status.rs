@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ringlog_shard::Backend;
+
 /// The broker cannot reach an active controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerOutage {
@@ -115,6 +117,8 @@ pub struct ProcessStatus {
     pub opening: OpeningProgress,
     /// Whether the broker has been unfenced since its start, and so reads its clients' requests.
     pub has_served: bool,
+    /// What the shards use, or the controller while there are no shards.
+    pub io_backend: Option<Backend>,
     /// The listeners with TLS that this node has or connects to.
     pub tls: Vec<TlsStatus>,
     /// The SASL logins since the start.

@@ -6,6 +6,7 @@ mod common;
 
 mod acls;
 mod admin;
+mod backends;
 mod caches;
 mod clock;
 mod cluster;

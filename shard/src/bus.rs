@@ -1,5 +1,5 @@
 //! Message passing. Each ordered pair of shards has a queue (a *lane*). A sender wakes a sleeping
-//! shard through that shard's io_uring (the *doorbell*). Threads that are not shards post to a
+//! shard through that shard's ring (the *doorbell*). Threads that are not shards post to a
 //! shard's mailbox.
 //!
 //! Invariants:
@@ -10,11 +10,10 @@
 use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering, fence};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use crate::lane::{Receiver, Sender, lane};
 use crate::service::ShardId;
-use crate::uring::EventFd;
 
 /// The maximum number of messages taken from one lane per turn, so that no sender starves the
 /// sockets.
@@ -25,72 +24,13 @@ const LANE_MESSAGES_PER_TURN: usize = 256;
 #[derive(Debug)]
 pub(crate) struct Peer {
     sleeping: AtomicBool,
-    /// A duplicate of the shard's ring descriptor, valid as long as another shard may wake it.
+    /// A duplicate of the descriptor that wakes the shard, valid while another shard may use it.
     ring: OnceLock<OwnedFd>,
 }
 
 impl Peer {
     pub(crate) fn new() -> Peer {
         Peer { sleeping: AtomicBool::new(false), ring: OnceLock::new() }
-    }
-}
-
-/// A locked queue for messages from threads that are not shards: signals, blocking jobs and tests.
-#[derive(Debug)]
-pub(crate) struct Mailbox<M> {
-    messages: Mutex<VecDeque<M>>,
-    waiting: AtomicBool,
-    stop: AtomicBool,
-    pub(crate) bell: EventFd,
-}
-
-impl<M> Mailbox<M> {
-    pub(crate) fn new() -> std::io::Result<Mailbox<M>> {
-        Ok(Mailbox {
-            messages: Mutex::new(VecDeque::new()),
-            waiting: AtomicBool::new(false),
-            stop: AtomicBool::new(false),
-            bell: EventFd::new()?,
-        })
-    }
-
-    pub(crate) fn post(&self, message: M) {
-        self.lock().push_back(message);
-        self.ring();
-    }
-
-    pub(crate) fn stop(&self) {
-        self.stop.store(true, Ordering::Release);
-        self.ring();
-    }
-
-    pub(crate) fn is_stopped(&self) -> bool {
-        self.stop.load(Ordering::Acquire)
-    }
-
-    /// Wakes the shard, which then takes its messages.
-    pub(crate) fn ring(&self) {
-        if !self.waiting.swap(true, Ordering::AcqRel) {
-            self.bell.signal();
-        }
-    }
-
-    /// Whether something came since the last [`Mailbox::take`].
-    pub(crate) fn is_waiting(&self) -> bool {
-        self.waiting.load(Ordering::Acquire)
-    }
-
-    /// Takes all messages.
-    pub(crate) fn take(&self) -> VecDeque<M> {
-        self.bell.clear();
-        // Clear the flag before taking the queue, so that any later message signals again.
-        self.waiting.swap(false, Ordering::AcqRel);
-        std::mem::take(&mut *self.lock())
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<M>> {
-        // No lock holder can panic halfway through a change, so a poisoned queue is consistent.
-        self.messages.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 }
 

@@ -10,6 +10,26 @@ pub const SHARDS_MAX: usize = 256;
 /// Up to 8 shards get lanes of the default size, and [`SHARDS_MAX`] shards get 32 messages a lane.
 const INBOUND_MESSAGES_MAX: usize = 8192;
 
+/// The kernel interface through which shards use sockets and files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Backend {
+    /// Each shard has an io_uring.
+    IoUring,
+    /// Each shard has an epoll instance, and helper threads run the file operations. The shards
+    /// run on [`Host::Bare`], with [`ZeroCopy::Never`].
+    Epoll,
+}
+
+impl Backend {
+    /// The name in log lines and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Backend::IoUring => "io_uring",
+            Backend::Epoll => "epoll",
+        }
+    }
+}
+
 /// What the loop of a shard runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Host {
@@ -57,6 +77,9 @@ pub struct ShardConfig {
     /// Entries of the ring's submission queue (a power of two); the completion queue has eight
     /// times as many.
     pub ring_entries: u32,
+    /// The backend. `None` means io_uring if it works, and otherwise epoll. The process then logs
+    /// one warning, and its later shards go straight to epoll.
+    pub backend: Option<Backend>,
     /// What the loop runs on.
     pub host: Host,
     /// When to send without a copy.
@@ -94,6 +117,7 @@ impl Default for ShardConfig {
             receive_small_buffers: 256,
             receive_small_buffer_bytes: 16 << 10,
             ring_entries: 1024,
+            backend: None,
             host: if cfg!(feature = "glommio") { Host::Glommio } else { Host::Bare },
             zero_copy: ZeroCopy::Never,
             connections_max: 16_384,

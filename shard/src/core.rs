@@ -11,12 +11,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::buf::{Landing, Pool, ReadBuf, Slice, WriteRange};
-use crate::bus::{Bus, Mailbox};
+use crate::bus::Bus;
 use crate::clock::Clock;
 use crate::config::{ShardConfig, ZeroCopy};
 use crate::conn::{Conn, Conns, Phase, Receiving};
 use crate::fs::File;
 use crate::helper::Helpers;
+use crate::mailbox::Mailbox;
 use crate::output::Spares;
 use crate::seam::{self, Ring, Socket};
 use crate::service::{CloseReason, ConnId, ShardId};
@@ -466,7 +467,7 @@ impl<M> Core<M> {
             && found.receiving == Receiving::On
         {
             found.receiving = Receiving::Stopping;
-            self.ring.cancel_receive(Conns::key(conn));
+            self.ring.cancel_receive(Conns::key(conn), found.descriptor());
         }
     }
 

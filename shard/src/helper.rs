@@ -14,7 +14,7 @@ use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::bus::Mailbox;
+use crate::mailbox::Mailbox;
 
 /// A pool shrinks when it has had idle threads all the time for this long. The time is longer than
 /// the intervals of recurring jobs, such as checkpoints, which would otherwise start threads anew.
@@ -160,7 +160,8 @@ impl Threads {
         Ok(Arc::new(Threads(pool)))
     }
 
-    fn push(&self, job: Job) {
+    /// Queues a job.
+    pub(crate) fn push(&self, job: Job) {
         let mut state = lock(&self.0.state);
         assert!(!state.has_panicked, "a blocking job panicked");
         state.jobs.push_back(job);

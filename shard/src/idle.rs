@@ -53,7 +53,7 @@ pub(crate) fn wait_for_work<S: Service>(
 ) -> io::Result<()> {
     let limit = shard.spin();
     if !limit.is_zero() && polls.is_due() {
-        let found = poll(shard, limit);
+        let found = poll(shard, limit)?;
         polls.note(found);
         if found {
             return Ok(());
@@ -63,7 +63,7 @@ pub(crate) fn wait_for_work<S: Service>(
 }
 
 /// Polls for at most `limit`; returns whether there is work.
-fn poll<S: Service>(shard: &mut Shard<S>, mut limit: Duration) -> bool {
+fn poll<S: Service>(shard: &mut Shard<S>, mut limit: Duration) -> io::Result<bool> {
     if let Some(timeout) = shard.until_next_deadline() {
         limit = limit.min(timeout);
     }
@@ -71,13 +71,14 @@ fn poll<S: Service>(shard: &mut Shard<S>, mut limit: Duration) -> bool {
     loop {
         for _ in 0..SPINS_PER_CLOCK_READ {
             if shard.has_work() {
-                return true;
+                return Ok(true);
             }
             std::hint::spin_loop();
         }
         if begun.elapsed() >= limit {
-            return false;
+            return Ok(false);
         }
+        shard.core.ring.refresh()?;
     }
 }
 
@@ -86,7 +87,7 @@ fn sleep<S: Service>(shard: &mut Shard<S>) -> io::Result<()> {
         return Ok(());
     }
     let wait = shard.until_next_deadline().map_or(Wait::Forever, Wait::AtMost);
-    let slept = shard.core.ring.kernel().submit(wait);
+    let slept = shard.core.ring.wait(wait);
     shard.wake_up();
     slept
 }

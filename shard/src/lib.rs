@@ -1,6 +1,7 @@
 //! The runtime of one CPU core (a *shard*): its thread, io_uring ring, sockets, files, clock and
 //! buffers, and the bus between shards. It knows nothing of Kafka. A [`Service`] receives bytes,
-//! completions and messages, and responds through its [`Core`].
+//! completions and messages, and responds through its [`Core`]. Where io_uring is not available,
+//! `epoll` provides the ring's operations.
 //!
 //! Invariants:
 //! - A shard is one thread; everything a [`Core`] owns is touched by that thread alone.
@@ -21,6 +22,7 @@ mod clock;
 mod config;
 mod conn;
 mod core;
+mod epoll;
 pub mod fs;
 mod helper;
 #[cfg(not(feature = "glommio"))]
@@ -31,6 +33,7 @@ mod host_glommio;
 mod idle;
 #[allow(unsafe_code)]
 pub mod lane;
+mod mailbox;
 pub mod net;
 mod output;
 pub mod placement;
@@ -53,7 +56,7 @@ pub mod uring;
 #[cfg(not(feature = "glommio"))]
 use host_absent as host_glommio;
 
-pub use config::{Host, ShardConfig, ZeroCopy};
+pub use config::{Backend, Host, ShardConfig, ZeroCopy};
 pub use core::{Core, Pipe};
 pub use seam::is_planted;
 pub use service::{CloseReason, ConnId, Service, ShardId};

@@ -10,6 +10,7 @@ use rustix::fs::FsWord;
 use rustix::process::{Resource, getrlimit};
 
 use crate::buf::BLOCK_BYTES;
+use crate::config::Backend;
 use crate::fs::{DataDir, File, OpenMode};
 use crate::uring;
 
@@ -22,6 +23,10 @@ const MEMLOCK_BYTES_GOOD: u64 = 8 << 20;
 
 /// The recommended limit of open files: the default of `max.connections`, plus 4096 segments.
 const OPEN_FILES_GOOD: u64 = 20_480;
+
+/// What the fallback to epoll costs.
+pub(crate) const EPOLL_COST: &str = "epoll and helper threads keep records just as safe, but they \
+    take more processor time, add latency to disk operations, and cannot send without a copy";
 
 /// The name of the temporary file that tests a directory's file system.
 const TRIAL_FILE: &str = ".ringlog-probe";
@@ -81,25 +86,44 @@ pub fn raise_open_files() -> u64 {
     now.current.unwrap_or(u64::MAX)
 }
 
-/// Looks at the kernel and the limits of this process.
-pub fn kernel() -> Vec<Finding> {
-    let mut findings = vec![ring()];
-    if findings[0].level == Level::Ok {
-        findings.push(operations());
-    }
-    findings.push(locked_memory());
-    findings.push(open_files());
-    findings.push(cpus());
+/// Looks at the kernel and the limits of this process. `wanted` is
+/// [`ShardConfig::backend`](crate::ShardConfig::backend).
+pub fn kernel(wanted: Option<Backend>) -> Vec<Finding> {
+    let expected = wanted.unwrap_or(Backend::IoUring);
+    let backend = |found: Backend| {
+        let names = (found.name(), expected.name());
+        finding("I/O backend", names, found == expected, (Level::Slow, EPOLL_COST))
+    };
+    // With epoll chosen, io_uring is not even tried: a seccomp filter may kill a process for that.
+    let mut findings = match (expected == Backend::IoUring).then(io_uring) {
+        None => vec![backend(Backend::Epoll)],
+        Some(Ok([ring, operations])) => vec![backend(expected), ring, operations, locked_memory()],
+        Some(Err(obstacle)) if wanted.is_some() => vec![obstacle],
+        Some(Err(obstacle)) => {
+            vec![backend(Backend::Epoll), Finding { level: Level::Slow, ..obstacle }]
+        }
+    };
+    findings.extend([open_files(), cpus()]);
     findings
+}
+
+/// Tries io_uring and the operations that shards use.
+///
+/// # Errors
+/// Why shards cannot use io_uring.
+pub fn io_uring() -> Result<[Finding; 2], Finding> {
+    let passed = |it: Finding| if it.level == Level::Ok { Ok(it) } else { Err(it) };
+    Ok([passed(ring(uring::try_out()))?, passed(operations())?])
 }
 
 fn kernel_release() -> String {
     rustix::system::uname().release().to_string_lossy().into_owned()
 }
 
-fn ring() -> Finding {
+/// Explains the outcome of an attempt to make an io_uring.
+pub(crate) fn ring(tried: io::Result<()>) -> Finding {
     let disabled = std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled");
-    ring_finding(uring::try_out(), disabled.ok().as_deref().map(str::trim), &kernel_release())
+    ring_finding(tried, disabled.ok().as_deref().map(str::trim), &kernel_release())
 }
 
 fn ring_finding(tried: io::Result<()>, disabled: Option<&str>, release: &str) -> Finding {
@@ -344,7 +368,7 @@ mod tests {
 
     #[test]
     fn this_machine_can_run_shards() {
-        for finding in kernel().into_iter().chain(directory(&std::env::temp_dir())) {
+        for finding in kernel(None).into_iter().chain(directory(&std::env::temp_dir())) {
             println!("{finding}");
             assert!(finding.level != Level::Fatal, "{finding}");
         }

@@ -1,7 +1,8 @@
-//! Switches a shard's ring, sockets and clocks between the kernel and the simulation.
+//! Switches a shard's ring, sockets and clocks between the kernel and the simulation, and its ring
+//! between io_uring and epoll.
 //!
-//! Invariant: without the `sim` feature, which only tests turn on, each enum here has one variant
-//! and `simulated!` expands to nothing, so production code pays nothing for the seam.
+//! Invariant: without the `sim` feature, which only tests turn on, no enum here has a simulated
+//! variant and `simulated!` expands to nothing, so production code pays nothing for the simulation.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr};
@@ -12,6 +13,7 @@ use std::time::{Instant, SystemTime};
 use socket2::{Domain, Protocol, Type};
 
 use crate::buf::{Landing, ReadBuf, WriteRange};
+use crate::epoll;
 use crate::fs::File;
 #[cfg(feature = "sim")]
 use crate::sim;
@@ -139,14 +141,26 @@ impl Buffer for Received {
 
     #[inline]
     fn recycle(self, ring: &mut Ring) {
-        ring.kernel().recycle(self);
+        ring.uring().recycle(self);
+    }
+}
+
+impl Buffer for epoll::Received {
+    fn group(&self) -> Group {
+        epoll::Received::group(self)
+    }
+
+    fn recycle(self, ring: &mut Ring) {
+        let Ring::Epoll(ring) = ring else { unreachable!("a buffer returns to its ring") };
+        ring.recycle(self);
     }
 }
 
 /// A shard's ring. [`uring::Ring`] documents the operations.
 #[allow(clippy::large_enum_variant, reason = "there is one per shard")]
 pub(crate) enum Ring {
-    Kernel(uring::Ring),
+    Uring(uring::Ring),
+    Epoll(epoll::Ring),
     #[cfg(feature = "sim")]
     Simulated(sim::Ring),
 }
@@ -157,7 +171,8 @@ macro_rules! forward {
         #[inline]
         pub(crate) fn $name(&mut self, $($argument: $kind),*) $(-> $result)? {
             match self {
-                Ring::Kernel(ring) => ring.$name($($argument),*),
+                Ring::Uring(ring) => ring.$name($($argument),*),
+                Ring::Epoll(ring) => ring.$name($($argument),*),
                 #[cfg(feature = "sim")]
                 Ring::Simulated(ring) => ring.$name($($argument),*),
             }
@@ -174,7 +189,6 @@ impl Ring {
         receive_once(conn: u64, fd: RawFd, group: Group, bytes: usize);
         land(conn: u64, fd: RawFd, landing: Landing);
         send(conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool);
-        cancel_receive(conn: u64);
         cancel_all_of(fd: RawFd);
         write(file: File, at: u64, range: WriteRange, token: u64);
         read(file: File, at: u64, buf: ReadBuf, bytes: usize, token: u64);
@@ -183,31 +197,74 @@ impl Ring {
         allocate(file: File, from: u64, to: u64, token: u64);
     }
 
+    /// Cancels the receive of the connection that has this key and this descriptor.
+    #[inline]
+    pub(crate) fn cancel_receive(&mut self, conn: u64, fd: RawFd) {
+        match self {
+            Ring::Uring(ring) => ring.cancel_receive(conn),
+            Ring::Epoll(ring) => ring.cancel_receive(fd),
+            #[cfg(feature = "sim")]
+            Ring::Simulated(ring) => ring.cancel_receive(conn),
+        }
+    }
+
+    /// Closes a socket that has no operation in flight.
+    pub(crate) fn close(&mut self, socket: Socket) {
+        if let Ring::Epoll(ring) = self {
+            ring.forget(socket.descriptor());
+        }
+    }
+
     /// Submits what is queued, if anything is. A simulated ring queues nothing.
     #[inline]
     pub(crate) fn submit(&mut self) -> io::Result<()> {
         simulated!(Ok(()));
-        let ring = self.kernel();
-        if ring.needs_submit() { ring.submit(Wait::No) } else { Ok(()) }
+        let is_needed = if let Ring::Uring(ring) = self { ring.needs_submit() } else { true };
+        if is_needed { self.wait(Wait::No) } else { Ok(()) }
+    }
+
+    /// Brings [`Ring::has_completions`] up to date. Only epoll needs a system call for that.
+    #[inline]
+    pub(crate) fn refresh(&mut self) -> io::Result<()> {
+        if let Ring::Epoll(ring) = self { ring.submit(Wait::No) } else { Ok(()) }
+    }
+
+    /// Submits what is queued, and waits for a completion or a wake-up as `wait` specifies.
+    #[inline]
+    pub(crate) fn wait(&mut self, wait: Wait) -> io::Result<()> {
+        match self {
+            Ring::Uring(ring) => ring.submit(wait),
+            Ring::Epoll(ring) => ring.submit(wait),
+            #[cfg(feature = "sim")]
+            Ring::Simulated(_) => unreachable!("a simulated shard has no thread of its own"),
+        }
+    }
+
+    /// Wakes the shard that has published `doorbell`.
+    #[inline]
+    pub(crate) fn ring_doorbell(&mut self, doorbell: RawFd) {
+        match self {
+            Ring::Uring(ring) => ring.ring_doorbell(doorbell),
+            Ring::Epoll(ring) => ring.ring_doorbell(doorbell),
+            #[cfg(feature = "sim")]
+            Ring::Simulated(_) => unreachable!("a simulated shard has no thread of its own"),
+        }
     }
 
     /// System calls that submitted or waited.
     pub(crate) fn submissions(&self) -> u64 {
         match self {
-            Ring::Kernel(ring) => ring.submissions(),
+            Ring::Uring(ring) => ring.submissions(),
+            Ring::Epoll(ring) => ring.submissions(),
             #[cfg(feature = "sim")]
             Ring::Simulated(_) => 0,
         }
     }
 
-    /// The kernel's ring, for the operations that a simulated shard never performs: sleeping,
-    /// waking another thread, and reaping raw completions.
+    /// The io_uring of a shard that is known to have one.
     #[inline]
-    pub(crate) fn kernel(&mut self) -> &mut uring::Ring {
-        match self {
-            Ring::Kernel(ring) => ring,
-            #[cfg(feature = "sim")]
-            Ring::Simulated(_) => unreachable!("a simulated shard has no thread of its own"),
-        }
+    pub(crate) fn uring(&mut self) -> &mut uring::Ring {
+        let Ring::Uring(ring) = self else { unreachable!("the shard has an io_uring") };
+        ring
     }
 }

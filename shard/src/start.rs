@@ -7,17 +7,20 @@ use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::buf::Pool;
-use crate::bus::{self, Bus, Mailbox};
-use crate::config::{Host, SHARDS_MAX, ShardConfig};
+use crate::bus::{self, Bus};
+use crate::config::{Backend, Host, SHARDS_MAX, ShardConfig, ZeroCopy};
 use crate::core::{Core, Limits, Listening, Parts};
+use crate::epoll::{self, FileThreads};
 use crate::helper::{Helper, Helpers, Threads};
-use crate::probe::{self, Finding, Level};
+use crate::mailbox::Mailbox;
+use crate::probe::{self, EPOLL_COST, Finding};
 use crate::seam::{self, simulated};
 use crate::service::{Service, ShardId};
 use crate::turn::Shard;
@@ -26,6 +29,10 @@ use crate::{host_bare, host_glommio, placement};
 
 /// The listen backlog: how many connections may wait to be accepted on each listening socket.
 const LISTEN_BACKLOG: i32 = 1024;
+
+/// Whether this process has fallen back to epoll, and has logged the warning about it.
+static HAS_FALLEN_BACK: AtomicBool = AtomicBool::new(false);
+
 /// Why the shards did not start.
 #[derive(Debug)]
 pub enum StartError {
@@ -33,8 +40,8 @@ pub enum StartError {
     Config(String),
     /// An address cannot be listened on.
     Listen(SocketAddr, io::Error),
-    /// The machine does not meet a requirement. Each finding includes a remedy.
-    Unsuitable(Vec<Finding>),
+    /// The configuration demands io_uring, which does not work. The finding includes a remedy.
+    NoIoUring(Finding),
     /// A shard's ring, memory or thread could not be made.
     Shard(ShardId, io::Error),
 }
@@ -48,10 +55,11 @@ impl fmt::Display for StartError {
                 "cannot listen on {addr}: {error}; choose another address or stop the process that \
                  uses it"
             ),
-            StartError::Unsuitable(findings) => {
-                write!(out, "this machine cannot run shards:")?;
-                findings.iter().try_for_each(|finding| write!(out, "\n  {finding}"))
-            }
+            StartError::NoIoUring(Finding { found, remedy, .. }) => write!(
+                out,
+                "the I/O backend is set to io_uring, which is not available: {found}; {remedy}; or \
+                 set the I/O backend to auto"
+            ),
             StartError::Shard(shard, error) => write!(out, "shard {shard} cannot start: {error}"),
         }
     }
@@ -92,6 +100,7 @@ pub struct Handle<M> {
     remote: Remote<M>,
     threads: Vec<JoinHandle<io::Result<()>>>,
     local_addrs: Vec<SocketAddr>,
+    backend: Backend,
 }
 
 impl<M: Send> Handle<M> {
@@ -99,8 +108,14 @@ impl<M: Send> Handle<M> {
         mailboxes: Arc<[Arc<Mailbox<M>>]>,
         threads: Vec<JoinHandle<io::Result<()>>>,
         local_addrs: Vec<SocketAddr>,
+        backend: Backend,
     ) -> Handle<M> {
-        Handle { remote: Remote { mailboxes }, threads, local_addrs }
+        Handle { remote: Remote { mailboxes }, threads, local_addrs, backend }
+    }
+
+    /// The backend that the shards use.
+    pub fn backend(&self) -> Backend {
+        self.backend
     }
 
     /// A sender for other threads.
@@ -142,6 +157,8 @@ struct ShardSetup<M> {
     bus: Bus<M>,
     mailbox: Arc<Mailbox<M>>,
     helpers: Helpers,
+    /// Present if the backend is epoll.
+    file_threads: Option<FileThreads>,
     listening: Vec<Listening>,
 }
 
@@ -153,20 +170,50 @@ where
 {
     check(&config)?;
     simulated!(sim::start_shards(&config, make).map_err(first_shard));
-    let unsuitable: Vec<_> =
-        probe::kernel().into_iter().filter(|finding| finding.level == Level::Fatal).collect();
-    if !unsuitable.is_empty() {
-        return Err(StartError::Unsuitable(unsuitable));
+    let make = Arc::new(make);
+    let has_fallen_back = || HAS_FALLEN_BACK.load(Ordering::Relaxed);
+    if config.backend.map_or_else(|| !has_fallen_back(), |it| it == Backend::IoUring) {
+        // The probe's small ring can succeed where the shards' rings exceed the locked memory.
+        let probed = probe::io_uring().map_err(StartError::NoIoUring);
+        match probed.and_then(|_| launch(&config, Backend::IoUring, &make)) {
+            Err(StartError::NoIoUring(why)) if config.backend.is_none() => note_fallback(&why),
+            outcome => return outcome,
+        }
     }
-    let (mut listening, local_addrs) = listen(&config)?;
+    // glommio cannot start without io_uring.
+    let config = ShardConfig { host: Host::Bare, zero_copy: ZeroCopy::Never, ..config };
+    launch(&config, Backend::Epoll, &make)
+}
+
+fn note_fallback(Finding { found, remedy, .. }: &Finding) {
+    if !HAS_FALLEN_BACK.swap(true, Ordering::Relaxed) {
+        tracing::warn!(
+            "io_uring is not available, so Ringlog uses epoll: {EPOLL_COST}. The cause is: \
+             {found}; {remedy}"
+        );
+    }
+}
+
+/// Starts the shards on `backend`. If that fails, no service was made and no port stays in use.
+fn launch<S, F>(
+    config: &ShardConfig,
+    backend: Backend,
+    make: &Arc<F>,
+) -> Result<Handle<S::Message>, StartError>
+where
+    S: Service,
+    F: Fn(ShardId) -> S + Send + Sync + 'static,
+{
+    let (mut listening, local_addrs) = listen(config)?;
     let mailboxes = (0..config.shards).map(|_| Mailbox::new().map(Arc::new));
     let mailboxes: Arc<[_]> = mailboxes.collect::<Result<Vec<_>, _>>().map_err(first_shard)?.into();
-    let make = Arc::new(make);
     let pool = |name, threads, prepare| Threads::start(name, threads, prepare).map_err(first_shard);
     let ordered = pool("ringlog-ordered", config.shards, || {})?;
     let unordered = pool("ringlog-help", config.unordered_helpers.max(1), || {})?;
     let low_priority = pool("ringlog-back", config.shards, run_in_background)?;
     let for_tls = pool("ringlog-tls", config.shards, run_in_background)?;
+    let file_threads = (backend == Backend::Epoll).then(|| FileThreads::start(config.shards));
+    let file_threads = file_threads.transpose().map_err(first_shard)?;
     let (told, reports) = channel();
     let (mut threads, mut gates) = (Vec::new(), Vec::new());
     for bus in bus::connect::<S::Message>(config.shards, config.lane_capacity()) {
@@ -179,7 +226,8 @@ where
             handshakes: Helper::ordered(&for_tls),
         };
         let listening = std::mem::take(&mut listening[id.index()]);
-        let setup = ShardSetup { id, config: config.clone(), bus, mailbox, helpers, listening };
+        let (config, file_threads) = (config.clone(), file_threads.clone());
+        let setup = ShardSetup { id, config, bus, mailbox, helpers, file_threads, listening };
         let (gate, opened) = channel();
         let (make, told) = (make.clone(), told.clone());
         let thread = std::thread::Builder::new()
@@ -190,15 +238,19 @@ where
         gates.push(gate);
     }
     drop(told);
-    await_reports(&reports, config.shards)?;
+    if let Err(error) = await_reports(&reports, config.shards) {
+        drop(gates);
+        threads.into_iter().for_each(|thread| drop(thread.join()));
+        return Err(error);
+    }
     for gate in gates {
         // If a thread has died since it reported, `join` notices that.
         let _ = gate.send(());
     }
-    Ok(Handle::new(mailboxes, threads, local_addrs))
+    Ok(Handle::new(mailboxes, threads, local_addrs, backend))
 }
 
-type Report = (ShardId, io::Result<()>);
+type Report = Result<(), StartError>;
 
 fn first_shard(error: io::Error) -> StartError {
     StartError::Shard(ShardId(0), error)
@@ -206,11 +258,7 @@ fn first_shard(error: io::Error) -> StartError {
 
 fn await_reports(reports: &Receiver<Report>, shards: usize) -> Result<(), StartError> {
     for _ in 0..shards {
-        match reports.recv() {
-            Ok((_, Ok(()))) => {}
-            Ok((id, Err(error))) => return Err(StartError::Shard(id, error)),
-            Err(_) => return Err(first_shard(io::Error::other("a shard's thread died"))),
-        }
+        reports.recv().map_err(|_| first_shard(io::Error::other("a shard's thread died")))??;
     }
     Ok(())
 }
@@ -284,11 +332,11 @@ fn shard_thread<S: Service>(
     let core = match furnish(setup) {
         Ok(core) => core,
         Err(error) => {
-            let _ = told.send((id, Err(error)));
+            let _ = told.send(Err(error));
             return Ok(());
         }
     };
-    let _ = told.send((id, Ok(())));
+    let _ = told.send(Ok(()));
     if opened.recv().is_err() {
         // Another shard failed to start.
         return Ok(());
@@ -320,17 +368,26 @@ fn pin(config: &ShardConfig, id: ShardId) {
     }
 }
 
-fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> io::Result<Core<M>> {
-    let ShardSetup { config, bus, mailbox, helpers, listening, .. } = setup;
-    let mut ring = Ring::new(RingConfig {
+fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Core<M>, StartError> {
+    let ShardSetup { id, config, bus, mailbox, helpers, file_threads, listening } = setup;
+    let failed = |error| StartError::Shard(id, error);
+    let sizes = RingConfig {
         entries: config.ring_entries,
         large: (config.receive_buffers, config.receive_buffer_bytes),
         small: (config.receive_small_buffers, config.receive_small_buffer_bytes),
-    })?;
-    let mut pool = Pool::new("chunks", config.memory)?;
-    pool.touch_ahead()?;
-    ring.register_pool(&pool, config.registered_bytes_max);
-    bus.publish_ring(ring.duplicate_descriptor()?);
-    let (ring, limits) = (seam::Ring::Kernel(ring), Limits::of(&config));
+    };
+    let mut pool = Pool::new("chunks", config.memory).map_err(failed)?;
+    let (doorbell, ring) = if let Some(threads) = file_threads {
+        let ring = epoll::Ring::new(sizes, threads, &mailbox.bell).map_err(failed)?;
+        (ring.doorbell().try_clone_to_owned(), seam::Ring::Epoll(ring))
+    } else {
+        let refused = |error| StartError::NoIoUring(probe::ring(Err(error)));
+        let mut ring = Ring::new(sizes).map_err(refused)?;
+        ring.register_pool(&pool, config.registered_bytes_max);
+        (ring.duplicate_descriptor(), seam::Ring::Uring(ring))
+    };
+    bus.publish_ring(doorbell.map_err(failed)?);
+    pool.touch_ahead().map_err(failed)?;
+    let limits = Limits::of(&config);
     Ok(Core::new(Parts { ring, bus, mailbox, helpers, pool, listening, limits }))
 }

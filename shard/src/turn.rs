@@ -1,7 +1,7 @@
 //! The loop's turn: *take messages → reap completions → call the service → `turn_end` → submit*.
 //!
 //! Invariants:
-//! - A turn makes one system call, or none if there is nothing to submit or reap.
+//! - With io_uring, a turn makes one system call, or none if there is nothing to submit or reap.
 //! - If another shard sends a message and then answers a client, the message is delivered before
 //!   that client's next request. This holds because the kernel fills the completion queue only
 //!   during the system call that ends a turn, and the next turn takes messages before completions.
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use crate::buf::Landing;
 use crate::conn::{Conn, Conns, Phase, Receiving};
 use crate::core::Core;
-use crate::seam::{self, Buffer, Socket};
+use crate::seam::{self, Buffer, Ring, Socket};
 use crate::secure::{self, Plaintext};
 use crate::service::{CloseReason, ConnId, Service, ShardId};
 use crate::uring::{Completion, Group, RawCompletion, Released, SendBatch};
@@ -79,9 +79,12 @@ impl<S: Service> Shard<S> {
         }
     }
 
-    /// Arms the ring to wake the shard when another thread posts to its mailbox.
+    /// Arms the ring to wake the shard when another thread posts to its mailbox. An epoll ring
+    /// does that from its start.
     pub(crate) fn watch_mailbox(&mut self) {
-        self.core.ring.kernel().poll(self.core.mailbox.bell.as_raw_fd());
+        if let Ring::Uring(ring) = &mut self.core.ring {
+            ring.poll(self.core.mailbox.bell.as_raw_fd());
+        }
     }
 
     /// One turn.
@@ -98,13 +101,15 @@ impl<S: Service> Shard<S> {
         self.core.stop_paused();
         self.core.flush_output();
         self.core.rearm_starved();
-        let Core { bus, ring, counts, .. } = &mut self.core;
+        let Core { bus, ring, counts, sockets_to_close, .. } = &mut self.core;
         bus.bells(|descriptor| {
             counts.wakeups += 1;
-            ring.kernel().ring_doorbell(descriptor);
+            ring.ring_doorbell(descriptor);
         });
         ring.submit()?;
-        self.core.sockets_to_close.clear();
+        while let Some(socket) = sockets_to_close.pop() {
+            ring.close(socket);
+        }
         if self.core.stopping || self.core.mailbox.is_stopped() {
             return Ok(Turn::Stop);
         }
@@ -161,22 +166,34 @@ impl<S: Service> Shard<S> {
     }
 
     fn completions(&mut self) -> bool {
-        #[cfg(feature = "sim")]
-        if let seam::Ring::Simulated(ring) = &mut self.core.ring {
-            let completions = ring.reap();
-            let busy = !completions.is_empty();
-            completions.into_iter().for_each(|completion| self.complete(completion));
-            return busy;
+        match &mut self.core.ring {
+            Ring::Uring(ring) => ring.reap(&mut self.raw),
+            Ring::Epoll(ring) => {
+                let completions = ring.reap();
+                return self.complete_all(completions);
+            }
+            #[cfg(feature = "sim")]
+            Ring::Simulated(ring) => {
+                let completions = ring.reap();
+                return self.complete_all(completions);
+            }
         }
         let mut raw = std::mem::take(&mut self.raw);
-        self.core.ring.kernel().reap(&mut raw);
         let busy = !raw.is_empty();
         for entry in raw.drain(..) {
-            if let Some(completion) = self.core.ring.kernel().interpret(entry) {
+            if let Some(completion) = self.core.ring.uring().interpret(entry) {
                 self.complete(completion);
             }
         }
         self.raw = raw;
+        busy
+    }
+
+    /// Returns whether there were any. This stays out of line, and so out of io_uring's loop.
+    #[inline(never)]
+    fn complete_all(&mut self, all: Vec<Completion<impl Into<Socket>, impl Buffer>>) -> bool {
+        let busy = !all.is_empty();
+        all.into_iter().for_each(|completion| self.complete(completion));
         busy
     }
 

@@ -2,15 +2,18 @@
 
 #![allow(clippy::disallowed_methods)]
 
+mod common;
+
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
+use common::on_each_backend;
 use ringlog_shard::buf::{CHUNK_SIZES, ReadBuf};
 use ringlog_shard::fs::{DataDir, File, OpenMode};
-use ringlog_shard::{CloseReason, ConnId, Core, Host, Service, ShardConfig, ShardId, run};
+use ringlog_shard::{Backend, CloseReason, ConnId, Core, Host, Service, ShardConfig, ShardId, run};
 
 const CHUNK_BYTES: usize = CHUNK_SIZES[1];
 const WRITES: u64 = 32;
@@ -138,10 +141,11 @@ impl Service for Writer {
     fn turn_end(&mut self, _: &mut Core<()>) {}
 }
 
-fn round_trip(name: &str, change: impl FnOnce(&mut ShardConfig)) {
+fn round_trip(backend: Backend, name: &str, change: impl FnOnce(&mut ShardConfig)) {
     let path = format!("{}/disk-{}-{name}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
     let dir = DataDir::create(path).unwrap();
     let mut config = ShardConfig { memory: 4 << 20, host: Host::Bare, ..ShardConfig::default() };
+    config.backend = Some(backend);
     change(&mut config);
     let (done, ended) = channel();
     let path = dir.path("log");
@@ -165,17 +169,22 @@ fn round_trip(name: &str, change: impl FnOnce(&mut ShardConfig)) {
     std::fs::remove_dir_all(dir.root()).unwrap();
 }
 
-#[test]
-fn what_is_written_is_read() {
-    round_trip("bare", |_| {});
+fn what_is_written_is_read(backend: Backend) {
+    round_trip(backend, "bare", |_| {});
 }
 
-#[test]
-fn what_is_written_is_read_with_a_short_queue_and_unregistered_memory() {
-    round_trip("short", |config| (config.ring_entries, config.registered_bytes_max) = (4, 0));
+fn what_is_written_is_read_with_a_short_queue_and_unregistered_memory(backend: Backend) {
+    round_trip(backend, "short", |config| {
+        (config.ring_entries, config.registered_bytes_max) = (4, 0)
+    });
 }
 
-#[test]
-fn what_is_written_is_read_on_the_glommio_host() {
-    round_trip("glommio", |config| config.host = Host::Glommio);
+fn what_is_written_is_read_on_the_glommio_host(backend: Backend) {
+    round_trip(backend, "glommio", |config| config.host = Host::Glommio);
 }
+
+on_each_backend!(
+    what_is_written_is_read,
+    what_is_written_is_read_with_a_short_queue_and_unregistered_memory,
+    what_is_written_is_read_on_the_glommio_host,
+);

@@ -2,13 +2,16 @@
 
 #![allow(clippy::disallowed_methods)]
 
+mod common;
+
 use std::net::SocketAddr;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
+use common::on_each_backend;
 use ringlog_shard::buf::ReadBuf;
-use ringlog_shard::{CloseReason, ConnId, Core, Host, Service, ShardConfig, ShardId, run};
+use ringlog_shard::{Backend, CloseReason, ConnId, Core, Host, Service, ShardConfig, ShardId, run};
 
 enum Message {
     /// Exchange this many round trips with the other shard and report the time.
@@ -149,9 +152,10 @@ impl Service for Player {
 
 type Running = (ringlog_shard::Handle<Message>, std::sync::mpsc::Receiver<Report>);
 
-fn start(change: impl FnOnce(&mut ShardConfig)) -> Running {
+fn start(backend: Backend, change: impl FnOnce(&mut ShardConfig)) -> Running {
     let mut config =
         ShardConfig { shards: 2, memory: 1 << 20, host: Host::Bare, ..ShardConfig::default() };
+    config.backend = Some(backend);
     change(&mut config);
     let (report, reports) = channel();
     let make = move |_| Player {
@@ -166,8 +170,13 @@ fn start(change: impl FnOnce(&mut ShardConfig)) -> Running {
     (run(config, make).unwrap(), reports)
 }
 
-fn play(change: impl FnOnce(&mut ShardConfig), rounds: u32, pause: Duration) -> Vec<Duration> {
-    let (handle, reports) = start(change);
+fn play(
+    backend: Backend,
+    change: impl FnOnce(&mut ShardConfig),
+    rounds: u32,
+    pause: Duration,
+) -> Vec<Duration> {
+    let (handle, reports) = start(backend, change);
     handle.post(ShardId(0), Message::Play { rounds, pause });
     let report = reports.recv_timeout(Duration::from_secs(30)).unwrap();
     handle.stop();
@@ -178,31 +187,27 @@ fn play(change: impl FnOnce(&mut ShardConfig), rounds: u32, pause: Duration) -> 
     times
 }
 
-#[test]
-fn ping_pong() {
-    play(|_| {}, 20_000, Duration::ZERO);
+fn ping_pong(backend: Backend) {
+    play(backend, |_| {}, 20_000, Duration::ZERO);
 }
 
-#[test]
-fn ping_pong_between_sleepers() {
-    play(|config| config.spin = Duration::ZERO, 2000, Duration::ZERO);
-    play(|config| config.spin = Duration::ZERO, 50, Duration::from_millis(2));
+fn ping_pong_between_sleepers(backend: Backend) {
+    play(backend, |config| config.spin = Duration::ZERO, 2000, Duration::ZERO);
+    play(backend, |config| config.spin = Duration::ZERO, 50, Duration::from_millis(2));
 }
 
-#[test]
-fn ping_pong_on_the_glommio_host() {
-    play(|config| config.host = Host::Glommio, 5000, Duration::ZERO);
+fn ping_pong_on_the_glommio_host(backend: Backend) {
+    play(backend, |config| config.host = Host::Glommio, 5000, Duration::ZERO);
     let sleepy = |config: &mut ShardConfig| {
         config.host = Host::Glommio;
         config.spin = Duration::ZERO;
     };
-    play(sleepy, 2000, Duration::ZERO);
-    play(sleepy, 50, Duration::from_millis(2));
+    play(backend, sleepy, 2000, Duration::ZERO);
+    play(backend, sleepy, 50, Duration::from_millis(2));
 }
 
-#[test]
-fn a_full_lane_answers_and_loses_nothing() {
-    let (handle, reports) = start(|config| config.lane_messages = 64);
+fn a_full_lane_answers_and_loses_nothing(backend: Backend) {
+    let (handle, reports) = start(backend, |config| config.lane_messages = 64);
     handle.post(ShardId(0), Message::Flood(0));
     let (mut sent, mut taken) = (None, 0);
     while sent != Some(taken) {
@@ -217,10 +222,9 @@ fn a_full_lane_answers_and_loses_nothing() {
     handle.join().unwrap();
 }
 
-#[test]
-fn blocking_jobs_run_in_order_and_answer() {
+fn blocking_jobs_run_in_order_and_answer(backend: Backend) {
     for host in [Host::Bare, Host::Glommio] {
-        let (handle, reports) = start(|config| config.host = host);
+        let (handle, reports) = start(backend, |config| config.host = host);
         handle.post(ShardId(1), Message::Job);
         for number in 0..3 {
             let report = reports.recv_timeout(Duration::from_secs(10)).unwrap();
@@ -231,9 +235,8 @@ fn blocking_jobs_run_in_order_and_answer() {
     }
 }
 
-#[test]
-fn unordered_jobs_run_beside_each_other() {
-    let (handle, reports) = start(|_| {});
+fn unordered_jobs_run_beside_each_other(backend: Backend) {
+    let (handle, reports) = start(backend, |_| {});
     handle.post(ShardId(1), Message::JobsTogether);
     for _ in 0..3 {
         let report = reports.recv_timeout(Duration::from_secs(10)).unwrap();
@@ -243,10 +246,9 @@ fn unordered_jobs_run_beside_each_other() {
     handle.join().unwrap();
 }
 
-#[test]
-fn timers_fire_and_not_early() {
+fn timers_fire_and_not_early(backend: Backend) {
     for host in [Host::Bare, Host::Glommio] {
-        let (handle, reports) = start(|config| (config.shards, config.host) = (1, host));
+        let (handle, reports) = start(backend, |config| (config.shards, config.host) = (1, host));
         let report = reports.recv_timeout(Duration::from_secs(10)).unwrap();
         let Report::Timer(after) = report else { panic!("not a timer: {report:?}") };
         assert!(after >= Duration::from_millis(20), "{after:?}");
@@ -255,6 +257,13 @@ fn timers_fire_and_not_early() {
         handle.join().unwrap();
     }
 }
+
+/// What the measurements compare.
+const SETUPS: [(Backend, Host); 3] = [
+    (Backend::Epoll, Host::Bare),
+    (Backend::IoUring, Host::Bare),
+    (Backend::IoUring, Host::Glommio),
+];
 
 /// The CPU time that all threads of this process have used.
 fn cpu_time() -> Duration {
@@ -267,14 +276,14 @@ fn cpu_time() -> Duration {
 #[test]
 #[ignore = "measures this process alone: cargo test -- --ignored --test-threads 1"]
 fn idle_shards_cost_nothing() {
-    for host in [Host::Bare, Host::Glommio] {
-        let (handle, _) = start(|config| config.host = host);
+    for (backend, host) in SETUPS {
+        let (handle, _) = start(backend, |config| config.host = host);
         std::thread::sleep(Duration::from_millis(300));
         let before = cpu_time();
         std::thread::sleep(Duration::from_secs(2));
         let used = cpu_time() - before;
         assert!(used <= Duration::from_millis(20), "{host:?} used {used:?} in 2 s of idleness");
-        println!("{host:?}: {used:?} CPU in 2 s of idleness");
+        println!("{backend:?} {host:?}: {used:?} CPU in 2 s of idleness");
         handle.stop();
         handle.join().unwrap();
     }
@@ -283,7 +292,7 @@ fn idle_shards_cost_nothing() {
 #[test]
 #[ignore = "a measurement: cargo test --release -- --ignored --nocapture"]
 fn ping_pong_latency() {
-    for host in [Host::Bare, Host::Glommio] {
+    for (backend, host) in SETUPS {
         for (name, spin, pause) in [("awake", 50, 0), ("asleep", 0, 200), ("asleep, spin", 50, 200)]
         {
             let cpus = Some(vec![0, 1]);
@@ -292,9 +301,19 @@ fn ping_pong_latency() {
                 config.spin = Duration::from_micros(spin);
             };
             let rounds = if pause == 0 { 200_000 } else { 5000 };
-            let times = play(change, rounds, Duration::from_micros(pause));
+            let times = play(backend, change, rounds, Duration::from_micros(pause));
             let at = |part: f64| times[(times.len() as f64 * part) as usize];
-            println!("{host:?} {name}: p50 {:?} p99 {:?}", at(0.5), at(0.99));
+            println!("{backend:?} {host:?} {name}: p50 {:?} p99 {:?}", at(0.5), at(0.99));
         }
     }
 }
+
+on_each_backend!(
+    ping_pong,
+    ping_pong_between_sleepers,
+    ping_pong_on_the_glommio_host,
+    a_full_lane_answers_and_loses_nothing,
+    blocking_jobs_run_in_order_and_answer,
+    unordered_jobs_run_beside_each_other,
+    timers_fire_and_not_early,
+);

@@ -1,6 +1,8 @@
-//! Tests connections with an echo service over real sockets, on the bare and the glommio host.
+//! Tests connections with an echo service over real sockets, on each backend and host.
 
 #![allow(clippy::disallowed_methods)]
+
+mod common;
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -8,8 +10,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use common::{has_io_uring, on_each_backend};
 use ringlog_shard::buf::{Landing, ReadBuf, Slice};
-use ringlog_shard::{CloseReason, ConnId, Core, Handle, Host, Service, ShardConfig, ShardId, run};
+use ringlog_shard::{
+    Backend, CloseReason, ConnId, Core, Handle, Host, Service, ShardConfig, ShardId, run,
+};
 use ringlog_shard::{SentBytes, ZeroCopy};
 
 /// First byte of a command; anything else is echoed.
@@ -162,7 +167,10 @@ impl Service for Echo {
     }
 }
 
-fn serve(change: impl FnOnce(&mut ShardConfig)) -> (Handle<()>, Arc<Counts>, SocketAddr) {
+fn serve(
+    backend: Backend,
+    change: impl FnOnce(&mut ShardConfig),
+) -> (Handle<()>, Arc<Counts>, SocketAddr) {
     let addr = "127.0.0.1:0".parse().unwrap();
     let mut config = ShardConfig {
         listeners: vec![addr],
@@ -170,6 +178,7 @@ fn serve(change: impl FnOnce(&mut ShardConfig)) -> (Handle<()>, Arc<Counts>, Soc
         host: Host::Bare,
         ..ShardConfig::default()
     };
+    config.backend = Some(backend);
     change(&mut config);
     let counts = Arc::new(Counts::default());
     let shared = counts.clone();
@@ -206,8 +215,8 @@ fn finish(handle: Handle<()>) {
     handle.join().unwrap();
 }
 
-fn echo_in_parts(host: Host) {
-    let (handle, counts, addr) = serve(|config| config.host = host);
+fn echo_in_parts(backend: Backend, host: Host) {
+    let (handle, counts, addr) = serve(backend, |config| config.host = host);
     let mut stream = connect(addr);
     for part in [&b"hello"[..], b", ", b"world"] {
         stream.write_all(part).unwrap();
@@ -226,19 +235,16 @@ fn echo_in_parts(host: Host) {
     finish(handle);
 }
 
-#[test]
-fn bytes_come_back_on_the_bare_host() {
-    echo_in_parts(Host::Bare);
+fn bytes_come_back_on_the_bare_host(backend: Backend) {
+    echo_in_parts(backend, Host::Bare);
 }
 
-#[test]
-fn bytes_come_back_on_the_glommio_host() {
-    echo_in_parts(Host::Glommio);
+fn bytes_come_back_on_the_glommio_host(backend: Backend) {
+    echo_in_parts(backend, Host::Glommio);
 }
 
-#[test]
-fn closing_sends_what_was_queued_before() {
-    let (handle, counts, addr) = serve(|_| {});
+fn closing_sends_what_was_queued_before(backend: Backend) {
+    let (handle, counts, addr) = serve(backend, |_| {});
     let mut stream = connect(addr);
     stream.write_all(&[COMMAND_CLOSE]).unwrap();
     let mut seen = Vec::new();
@@ -248,8 +254,8 @@ fn closing_sends_what_was_queued_before() {
     finish(handle);
 }
 
-fn bulk_in_order(zero_copy: ZeroCopy) {
-    let (handle, _, addr) = serve(|config| config.zero_copy = zero_copy);
+fn bulk_in_order(backend: Backend, zero_copy: ZeroCopy) {
+    let (handle, _, addr) = serve(backend, |config| config.zero_copy = zero_copy);
     let mut stream = connect(addr);
     stream.write_all(&[COMMAND_BULK]).unwrap();
     // The socket fills while nobody reads.
@@ -264,23 +270,25 @@ fn bulk_in_order(zero_copy: ZeroCopy) {
     finish(handle);
 }
 
-#[test]
-fn copied_and_referenced_output_keeps_its_order() {
-    bulk_in_order(ZeroCopy::Never);
+fn copied_and_referenced_output_keeps_its_order(backend: Backend) {
+    bulk_in_order(backend, ZeroCopy::Never);
 }
 
-#[test]
-fn zero_copy_output_keeps_its_order() {
-    bulk_in_order(ZeroCopy::Always);
-    bulk_in_order(ZeroCopy::UntilCopied);
+fn zero_copy_output_keeps_its_order(backend: Backend) {
+    bulk_in_order(backend, ZeroCopy::Always);
+    bulk_in_order(backend, ZeroCopy::UntilCopied);
 }
 
 #[test]
 fn each_connection_falls_back_when_the_kernel_reports_a_copy() {
+    if !has_io_uring("each_connection_falls_back_when_the_kernel_reports_a_copy") {
+        return;
+    }
+    let backend = Backend::IoUring;
     for (zero_copy, tries) in
         [(ZeroCopy::Never, 0), (ZeroCopy::UntilCopied, 1), (ZeroCopy::Always, 3)]
     {
-        let (handle, counts, addr) = serve(|config| config.zero_copy = zero_copy);
+        let (handle, counts, addr) = serve(backend, |config| config.zero_copy = zero_copy);
         let mut expected = SentBytes::default();
         for mut stream in [connect(addr), connect(addr)] {
             for round in 0..3 {
@@ -308,7 +316,11 @@ fn lend(addr: SocketAddr, counts: &Counts, byte: u8) -> TcpStream {
 
 #[test]
 fn lent_memory_is_not_reused_and_is_delivered_before_a_close() {
-    let (handle, counts, addr) = serve(|config| config.zero_copy = ZeroCopy::Always);
+    if !has_io_uring("lent_memory_is_not_reused_and_is_delivered_before_a_close") {
+        return;
+    }
+    let backend = Backend::IoUring;
+    let (handle, counts, addr) = serve(backend, |config| config.zero_copy = ZeroCopy::Always);
     // The pool hands out the most recently freed chunk first, so reuse would overwrite the bytes.
     let streams = [1, 2, 3].map(|byte| (byte, lend(addr, &counts, byte)));
     for (byte, mut stream) in streams {
@@ -322,7 +334,11 @@ fn lent_memory_is_not_reused_and_is_delivered_before_a_close() {
 
 #[test]
 fn an_abort_takes_lent_memory_back_from_a_peer_that_reads_nothing() {
-    let (handle, counts, addr) = serve(|config| config.zero_copy = ZeroCopy::Always);
+    if !has_io_uring("an_abort_takes_lent_memory_back_from_a_peer_that_reads_nothing") {
+        return;
+    }
+    let backend = Backend::IoUring;
+    let (handle, counts, addr) = serve(backend, |config| config.zero_copy = ZeroCopy::Always);
     let _stuck = lend(addr, &counts, 1);
     let pool_bytes = || counts.pool_bytes.load(Ordering::Relaxed);
     wait_until("the loan", || pool_bytes() > LENT_BYTES);
@@ -331,9 +347,8 @@ fn an_abort_takes_lent_memory_back_from_a_peer_that_reads_nothing() {
     finish(handle);
 }
 
-#[test]
-fn aborting_and_leaving_while_sends_are_in_flight_harms_nobody() {
-    let (handle, counts, addr) = serve(|_| {});
+fn aborting_and_leaving_while_sends_are_in_flight_harms_nobody(backend: Backend) {
+    let (handle, counts, addr) = serve(backend, |_| {});
     let rounds = 50;
     for round in 0..rounds {
         let mut aborted = connect(addr);
@@ -362,9 +377,8 @@ fn aborting_and_leaving_while_sends_are_in_flight_harms_nobody() {
 }
 
 /// On Linux 6.18, an io_uring cancel does not find the blocked send to such a client.
-#[test]
-fn a_client_that_hangs_up_and_reads_nothing_is_gone() {
-    let (handle, counts, addr) = serve(|config| config.connections_max = 1);
+fn a_client_that_hangs_up_and_reads_nothing_is_gone(backend: Backend) {
+    let (handle, counts, addr) = serve(backend, |config| config.connections_max = 1);
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
     socket.connect(&addr.into()).unwrap();
@@ -384,9 +398,8 @@ fn a_client_that_hangs_up_and_reads_nothing_is_gone() {
     finish(handle);
 }
 
-#[test]
-fn a_paused_connection_gets_its_bytes_later_and_in_order() {
-    let (handle, counts, addr) = serve(|_| {});
+fn a_paused_connection_gets_its_bytes_later_and_in_order(backend: Backend) {
+    let (handle, counts, addr) = serve(backend, |_| {});
     let mut stream = connect(addr);
     stream.write_all(&[COMMAND_PAUSE]).unwrap();
     expect(&mut stream, b"p");
@@ -412,10 +425,9 @@ fn land(len: usize) -> (Vec<u8>, Vec<u8>) {
     (command, (0..len).map(|at| (at / 251) as u8 ^ at as u8).collect())
 }
 
-#[test]
-fn landed_bytes_come_whole_and_the_rest_behind_them() {
+fn landed_bytes_come_whole_and_the_rest_behind_them(backend: Backend) {
     for host in [Host::Bare, Host::Glommio] {
-        let (handle, _, addr) = serve(|config| config.host = host);
+        let (handle, _, addr) = serve(backend, |config| config.host = host);
         let mut stream = connect(addr);
         for (len, begun) in [(300_000, 0), (300_000, 299_999), (900_000, 5000), (900_000, 500_000)]
         {
@@ -437,9 +449,8 @@ fn landed_bytes_come_whole_and_the_rest_behind_them() {
     }
 }
 
-#[test]
-fn who_leaves_before_all_has_landed_leaves_no_memory_behind() {
-    let (handle, counts, addr) = serve(|_| {});
+fn who_leaves_before_all_has_landed_leaves_no_memory_behind(backend: Backend) {
+    let (handle, counts, addr) = serve(backend, |_| {});
     // Together, the rounds need more memory than the pool has.
     let rounds = 40;
     for round in 0..rounds {
@@ -460,9 +471,8 @@ fn who_leaves_before_all_has_landed_leaves_no_memory_behind() {
     finish(handle);
 }
 
-#[test]
-fn connections_beyond_the_limit_are_closed() {
-    let (handle, counts, addr) = serve(|config| config.connections_max = 4);
+fn connections_beyond_the_limit_are_closed(backend: Backend) {
+    let (handle, counts, addr) = serve(backend, |config| config.connections_max = 4);
     let mut kept: Vec<_> = (0..4).map(|_| connect(addr)).collect();
     for stream in &mut kept {
         stream.write_all(b"x").unwrap();
@@ -479,8 +489,8 @@ fn connections_beyond_the_limit_are_closed() {
     finish(handle);
 }
 
-fn many(host: Host, connections: usize, change: impl FnOnce(&mut ShardConfig)) {
-    let (handle, counts, addr) = serve(|config| {
+fn many(backend: Backend, host: Host, connections: usize, change: impl FnOnce(&mut ShardConfig)) {
+    let (handle, counts, addr) = serve(backend, |config| {
         config.host = host;
         change(config);
     });
@@ -500,14 +510,12 @@ fn many(host: Host, connections: usize, change: impl FnOnce(&mut ShardConfig)) {
     finish(handle);
 }
 
-#[test]
-fn two_thousand_connections() {
-    many(Host::Bare, 2000, |_| {});
+fn two_thousand_connections(backend: Backend) {
+    many(backend, Host::Bare, 2000, |_| {});
 }
 
-#[test]
-fn starved_connections_go_on_in_rotation() {
-    many(Host::Bare, 200, |config| {
+fn starved_connections_go_on_in_rotation(backend: Backend) {
+    many(backend, Host::Bare, 200, |config| {
         config.receive_buffers = 2;
         config.receive_buffer_bytes = 8 << 10;
         config.receive_small_buffers = 1;
@@ -516,22 +524,19 @@ fn starved_connections_go_on_in_rotation() {
     });
 }
 
-#[test]
-fn many_connections_on_the_glommio_host() {
-    many(Host::Glommio, 300, |_| {});
+fn many_connections_on_the_glommio_host(backend: Backend) {
+    many(backend, Host::Glommio, 300, |_| {});
 }
 
-#[test]
-fn an_address_in_use_is_a_clear_error() {
-    let (handle, _, addr) = serve(|_| {});
+fn an_address_in_use_is_a_clear_error(backend: Backend) {
+    let (handle, _, addr) = serve(backend, |_| {});
     assert_in_use(addr);
     finish(handle);
 }
 
 /// The shards of one program share a port, but a second program must not be able to bind it.
-#[test]
-fn a_shared_port_is_not_shared_with_another_program() {
-    let (handle, _, addr) = serve(|config| config.shards = 2);
+fn a_shared_port_is_not_shared_with_another_program(backend: Backend) {
+    let (handle, _, addr) = serve(backend, |config| config.shards = 2);
     assert_in_use(addr);
     finish(handle);
 }
@@ -544,3 +549,22 @@ fn assert_in_use(addr: SocketAddr) {
     let Err(error) = run(config, make) else { panic!("two listeners on one address") };
     assert!(error.to_string().contains("cannot listen on 127.0.0.1"), "{error}");
 }
+
+on_each_backend!(
+    bytes_come_back_on_the_bare_host,
+    bytes_come_back_on_the_glommio_host,
+    closing_sends_what_was_queued_before,
+    copied_and_referenced_output_keeps_its_order,
+    zero_copy_output_keeps_its_order,
+    aborting_and_leaving_while_sends_are_in_flight_harms_nobody,
+    a_client_that_hangs_up_and_reads_nothing_is_gone,
+    a_paused_connection_gets_its_bytes_later_and_in_order,
+    landed_bytes_come_whole_and_the_rest_behind_them,
+    who_leaves_before_all_has_landed_leaves_no_memory_behind,
+    connections_beyond_the_limit_are_closed,
+    two_thousand_connections,
+    starved_connections_go_on_in_rotation,
+    many_connections_on_the_glommio_host,
+    an_address_in_use_is_a_clear_error,
+    a_shared_port_is_not_shared_with_another_program,
+);

@@ -4,6 +4,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Command, ValueEnum};
+use ringlog_shard::Backend;
 use serde::Deserialize;
 
 /// When a record counts as acknowledged.
@@ -48,6 +49,30 @@ pub enum Io {
     Direct,
     /// Always use the page cache. This suits file systems without O_DIRECT.
     Buffered,
+}
+
+/// The kernel interface for sockets and files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[value(rename_all = "snake_case")]
+pub enum IoBackend {
+    /// Use io_uring. If it is not available, log a warning and use epoll.
+    Auto,
+    /// Use io_uring. If it is not available, refuse to start.
+    IoUring,
+    /// Use epoll and helper threads, and never call io_uring.
+    Epoll,
+}
+
+impl IoBackend {
+    /// The backend that the operator demands, or `None` for `auto`.
+    pub fn demanded(self) -> Option<Backend> {
+        match self {
+            IoBackend::Auto => None,
+            IoBackend::IoUring => Some(Backend::IoUring),
+            IoBackend::Epoll => Some(Backend::Epoll),
+        }
+    }
 }
 
 /// How fetched bytes reach the socket.
@@ -169,6 +194,9 @@ pub struct Flags {
     /// the machine's memory or of the control group's limit]
     #[arg(long, env = "RINGLOG_MEMORY", value_name = "SIZE", help_heading = PERFORMANCE)]
     pub memory: Option<String>,
+    /// The kernel interface through which the node uses sockets and files [default: auto]
+    #[arg(long, env = "RINGLOG_IO_BACKEND", help_heading = PERFORMANCE)]
+    pub io_backend: Option<IoBackend>,
     /// How the broker sends fetched records to the socket [default: auto]
     #[arg(long, env = "RINGLOG_FETCH_PATH", help_heading = PERFORMANCE)]
     pub fetch_path: Option<FetchPath>,
@@ -216,6 +244,7 @@ impl Flags {
             cpus: self.cpus.or(weaker.cpus),
             durability: self.durability.or(weaker.durability),
             io: self.io.or(weaker.io),
+            io_backend: self.io_backend.or(weaker.io_backend),
             fetch_path: self.fetch_path.or(weaker.fetch_path),
             memory: self.memory.or(weaker.memory),
             spin_micros: self.spin_micros.or(weaker.spin_micros),

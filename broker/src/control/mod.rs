@@ -1,6 +1,6 @@
 //! The controller thread. A single node has one too, as the only voter of its quorum.
 //!
-//! The thread has its own io_uring, and in a cluster its own listener. It runs a
+//! The thread has its own ring, and in a cluster its own listener. It runs a
 //! [`ControllerNode`]. The broker of the same process speaks Kafka's protocol with it, like any
 //! other broker. So a large decision of the controller never delays the broker's heartbeats, and
 //! the broker's side of the protocol is the same for Ringlog's controllers and for Apache Kafka's.

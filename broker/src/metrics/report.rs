@@ -567,7 +567,7 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
         (
             "ringlog_shard_submissions_total",
             Kind::Counter,
-            "System calls that submitted work to io_uring or waited for it.",
+            "System calls that submitted work to io_uring, or waited in io_uring or in epoll.",
             |figures| figures.core.submissions,
         ),
         (
@@ -676,6 +676,11 @@ fn process(text: &mut Text, info: &ProcessInfo) {
     }
     let help = "When the process started, seconds since 1970.";
     text.single("process_start_time_seconds", Kind::Gauge, help, info.started_seconds);
+    if let Some(backend) = info.status.io_backend {
+        let help = "Always 1. The label says whether the node uses io_uring or epoll.";
+        text.family("ringlog_io_backend_info", Kind::Gauge, help);
+        text.sample(&[("backend", backend.name())], 1);
+    }
     text.family("ringlog_build_info", Kind::Gauge, "Always 1. The labels describe the build.");
     let node = info.node_id.to_string();
     text.sample(&[("version", env!("CARGO_PKG_VERSION")), ("node_id", &node)], 1);

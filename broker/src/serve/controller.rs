@@ -12,7 +12,7 @@ use ringlog_machines::metadata::{Endpoint, Image, Node, bootstrap, ids};
 use ringlog_machines::quorum::founding::Verdict;
 use ringlog_machines::quorum::{Quorum, QuorumConfig, ReplicaKey, force};
 use ringlog_shard::fs::DataDir;
-use ringlog_shard::{Handle, Host, ShardConfig, ShardId};
+use ringlog_shard::{Backend, Handle, Host, ShardConfig, ShardId};
 use ringlog_wire::Uuid;
 
 use super::inspect::{Contents, applicant, inspect};
@@ -26,9 +26,10 @@ use crate::control::logins::{Logins, first_user};
 use crate::control::{ControllerMessage, ControllerThread};
 use crate::node::{BrokerMessage, OwnController, Resolver, random_uuid};
 
-/// A thread that has its own io_uring but no logs, and never spins.
-pub(super) fn thread_config() -> ShardConfig {
+/// A thread that has its own ring but no logs, and never spins.
+pub(super) fn thread_config(config: &Config) -> ShardConfig {
     ShardConfig {
+        backend: config.io_backend.demanded(),
         host: Host::Bare,
         spin: Duration::ZERO,
         memory: 4 << 20,
@@ -41,10 +42,15 @@ pub(super) fn thread_config() -> ShardConfig {
     }
 }
 
-fn listening_thread(controller: &ControllerConfig) -> ShardConfig {
-    let Some(address) = controller.address else { return thread_config() };
+fn listening_thread(config: &Config, controller: &ControllerConfig) -> ShardConfig {
+    let Some(address) = controller.address else { return thread_config(config) };
     let listeners = vec![address];
-    ShardConfig { listeners, receive_small_buffers: 128, ring_entries: 256, ..thread_config() }
+    ShardConfig {
+        listeners,
+        receive_small_buffers: 128,
+        ring_entries: 256,
+        ..thread_config(config)
+    }
 }
 
 fn cannot_listen<E: std::fmt::Display>(error: E) -> String {
@@ -145,8 +151,8 @@ impl Founding {
         let make = move |_| {
             FoundingThread::new(&config, &own, directory, Arc::clone(&status), report.clone())
         };
-        let thread =
-            ringlog_shard::run(listening_thread(controller), make).map_err(cannot_listen)?;
+        let thread = ringlog_shard::run(listening_thread(&starting.config, controller), make)
+            .map_err(cannot_listen)?;
         Ok(Founding { thread: Owned::new(thread), verdicts, directory })
     }
 
@@ -324,7 +330,9 @@ pub(super) fn run(
         ControllerThread::new(node, store, resolver, status, is_alone, logins, authorizer.clone())
             .with_tls(tls.clone())
     };
-    let thread = ringlog_shard::run(listening_thread(controller), make).map_err(cannot_listen)?;
+    let thread =
+        ringlog_shard::run(listening_thread(config, controller), make).map_err(cannot_listen)?;
+    starting.status.lock().io_backend = Some(thread.backend());
     if let ControllerConfig { address: Some(address), advertised, listener: name, .. } = controller
     {
         tracing::info!(%address, name, %advertised, "listening as a controller");
@@ -402,9 +410,11 @@ impl ControllerServer {
             random_uuid(),
         )?;
         let data_dir = starting.config.data_dir.display().to_string();
+        let io_backend = starting.status.lock().io_backend.map(Backend::name);
         tracing::info!(
             version = super::VERSION,
             node_id = starting.config.node_id,
+            io_backend,
             data_dir,
             "serving"
         );

@@ -201,7 +201,8 @@ fn start_control(
     let make = move |_| {
         ControlThread::new(start.clone(), Membership::new(registration.clone(), interval_ms))
     };
-    let thread = ringlog_shard::run(thread_config(), make).map_err(|error| error.to_string())?;
+    let thread =
+        ringlog_shard::run(thread_config(config), make).map_err(|error| error.to_string())?;
     cluster.attach(thread.remote());
     Ok(Started { thread: Owned::new(thread), reports, cluster, directory })
 }

@@ -209,9 +209,11 @@ impl WriteRange {
                 let address = self.piece.at(from).as_ptr().cast_const().cast();
                 libc::pwrite(file.as_raw_fd(), address, left, position)
             };
-            match result {
+            // A partial direct write can only go on at the start of a block.
+            let unit = if file.is_direct() { BLOCK_BYTES as isize } else { 1 };
+            match if result > 0 { result - result % unit } else { result } {
                 0 => return Err(io::ErrorKind::WriteZero.into()),
-                1.. => written += result as usize,
+                whole @ 1.. => written += whole as usize,
                 _ => match io::Error::last_os_error() {
                     error if error.kind() == io::ErrorKind::Interrupted => {}
                     error => return Err(error),
@@ -284,6 +286,28 @@ impl ReadBuf {
         let mut chunk = AppendChunk::new(self.piece);
         chunk.append(bytes);
         ReadBuf { piece: Arc::into_inner(chunk.piece).expect("no slice was made"), len: chunk.len }
+    }
+
+    /// Reads `bytes` from position `at` of a file into the start of the buffer, and returns how
+    /// many came: fewer only at the end of the file. Blocks the calling thread.
+    pub(crate) fn read_from(&mut self, file: &File, at: u64, bytes: usize) -> io::Result<usize> {
+        assert!(bytes <= self.capacity(), "a read fits its buffer");
+        let mut filled = 0;
+        // A direct read that ends inside a block has reached the end of the file.
+        while filled < bytes && (filled.is_multiple_of(BLOCK_BYTES) || !file.is_direct()) {
+            let (to, position) = (self.address_at(filled).cast(), at as i64 + filled as i64);
+            // SAFETY: `filled..bytes` is within the piece (asserted), which nobody else has.
+            match unsafe { libc::pread(file.as_raw_fd(), to, bytes - filled, position) } {
+                0 => break,
+                count @ 1.. => filled += count as usize,
+                _ => match io::Error::last_os_error() {
+                    error if error.kind() == io::ErrorKind::Interrupted => {}
+                    error => return Err(error),
+                },
+            }
+        }
+        self.len = filled;
+        Ok(filled)
     }
 
     /// The address of the byte at `position`, for the kernel to write to.

@@ -5,7 +5,9 @@
 //! chunk.
 
 use std::fmt;
+use std::io;
 use std::ops::{Deref, Range};
+use std::os::fd::{AsRawFd, BorrowedFd};
 
 use super::AppendChunk;
 use super::chunk::Piece;
@@ -59,6 +61,16 @@ impl Landing {
             std::ptr::copy_nonoverlapping(head.as_ptr(), first, head.len());
         }
         AppendChunk::filled(self.piece, self.start + self.len)
+    }
+
+    /// Receives missing bytes from a non-blocking socket, without io_uring. Returns how many.
+    pub(crate) fn receive_from(&mut self, socket: BorrowedFd<'_>) -> io::Result<usize> {
+        let (to, missing) = (self.address().cast(), self.missing());
+        // SAFETY: `start + len..end` is within the piece, which nobody else has.
+        let result = unsafe { libc::recv(socket.as_raw_fd(), to, missing, 0) };
+        let bytes = usize::try_from(result).map_err(|_| io::Error::last_os_error())?;
+        self.len += bytes;
+        Ok(bytes)
     }
 
     /// The address at which the kernel writes the next received bytes.

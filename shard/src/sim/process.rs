@@ -15,10 +15,11 @@ use std::time::Duration;
 use super::ring::{Completion, FileOp};
 use super::{Machine, Micros, NOW, Ring, Socket, World, after, current, with};
 use crate::buf::Pool;
-use crate::bus::{self, Mailbox};
+use crate::bus;
 use crate::core::{Core, Limits, Listening, Parts};
+use crate::mailbox::Mailbox;
 use crate::turn::{Shard, Turn};
-use crate::{Handle, Service, ShardConfig, ShardId, helper, seam};
+use crate::{Backend, Handle, Service, ShardConfig, ShardId, helper, seam};
 
 /// The typical interval, in microseconds, between runs of a background thread.
 const BACKGROUND_INTERVAL: Micros = 1_000_000;
@@ -91,7 +92,8 @@ pub(crate) fn start_shards<S: Service>(
             world.wake_shard(index);
         });
     }
-    Ok(Handle::new(mailboxes.into(), Vec::new(), addresses))
+    // The simulated ring behaves like io_uring.
+    Ok(Handle::new(mailboxes.into(), Vec::new(), addresses, Backend::IoUring))
 }
 
 impl World {

@@ -29,7 +29,8 @@ pub use receive::Received;
 pub use registered::Registered;
 pub use send::{OutPiece, Released, SendBatch};
 pub use setup::{RingConfig, try_out, unsupported};
-pub use sys::{EventFd, disconnect, run_in_background, write_back};
+pub use sys::{EventFd, disconnect, forbid, run_in_background, write_back};
+pub(crate) use sys::{signal, start_write_back, with_descriptor};
 
 use receive::BufferGroup;
 

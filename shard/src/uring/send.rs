@@ -1,7 +1,7 @@
 //! The buffers of one send operation.
 
 use std::io;
-use std::os::fd::RawFd;
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 
 use io_uring::types::Fd;
 use io_uring::{opcode, squeue};
@@ -154,6 +154,14 @@ impl SendBatch {
     fn point(&mut self) {
         self.header.msg_iovlen = self.vectors.len() - self.first;
         self.header.msg_iov = self.vectors[self.first..].as_mut_ptr();
+    }
+
+    /// Sends as much as a non-blocking socket takes, without io_uring. Returns the bytes sent.
+    pub(crate) fn send_to(&self, socket: BorrowedFd<'_>) -> io::Result<usize> {
+        // SAFETY: `header` points to `vectors`, and those into `pieces`. The kernel only reads
+        // them, and only during the call.
+        let sent = unsafe { libc::sendmsg(socket.as_raw_fd(), &self.header, libc::MSG_NOSIGNAL) };
+        usize::try_from(sent).map_err(|_| io::Error::last_os_error())
     }
 
     pub(super) fn entry(&self, fd: RawFd, zero_copy: bool) -> squeue::Entry {

@@ -5,7 +5,7 @@ use std::io;
 use io_uring::{IoUring, Probe};
 
 use super::receive::BufferGroup;
-use super::{Group, Registered, Ring};
+use super::{Group, Registered, Ring, Wait};
 
 /// Completion-queue entries for each submission-queue entry: multishot operations complete many
 /// times.
@@ -36,10 +36,10 @@ fn build(entries: u32) -> io::Result<IoUring> {
         .build(entries)
 }
 
-/// Whether a ring as shards use it can be made.
+/// Whether a ring as shards use it can be made and entered.
 pub fn try_out() -> io::Result<()> {
     let config = RingConfig { entries: 8, large: (1, 4096), small: (1, 4096) };
-    Ring::new(config).map(drop)
+    Ring::new(config)?.submit(Wait::No)
 }
 
 /// Which of these operations the kernel does not have.

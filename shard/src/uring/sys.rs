@@ -1,6 +1,7 @@
 //! The few system calls that none of our dependencies wraps safely.
 
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
@@ -67,14 +68,19 @@ impl EventFd {
 
     /// Adds 1 to the counter, which wakes the poller.
     pub fn signal(&self) {
-        // The counter cannot overflow in practice, and a full one wakes just as well.
-        let _ = rustix::io::write(&self.0, &1_u64.to_ne_bytes());
+        signal(self.as_fd());
     }
 
     /// Sets the counter back to zero.
     pub fn clear(&self) {
         let _ = rustix::io::read(&self.0, &mut [0; 8]);
     }
+}
+
+/// [`EventFd::signal`] for a descriptor of an eventfd.
+pub(crate) fn signal(eventfd: BorrowedFd<'_>) {
+    // The counter cannot overflow in practice, and a full one wakes just as well.
+    let _ = rustix::io::write(eventfd, &1_u64.to_ne_bytes());
 }
 
 impl AsFd for EventFd {
@@ -91,14 +97,55 @@ impl AsRawFd for EventFd {
 
 /// Writes a file's dirty pages to the device and waits for that, without flushing the device.
 pub fn write_back(file: BorrowedFd<'_>) -> io::Result<()> {
-    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
-        | libc::SYNC_FILE_RANGE_WRITE
-        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    // An empty range means "to the end of the file".
+    sync_file_range(file, 0..0, libc::SYNC_FILE_RANGE_WAIT_AFTER)
+}
+
+/// What [`Ring::write_back`](super::Ring::write_back) does, as a blocking call.
+pub(crate) fn start_write_back(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<()> {
+    sync_file_range(file, range, 0)
+}
+
+fn sync_file_range(file: BorrowedFd<'_>, range: Range<u64>, more_flags: u32) -> io::Result<()> {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | more_flags;
+    let (at, bytes) = (range.start as i64, (range.end - range.start) as i64);
     // SAFETY: the descriptor is open, and the call takes no pointer.
-    match unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } {
+    match unsafe { libc::sync_file_range(file.as_raw_fd(), at, bytes, flags) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
+}
+
+/// Lends out the descriptor of a ring operation, so that `epoll` can make system calls on it.
+pub(crate) fn with_descriptor<T>(fd: RawFd, call: impl FnOnce(BorrowedFd<'_>) -> T) -> T {
+    // SAFETY: a shard keeps a socket open while the ring has an operation of it (see `conn`), and
+    // the bus keeps every doorbell open. The borrow ends with the call.
+    call(unsafe { BorrowedFd::borrow_raw(fd) })
+}
+
+/// Installs a seccomp filter that makes the 3 system calls of io_uring fail with `errno`, for
+/// tests. It applies to the calling thread, and to the threads and processes that it starts later.
+pub fn forbid(errno: i32) -> io::Result<()> {
+    use libc::{BPF_ABS, BPF_JGE, BPF_JGT, BPF_JMP, BPF_LD, BPF_RET, BPF_W, c_ulong};
+
+    // A jump skips `jt` instructions if its comparison is true, and `jf` otherwise.
+    let step = |code: u32, k, jt, jf| libc::sock_filter { code: code as u16, jt, jf, k };
+    let mut steps = [
+        // Load the number of the system call. Those of io_uring are consecutive.
+        step(BPF_LD | BPF_W | BPF_ABS, 0, 0, 0),
+        step(BPF_JMP | BPF_JGE, libc::SYS_io_uring_setup as u32, 0, 2),
+        step(BPF_JMP | BPF_JGT, libc::SYS_io_uring_register as u32, 1, 0),
+        step(BPF_RET, libc::SECCOMP_RET_ERRNO | errno as u32, 0, 0),
+        step(BPF_RET, libc::SECCOMP_RET_ALLOW, 0, 0),
+    ];
+    let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+    let (on, unused, mode): (c_ulong, c_ulong, c_ulong) = (1, 0, libc::SECCOMP_MODE_FILTER.into());
+    // SAFETY: the kernel copies the program, which lives until the call returns.
+    let has_failed = unsafe {
+        libc::prctl(libc::PR_SET_NO_NEW_PRIVS, on, unused, unused, unused) != 0
+            || libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) != 0
+    };
+    if has_failed { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
 /// Resets a TCP connection and frees its queues, but keeps the descriptor open. On Linux, this is

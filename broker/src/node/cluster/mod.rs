@@ -1,6 +1,6 @@
 //! The broker's control thread. It handles all communication with the controllers.
 //!
-//! The thread has its own io_uring and starts before the shards, so heartbeats continue while logs
+//! The thread has its own ring and starts before the shards, so heartbeats continue while logs
 //! are being opened and while every shard is busy. It passes metadata to the shards as deltas.
 
 mod forwarding;

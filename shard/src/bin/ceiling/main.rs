@@ -281,5 +281,9 @@ fn main() -> io::Result<()> {
         eprintln!("{USAGE}");
         std::process::exit(2);
     };
+    if let Err(finding) = ringlog_shard::probe::io_uring() {
+        eprintln!("the ceiling needs io_uring, so leave it out with --brokers: {finding}");
+        std::process::exit(1);
+    }
     serve(&options)
 }
