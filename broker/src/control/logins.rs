@@ -49,6 +49,8 @@ pub struct Logins {
     /// The last replies to failed logins, ascending by the time at which they are due.
     delayed: VecDeque<(i64, ConnId, Vec<u8>)>,
     security: SecurityImage,
+    /// It is random until the log has metadata.
+    cluster_id: Arc<str>,
     /// The position in the log that `security` reflects.
     position: Position,
     /// Until the controller has caught up, this has who has logged in, and against which
@@ -66,6 +68,7 @@ impl Logins {
             of: FxHashMap::default(),
             delayed: VecDeque::new(),
             security: SecurityImage::of_users(initial),
+            cluster_id: random_uuid().to_string().into(),
             position: Position::START,
             early: Some(FxHashMap::default()),
             token_keys: TokenKeys::default(),
@@ -80,6 +83,7 @@ impl Logins {
             || image.applied.epoch > self.position.epoch;
         if self.settings.is_some() && is_newer && image.metadata_version().is_some() {
             (self.security, self.position) = (image.security.clone(), image.applied);
+            self.cluster_id = Arc::clone(&image.cluster_id);
         }
     }
 
@@ -130,6 +134,7 @@ impl Logins {
             now_ms,
             wall_ms: core.wall_ms(),
             security: &self.security,
+            cluster_id: &self.cluster_id,
             token_keys: &mut self.token_keys,
             random: random_uuid,
         };

@@ -44,6 +44,7 @@ fn rules(provider: &Provider) -> JwtRules {
 struct Listener {
     settings: Arc<LoginSettings>,
     security: SecurityImage,
+    cluster_id: &'static str,
     provider: Provider,
 }
 
@@ -65,7 +66,8 @@ impl Listener {
             credentials: Credentials { passwords, token_key: None, jwt: Some(rules(&provider)) },
         });
         let users = ["alice", "a,b=c"].map(|it| first_user(it, &"alice-secret".into(), counter));
-        Listener { settings, security: SecurityImage::of_users(&users.concat()), provider }
+        let security = SecurityImage::of_users(&users.concat());
+        Listener { settings, security, cluster_id: "one", provider }
     }
 
     fn connect(&self) -> Connection<'_> {
@@ -96,6 +98,7 @@ impl Connection<'_> {
             now_ms: self.now_ms,
             wall_ms: START * 1000 + self.now_ms,
             security: &self.listener.security,
+            cluster_id: self.listener.cluster_id,
             token_keys: &mut TokenKeys::default(),
             random: counter,
         };
@@ -214,21 +217,38 @@ fn scram_refuses_other_nonces_replays_truncations_and_other_identities() {
     for change in changes {
         assert!(has_failed(listener.with(SCRAM).scram("alice", change).1));
     }
-    let mut refusal = None;
     for length in 0..=proof.len() {
         let mut connection = listener.with(SCRAM);
         connection.say("n,,n=alice,r=client");
-        let (response, event) = connection.say(&proof[..length]);
-        assert!(has_failed(event), "{length}");
-        refusal = Some(response);
+        assert!(has_failed(connection.say(&proof[..length]).1), "{length}");
     }
-    assert_eq!(Some(listener.with(SCRAM).say("n,,n=nobody,r=client").0), refusal);
     let long = format!("n,,n=alice,r={}", "x".repeat(5000));
     for first in
         ["n,a=bob,n=alice,r=c", "p=tls,,n=alice,r=c", "n,,n=alice,r=c,tokenauth=true", &long]
     {
         assert!(has_failed(listener.with(SCRAM).say(first).1), "{first}");
     }
+}
+
+#[test]
+fn scram_treats_an_unknown_user_like_a_wrong_password() {
+    let attempt = |listener: &Listener, name: &str| {
+        let (mut connection, bare) = (listener.with(SCRAM), format!("n={name},r=client"));
+        let (first, event) = connection.say(format!("n,,{bare}"));
+        assert_eq!((first.error_code, event), (ErrorCode::None, None));
+        let proof = scram_proof(Hash::Sha256, "wrong", (&bare, &first.auth_bytes), str::to_string);
+        let (refusal, event) = connection.say(proof);
+        assert!(has_failed(event));
+        let challenge = String::from_utf8(first.auth_bytes).unwrap();
+        (challenge.split_once(",s=").unwrap().1.to_string(), refusal)
+    };
+    let listener = Listener::new(None);
+    let (real, made_up) = (attempt(&listener, "alice"), attempt(&listener, "nobody-secret"));
+    assert_eq!((made_up.0.len(), &made_up.1), (real.0.len(), &real.1));
+    assert_eq!(attempt(&Listener::new(None), "nobody-secret"), made_up, "another node agrees");
+    assert_ne!(attempt(&listener, "somebody").0, made_up.0);
+    let elsewhere = Listener { cluster_id: "two", ..Listener::new(None) };
+    assert_ne!(attempt(&elsewhere, "nobody-secret").0, made_up.0);
 }
 
 #[test]

@@ -125,6 +125,7 @@ impl Clients {
             now_ms: cx.core.steady_ms(),
             wall_ms: cx.core.wall_ms(),
             security: &cx.world.image.security,
+            cluster_id: &cx.world.image.cluster_id,
             token_keys: &mut self.logins.token_keys,
             random: random_uuid,
         };

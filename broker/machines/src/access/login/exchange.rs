@@ -32,6 +32,8 @@ pub struct Surroundings<'a> {
     pub wall_ms: i64,
     /// The SCRAM credentials and the delegation tokens.
     pub security: &'a SecurityImage,
+    /// The cluster's id, from which the salts of unknown SCRAM users are made up.
+    pub cluster_id: &'a str,
     /// The caller's cache of the keys of delegation tokens.
     pub token_keys: &'a mut TokenKeys,
     /// Draws 128 bits that nobody can predict.

@@ -1,12 +1,15 @@
 //! The mechanisms SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, KIP-84), for users and for delegation
 //! tokens (KIP-48).
+//!
+//! Invariant: a client cannot tell an unknown user from a wrong password. An unknown user gets a
+//! made-up salt, and fails at the proof.
 
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringlog_wire::sasl::Mechanism;
-use ringlog_wire::sasl::scram::{Hash, Keys};
+use ringlog_wire::sasl::scram::{Hash, ITERATIONS, Keys};
 
 use super::exchange::{
     Credentials, Identity, Progress, Refusal, Surroundings, check_authorization_id, quoted,
@@ -20,8 +23,8 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 /// What the server remembers between the client's two messages.
 pub(super) struct Challenge {
     hash: Hash,
-    keys: Keys,
-    identity: Identity,
+    /// `None` if there is no such user.
+    user: Option<(Identity, Keys)>,
     /// The GS2 header in base64, which the client has to repeat.
     binding: String,
     client_nonce: String,
@@ -33,7 +36,8 @@ pub(super) struct Challenge {
 
 impl fmt::Debug for Challenge {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Challenge").field("identity", &self.identity).finish_non_exhaustive()
+        let identity = self.user.as_ref().map(|(identity, _)| identity);
+        out.debug_struct("Challenge").field("identity", &identity).finish_non_exhaustive()
     }
 }
 
@@ -81,7 +85,9 @@ pub(super) fn begin(
     let first = First::parse(message);
     let first = first.ok_or_else(|| refusal(hash, "the first message is malformed"))?;
     check_authorization_id(&first.authorization_id, &first.name)?;
-    let (identity, keys, salt, iterations) = if first.is_token {
+    // This is computed for every name, so that the time of the answer tells nothing either.
+    let made_up = made_up_salt(around, hash, &first.name);
+    let (user, salt, iterations) = if first.is_token {
         let token = around.security.token(&first.name);
         let token = token.filter(|it| !tokens::has_expired(it, around.wall_ms));
         let (token, key) = token.zip(credentials.token_key.as_ref()).ok_or_else(|| {
@@ -90,28 +96,44 @@ pub(super) fn begin(
         let principal = Principal { is_token: true, ..tokens::principal(&token.owner) };
         let identity = Identity { principal, expires_ms: Some(token.expiration_timestamp) };
         let keys = around.token_keys.get(key, &token.token_id, hash);
-        (identity, keys, token.token_id.as_bytes(), tokens::ITERATIONS as i32)
-    } else {
-        // An unknown name is not logged, because it may be a password in the wrong field.
-        let user = around.security.scram_credential(&first.name, hash.id());
-        let user = user.ok_or_else(|| refusal(hash, "the user has no such credential"))?;
+        (Some((identity, keys)), token.token_id.as_bytes(), tokens::ITERATIONS as i32)
+    } else if let Some(user) = around.security.scram_credential(&first.name, hash.id()) {
         let keys =
             Keys { stored_key: user.stored_key.clone(), server_key: user.server_key.clone() };
         let identity = Identity { principal: Principal::user(&user.name), expires_ms: None };
-        (identity, keys, &user.salt[..], user.iterations)
+        (Some((identity, keys)), &user.salt[..], user.iterations)
+    } else {
+        (None, &made_up.0[..], made_up.1)
     };
     let nonce = format!("{}{:032x}", first.nonce, u128::from_be_bytes((around.random)().0));
     let reply = format!("r={nonce},s={},i={iterations}", STANDARD.encode(salt));
     let challenge = Challenge {
         hash,
-        keys,
-        identity,
+        user,
         binding: STANDARD.encode(first.header),
         client_nonce: first.nonce.into(),
         nonce,
         transcript: format!("{},{reply}", first.bare),
     };
     Ok((Box::new(challenge), reply.into_bytes()))
+}
+
+/// The salt and the iterations for a user who does not exist. They look like those of the first
+/// real user, and are the same on every node and after a restart.
+///
+/// The key is the cluster's id, which no client learns before its login. A key that depends on a
+/// password would let strangers test guesses of that password offline.
+fn made_up_salt(around: &Surroundings<'_>, hash: Hash, name: &str) -> (Vec<u8>, i32) {
+    let message = format!("{} {name}", hash.id());
+    let mut salt = Hash::Sha512.hmac(around.cluster_id.as_bytes(), message.as_bytes());
+    let model = around.security.scram_credentials("").next();
+    salt.truncate(model.map_or(16, |it| it.salt.len()));
+    // Kafka's tools write a salt as a number in base 36.
+    if model.is_some_and(|it| it.salt.iter().all(u8::is_ascii_alphanumeric)) {
+        let digits = b"0123456789abcdefghijklmnopqrstuvwxyz";
+        salt.iter_mut().for_each(|byte| *byte = digits[usize::from(*byte) % digits.len()]);
+    }
+    (salt, model.map_or(*ITERATIONS.start() as i32, |it| it.iterations))
 }
 
 impl Challenge {
@@ -134,12 +156,15 @@ impl Challenge {
             return Err(refusal(hash, "the second message does not belong to this exchange"));
         }
         let transcript = format!("{},{proved}", self.transcript).into_bytes();
-        if !hash.is_proof(&proof, &self.keys.stored_key, &transcript) {
-            let name = quoted(&self.identity.principal.name);
-            let what = if self.identity.principal.is_token { "token" } else { "password" };
+        // An unknown name is not logged, because it may be a password in the wrong field.
+        let (identity, keys) =
+            self.user.ok_or_else(|| refusal(hash, "the user has no such credential"))?;
+        if !hash.is_proof(&proof, &keys.stored_key, &transcript) {
+            let name = quoted(&identity.principal.name);
+            let what = if identity.principal.is_token { "token" } else { "password" };
             return Err(refusal(hash, format!("the {what} of {name} is wrong")));
         }
-        let signature = STANDARD.encode(hash.hmac(&self.keys.server_key, &transcript));
-        Ok(Progress::Done(self.identity, format!("v={signature}").into_bytes()))
+        let signature = STANDARD.encode(hash.hmac(&keys.server_key, &transcript));
+        Ok(Progress::Done(identity, format!("v={signature}").into_bytes()))
     }
 }
