@@ -446,7 +446,7 @@ fn rule_62_what_kafka_refuses_to_create() {
         (&long, 1, 1, InvalidTopicException, "the length of"),
         ("a/b", 1, 1, InvalidTopicException, "'a/b' contains one or more characters"),
         ("a b", 1, 1, InvalidTopicException, "'a b' contains one or more characters"),
-        ("d_e", 1, 1, InvalidTopicException, "collides with existing topic: d.e"),
+        ("d_e", 1, 1, InvalidTopicException, "'d_e' collides with a topic that differs"),
         ("__cluster_metadata", 1, 1, InvalidRequest, "prohibited"),
         ("t1", 1, 1, TopicAlreadyExists, "already exists"),
     ];
@@ -568,6 +568,9 @@ fn wrong_group_and_broker_settings_are_refused() {
         (BROKER, "", "group.consumer.assignment.interval.ms=15001", "max.assignment"),
         (BROKER, "", "sasl.kerberos.min.time.before.relogin=5", "need a broker id"),
         (BROKER, "1", "sasl.login.refresh.buffer.seconds=40000", "type SHORT"),
+        (BROKER, "1", "sasl.enabled.mechanisms=PLAIN", "and restart it"),
+        (BROKER, "1", "listener.name.plaintext.plain.sasl.jaas.config=x", "and restart it"),
+        (BROKER, "1", "listener.name.plaintext.connections.max.reauth.ms=5", "and restart it"),
         (BROKER, "1", "ssl.keystore.type=JKS", "listener's prefix"),
         (BROKER, "1", "log.initial.task.delay.ms=5", "dynamically"),
         (BROKER, "1", "max.connections.per.ip=0", "overrides is set"),
@@ -612,10 +615,8 @@ fn internal_and_security_settings_are_taken_and_passwords_are_not_shown() {
     let broker = Broker::start_with(Options { set: internal, ..Options::default() });
     let mut client = broker.client();
     for (name, shown) in [
-        ("sasl.kerberos.min.time.before.relogin", Some("5")),
         ("listener.name.plaintext.ssl.keystore.location", Some("5")),
         ("listener.name.plaintext.ssl.key.password", None),
-        ("listener.name.plaintext.plain.sasl.jaas.config", None),
     ] {
         set(&mut client, BROKER, "1", &[&format!("{name}=5")]);
         let entry = one(&mut client, BROKER, "1", name);

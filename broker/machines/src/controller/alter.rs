@@ -241,6 +241,8 @@ impl Controller {
         broker_config::check(&borrowed(next), &asked)
             .and_then(|()| broker_config::check_scope(name, &asked))
             .and_then(|()| self.check_broker_together(name, next))
+            // Any other node may be an Apache broker, which obeys such settings.
+            .and_then(|()| refuse_sasl(if name.parse() == Ok(self.node.id) { &asked } else { &[] }))
             .map_err(|text| (ErrorCode::InvalidRequest, text))?;
         if !self.has_elr() {
             return Ok(());
@@ -329,7 +331,22 @@ pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Metadata
     let values = apply_changes(resource, Configs::new(), &Configs::new())?;
     let asked: Vec<&str> = values.keys().map(String::as_str).collect();
     broker_config::check(&borrowed(&values), &asked).map_err(invalid)?;
-    broker_config::check_scope(&name, &asked).map_err(invalid)
+    broker_config::check_scope(&name, &asked).map_err(invalid)?;
+    refuse_sasl(&asked).map_err(invalid)
+}
+
+/// Refuses SASL settings for a Ringlog node. Storing them would let an operator believe that a
+/// password or a mechanism is gone.
+fn refuse_sasl(asked: &[&str]) -> Result<(), String> {
+    let names: Vec<_> = asked.iter().copied().filter(|it| broker_config::is_for_sasl(it)).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(format!(
+        "Cannot update these configs dynamically: [{}]. Change them in the node's configuration, \
+         and restart it.",
+        names.join(", ")
+    ))
 }
 
 /// A result for each resource: INVALID_REQUEST if the request names it more than once.

@@ -253,8 +253,10 @@ fn check_name(image: &Image, name: &str) -> Result<(), MetadataError> {
         return Err((ErrorCode::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
     // A request's own topics may collide with each other, as in Kafka.
-    if let Some(other) = image.colliding_topic(name) {
-        let text = format!("Topic '{name}' collides with existing topic: {other}");
+    if image.colliding_topic(name).is_some() {
+        // Kafka names the other topic, which the client may not be allowed to see.
+        let text =
+            format!("Topic '{name}' collides with a topic that differs only in '.' and '_'.");
         return Err((ErrorCode::InvalidTopicException, text));
     }
     Ok(())

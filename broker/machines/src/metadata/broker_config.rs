@@ -287,6 +287,12 @@ pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether a setting, with or without prefixes, is about SASL logins. A Ringlog node reads those
+/// only at its start, although Kafka takes some of them while it runs.
+pub fn is_for_sasl(name: &str) -> bool {
+    name.contains("sasl.") || name.ends_with("connections.max.reauth.ms")
+}
+
 /// Key and trust stores belong to one listener.
 fn is_per_listener(name: &str) -> bool {
     let stores = ["ssl.key.", "ssl.keystore.", "ssl.truststore."];

@@ -49,7 +49,7 @@ pub fn of_broker(name: &str) -> Option<&'static str> {
         _ if base == broker_config::CREATION_RATE => None,
         _ if broker_config::find(name).is_some() => None,
         _ if base.starts_with("ssl.") && broker_config::is_known(base) => None,
-        _ if base.contains("sasl.") => Some(STATIC_SASL),
+        _ if broker_config::is_for_sasl(name) => Some(STATIC_SASL),
         _ if broker_config::is_known(base) => Some(UNUSED),
         _ => Some(UNKNOWN),
     }

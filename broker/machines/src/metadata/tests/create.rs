@@ -67,7 +67,7 @@ fn names() {
     check(
         topic("d_e", 1, 1),
         InvalidTopicException,
-        "Topic 'd_e' collides with existing topic: d.e",
+        "Topic 'd_e' collides with a topic that differs only in '.' and '_'.",
     );
     let text = "Topic name is invalid: the empty string is not allowed";
     check(topic("", 1, 1), InvalidTopicException, text);
