@@ -332,10 +332,12 @@ fn is_exempt(world: &World, request: &Request<'_>) -> bool {
         }
         link::API | api::write_txn_markers::API => true,
         api::add_partitions_to_txn::API => request.version >= 4,
-        // A broker that repairs a replica fetches as a consumer.
+        // A broker that repairs a replica fetches as a consumer, but names the cluster, which no
+        // consumer does. The client id must not count here, because any consumer can set it.
         api::fetch::API => {
-            let parsed = || api::fetch::RequestView::parse(request.version, request.body);
-            is_named_as_broker() || parsed().is_ok_and(|view| view.replica_id() >= 0)
+            api::fetch::RequestView::parse(request.version, request.body).is_ok_and(|view| {
+                view.replica_id() >= 0 || view.cluster_id() == Some(&*world.image.cluster_id)
+            })
         }
         api::api_versions::API
         | api::list_offsets::API

@@ -258,7 +258,10 @@ impl Repairs {
             let topics = vec![FetchTopic { topic: String::new(), topic_id, partitions }];
             // The wait lets the replica read from its disk, if it is short of memory for a moment.
             let (max_wait_ms, min_bytes) = (500, 1);
-            let request = FetchRequest { topics, max_wait_ms, min_bytes, ..Default::default() };
+            // The cluster's id exempts the request from the quotas of consumers.
+            let cluster_id = Some(cx.world.image.cluster_id.to_string());
+            let request =
+                FetchRequest { cluster_id, topics, max_wait_ms, min_bytes, ..Default::default() };
             link.send(cx.core, &fetch::API, FETCH_TIMEOUT, |_| request);
         } else if link.failures() > failures {
             // The broker's host name is not resolved yet.
