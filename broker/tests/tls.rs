@@ -274,6 +274,23 @@ fn a_request_changes_the_store_and_resolves_no_placeholder_and_shows_no_secret()
 }
 
 #[test]
+fn a_broker_does_not_start_without_the_store_that_a_request_has_given_it() {
+    let site = Site::new();
+    let launch = Launch { data: Some(site.path("data").into()), ..site.launch(&[]) };
+    let mut broker = launch.clone().start();
+    let store = site.authority.issue("broker", 3000);
+    let change = format!("{KEY_STORE}={}", site.write("key-2", &store));
+    let mut admin = connect(broker.address, &site.user("a"));
+    assert_eq!(alter(&mut admin, BROKER, "1", &[&change]).0, ErrorCode::None);
+    broker.stop("TERM");
+    site.write("key-2", "garbage");
+    let log = launch.refusal();
+    assert!(log.contains("cannot use the TLS settings that were given to this broker"), "{log}");
+    site.write("key-2", &store);
+    broker.start_again();
+}
+
+#[test]
 fn the_controller_listener_demands_a_certificate_also_while_it_founds_its_cluster() {
     let (site, at) = (Site::new(), free_ports(2));
     let (listeners, own) = (format!("CONTROLLER://{at}"), format!("1@{at}"));

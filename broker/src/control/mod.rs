@@ -150,6 +150,13 @@ impl ControllerThread {
         self
     }
 
+    /// Makes the log and `/health` report ACLs, unless the operator has decided about the
+    /// authorizer. In a process with a broker, the broker reports them.
+    pub fn with_authorizer_decided(mut self, is_decided: bool) -> Self {
+        self.requests.reports_acls = self.is_alone && !is_decided;
+        self
+    }
+
     fn fail(&mut self, core: &mut ControllerCore, why: String) {
         if self.failure.is_none() {
             let text = format!(
@@ -304,6 +311,7 @@ impl ControllerThread {
         self.failure
             .clone()
             .or_else(|| self.interruption.clone())
+            .or_else(|| self.requests.unenforced_acls.clone())
             .or(lost)
             .or(leaderless)
             .or_else(|| self.peers.refusal.clone())
@@ -314,6 +322,7 @@ impl ControllerThread {
     fn publish_status(&mut self, now_ms: i64, is_tick: bool) {
         let (quorum, image) = (&self.node.quorum, self.node.image());
         self.published = image.applied;
+        self.requests.watch_acls(image);
         // In a process with a broker, the broker does this for all listeners.
         if let Some(tls) = self.requests.inbound.tls.as_ref().filter(|_| self.is_alone) {
             tls.reconfigure(image, quorum.config().me.id);

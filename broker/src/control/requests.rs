@@ -4,8 +4,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ringlog_machines::access::{Authorizer, Principal};
+use ringlog_machines::cluster::admission;
 use ringlog_machines::controller::ControllerNode;
-use ringlog_machines::metadata::Position;
+use ringlog_machines::metadata::{Image, Position};
 use ringlog_shard::ConnId;
 use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};
 use ringlog_wire::api::fetch::{self, FetchRequest};
@@ -55,6 +56,10 @@ pub struct Requests {
     /// The broker whose heartbeats arrive on each connection.
     heartbeats: FxHashMap<ConnId, i32>,
     authorizer: Option<Arc<Authorizer>>,
+    /// Whether ACLs that this controller does not enforce have to be reported.
+    pub reports_acls: bool,
+    /// The report, while the cluster has such ACLs.
+    pub unenforced_acls: Option<String>,
     pub audit: Audit,
     /// The connections of this process's broker. They need no rights, but the clients in their
     /// envelopes do.
@@ -68,7 +73,25 @@ fn row_of(key: i16) -> Option<&'static Row> {
 impl Requests {
     pub fn new(logins: Logins, authorizer: Option<Arc<Authorizer>>) -> Requests {
         let (waiting, heartbeats, audit, trusted) = Default::default();
-        Requests { inbound: Inbound::new(logins), waiting, heartbeats, authorizer, audit, trusted }
+        Requests {
+            inbound: Inbound::new(logins),
+            waiting,
+            heartbeats,
+            authorizer,
+            reports_acls: false,
+            unenforced_acls: None,
+            audit,
+            trusted,
+        }
+    }
+
+    /// Logs it when the cluster gets ACLs that this controller does not enforce.
+    pub fn watch_acls(&mut self, image: &Image) {
+        let problem = admission::unenforced_acls(image, !self.reports_acls);
+        if let (None, Some(problem)) = (&self.unenforced_acls, &problem) {
+            tracing::error!("{problem}");
+        }
+        self.unenforced_acls = problem;
     }
 
     /// Runs the requests that have arrived.

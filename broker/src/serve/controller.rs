@@ -319,7 +319,7 @@ pub(super) fn run(
     let (status, is_alone, wall_ms) =
         (Arc::clone(status), !config.is_broker, starting.clocks.wall_ms);
     let (tls, cluster) = (controller.tls.clone(), config.cluster.clone());
-    let authorizer = config.authorizer.clone();
+    let (authorizer, is_decided) = (config.authorizer.clone(), config.is_authorizer_decided());
     let make = move |_| {
         let (quorum, stored, start, store, logins) =
             parts.lock().expect("taken once").take().expect("there is one thread");
@@ -329,6 +329,7 @@ pub(super) fn run(
         let (resolver, status) = (Resolver::new(&cluster, None), Arc::clone(&status));
         ControllerThread::new(node, store, resolver, status, is_alone, logins, authorizer.clone())
             .with_tls(tls.clone())
+            .with_authorizer_decided(is_decided)
     };
     let thread =
         ringlog_shard::run(listening_thread(config, controller), make).map_err(cannot_listen)?;

@@ -211,6 +211,46 @@ fn a_regular_expression_matches_only_the_topics_that_the_member_may_describe() {
 }
 
 #[test]
+fn a_classic_member_is_assigned_only_the_topics_that_it_may_describe() {
+    use api::consumer_group_heartbeat::*;
+    use api::join_group::{self, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
+    use api::sync_group::{self, SyncGroupRequest, SyncGroupResponse};
+    use ringlog_wire::consumer_protocol::*;
+    let broker = start();
+    let mut admin = crate::groups::coordinator(&broker, "g");
+    let topics = ["own", "other"].map(|name| admin.create(name, 1).name).to_vec();
+    grant(&broker, &[(Read, Resource::group("g")), (Read, Resource::topic("own"))]);
+    // This member makes the group one of the new protocol, in which the broker assigns.
+    let first = with!(ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["none".into()]),
+        topic_partitions: Some(Vec::new()),
+    });
+    assert_eq!(admin.call::<_, ConsumerGroupHeartbeatResponse>(&API, 1, &first).errors(), []);
+    let metadata = with!(ConsumerProtocolSubscription { topics }).to_bytes(1);
+    let mut join = with!(JoinGroupRequest {
+        group_id: "g".into(),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![JoinGroupRequestProtocol { name: "range".into(), metadata }],
+    });
+    let mut client = guest(&broker);
+    let assigned = eventually("an assignment", || {
+        let JoinGroupResponse { member_id, generation_id, .. } =
+            client.call(&join_group::API, 3, &join);
+        join.member_id.clone_from(&member_id);
+        let sync = with!(SyncGroupRequest { group_id: "g".into(), generation_id, member_id });
+        let synced: SyncGroupResponse = client.call(&sync_group::API, 3, &sync);
+        let assignment = ConsumerProtocolAssignment::from_bytes(&synced.assignment).ok()?;
+        Some(assignment.assigned_partitions).filter(|it| !it.is_empty())
+    });
+    assert_eq!(assigned.iter().map(|it| &it.topic).collect::<Vec<_>>(), ["own"]);
+}
+
+#[test]
 fn a_controller_judges_the_sender_of_an_envelope_and_then_the_client_in_it() {
     use api::envelope::*;
     use api::list_partition_reassignments::{self as inner, ListPartitionReassignmentsResponse};
@@ -303,6 +343,24 @@ fn a_controller_without_a_leader_serves_only_super_users() {
     drop(alone);
     let _alone = launch(1, "User:ANONYMOUS");
     assert!(is_answered());
+}
+
+#[test]
+fn a_controller_without_an_authorizer_reports_acls_and_does_not_start_again() {
+    const PROBLEM: &str = "the cluster has ACLs, but this node has no authorizer";
+    let (own, dir) = (free_ports(2), Dir::fresh());
+    let flags = format!("{OPEN} --node-id 1 --voters 1@{own}");
+    let first = Launch { flags: flags.leak(), ..Launch::default() }.start();
+    super::close_to_others(&mut first.client());
+    let voters = format!("1@{own},2@127.0.0.1:{}", own.port() + 1);
+    let flags = format!("--roles controller --node-id 2 --voters {voters}").leak();
+    let launch = Launch { flags, data: Some(dir.path().into()), ..Launch::default() };
+    let mut second = launch.clone().start_unready();
+    eventually("the report", || second.get("/health").1.contains(PROBLEM).then_some(()));
+    assert_eq!((second.get("/health").0, second.lines_with(PROBLEM).len()), (503, 1));
+    second.stop("TERM");
+    let log = launch.refusal();
+    assert!(log.contains(PROBLEM), "{log}");
 }
 
 #[test]

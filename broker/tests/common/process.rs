@@ -51,6 +51,17 @@ impl Launch {
         process
     }
 
+    /// Starts a broker that must refuse to run, and returns its log.
+    pub fn refusal(self) -> String {
+        let (scratch, address) = (Dir::fresh(), free_ports(2));
+        fs::create_dir_all(scratch.path()).expect("a directory");
+        let mut process =
+            Process { child: self.spawn(&scratch, address), launch: self, scratch, address };
+        let status = eventually("the refusal", || process.child.try_wait().expect("our child"));
+        assert!(!status.success());
+        process.lines_with("").join("\n")
+    }
+
     fn spawn(&self, scratch: &Dir, address: SocketAddr) -> Child {
         let binary = std::env::var("RINGLOG_BINARY");
         let log = fs::File::create(scratch.path().join("log")).expect("a file");

@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 mod machine;
+mod processes;
 mod settings;
 mod sockets;
 mod users;

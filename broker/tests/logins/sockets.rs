@@ -31,7 +31,7 @@ sasl.mechanism.controller.protocol=PLAIN
 sasl.mechanism.inter.broker.protocol=PLAIN
 ";
 
-fn is_served(client: &mut Client) -> bool {
+pub(super) fn is_served(client: &mut Client) -> bool {
     let request = DescribeClusterRequest::default();
     client.send(&describe_cluster::API, 1, &request);
     client.frame().is_some_and(|frame| DescribeClusterResponse::read(1, &frame[5..]).is_ok())

@@ -33,7 +33,7 @@ super.users=User:root\n";
 static RENEW: &Api = &api::renew_delegation_token::API;
 static EXPIRE: &Api = &api::expire_delegation_token::API;
 
-fn alter(
+pub(super) fn alter(
     client: &mut Client,
     deleted: &[&str],
     upsertions: Vec<ScramCredentialUpsertion>,
@@ -46,7 +46,7 @@ fn alter(
     response.results.iter().map(|it| it.error_code).collect()
 }
 
-fn user(name: &str) -> ScramCredentialUpsertion {
+pub(super) fn user(name: &str) -> ScramCredentialUpsertion {
     ScramCredentialUpsertion::new(name, Sha256, &"new".into(), b"salt")
 }
 

@@ -1,0 +1,98 @@
+//! Logins at nodes that run as processes, for what needs a log or a cluster.
+
+use std::fs;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::alter_user_scram_credentials::ScramCredentialUpsertion;
+use ringlog_wire::sasl::scram::Hash::Sha256;
+
+use super::sockets::{CONTROLLER, is_served};
+use super::users::{alter, user};
+use super::{SASL, authenticate, can_log_in, plain, scram, shake_hands};
+use crate::common::process::Launch;
+use crate::common::records::batch_of_size;
+use crate::common::{Client, Dir, eventually, free_ports};
+
+/// How to start node `id` with SASL on both listeners. The voters' ports begin at `first`.
+fn launch(dir: &Dir, id: u16, (first, count): (SocketAddr, u16)) -> Launch {
+    fs::create_dir_all(dir.path()).unwrap();
+    let file = dir.path().join(format!("{id}.properties"));
+    fs::write(&file, format!("{SASL}{CONTROLLER}inter.broker.listener.name=IN")).unwrap();
+    let voter = |id| format!("{id}@127.0.0.1:{}", first.port() + id - 1);
+    let voters = (1..=count).map(voter).collect::<Vec<_>>().join(",");
+    let flags = format!(
+        "--shards 1 --memory 64M --config {} --node-id {id} --voters {voters}",
+        file.display()
+    );
+    Launch { flags: flags.leak(), data: Some(dir.path().join(id.to_string())), ..Launch::default() }
+}
+
+fn log_in(to: SocketAddr, name: &str) -> Client {
+    let mut client = Client::connect(to);
+    shake_hands(&mut client, 1, "PLAIN");
+    assert_eq!(authenticate(&mut client, &plain(name)).error_code, ErrorCode::None);
+    client
+}
+
+#[test]
+fn strangers_that_hold_much_memory_are_closed_and_users_are_served() {
+    let (dir, controller) = (Dir::fresh(), free_ports(1));
+    let node = launch(&dir, 1, (controller, 1)).start();
+    let unfinished = [&500_000u32.to_be_bytes()[..], &[0; 400_000]].concat();
+    // The broker's budget for input is 8 MiB, and the controller gives strangers 32 MiB.
+    let floods = [
+        (node.address, 30, "has not logged in, and memory for requests is low"),
+        (controller, 100, "it has sent more than a controller buffers"),
+    ];
+    let _strangers = floods.map(|(address, count, line)| {
+        let mut strangers: Vec<_> = (0..count).map(|_| Client::connect(address)).collect();
+        // The node may close a connection before all is written.
+        strangers.iter_mut().for_each(|it| drop(it.stream.write_all(&unfinished)));
+        eventually(line, || node.lines_with(line).pop());
+        strangers
+    });
+    assert!(is_served(&mut log_in(controller, "alice")));
+    let mut client = log_in(node.address, "alice");
+    let topic = client.create("t", 1);
+    assert_eq!(client.append(&topic, 0, batch_of_size(900_000)), 0);
+}
+
+#[test]
+fn a_controller_that_has_caught_up_ends_the_sessions_of_outdated_passwords() {
+    let (dir, first) = (Dir::fresh(), free_ports(3));
+    let start = |id| launch(&dir, id, (first, 3)).start_unready();
+    let third = || {
+        let address = SocketAddr::new(first.ip(), first.port() + 2);
+        eventually("the controller's port", || TcpStream::connect(address).ok());
+        Client::connect(address)
+    };
+    let [one, two, three] = [1, 2, 3].map(start);
+    let is_ready = || [&one, &two, &three].iter().all(|it| it.get("/ready").0 == 200);
+    eventually("a cluster", || is_ready().then_some(()));
+    let mut admin = log_in(one.address, "root");
+    let mut set = |user: ScramCredentialUpsertion| {
+        let mut is_set = || alter(&mut admin, &[], vec![user.clone()]) == [ErrorCode::None];
+        eventually("the password", || is_set().then_some(()));
+    };
+    set(user("kept"));
+    set(user("changed"));
+    eventually("the users", || can_log_in(third(), Sha256, "changed", "new").then_some(()));
+    drop(three);
+    set(ScramCredentialUpsertion::new("changed", Sha256, &"newer".into(), b"salt"));
+    drop((one, two));
+
+    let _three = start(3);
+    let [mut kept, mut changed] = ["kept", "changed"].map(|name| {
+        let mut client = third();
+        assert_eq!(scram(&mut client, Sha256, (name, "new"), "").error_code, ErrorCode::None);
+        client
+    });
+    let _others = [1, 2].map(start);
+    eventually("the new password", || {
+        can_log_in(third(), Sha256, "changed", "newer").then_some(())
+    });
+    assert!(changed.is_closed());
+    assert!(is_served(&mut kept));
+}
