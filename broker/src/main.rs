@@ -51,7 +51,7 @@ fn main() -> ExitCode {
         Some(Command::User(args)) => run_tool(|out| user::run(&args, out)),
         Some(Command::Acl(args)) => run_tool(|out| acl::run(&args, out)),
         Some(Command::Quota(args)) => run_tool(|out| quota::run(&args, out)),
-        Some(Command::Cluster(args)) => cluster::run(&args),
+        Some(Command::Cluster(args)) => cluster::run(&args).map_err(String::from),
         Some(Command::Local(args)) => local::run(&args).map(|()| ExitCode::SUCCESS),
         Some(Command::ForceQuorum { yes, node }) => with_config(*node, matches, |config| {
             serve::force_quorum(config, CLOCKS, yes).map(|text| print(&text))

@@ -12,8 +12,9 @@ use ringlog_wire::api::delete_acls::{
 };
 use ringlog_wire::api::describe_acls::{self, DescribeAclsRequest, DescribeAclsResponse};
 
-use super::client::{Client, ConnectArgs, refusal};
+use super::connect::ConnectArgs;
 use super::table;
+use crate::admin::{Client, refusal};
 
 const HEAD: [&str; 7] =
     ["RESOURCE", "NAME", "PATTERN", "PRINCIPAL", "HOST", "OPERATION", "PERMISSION"];

@@ -14,8 +14,8 @@ use clap::Args;
 use rustix::process::{Pid, Signal, kill_process};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use super::client::SecurityArgs;
 use super::cluster::wait_until_healthy;
+use super::connect::SecurityArgs;
 use super::now;
 
 /// How far above a node's port for clients its controller port and its HTTP port are. With the

@@ -7,10 +7,11 @@
 //! code and one sentence that says what to do.
 
 pub mod acl;
-pub mod client;
 pub mod cluster;
+pub mod connect;
 pub mod local;
 pub mod log;
+pub mod output;
 pub mod quota;
 pub mod settings;
 pub mod table;

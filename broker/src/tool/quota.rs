@@ -10,8 +10,9 @@ use ringlog_wire::api::describe_client_quotas::{
     MATCH_EXACT,
 };
 
-use super::client::{Client, ConnectArgs, refusal};
+use super::connect::ConnectArgs;
 use super::table;
+use crate::admin::{Client, refusal};
 
 /// How the output names the default of an entity type.
 const DEFAULT: &str = "(default)";

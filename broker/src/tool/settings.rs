@@ -8,7 +8,7 @@ use ringlog_wire::api::incremental_alter_configs::{
     IncrementalAlterConfigsResponse,
 };
 
-use super::client::{Client, refusal};
+use crate::admin::{Client, refusal};
 
 /// `ConfigResource.Type` of a topic.
 const RESOURCE_TOPIC: i8 = 2;

@@ -20,9 +20,10 @@ use ringlog_wire::api::metadata::{
 use ringlog_wire::api::{create_partitions, create_topics, delete_topics, metadata};
 use ringlog_wire::error::ErrorCode;
 
-use super::client::{Client, ConnectArgs, refusal};
+use super::connect::ConnectArgs;
 use super::settings::{self, setting};
 use super::table;
+use crate::admin::{Client, refusal};
 
 /// How long the broker may take over a change, in milliseconds. The connection waits longer, so
 /// that the broker's explanation of a timeout arrives.

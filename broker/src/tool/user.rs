@@ -17,8 +17,9 @@ use ringlog_wire::api::describe_user_scram_credentials::{
 use ringlog_wire::sasl::scram::Hash;
 use ringlog_wire::sasl::{Mechanism, Secret};
 
-use super::client::{Client, ConnectArgs, refusal};
+use super::connect::ConnectArgs;
 use super::table;
+use crate::admin::{Client, refusal};
 
 const PASSWORD_VARIABLE: &str = "RINGLOG_USER_PASSWORD";
 /// The length of a salt. RFC 8018 asks for at least 8 bytes.

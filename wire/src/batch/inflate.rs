@@ -9,7 +9,7 @@
 //! For any input, decompression stops with a [`BatchError`] once it exceeds [`INFLATED_BYTES_MAX`]
 //! bytes or the remaining budget of [`Codecs::allow`].
 
-use std::io::Read;
+use std::io::{self, BufRead, Read};
 
 use flate2::bufread::MultiGzDecoder;
 use zstd_safe::{CCtx, DCtx, InBuffer, OutBuffer, ResetDirective};
@@ -113,6 +113,16 @@ impl Codecs {
             + self.deflate.zstd.as_ref().map_or(0, CCtx::sizeof)
     }
 
+    /// The decompressed bytes of a batch's `body`, for a client that reads records piece by piece.
+    /// The reader's errors have the kind `InvalidData`, and wrap a [`BatchError`].
+    pub fn reader<'a>(
+        &'a mut self,
+        compression: Compression,
+        body: &'a [u8],
+    ) -> Result<impl BufRead + 'a, BatchError> {
+        self.open(compression, body).map(|(stream, _)| stream)
+    }
+
     /// Starts to decompress `body`. Returns the stream, and the buffers for compression.
     pub(super) fn open<'a>(
         &'a mut self,
@@ -204,6 +214,26 @@ impl Stream<'_> {
             self.end += got;
         }
         Ok(true)
+    }
+}
+
+impl BufRead for Stream<'_> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        let filled = self.wants(1, &mut |_| Ok(()));
+        filled.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        Ok(self.rest())
+    }
+
+    fn consume(&mut self, bytes: usize) {
+        self.pass(bytes);
+    }
+}
+
+impl Read for Stream<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let count = self.fill_buf()?.read(out)?;
+        self.pass(count);
+        Ok(count)
     }
 }
 

@@ -63,15 +63,20 @@ impl Credentials {
         })
     }
 
-    /// Credentials for OAUTHBEARER.
-    pub fn of_token(token: Secret) -> Credentials {
+    /// Credentials for PLAIN or SCRAM.
+    pub fn of_password(mechanism: Mechanism, user: &str, password: Secret) -> Credentials {
         Credentials {
-            mechanism: Mechanism::OAuthBearer,
-            user: String::new(),
-            secret: token,
+            mechanism,
+            user: user.into(),
+            secret: password,
             is_delegation_token: false,
             salted: Mutex::default(),
         }
+    }
+
+    /// Credentials for OAUTHBEARER.
+    pub fn of_token(token: Secret) -> Credentials {
+        Credentials::of_password(Mechanism::OAuthBearer, "", token)
     }
 
     fn salted_password(&self, hash: Hash, salt: Vec<u8>, iterations: u32) -> Vec<u8> {

@@ -17,8 +17,9 @@ use ringlog_wire::api::list_offsets::{
 };
 
 use super::moves::{SHOWN_MAX, is_confirmed, reassign};
-use super::view::{Partition, View, address_of, check, say};
-use crate::tool::client::{Bootstrap, Client};
+use crate::admin::view::{Partition, View, address_of};
+use crate::admin::{Bootstrap, Client, Error, Result, check};
+use crate::tool::output::say;
 use crate::tool::table;
 
 /// The end of one replica's log.
@@ -30,7 +31,7 @@ struct LogEnd {
     offset: i64,
 }
 
-pub fn force_leaders(bootstrap: &Bootstrap, is_yes: bool) -> Result<(), String> {
+pub fn force_leaders(bootstrap: &Bootstrap, is_yes: bool) -> Result<()> {
     let view = View::read(&mut Client::connect(bootstrap)?)?;
     let offline: Vec<_> = view.partitions.iter().filter(|it| it.leader < 0).collect();
     say(&format!("{} partitions have no leader.", offline.len()));
@@ -54,10 +55,10 @@ pub fn force_leaders(bootstrap: &Bootstrap, is_yes: bool) -> Result<(), String> 
     }
     match offline.len().saturating_sub(elected) {
         0 => Ok(()),
-        left => Err(format!(
+        left => Err(Error::refused(format!(
             "{left} partitions have no running replica. Start their brokers. If their records are \
              lost for good, delete their topics, or start those brokers with empty directories"
-        )),
+        ))),
     }
 }
 
@@ -66,7 +67,7 @@ fn log_ends(
     bootstrap: &Bootstrap,
     view: &View,
     partitions: &[&Partition],
-) -> Result<Vec<Vec<LogEnd>>, String> {
+) -> Result<Vec<Vec<LogEnd>>> {
     let mut ends = vec![Vec::new(); partitions.len()];
     for broker in view.running() {
         let id = broker.broker_id;
@@ -116,7 +117,7 @@ fn best(partition: &Partition, ends: &[LogEnd]) -> Option<LogEnd> {
 }
 
 /// Elects the chosen replicas, and returns how many partitions have a leader now.
-fn elect(client: &mut Client, choices: &[(&Partition, LogEnd)]) -> Result<usize, String> {
+fn elect(client: &mut Client, choices: &[(&Partition, LogEnd)]) -> Result<usize> {
     let reordered = choices.iter().filter(|(it, end)| it.replicas[0] != end.broker);
     let reordered = reordered.map(|(it, end)| {
         let mut replicas = it.replicas.clone();

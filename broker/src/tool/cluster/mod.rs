@@ -5,14 +5,14 @@ mod forced;
 mod moves;
 mod plan;
 mod status;
-mod view;
 
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
 pub use self::status::wait_until_healthy;
-use super::client::ConnectArgs;
+use super::connect::ConnectArgs;
+use crate::admin::Result;
 
 /// Which cluster, and what to do.
 #[derive(Args, Clone, Debug)]
@@ -69,7 +69,7 @@ pub enum ClusterCommand {
 ///
 /// # Errors
 /// What went wrong, and what to do about it.
-pub fn run(args: &ClusterArgs) -> Result<ExitCode, String> {
+pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
     let bootstrap = &args.connect.bootstrap()?;
     let done = match &args.command {
         ClusterCommand::Status(args) => return status::run(bootstrap, args),

@@ -29,9 +29,10 @@ use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::plan::Plan;
-use super::view::{Partition, Quorum, View, address_of, check, say};
+use crate::admin::view::{Partition, Quorum, View, address_of};
+use crate::admin::{Bootstrap, Client, Error, Result, check};
 use crate::config::parse_bytes;
-use crate::tool::client::{Bootstrap, Client};
+use crate::tool::output::say;
 use crate::tool::table;
 
 /// How many moves of a plan are listed.
@@ -59,12 +60,12 @@ pub struct MoveArgs {
 type Targets = BTreeMap<(String, i32), Option<Vec<i32>>>;
 
 /// Reads the cluster, which must not be moving partitions.
-fn read_at_rest(client: &mut Client) -> Result<View, String> {
+fn read_at_rest(client: &mut Client) -> Result<View> {
     match in_progress(client)?.len() {
         0 => View::read(client),
-        count => Err(format!(
+        count => Err(Error::refused(format!(
             "{count} partitions are being moved. Wait for them, or run `ringlog cluster cancel`"
-        )),
+        ))),
     }
 }
 
@@ -77,23 +78,25 @@ pub fn balance(
     factor: Option<usize>,
     min_isr: Option<u16>,
     args: &MoveArgs,
-) -> Result<(), String> {
+) -> Result<()> {
     let view = read_at_rest(&mut Client::connect(bootstrap)?)?;
     if let Some(id) = view.brokers.iter().find(|it| it.is_fenced).map(|it| it.broker_id) {
-        return Err(format!(
+        return Err(Error::refused(format!(
             "broker {id} is not running. Start it, or run `ringlog cluster decommission {id}`"
-        ));
+        )));
     }
     let factor = factor.unwrap_or(0);
     if factor > view.brokers.len() {
-        return Err(format!(
+        return Err(Error::invalid(format!(
             "--replication-factor: the cluster has only {} brokers",
             view.brokers.len()
-        ));
+        )));
     }
     if min_isr.is_some_and(|count| usize::from(count) > view.brokers.len()) {
         let count = view.brokers.len();
-        return Err(format!("--min-insync-replicas: the cluster has only {count} brokers"));
+        return Err(Error::invalid(format!(
+            "--min-insync-replicas: the cluster has only {count} brokers"
+        )));
     }
     let mut plan = Plan::new(&view.partitions, racks(&view));
     plan.replicate(|it| if it.is_internal { factor.max(INTERNAL_REPLICAS) } else { factor });
@@ -113,7 +116,7 @@ pub fn balance(
 }
 
 /// Sets the cluster's default, and the value that the transaction log has of its own.
-fn set_min_isr(bootstrap: &Bootstrap, view: &View, count: u16) -> Result<(), String> {
+fn set_min_isr(bootstrap: &Bootstrap, view: &View, count: u16) -> Result<()> {
     let resource = |resource_type, name: &str| AlterConfigsResource {
         resource_type,
         resource_name: name.into(),
@@ -132,7 +135,7 @@ fn change(name: String, value: Option<String>) -> AlterableConfig {
 }
 
 /// Changes settings through `broker`. A topic that is gone is no error.
-fn configure(broker: &Bootstrap, resources: Vec<AlterConfigsResource>) -> Result<(), String> {
+fn configure(broker: &Bootstrap, resources: Vec<AlterConfigsResource>) -> Result<()> {
     let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
     let response: IncrementalAlterConfigsResponse =
         Client::connect(broker)?.call(&incremental_alter_configs::API, &request)?;
@@ -141,25 +144,25 @@ fn configure(broker: &Bootstrap, resources: Vec<AlterConfigsResource>) -> Result
     results.try_for_each(|it| check(it.error_code, &it.error_message))
 }
 
-pub fn decommission(bootstrap: &Bootstrap, id: i32, args: &MoveArgs) -> Result<(), String> {
+pub fn decommission(bootstrap: &Bootstrap, id: i32, args: &MoveArgs) -> Result<()> {
     let view = read_at_rest(&mut Client::connect(bootstrap)?)?;
     let broker = view.brokers.iter().find(|it| it.broker_id == id);
     let is_voter = |it: Quorum| it.state.current_voters.iter().any(|it| it.replica_id == id);
     if broker.is_none() && !is_voter(Quorum::read(&mut Client::connect(bootstrap)?)?) {
-        return Err(format!("the cluster has no node {id}"));
+        return Err(Error::not_found(format!("the cluster has no node {id}")));
     }
     if let Some(lost) = view.partitions.iter().find(|it| it.leader < 0 && it.replicas.contains(&id))
     {
-        return Err(format!(
+        return Err(Error::refused(format!(
             "{} has no leader, so it cannot be copied. Start its brokers first. If its records \
              are lost for good, delete the topic, or start node {id} with an empty directory",
             lost.name()
-        ));
+        )));
     }
     let mut others = racks(&view);
     others.remove(&id);
     let mut plan = Plan::new(&view.partitions, others);
-    plan.evacuate(id)?;
+    plan.evacuate(id).map_err(Error::refused)?;
     if !carry_out(bootstrap, &view, plan.into_moves(), None, args)? {
         return Ok(());
     }
@@ -179,7 +182,7 @@ pub fn decommission(bootstrap: &Bootstrap, id: i32, args: &MoveArgs) -> Result<(
 }
 
 /// Removes a stopped node from the voters and from the brokers.
-fn remove(bootstrap: &Bootstrap, id: i32) -> Result<(), String> {
+fn remove(bootstrap: &Bootstrap, id: i32) -> Result<()> {
     let quorum = Quorum::read(&mut Client::connect(bootstrap)?)?;
     // This comes first, because it may be refused.
     if let Some(voter) = quorum.state.current_voters.iter().find(|it| it.replica_id == id) {
@@ -201,7 +204,7 @@ fn remove(bootstrap: &Bootstrap, id: i32) -> Result<(), String> {
 }
 
 /// Waits until a broker shows the result of the moves that have just ended.
-fn await_view(bootstrap: &Bootstrap, is_done: impl Fn(&View) -> bool) -> Result<View, String> {
+fn await_view(bootstrap: &Bootstrap, is_done: impl Fn(&View) -> bool) -> Result<View> {
     for _ in 0..CATCH_UP_POLLS {
         match View::read(&mut Client::connect(bootstrap)?)? {
             view if is_done(&view) => return Ok(view),
@@ -213,17 +216,13 @@ fn await_view(bootstrap: &Bootstrap, is_done: impl Fn(&View) -> bool) -> Result<
         .into())
 }
 
-pub fn cancel(bootstrap: &Bootstrap) -> Result<(), String> {
+pub fn cancel(bootstrap: &Bootstrap) -> Result<()> {
     let view = View::read(&mut Client::connect(bootstrap)?)?;
     cancel_moves(bootstrap, &view, &view.partitions.iter().collect::<Vec<_>>())
 }
 
 /// Cancels the moves of these partitions, and removes their throttle even if that fails.
-fn cancel_moves(
-    bootstrap: &Bootstrap,
-    view: &View,
-    partitions: &[&Partition],
-) -> Result<(), String> {
+fn cancel_moves(bootstrap: &Bootstrap, view: &View, partitions: &[&Partition]) -> Result<()> {
     let mut client = Client::connect(bootstrap)?;
     let wanted: BTreeSet<_> = partitions.iter().map(|it| (it.topic.clone(), it.index)).collect();
     let moving = in_progress(&mut client)?.into_iter().filter(|it| wanted.contains(it));
@@ -277,8 +276,9 @@ fn carry_out(
     moves: Vec<(&Partition, Vec<i32>)>,
     last_step: Option<&str>,
     args: &MoveArgs,
-) -> Result<bool, String> {
-    let rate = parse_bytes(&args.throttle).map_err(|why| format!("--throttle: {why}"))?;
+) -> Result<bool> {
+    let rate =
+        parse_bytes(&args.throttle).map_err(|why| Error::invalid(format!("--throttle: {why}")))?;
     match (moves.is_empty(), last_step) {
         (true, None) => return Ok(true),
         (true, Some(_)) => say("No replica has to move."),
@@ -315,7 +315,7 @@ fn carry_out(
 }
 
 /// Shows a progress bar until no move is left. A broker that is away for a while does not end it.
-fn watch(bootstrap: &Bootstrap, total: usize, interrupted: &AtomicBool) -> Result<(), String> {
+fn watch(bootstrap: &Bootstrap, total: usize, interrupted: &AtomicBool) -> Result<()> {
     let (end, mut shown) = (if std::io::stderr().is_terminal() { '\r' } else { '\n' }, None);
     while !interrupted.load(Ordering::Relaxed) {
         if let Ok(moving) = Client::connect(bootstrap).and_then(|mut it| in_progress(&mut it)) {
@@ -336,7 +336,7 @@ fn watch(bootstrap: &Bootstrap, total: usize, interrupted: &AtomicBool) -> Resul
     Err("the command was interrupted".into())
 }
 
-fn in_progress(client: &mut Client) -> Result<Vec<(String, i32)>, String> {
+fn in_progress(client: &mut Client) -> Result<Vec<(String, i32)>> {
     let listed: ListPartitionReassignmentsResponse =
         client.call(&list::API, &ListPartitionReassignmentsRequest::default())?;
     check(listed.error_code, &listed.error_message)?;
@@ -346,7 +346,7 @@ fn in_progress(client: &mut Client) -> Result<Vec<(String, i32)>, String> {
     Ok(listed.topics.into_iter().flat_map(of_topic).collect())
 }
 
-pub fn reassign(client: &mut Client, targets: Targets) -> Result<(), String> {
+pub fn reassign(client: &mut Client, targets: Targets) -> Result<()> {
     let mut by_topic = BTreeMap::<String, Vec<_>>::new();
     for ((topic, partition_index), replicas) in targets {
         by_topic
@@ -373,7 +373,7 @@ fn set_throttle<'a>(
     view: &View,
     partitions: impl Iterator<Item = &'a Partition>,
     rate: Option<u64>,
-) -> Result<(), String> {
+) -> Result<()> {
     let resource = |resource_type, resource_name: String, setting: &str, value: Option<String>| {
         let config =
             |side| change(format!("{side}.replication.throttled.{setting}"), value.clone());

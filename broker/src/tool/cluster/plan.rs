@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::view::Partition;
+use crate::admin::view::Partition;
 
 /// The target assignment of all partitions.
 pub struct Plan<'a> {

@@ -1,9 +1,6 @@
-//! The state of a cluster, as one of its brokers describes it.
-
-use std::io::Write;
+//! The state of a cluster in the protocol's own terms, for the commands that move partitions.
 
 use ringlog_machines::metadata::names::METADATA_TOPIC;
-use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
@@ -12,8 +9,8 @@ use ringlog_wire::api::describe_quorum::{
 };
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 
-use crate::config::cluster::Address;
-use crate::tool::client::{Client, refusal};
+use super::client::{Client, address};
+use super::error::{Result, check, only};
 
 /// A partition and its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,32 +32,28 @@ impl Partition {
 }
 
 pub struct View {
-    pub cluster_id: String,
     /// All registered brokers, including the fenced ones, by ascending id.
     pub brokers: Vec<DescribeClusterBroker>,
     pub partitions: Vec<Partition>,
 }
 
-/// Fails with the broker's explanation unless `code` is NONE.
-pub fn check(code: ErrorCode, message: &Option<String>) -> Result<(), String> {
-    if code.is_none() { Ok(()) } else { Err(refusal(code, message.as_deref())) }
-}
-
-/// Prints a part of a command's result. A reader that has gone away must not end a move halfway.
-pub fn say(text: &str) {
-    let _ = writeln!(std::io::stdout(), "{text}");
-}
-
+/// A broker's `HOST:PORT`.
 pub fn address_of(broker: &DescribeClusterBroker) -> String {
-    Address { host: broker.host.clone(), port: broker.port as u16 }.to_string()
+    address(&broker.host, broker.port)
+}
+
+/// All registered brokers, including the fenced ones, by ascending id.
+pub(super) fn describe_brokers(client: &mut Client) -> Result<DescribeClusterResponse> {
+    let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
+    let mut cluster: DescribeClusterResponse = client.call(&describe_cluster::API, &request)?;
+    check(cluster.error_code, &cluster.error_message)?;
+    cluster.brokers.sort_by_key(|broker| broker.broker_id);
+    Ok(cluster)
 }
 
 impl View {
-    pub fn read(client: &mut Client) -> Result<View, String> {
-        let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
-        let mut cluster: DescribeClusterResponse = client.call(&describe_cluster::API, &request)?;
-        check(cluster.error_code, &cluster.error_message)?;
-        cluster.brokers.sort_by_key(|broker| broker.broker_id);
+    pub fn read(client: &mut Client) -> Result<View> {
+        let cluster = describe_brokers(client)?;
         let request = MetadataRequest { topics: None, ..Default::default() };
         let metadata: MetadataResponse = client.call(&metadata::API, &request)?;
         let mut partitions = Vec::new();
@@ -76,7 +69,7 @@ impl View {
             }));
         }
         partitions.sort_by(|one, other| (&one.topic, one.index).cmp(&(&other.topic, other.index)));
-        Ok(View { cluster_id: cluster.cluster_id, brokers: cluster.brokers, partitions })
+        Ok(View { brokers: cluster.brokers, partitions })
     }
 
     /// The brokers that are not fenced.
@@ -92,14 +85,13 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    pub fn read(client: &mut Client) -> Result<Quorum, String> {
+    pub fn read(client: &mut Client) -> Result<Quorum> {
         let partitions = vec![PartitionAsked { partition_index: 0 }];
         let topics = vec![TopicAsked { topic_name: METADATA_TOPIC.into(), partitions }];
-        let DescribeQuorumResponse { error_code, error_message, mut topics, nodes } =
+        let DescribeQuorumResponse { error_code, error_message, topics, nodes } =
             client.call(&describe_quorum::API, &DescribeQuorumRequest { topics })?;
         check(error_code, &error_message)?;
-        let state =
-            topics.pop().and_then(|mut it| it.partitions.pop()).ok_or("the response is empty")?;
+        let state = only(only(topics)?.partitions)?;
         check(state.error_code, &state.error_message)?;
         Ok(Quorum { state, nodes })
     }
@@ -107,6 +99,6 @@ impl Quorum {
     /// The address of a voter's controller listener.
     pub fn address(&self, id: i32) -> Option<String> {
         let listener = self.nodes.iter().find(|node| node.node_id == id)?.listeners.first()?;
-        Some(Address { host: listener.host.clone(), port: listener.port }.to_string())
+        Some(address(&listener.host, listener.port.into()))
     }
 }
