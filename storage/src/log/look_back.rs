@@ -65,6 +65,7 @@ impl Attempt<'_> {
                 epoch: -1,
                 crc_from: i64::MIN,
                 recovery_point: 0,
+                are_gaps_flushed: false,
             };
             let found = |header: &BatchHeader, _, marker: Option<&Marker>| {
                 if header.base_offset < upto {

@@ -500,6 +500,7 @@ impl<'a> Attempt<'a> {
             epoch: self.epoch_before(segment, position),
             crc_from: self.crc_from(),
             recovery_point: self.recovery_point,
+            are_gaps_flushed: self.listing.snapshots.last() == Some(&self.recovery_point),
         };
         let path = self.dir.join(file_name(base_offset, "log"));
         let interval = self.config.index_interval_bytes;

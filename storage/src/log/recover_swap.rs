@@ -72,6 +72,7 @@ fn offsets_of(
         epoch: -1,
         crc_from: i64::MIN,
         recovery_point: 0,
+        are_gaps_flushed: false,
     };
     let path = dir.join(&entry.name);
     let ended = at(&path, Scanner::new(disk).scan(&path, from, |_, _, _| {}))?;

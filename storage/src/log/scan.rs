@@ -65,6 +65,9 @@ pub(super) struct ScanFrom {
     pub crc_from: i64,
     /// The log's recovery point. A batch below it may be found [`CutReason::Misplaced`].
     pub recovery_point: i64,
+    /// Whether no batch that follows a gap can end after the recovery point. A saved recovery point
+    /// may be older than a compaction, which leaves gaps anywhere below the newest snapshot.
+    pub are_gaps_flushed: bool,
 }
 
 /// Where a scan ended.
@@ -179,7 +182,7 @@ impl<'a> Scanner<'a> {
         }
         let mut next = [0; size_of::<i64>()];
         let read = self.disk.read_at(path, position + header.size() as u64, &mut next)?;
-        let fits = next_offset == from.recovery_point
+        let fits = (next_offset == from.recovery_point && from.are_gaps_flushed)
             || (read == next.len() && i64::from_be_bytes(next) == next_offset);
         let always = ScanFrom { crc_from: i64::MIN, ..*from };
         Ok(fits && self.crc_is_right(path, &always, position, &header)?)

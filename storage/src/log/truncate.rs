@@ -164,6 +164,7 @@ impl<M: Memory> Log<M> {
             epoch: -1,
             crc_from: i64::MIN,
             recovery_point: 0,
+            are_gaps_flushed: false,
         };
         let path = self.dir.join(segment.log_name());
         let (mut end, mut cut) = (segment.base_offset, None);
