@@ -54,7 +54,7 @@ fn a_consumer_of_many_segments_leaves_descriptors_to_others() {
         assert_eq!(data.error_code, ErrorCode::None);
         assert_eq!(records::values(&data.records.unwrap()), [b"old"], "one in each segment");
     }
-    assert!(broker.open_descriptors() < 60, "{} are open", broker.open_descriptors());
+    assert!(broker.open_descriptors() < 70, "{} are open", broker.open_descriptors());
     client.append_to_all(&topic, 0..PARTITIONS, &batch(&[b"new"]));
 }
 

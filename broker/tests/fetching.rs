@@ -374,19 +374,22 @@ fn readers_who_read_nothing_leave_the_disk_to_others() {
     let (broker, topic) = cold_partitions(60);
     let share = |name: &str| scrape_fresh(&broker).sum(name, &[("use", "reads")]);
     let mut lazy = Vec::new();
-    // Add clients that never read, until their replies hold the whole read budget.
+    // Add clients that never read, until their replies hold all but 2 MiB of the read budget.
     let pinned = || {
         let page = scrape_fresh(&broker);
         let used = |name| page.sum("ringlog_memory_used_bytes", &[("use", name)]);
         used("reads") - used("read_cache")
     };
-    while pinned() + (1 << 20) as f64 <= share("ringlog_memory_budget_bytes") {
+    while pinned() + ((2 << 20) as f64) < share("ringlog_memory_budget_bytes") {
         assert!(lazy.len() < 100, "they take what there is");
         let mut client = broker.client();
         // Clients that read the same partitions would share their memory.
         let first = lazy.len() as i32 % 6 * 10;
         let ten: Vec<_> = (first..first + 10).map(|index| (index, 0)).collect();
-        client.send(&fetch::API, 12, &fetch_request(&topic, &ten));
+        // The socket's buffer takes the first replies whole, unless they are sent without a copy.
+        for _ in 0..4 {
+            client.send(&fetch::API, 12, &fetch_request(&topic, &ten));
+        }
         std::thread::sleep(Duration::from_millis(50));
         lazy.push(client);
     }

@@ -42,11 +42,15 @@ fn resident_bytes() -> u64 {
     pages * 4096
 }
 
-/// The brokers' threads. Ignores the kernel's io_uring workers, whose number varies.
+/// The brokers' threads. Ignores the kernel's io_uring workers and the threads that replace them
+/// on epoll, because their number varies.
 fn threads() -> Vec<std::path::PathBuf> {
     let tasks = std::fs::read_dir("/proc/self/task").expect("Linux").flatten().map(|it| it.path());
     let name = |task: &std::path::Path| std::fs::read_to_string(task.join("comm"));
-    tasks.filter(|task| name(task).is_ok_and(|name| name.starts_with("ringlog-"))).collect()
+    let counts = |name: String| {
+        name.starts_with("ringlog-") && !matches!(name.trim(), "ringlog-disk" | "ringlog-flush")
+    };
+    tasks.filter(|task| name(task).is_ok_and(counts)).collect()
 }
 
 /// Makes the tests in this file run one at a time, because they measure the process's memory.
