@@ -9,6 +9,7 @@ mod directory;
 mod environment;
 mod file;
 mod flags;
+mod http;
 mod listeners;
 mod origin;
 mod outgoing;
@@ -22,7 +23,6 @@ mod sources;
 pub mod tls;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +35,10 @@ use ringlog_machines::rules;
 use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
-pub use self::flags::{DurabilityFlag, FetchPath, Flags, Io, IoBackend, LogFormat, Replication};
+pub use self::flags::{
+    ConsoleFlag, DurabilityFlag, FetchPath, Flags, Io, IoBackend, LogFormat, Replication,
+};
+pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen};
 pub use self::listeners::{Listener, ListenerId};
 pub use self::origin::Origins;
 use self::origin::Report;
@@ -58,19 +61,6 @@ const INDEX_MEMORY_SHARE: u64 = 16;
 const SPIN_MICROS: u64 = 30;
 /// The least memory that a shard needs, in bytes. The broker refuses to start with less.
 pub const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
-
-const HTTP_LISTEN_DEFAULT: SocketAddr =
-    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9644);
-
-/// The address of the HTTP server for `/metrics`, `/health` and `/ready`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HttpListen {
-    /// The address.
-    pub address: SocketAddr,
-    /// Whether the operator set the address. If so, the broker does not start unless it can listen
-    /// there. The default address is optional, because another broker may already use it.
-    pub is_explicit: bool,
-}
 
 /// The broker's configuration, complete and checked.
 #[derive(Clone, Debug)]
@@ -113,8 +103,10 @@ pub struct Config {
     pub is_memory_granted: bool,
     /// Time an idle shard spins before it sleeps.
     pub spin: Duration,
-    /// Where /metrics, /health and /ready are; `None`: nowhere.
+    /// Where the console, /metrics, /health and /ready are; `None`: nowhere.
     pub http_listen: Option<HttpListen>,
+    /// Who may use the console.
+    pub console: ConsoleConfig,
     /// Broker defaults under Kafka's names.
     pub defaults: BrokerDefaults,
     /// Present if this node enforces ACLs.
@@ -385,6 +377,8 @@ impl Config {
             Membership::resolve(&sources, node_id, role, &mut report);
         let tls =
             tls::resolve(&sources, &listeners, &mut cluster, controller.as_mut(), &mut report);
+        let (http_listen, console) =
+            http::resolve(&sources, &listeners, &cluster.listener, &tls, &mut report);
         let logins = sasl::resolve(&sources, &listeners, controller.as_ref(), &mut report);
         let (data_dir, data_dir_origin) = directory::resolve(&sources, &mut report);
         let cluster_id = cluster::id(&sources, &mut report);
@@ -400,8 +394,6 @@ impl Config {
         let Sources { flags, mut origins, .. } = sources;
         let memory = machine.memory_per_shard(flags.memory.as_deref(), shards);
         let memory_per_shard = report.check(origins.of("--memory"), memory).unwrap_or_default();
-        let http_listen = http_listen(flags.http_listen.as_deref());
-        let http_listen = report.check(origins.of("--http-listen"), http_listen).flatten();
         if !report.problems.is_empty() {
             return Err(report.problems.join("\n"));
         }
@@ -429,6 +421,7 @@ impl Config {
             is_memory_granted: flags.memory.is_some(),
             spin: Duration::from_micros(flags.spin_micros.unwrap_or(SPIN_MICROS)),
             http_listen,
+            console,
             authorizer: Authorizer::configured(&defaults).map(Arc::new),
             defaults,
             statics,
@@ -481,20 +474,6 @@ impl Config {
     pub fn listener(&self, id: ListenerId) -> &Listener {
         &self.listeners[usize::from(id.0)]
     }
-}
-
-fn http_listen(text: Option<&str>) -> Result<Option<HttpListen>, String> {
-    let Some(text) = text else {
-        return Ok(Some(HttpListen { address: HTTP_LISTEN_DEFAULT, is_explicit: false }));
-    };
-    if text == "none" {
-        return Ok(None);
-    }
-    let with_host = if text.starts_with(':') { format!("0.0.0.0{text}") } else { text.into() };
-    let address = listeners::look_up(with_host).map_err(|why| {
-        format!("expected HOST:PORT such as {HTTP_LISTEN_DEFAULT}, or none, found {text:?}: {why}")
-    })?;
-    Ok(Some(HttpListen { address, is_explicit: true }))
 }
 
 fn parse_cpus(text: &str, allowed: &[usize]) -> Result<Vec<usize>, String> {

@@ -4,7 +4,7 @@
 //! ```text
 //! main → serve ─┬─ node/   one per shard: connections, logs, disk, coordinators, controller
 //!               │    └─ api/   one file per Kafka API: (world, request) → outcome
-//!               └─ http/   /metrics, /health, /ready
+//!               └─ http/   the console, /metrics, /health, /ready
 //! ```
 #![forbid(unsafe_code)]
 

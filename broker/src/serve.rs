@@ -62,9 +62,9 @@ use crate::node::{
 };
 use crate::status::SharedStatus;
 
-/// File descriptors that are neither connections' nor segments': the HTTP port, the control and
-/// controller threads, and the files that helper threads open for a moment.
-const DESCRIPTORS_FIXED: u64 = 64;
+/// File descriptors that are neither connections' nor segments': the HTTP port and its console,
+/// the control and controller threads, and the files that helper threads open for a moment.
+const DESCRIPTORS_FIXED: u64 = 144;
 /// The descriptors reserved for each shard: its rings and wake-up descriptors. Each listener adds
 /// one.
 const DESCRIPTORS_PER_SHARD: u64 = 15;
@@ -491,7 +491,7 @@ impl Server {
         self.shared.cluster.tell_own_controller(BrokerMessage::ChangePartition(Box::new(change)));
     }
 
-    /// Where /metrics, /health and /ready are.
+    /// Where the console, /metrics, /health and /ready are.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.as_ref().map(Http::address)
     }

@@ -1,8 +1,8 @@
 //! What the process knows about itself outside its shards. `/health` and `/metrics` read it, also
 //! before the shards run.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlog_shard::Backend;
 
@@ -106,6 +106,32 @@ pub struct LoginCounts {
     pub lapsed: u64,
 }
 
+/// A partition has got another leader, or has lost its leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Election {
+    /// When this node learned of it, in milliseconds since 1970.
+    pub at_ms: i64,
+    /// The partition's topic.
+    pub topic: Arc<str>,
+    /// The partition's number.
+    pub partition: i32,
+    /// The leader before, if there was one.
+    pub from: Option<i32>,
+    /// The leader afterwards, if there is one.
+    pub to: Option<i32>,
+}
+
+/// What the console has done since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConsoleCounts {
+    /// The sessions of users who are logged in now.
+    pub sessions: usize,
+    /// Requests for which the console has asked the cluster.
+    pub requests: u64,
+    /// Requests that came from another site, had an unknown host name, or exceeded a limit.
+    pub refused: u64,
+}
+
 /// The state of the process at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProcessStatus {
@@ -125,6 +151,10 @@ pub struct ProcessStatus {
     pub logins: LoginCounts,
     /// Why keys for OAUTHBEARER cannot be fetched, by the setting that names their address.
     pub key_problems: BTreeMap<String, String>,
+    /// The latest changes of leaders, the newest last.
+    pub elections: VecDeque<Election>,
+    /// The use of the console.
+    pub console: ConsoleCounts,
 }
 
 impl ProcessStatus {

@@ -12,6 +12,7 @@ mod clock;
 mod cluster;
 mod compaction;
 mod configs;
+mod console;
 mod consumer_groups;
 mod deleting;
 mod descriptors;

@@ -162,7 +162,7 @@ fn health_and_readiness_answer_with_a_line_of_json() {
         assert_eq!((json["status"].as_str(), json["shards"].as_u64()), (Some(word), Some(2)));
         assert_eq!(body.lines().count(), 1);
     }
-    assert_eq!(get(&broker, "/").0, 404);
+    assert_eq!(get(&broker, "/metrics/../etc").0, 404);
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn bad_http_hurts_nobody() {
         assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{head}");
     }
     // Connections with no request or a partial one are closed to make room for a new one.
-    let idle: Vec<TcpStream> = (0..100)
+    let idle: Vec<TcpStream> = (0..400)
         .map(|n| {
             let mut stream = TcpStream::connect(broker.http()).expect("it listens");
             let half = b"GET /metrics HTTP/1.1\r\nHost: ";
@@ -192,7 +192,7 @@ fn bad_http_hurts_nobody() {
         .collect();
     let begun = Instant::now();
     assert_eq!(get(&broker, "/health").0, 200);
-    // Waiting for the idle connections to time out, 16 at a time, would take at least 12 s.
+    // Waiting for the idle connections to time out, 64 at a time, would take at least 12 s.
     assert!(begun.elapsed() < Duration::from_secs(10), "the oldest gives way at once");
     // The broker closes all idle connections without a response.
     for mut stream in idle {

@@ -2,7 +2,7 @@
 //! both sides support.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +36,7 @@ pub struct Bootstrap {
     tls: Option<ClientTls>,
     credentials: Option<Arc<Credentials>>,
     client_id: String,
+    shortcut: Option<(String, SocketAddr)>,
 }
 
 impl Bootstrap {
@@ -47,6 +48,7 @@ impl Bootstrap {
             tls: None,
             credentials: None,
             client_id: "ringlog".into(),
+            shortcut: None,
         }
     }
 
@@ -73,6 +75,12 @@ impl Bootstrap {
     #[must_use]
     pub fn with_client_id(self, client_id: &str) -> Bootstrap {
         Bootstrap { client_id: client_id.into(), ..self }
+    }
+
+    /// Makes connections to the advertised `HOST:PORT` go to `socket`. TLS still checks the host.
+    #[must_use]
+    pub fn with_shortcut(self, advertised: String, socket: SocketAddr) -> Bootstrap {
+        Bootstrap { shortcut: Some((advertised, socket)), ..self }
     }
 
     /// Another broker of the same cluster.
@@ -283,8 +291,11 @@ impl Client {
 }
 
 fn open(broker: &Bootstrap) -> std::result::Result<Stream<TcpStream>, String> {
-    let Bootstrap { addresses: address, timeout, tls, .. } = broker;
-    let found = address.to_socket_addrs();
+    let Bootstrap { addresses: address, timeout, tls, shortcut, .. } = broker;
+    let found = match shortcut {
+        Some((advertised, socket)) if advertised == address => Ok(vec![*socket].into_iter()),
+        _ => address.to_socket_addrs(),
+    };
     let mut refusal = "the name has no address".to_string();
     for to in found.map_err(|error| format!("expected HOST:PORT of a broker: {error}"))? {
         match net::connect(to, *timeout).and_then(|it| Stream::open(it, address, tls.as_ref())) {

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ringlog_wire::api::describe_cluster::DescribeClusterBroker;
+use ringlog_machines::access::Operation;
+use ringlog_wire::api::describe_cluster::{
+    self, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
+};
 use ringlog_wire::api::describe_quorum::ReplicaState;
 use serde::Serialize;
 
 use super::client::Client;
-use super::error::{ErrorKind, Result};
+use super::error::{ErrorKind, Result, check};
 use super::handle::Admin;
 use super::health::Health;
 use super::topics::{Partition, Topic};
@@ -188,6 +191,20 @@ impl Admin {
     pub fn confirmed_cluster_status(&mut self) -> Result<ClusterStatus> {
         let quorum = self.with_any(Quorum::read_confirmed);
         self.status_with(quorum)
+    }
+
+    /// Whether the user has the right Describe on the cluster (KIP-700).
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub fn may_describe_cluster(&mut self) -> Result<bool> {
+        let request = DescribeClusterRequest {
+            include_cluster_authorized_operations: true,
+            ..Default::default()
+        };
+        let cluster: DescribeClusterResponse = self.call(&describe_cluster::API, &request)?;
+        check(cluster.error_code, &cluster.error_message)?;
+        Ok(cluster.cluster_authorized_operations & (1 << Operation::Describe as i32) != 0)
     }
 
     fn status_with(&mut self, quorum: Result<Quorum>) -> Result<ClusterStatus> {

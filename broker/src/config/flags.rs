@@ -110,6 +110,21 @@ pub enum LogFormat {
     Json,
 }
 
+/// Who may use the console.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ConsoleFlag {
+    /// As `open` if --http-listen is on loopback and a listener needs no login. Otherwise as
+    /// `login` if a listener has SASL. Otherwise the console only says what to set.
+    Auto,
+    /// Users log in with their SASL credentials, and have their own rights.
+    Login,
+    /// Everyone who reaches the port has the rights of a client that does not log in.
+    Open,
+    /// There is no console.
+    Off,
+}
+
 // The headings under which `--help` groups the flags.
 const CONFIGURATION: &str = "Configuration";
 const NETWORK: &str = "Network";
@@ -211,10 +226,21 @@ pub struct Flags {
     /// info]
     #[arg(long, env = "RINGLOG_LOG", value_name = "FILTER", help_heading = MONITORING)]
     pub log: Option<String>,
-    /// The address on which the broker serves /metrics, /health and /ready, or `none` to turn them
-    /// off [default: 127.0.0.1:9644]
+    /// The address on which the broker serves the console, /metrics, /health and /ready. Write
+    /// `https://` before it for TLS, or `none` to turn them off [default: 127.0.0.1:9644]
     #[arg(long, env = "RINGLOG_HTTP_LISTEN", value_name = "HOST:PORT", help_heading = MONITORING)]
     pub http_listen: Option<String>,
+    /// Who may use the web console at --http-listen [default: auto]
+    #[arg(long, env = "RINGLOG_CONSOLE", help_heading = MONITORING)]
+    pub console: Option<ConsoleFlag>,
+    /// Further host names under which browsers may open the console. IP addresses, localhost, this
+    /// machine's name and the advertised hosts are always allowed
+    #[arg(long, env = "RINGLOG_CONSOLE_HOSTS", value_name = "HOST,…", help_heading = MONITORING)]
+    pub console_hosts: Option<String>,
+    /// The listener through which the console reaches the cluster [default: the first that has
+    /// SASL if users log in, and otherwise the one between brokers or the first without SASL]
+    #[arg(long, env = "RINGLOG_CONSOLE_LISTENER", value_name = "NAME", help_heading = MONITORING)]
+    pub console_listener: Option<String>,
 }
 
 impl Flags {
@@ -251,6 +277,9 @@ impl Flags {
             log_format: self.log_format.or(weaker.log_format),
             log: self.log.or(weaker.log),
             http_listen: self.http_listen.or(weaker.http_listen),
+            console: self.console.or(weaker.console),
+            console_hosts: self.console_hosts.or(weaker.console_hosts),
+            console_listener: self.console_listener.or(weaker.console_listener),
             set: [weaker.set, self.set].concat(),
         }
     }

@@ -1,52 +1,44 @@
-//! The HTTP thread, which serves `/metrics`, `/health` and `/ready` over HTTP/1.1, with one request
-//! per connection.
+//! The HTTP port, which serves `/metrics`, `/health`, `/ready` and the console.
 //!
-//! Invariants: results are cached for [`SNAPSHOT_KEPT`], so HTTP requests cannot flood the shards
-//! with snapshot requests. A connection holds at most [`request::HEAD_BYTES_MAX`] of input, and
-//! concurrent scrapes share one copy of the page. At most [`CONNECTIONS_MAX`] connections are open,
-//! each with a deadline. A further connection replaces the oldest.
+//! ```text
+//! server: hyper, on one thread with tokio
+//!   ├─ shards:  /metrics, /health and /ready, on one thread that waits for the shards
+//!   └─ console: its files, and its Kafka requests on a few threads of low priority
+//! ```
+//!
+//! Invariant: the thread with tokio never blocks, and the console shares no other thread with the
+//! three endpoints. So a busy console cannot delay a probe.
 
-mod connection;
+mod console;
 pub mod health;
-pub mod request;
+mod reply;
+mod server;
 mod shards;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
-use connection::{Connection, Next};
+use console::Console;
 use health::Survey;
-use mio::{Events, Interest, Poll, Token, Waker};
-use request::{Page, Response};
-use ringlog_shard::{Remote, net};
-use shards::Shards;
+use ringlog_shard::{Remote, net, uring};
+use server::Site;
+use shards::{Endpoints, Shards};
+use tokio::sync::oneshot;
 
 use crate::clocks::Clocks;
-use crate::config::Config;
+use crate::config::{Config, ConsoleAccess, HTTPS_LISTENER, HttpListen};
 use crate::metrics::Detail;
 use crate::node::Message;
 use crate::status::SharedStatus;
-
-/// The most HTTP connections that may be open at once.
-const CONNECTIONS_MAX: usize = 16;
-/// How long collected metrics and health data are reused for further requests.
-const SNAPSHOT_KEPT: Duration = Duration::from_millis(100);
-/// How long the thread pauses after `accept` has failed.
-const ACCEPT_REST: Duration = Duration::from_millis(100);
-const LISTENER: Token = Token(usize::MAX);
-const WAKER: Token = Token(usize::MAX - 1);
 
 /// A handle to the HTTP thread. Dropping it ends the thread.
 pub struct Http {
     address: SocketAddr,
     remote: Arc<OnceLock<Remote<Message>>>,
-    stop: Arc<AtomicBool>,
-    waker: Arc<Waker>,
-    thread: Option<JoinHandle<()>>,
+    /// The thread ends when the sender is dropped.
+    running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
 /// Starts the HTTP thread as configured. Until [`Http::serve`] is called, the broker is reported as
@@ -61,9 +53,17 @@ pub fn start(
 ) -> Result<Option<Http>, String> {
     let Some(listen) = config.http_listen else { return Ok(None) };
     let address = listen.address;
-    match Http::start(address, config.node_id, clocks, Arc::clone(status)) {
+    match Http::start(config, listen, clocks, status) {
         Ok(http) => {
             tracing::info!(address = %http.address, "metrics, health and readiness over HTTP");
+            let scheme = if listen.has_tls { "https" } else { "http" };
+            let url = format!("{scheme}://{}/", http.address);
+            match &config.console.access {
+                ConsoleAccess::Open(_) => tracing::info!(url, "the console needs no login"),
+                ConsoleAccess::Login(_) => tracing::info!(url, "the console needs a login"),
+                ConsoleAccess::Closed(why) => tracing::info!(why, "the console is closed"),
+                ConsoleAccess::Off => {}
+            }
             Ok(Some(http))
         }
         Err(error) if listen.is_explicit => Err(format!(
@@ -73,8 +73,8 @@ pub fn start(
             tracing::warn!(
                 %address,
                 %error,
-                "this address is in use, so /metrics, /health and /ready are not served. Choose \
-                 another address with --http-listen"
+                "this address is in use, so the console, /metrics, /health and /ready are not \
+                 served. Choose another address with --http-listen"
             );
             Ok(None)
         }
@@ -97,30 +97,41 @@ pub fn begin_survey(
 
 impl Http {
     fn start(
-        address: SocketAddr,
-        node_id: i32,
+        config: &Config,
+        listen: HttpListen,
         clocks: Clocks,
-        status: Arc<SharedStatus>,
+        status: &Arc<SharedStatus>,
     ) -> io::Result<Http> {
-        let listener = net::listen(address)?;
+        let listener = net::listen(listen.address)?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
-        let mut listener = mio::net::TcpListener::from_std(listener);
-        let poll = Poll::new()?;
-        poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
-        let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
-        let (remote, stop) = (Arc::new(OnceLock::new()), Arc::new(AtomicBool::new(false)));
-        let http = HttpThread {
-            poll,
-            listener,
-            connections: (0..CONNECTIONS_MAX).map(|_| None).collect(),
-            shards: Shards::new(remote.clone(), status, node_id, clocks),
-            clocks,
-            stop: stop.clone(),
-        };
-        let thread =
-            std::thread::Builder::new().name("ringlog-http".into()).spawn(move || http.run())?;
-        Ok(Http { address, remote, stop, waker, thread: Some(thread) })
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(console::THREADS_MAX)
+            .thread_name("ringlog-console")
+            .on_thread_start(uring::run_in_background)
+            .build()?;
+        let entered = runtime.enter();
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        let remote = Arc::new(OnceLock::new());
+        let shards = Shards::new(remote.clone(), status.clone(), config.node_id, clocks);
+        let endpoints = Endpoints::start(shards)?;
+        let console = (config.console.access != ConsoleAccess::Off).then(|| {
+            let listen = HttpListen { address, ..listen };
+            Console::start(config, listen, clocks, status, &endpoints, remote.clone())
+        });
+        let tls = config.tls.of(HTTPS_LISTENER).filter(|_| listen.has_tls);
+        let tls = tls.and_then(|tls| tls.server.clone());
+        assert_eq!(tls.is_some(), listen.has_tls, "the configuration has loaded the key store");
+        runtime.spawn(server::accept(listener, Arc::new(Site { endpoints, console, tls })));
+        drop(entered);
+        let (stop, stopped) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("ringlog-http".into()).spawn(move || {
+            let _ = runtime.block_on(stopped);
+            // A Kafka request of the console that still waits must not delay the broker's stop.
+            runtime.shutdown_background();
+        })?;
+        Ok(Http { address, remote, running: Some((stop, thread)) })
     }
 
     /// The address that the server listens on.
@@ -136,108 +147,11 @@ impl Http {
 
 impl Drop for Http {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Release);
-        let woken = self.waker.wake();
-        if let (Ok(()), Some(thread)) = (woken, self.thread.take()) {
+        if let Some((stop, thread)) = self.running.take() {
+            drop(stop);
             // A panic of the HTTP thread has already been printed, and the broker is stopping
             // anyway.
             let _ = thread.join();
-        }
-    }
-}
-
-struct HttpThread {
-    poll: Poll,
-    listener: mio::net::TcpListener,
-    connections: Vec<Option<Connection>>,
-    shards: Shards,
-    clocks: Clocks,
-    stop: Arc<AtomicBool>,
-}
-
-impl HttpThread {
-    fn run(mut self) {
-        let mut events = Events::with_capacity(2 * CONNECTIONS_MAX);
-        while !self.stop.load(Ordering::Acquire) {
-            let now = (self.clocks.now)();
-            let next = self.connections.iter().flatten().map(Connection::deadline).min();
-            let wait = next.map(|at| at.saturating_duration_since(now));
-            match self.poll.poll(&mut events, wait) {
-                Ok(()) => {}
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-                Err(error) => {
-                    return tracing::error!(
-                        %error,
-                        "the HTTP server has stopped, because polling failed"
-                    );
-                }
-            }
-            for event in &events {
-                match event.token() {
-                    LISTENER => self.accept(),
-                    WAKER => {}
-                    Token(at) => self.advance(at),
-                }
-            }
-            let now = (self.clocks.now)();
-            for slot in &mut self.connections {
-                if slot.as_ref().is_some_and(|connection| connection.deadline() <= now) {
-                    *slot = None;
-                }
-            }
-        }
-    }
-
-    fn accept(&mut self) {
-        loop {
-            match self.listener.accept() {
-                Ok((stream, _)) => self.admit(stream),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // The peer has disconnected already, or file descriptors have run out. Waiting
-                // connections are accepted when the next connection arrives.
-                Err(_) => return std::thread::sleep(ACCEPT_REST),
-            }
-        }
-    }
-
-    fn admit(&mut self, mut stream: mio::net::TcpStream) {
-        let free = self.connections.iter().position(Option::is_none);
-        let oldest = || {
-            let ages = self.connections.iter().enumerate();
-            ages.min_by_key(|(_, c)| c.as_ref().map(Connection::begun)).map_or(0, |(at, _)| at)
-        };
-        let at = free.unwrap_or_else(oldest);
-        let both = Interest::READABLE | Interest::WRITABLE;
-        if self.poll.registry().register(&mut stream, Token(at), both).is_err() {
-            return;
-        }
-        self.connections[at] = Some(Connection::new(stream, (self.clocks.now)()));
-        self.advance(at);
-    }
-
-    /// Reads from and writes to a connection until it would block.
-    fn advance(&mut self, at: usize) {
-        let now = (self.clocks.now)();
-        let Some(connection) = self.connections.get_mut(at).and_then(Option::as_mut) else {
-            return;
-        };
-        let next = match connection.read() {
-            Next::Answer(asked) => {
-                let response = match asked {
-                    Ok(Page::Metrics) => self.shards.metrics(),
-                    Ok(Page::Health) => self.shards.health(),
-                    Ok(Page::Ready) => self.shards.ready(),
-                    Err(refusal) => Response::refusal(refusal),
-                };
-                connection.answer(response, now);
-                connection.write()
-            }
-            Next::Write => connection.write(),
-            other => other,
-        };
-        if matches!(next, Next::Close) {
-            self.connections[at] = None;
         }
     }
 }

@@ -1,14 +1,20 @@
-//! Collects a snapshot from each shard, with a timeout.
+//! The thread that answers `/metrics`, `/health` and `/ready` from a snapshot of each shard.
+//!
+//! Invariant: results are cached for [`SNAPSHOT_KEPT`], so HTTP requests cannot flood the shards
+//! with snapshot requests, and concurrent scrapes share one copy of the page.
 
-use std::sync::mpsc::{Receiver, channel};
+use std::io;
+use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use hyper::StatusCode;
+use hyper::body::Bytes;
 use ringlog_shard::{Remote, ShardId, process};
+use tokio::sync::oneshot;
 
-use super::SNAPSHOT_KEPT;
 use super::health::{self, Survey, Verdict};
-use super::request::Response;
+use super::reply::{JSON, Reply, reply};
 use crate::clocks::Clocks;
 use crate::metrics::report::{self, PARTITIONS_MAX, ProcessInfo};
 use crate::metrics::{Detail, Snapshot};
@@ -17,9 +23,79 @@ use crate::status::SharedStatus;
 
 /// How long to wait for the shards' snapshots. A healthy shard reads its messages in every turn.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long collected metrics and health data are reused for further requests.
+const SNAPSHOT_KEPT: Duration = Duration::from_millis(100);
+/// The most requests that may wait for the thread. Only a flood at a silent shard reaches it.
+const WAITING_MAX: usize = 256;
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
-const JSON: &str = "application/json";
+
+/// The paths that need no login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Endpoint {
+    Metrics,
+    Health,
+    Ready,
+}
+
+impl Endpoint {
+    pub(super) fn at(path: &str) -> Option<Endpoint> {
+        match path {
+            "/metrics" => Some(Endpoint::Metrics),
+            "/health" => Some(Endpoint::Health),
+            "/ready" => Some(Endpoint::Ready),
+            _ => None,
+        }
+    }
+}
+
+/// What an endpoint answers.
+pub(super) struct Answer {
+    /// Whether the HTTP status is 200. Otherwise it is 503.
+    is_good: bool,
+    kind: &'static str,
+    pub body: Bytes,
+}
+
+impl Answer {
+    fn of_silent_shard() -> Answer {
+        Answer { is_good: false, kind: TEXT, body: "a shard does not answer\n".into() }
+    }
+}
+
+impl From<Answer> for Reply {
+    fn from(Answer { is_good, kind, body }: Answer) -> Reply {
+        reply(if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, kind, body)
+    }
+}
+
+/// A handle to the thread, which ends with the last clone.
+#[derive(Clone)]
+pub(super) struct Endpoints(SyncSender<(Endpoint, oneshot::Sender<Answer>)>);
+
+impl Endpoints {
+    pub(super) fn start(mut shards: Shards) -> io::Result<Endpoints> {
+        let (sender, requests) = sync_channel::<(_, oneshot::Sender<_>)>(WAITING_MAX);
+        std::thread::Builder::new().name("ringlog-metrics".into()).spawn(move || {
+            for (endpoint, to) in requests.iter().filter(|(_, to)| !to.is_closed()) {
+                // The connection may have been closed meanwhile.
+                let _ = to.send(match endpoint {
+                    Endpoint::Metrics => shards.metrics(),
+                    Endpoint::Health => shards.health(),
+                    Endpoint::Ready => shards.ready(),
+                });
+            }
+        })?;
+        Ok(Endpoints(sender))
+    }
+
+    pub(super) async fn get(&self, endpoint: Endpoint) -> Answer {
+        let (to, answer) = oneshot::channel();
+        // If the queue is full, `to` is dropped, and that ends the wait below.
+        let _ = self.0.try_send((endpoint, to));
+        answer.await.unwrap_or_else(|_| Answer::of_silent_shard())
+    }
+}
 
 /// A cached result and the time when it was collected.
 struct Kept<T> {
@@ -27,14 +103,14 @@ struct Kept<T> {
     what: T,
 }
 
-/// The HTTP thread's handle for querying the shards.
+/// Queries the shards, and caches their answers.
 pub(super) struct Shards {
     remote: Arc<OnceLock<Remote<Message>>>,
     status: Arc<SharedStatus>,
     clocks: Clocks,
     node_id: i32,
     started_seconds: f64,
-    page: Option<Kept<Arc<str>>>,
+    page: Option<Kept<Bytes>>,
     survey: Option<Kept<Survey>>,
     was_ready: bool,
 }
@@ -55,9 +131,9 @@ impl Shards {
         (self.clocks.now)().saturating_duration_since(kept.at) < SNAPSHOT_KEPT
     }
 
-    pub(super) fn metrics(&mut self) -> Response {
+    fn metrics(&mut self) -> Answer {
         if let Some(kept) = self.page.as_ref().filter(|kept| self.is_fresh(kept)) {
-            return Response::new("200 OK", TEXT, kept.what.clone());
+            return Answer { is_good: true, kind: TEXT, body: kept.what.clone() };
         }
         // Drop the old page first, so that two pages are not in memory at once.
         self.page = None;
@@ -65,11 +141,7 @@ impl Shards {
         let snapshots = self.ask(Detail::All { partitions_max });
         if snapshots.len() < self.shards() {
             // Sums that lack one shard would look like counters that were reset.
-            return Response::new(
-                "503 Service Unavailable",
-                TEXT,
-                "a shard does not answer\n".into(),
-            );
+            return Answer::of_silent_shard();
         }
         let info = ProcessInfo {
             process: process::stats(),
@@ -77,16 +149,16 @@ impl Shards {
             node_id: self.node_id,
             status: self.status.lock().clone(),
         };
-        let page: Arc<str> = report::page(&snapshots, &info).into();
+        let page: Bytes = report::page(&snapshots, &info).into();
         self.page = Some(Kept { at: (self.clocks.now)(), what: page.clone() });
-        Response::new("200 OK", TEXT, page)
+        Answer { is_good: true, kind: TEXT, body: page }
     }
 
-    pub(super) fn health(&mut self) -> Response {
+    fn health(&mut self) -> Answer {
         say(&health::health(self.fresh_survey()))
     }
 
-    pub(super) fn ready(&mut self) -> Response {
+    fn ready(&mut self) -> Answer {
         let verdict = health::ready(self.fresh_survey());
         self.was_ready |= verdict.is_good;
         say(&verdict)
@@ -136,7 +208,6 @@ pub(super) fn request_snapshots(remote: &Remote<Message>, detail: Detail) -> Rec
     answers
 }
 
-fn say(verdict: &Verdict) -> Response {
-    let status = if verdict.is_good { "200 OK" } else { "503 Service Unavailable" };
-    Response::new(status, JSON, verdict.line().into())
+fn say(verdict: &Verdict) -> Answer {
+    Answer { is_good: verdict.is_good, kind: JSON, body: verdict.line().into() }
 }

@@ -60,6 +60,17 @@ impl TopicCounters {
     }
 }
 
+/// The traffic of all topics of one shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Traffic {
+    /// Records that were appended.
+    pub messages_in: u64,
+    /// Bytes of batches that were appended, as they came.
+    pub bytes_in: u64,
+    /// Bytes of batches that were sent to consumers.
+    pub bytes_out: u64,
+}
+
 /// The counters of one API.
 #[derive(Clone, Debug, Default)]
 pub struct ApiCounters {
@@ -219,6 +230,8 @@ pub struct Counters {
     pub apart: HashMap<Uuid, TopicCounters>,
     /// The counts of topics that were deleted or never existed.
     pub gone: TopicCounters,
+    /// The sums over all topics, which can be read without visiting each partition.
+    pub traffic: Traffic,
 }
 
 /// Retention and compaction on one shard.
@@ -266,6 +279,7 @@ impl Default for Counters {
             producers_evicted: 0,
             apart: HashMap::new(),
             gone: TopicCounters::default(),
+            traffic: Traffic::default(),
         }
     }
 }

@@ -64,6 +64,11 @@ impl Histogram {
         self.counts.iter().sum()
     }
 
+    /// The number of durations in each bucket.
+    pub fn counts(&self) -> &[u64; BOUNDS + 1] {
+        &self.counts
+    }
+
     /// All durations together, seconds.
     pub fn sum_seconds(&self) -> f64 {
         self.sum_micros as f64 / 1e6

@@ -19,4 +19,4 @@ mod tls;
 
 pub use counters::{Closed, Counters, DiskBegun, DiskKindOf, Refused, TopicCounters};
 pub use histogram::Histogram;
-pub use snapshot::{Detail, PartitionFigures, Snapshot, TopicFigures};
+pub use snapshot::{Detail, PartitionFigures, Snapshot, TopicFigures, Totals};

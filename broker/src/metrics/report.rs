@@ -55,6 +55,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     connections(&mut text, &shards);
     super::tls::families(&mut text, &info.status.tls);
     logins(&mut text, &info.status);
+    console(&mut text, &info.status);
     refusals(&mut text, snapshots, &info.status);
     quotas(&mut text, &shards);
     partitions(&mut text, &shards);
@@ -93,6 +94,15 @@ fn refusals(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
     let help = "Rights that this node's broker and controller have refused to clients.";
     let count = snapshots.iter().map(|shard| shard.refusals).sum::<u64>() + of_controller;
     text.single("ringlog_authorization_refusals_total", Kind::Counter, help, count);
+}
+
+fn console(text: &mut Text, ProcessStatus { console, .. }: &ProcessStatus) {
+    let help = "Users' sessions in the console.";
+    text.single("ringlog_console_sessions", Kind::Gauge, help, console.sessions);
+    let help = "Requests of browsers for which the console has asked the cluster.";
+    text.single("ringlog_console_requests_total", Kind::Counter, help, console.requests);
+    let help = "Requests to the console from another site, for an unknown host, or over a limit.";
+    text.single("ringlog_console_refusals_total", Kind::Counter, help, console.refused);
 }
 
 /// The figures of a node that has a controller.

@@ -2,14 +2,15 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringlog_machines::cluster::availability::Unavailable;
 use ringlog_machines::partition::TopicName;
 use ringlog_shard::CoreStats;
 use ringlog_wire::error::ErrorCode;
 
-use super::TopicCounters;
-use super::counters::{ApiCounters, CleanupCounters, Closed, DiskCounters};
+use super::counters::{ApiCounters, CleanupCounters, Closed, DiskCounters, Traffic};
+use super::{Histogram, TopicCounters};
 
 /// How much a snapshot contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,6 +128,26 @@ pub struct SpaceFigures {
     pub available_bytes: u64,
     /// The size of the reserve file.
     pub reserve_bytes: u64,
+}
+
+/// The few sums of one shard from which the console draws its charts. Unlike a [`Snapshot`], they
+/// cost the same for any number of partitions.
+#[derive(Clone, Debug, Default)]
+pub struct Totals {
+    /// The shard's index.
+    pub shard: usize,
+    /// The traffic since the start.
+    pub traffic: Traffic,
+    /// The latencies of Produce requests, of Fetch requests and of disk writes.
+    pub latencies: [Histogram; 3],
+    /// Processor time that the shard's thread has used.
+    pub cpu: Duration,
+    /// The number of connections.
+    pub connections: usize,
+    /// Bytes of the shard's memory for records that are in use, mostly as a cache.
+    pub memory_used: u64,
+    /// The limit of that memory, in bytes.
+    pub memory_budget: u64,
 }
 
 /// The state of one shard at one moment.

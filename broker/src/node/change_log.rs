@@ -8,8 +8,13 @@ use std::collections::BTreeMap;
 use ringlog_machines::cluster::availability::PartitionList;
 use ringlog_machines::cluster::changes::{Change, summarize};
 use ringlog_machines::metadata::Delta;
+use ringlog_machines::metadata::image::NO_LEADER;
 use ringlog_machines::metadata::topic_config::ConfigSources;
 
+use crate::status::{Election, SharedStatus};
+
+/// The most changes of leaders that are kept for the console.
+const ELECTIONS_MAX: usize = 200;
 /// The most lines about partitions in one second. The death of one broker of ten needs about 12.
 const LINES_PER_TICK_MAX: usize = 20;
 
@@ -42,6 +47,24 @@ impl ChangeLog {
             let counts = counts.collect::<Vec<_>>().join(", ");
             tracing::warn!(counts, "more partitions have changed in the last second");
         }
+    }
+}
+
+/// Keeps the changes of leaders in `delta` for the console. `at_ms` is the time since 1970.
+pub fn record_elections(delta: &Delta, at_ms: i64, status: &SharedStatus) {
+    let broker = |leader| Some(leader).filter(|id| *id != NO_LEADER);
+    let found = delta.changed_topics().flat_map(|(topic, indexes)| {
+        indexes.iter().filter_map(move |&partition| {
+            let from = broker(delta.old.partition(topic.id, partition)?.leader);
+            let to = broker(topic.partitions.get(&partition)?.leader);
+            (from != to).then(|| Election { at_ms, topic: topic.name.clone(), partition, from, to })
+        })
+    });
+    let found: Vec<_> = found.take(ELECTIONS_MAX).collect();
+    if !found.is_empty() {
+        let elections = &mut status.lock().elections;
+        elections.extend(found);
+        elections.drain(..elections.len().saturating_sub(ELECTIONS_MAX));
     }
 }
 

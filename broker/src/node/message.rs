@@ -33,7 +33,7 @@ use ringlog_wire::link::{Push, Report};
 use crate::api::fetch::{Fetched, PartitionFetch, Requester};
 use crate::api::outcome::{Failure, Wrapped};
 use crate::api::partitions::{Answer, OffsetFound, OffsetLookup, PartitionRequest};
-use crate::metrics::{Detail, Snapshot};
+use crate::metrics::{Detail, Snapshot, Totals};
 use crate::node::disk::handles::FileJob;
 use crate::node::disk::read::{BlockingRead, ColdRead};
 use crate::node::disk::scheduler::Ticket;
@@ -272,6 +272,8 @@ pub enum Message {
     Completed(Box<Completion>),
     /// The HTTP thread asks for health or metrics.
     Snapshot { detail: Detail, to: Sender<Snapshot> },
+    /// The console asks for the figures of its charts.
+    Totals(Sender<Totals>),
     /// Write what is dirty, close the logs, and stop.
     Stop,
 }

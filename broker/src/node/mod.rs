@@ -236,6 +236,8 @@ impl Service for NodeShard {
                 // The HTTP thread may have given up waiting.
                 let _ = to.send(snapshot::snapshot(cx, clients, parts, detail));
             }
+            // As above, nobody may be waiting any more.
+            Message::Totals(to) => drop(to.send(snapshot::totals(cx))),
             Message::Delta(_) => {
                 parts.message(cx, from.index(), message);
                 clients.throttles.follow_metadata(cx);

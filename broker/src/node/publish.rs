@@ -14,7 +14,7 @@ use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_wire::Uuid;
 
-use crate::node::change_log::ChangeLog;
+use crate::node::change_log::{ChangeLog, record_elections};
 use crate::node::cluster::handle::Control;
 use crate::node::context::Context;
 use crate::node::coordinators::Coordinators;
@@ -81,6 +81,7 @@ impl Publisher {
             cx.shared.config.tls.reconfigure(&delta.new, cx.shared.config.node_id);
             no_effect::warnings(delta).iter().for_each(|line| tracing::warn!("{line}"));
             self.change_log.write(delta, cx.world.config_sources());
+            record_elections(delta, cx.core.wall_ms(), &cx.shared.status);
         }
         self.is_applying = true;
     }

@@ -9,9 +9,12 @@ use ringlog_machines::cluster::availability::Unavailable;
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_wire::Uuid;
+use ringlog_wire::api::{fetch, produce};
 
 use crate::metrics::snapshot::{Figures, HeldBack, MemoryUse};
-use crate::metrics::{Detail, PartitionFigures, Snapshot, TopicCounters, TopicFigures};
+use crate::metrics::{
+    Detail, DiskKindOf, PartitionFigures, Snapshot, TopicCounters, TopicFigures, Totals,
+};
 use crate::node::clients::Clients;
 use crate::node::context::Context;
 use crate::node::disk::read::READING_SHARE;
@@ -78,6 +81,23 @@ pub fn snapshot(
         configuration_problems: cx.world.configuration_problems(),
         space: cx.shared.space.figures(),
         figures,
+    }
+}
+
+/// The sums of this shard. This visits no partition.
+pub fn totals(cx: &mut Context<'_>) -> Totals {
+    let (counters, core) = (&cx.counters, cx.core.stats());
+    let of_api = |key: i16| counters.apis[key as usize].latency.clone();
+    let mut writes = counters.disk[DiskKindOf::Write as usize].latency.clone();
+    writes.add(&counters.disk[DiskKindOf::WriteCached as usize].latency);
+    Totals {
+        shard: cx.world.shard,
+        traffic: counters.traffic,
+        latencies: [of_api(produce::API.key), of_api(fetch::API.key), writes],
+        cpu: core.cpu,
+        connections: core.connections,
+        memory_used: cx.core.pool().used_bytes() as u64,
+        memory_budget: cx.core.pool().budget_bytes() as u64,
     }
 }
 

@@ -21,7 +21,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("cli", &["tool", "config"]),
     ("tool", &["admin", "config"]),
     ("control", &["node", "api", "config", "status", "planted"]),
-    ("http", &["node", "metrics", "config", "offline", "status", "clocks"]),
+    ("http", &["admin", "node", "metrics", "config", "offline", "status", "clocks"]),
     ("admin", &["config"]),
     ("node", &["api", "connections", "metrics", "config", "offline", "status", "planted"]),
     ("api", &["planted", "loggers", "config", "offline"]),

@@ -8,10 +8,11 @@ use rustls::client::{Resumption, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme};
 
 use super::certificate::Certificate;
-use super::material::{Material, WallClock, system_trust};
+use super::material::{Material, WallClock, system_certificates};
 use super::trust::Trust;
 
 /// How to open TLS connections. All clones follow [`ClientTls::replace`].
@@ -34,8 +35,32 @@ impl ClientTls {
     /// # Errors
     /// There is neither a trust store nor a bundle of the system.
     pub fn new(material: &Material) -> Result<ClientTls, String> {
+        let of_system = || Trust::new(&system_certificates()?).map(Arc::new);
+        let trust = material.trust.clone().map_or_else(of_system, Ok)?;
+        ClientTls::build(material, trust, material.key.clone())
+    }
+
+    /// A client of a listener that has the stores of `material`, which shows no certificate. It
+    /// trusts the listener's own chain, and its trust store or else the system's authorities.
+    ///
+    /// # Errors
+    /// None of these certificates is usable.
+    pub fn without_certificate(material: &Material) -> Result<ClientTls, String> {
+        let others = match material.trust {
+            Some(_) => material.trusted.clone(),
+            None => system_certificates().unwrap_or_default(),
+        };
+        let trust = Trust::new(&[&material.chain[..], &others].concat())?;
+        ClientTls::build(material, Arc::new(trust), None)
+    }
+
+    fn build(
+        material: &Material,
+        trust: Arc<Trust>,
+        key: Option<Arc<SingleCertAndKey>>,
+    ) -> Result<ClientTls, String> {
         let verifier = Verifier {
-            trust: material.trust.clone().map_or_else(|| system_trust().map(Arc::new), Ok)?,
+            trust,
             algorithms: material.provider.signature_verification_algorithms,
             checks_host: material.checks_host,
         };
@@ -45,7 +70,7 @@ impl ClientTls {
                 .map_err(|error| format!("ssl.enabled.protocols: {error}"))?
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(verifier));
-        let mut config = match material.key.clone() {
+        let mut config = match key {
             Some(key) => builder.with_client_cert_resolver(key),
             None => builder.with_no_client_auth(),
         };

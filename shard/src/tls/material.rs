@@ -276,15 +276,15 @@ fn certificates_of(store: &Store) -> Vec<Certificate> {
 }
 
 /// The authorities that the operating system trusts.
-pub(super) fn system_trust() -> Result<Trust, String> {
+pub(super) fn system_certificates() -> Result<Vec<Certificate>, String> {
     const BUNDLES: [&str; 4] = [
         "/etc/ssl/certs/ca-certificates.crt",
         "/etc/pki/tls/certs/ca-bundle.crt",
         "/etc/ssl/ca-bundle.pem",
         "/etc/ssl/cert.pem",
     ];
-    let read = |path| Trust::new(&certificates_of(&Store::of_file(path, Passwords::default())?));
-    BUNDLES.into_iter().find_map(|path| read(path).ok()).ok_or_else(|| {
+    let read = |path| Some(certificates_of(&Store::of_file(path, Passwords::default()).ok()?));
+    BUNDLES.into_iter().filter_map(read).find(|found| !found.is_empty()).ok_or_else(|| {
         format!("{TRUST_STORE}: this is needed, because the system has no {}", BUNDLES[0])
     })
 }

@@ -58,7 +58,8 @@ impl ServerTls {
         self.0.failed.load(Ordering::Relaxed)
     }
 
-    pub(super) fn count_handshake(&self, has_succeeded: bool) {
+    /// Counts a handshake that has ended.
+    pub fn count_handshake(&self, has_succeeded: bool) {
         let counter = if has_succeeded { &self.0.completed } else { &self.0.failed };
         counter.fetch_add(1, Ordering::Relaxed);
     }
@@ -67,7 +68,8 @@ impl ServerTls {
         ServerConnection::new(self.config())
     }
 
-    fn config(&self) -> Arc<ServerConfig> {
+    /// The settings for the next connection, for a caller that runs rustls itself.
+    pub fn config(&self) -> Arc<ServerConfig> {
         self.0.config.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }

@@ -17,6 +17,7 @@ pub use self::listener::{ListenerTls, State};
 use self::listener::{Settings, Use};
 use self::mapping::Rules;
 use super::cluster::{ClusterConfig, ControllerConfig};
+use super::http::{self, HTTPS_LISTENER};
 use super::listeners::{self, Listener};
 use super::origin::{Report, Setting, WrittenFor};
 use super::sources::Sources;
@@ -78,6 +79,11 @@ pub(super) fn resolve(
         let used = Use { accepts: controller.is_some(), connects: true };
         uses.push((&controller_name, cluster.controller_protocol, used));
     }
+    if http::has_tls(sources) {
+        // Browsers log in with passwords, so the general `ssl.client.auth` does not apply.
+        let used = Use { accepts: true, connects: false };
+        uses.push((HTTPS_LISTENER, SecurityProtocol::SaslSsl, used));
+    }
     uses.retain(|(_, protocol, _)| protocol.has_tls());
     let given: BTreeMap<_, _> = sources.settings.iter().map(|it| (&it.name, it)).collect();
     let given: Vec<&Setting> = given.into_values().filter(|it| is_of_tls(&it.name)).collect();
@@ -104,7 +110,9 @@ pub(super) fn resolve(
                 report.problem(place, format!("for the listener {name}, {why}"));
             }
         }
-        warn_of_ignored_client_auth(sources, name, protocol, report);
+        if name != HTTPS_LISTENER {
+            warn_of_ignored_client_auth(sources, name, protocol, report);
+        }
     }
     cluster.broker_tls = tls.client(&cluster.listener);
     cluster.controller_tls = tls.client(&controller_name);
@@ -141,7 +149,8 @@ fn check(sources: &Sources, setting: &Setting) -> Result<(), String> {
     }
     let known = tls_part(name).ok_or("Kafka 4.3 has no TLS setting of this name")?;
     let prefix = &name[..name.len() - known.len()];
-    let names = listeners::all_names(sources);
+    let mut names = listeners::all_names(sources);
+    names.extend(http::has_tls(sources).then(|| HTTPS_LISTENER.to_string()));
     let is_prefix = |name: &String| prefix == format!("listener.name.{}.", name.to_lowercase());
     if !prefix.is_empty() && !names.iter().any(is_prefix) {
         return Err(format!(
@@ -150,7 +159,11 @@ fn check(sources: &Sources, setting: &Setting) -> Result<(), String> {
         ));
     }
     let is_one_of = |valid: &[&str]| valid.iter().any(|it| it.eq_ignore_ascii_case(value));
-    let lacks_tls = |name| is_prefix(name) && !listeners::protocol_of(sources, name).has_tls();
+    let lacks_tls = |name: &String| {
+        is_prefix(name)
+            && name != HTTPS_LISTENER
+            && !listeners::protocol_of(sources, name).has_tls()
+    };
     match known {
         listener::CLIENT_AUTH if names.iter().any(lacks_tls) && !is_one_of(&["", "none"]) => {
             Err("this listener has no TLS, so its clients cannot show certificates".into())

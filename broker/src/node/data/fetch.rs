@@ -864,6 +864,7 @@ fn count_fetched(
         counts.fetch_requests += 1;
         counts.fetch_failed += u64::from(is_error);
         counts.bytes_out += bytes;
+        cx.counters.traffic.bytes_out += bytes;
         if is_error {
             cx.counters.error(ringlog_wire::api::fetch::API.key, result.error);
         }

@@ -506,6 +506,8 @@ impl Produces {
         })?;
         let records = (appended.last_offset + 1 - appended.base_offset) as u64;
         hosted.counts.appended(records, header.size());
+        cx.counters.traffic.messages_in += records;
+        cx.counters.traffic.bytes_in += header.size() as u64;
         cx.disk.rates.appended(&mut hosted.write_rate, header.size(), cx.core.now());
         wait_for_acks(partition, acks, &appended, waiter);
         cx.logs.touch(slot);

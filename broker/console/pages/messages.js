@@ -1,0 +1,197 @@
+// The messages of a topic: the latest, live, or from an offset or a time.
+
+import { LATER, call, query, repeat, useData } from '../api.js';
+import { bytes, count, plural, time, timeInput } from '../format.js';
+import { Card, Choice, Empty, Failure, Loading, Notice, Search } from '../parts/basics.js';
+import { Icon } from '../parts/icons.js';
+import { Payload, Preview } from '../parts/payload.js';
+import { html, useEffect, useState } from '../preact.js';
+
+const MODES = { latest: 'Latest', live: 'Live', offset: 'From offset', time: 'From time' };
+/** The most rows that the live view keeps. */
+const LIVE_ROWS_MAX = 200;
+
+const idOf = (message) => `${message.partition}/${message.offset}`;
+
+/** The body of the request for what the form says. */
+function searchOf(topic, { mode, partition, text, offset, at }) {
+  const starts = { offset: { offset: Number(offset) }, time: { time: new Date(at).getTime() } };
+  const partitions = partition === '' ? [] : [Number(partition)];
+  return { topic: topic.name, partitions, text, start: starts[mode] };
+}
+
+/** Runs a search. While `isLive`, it asks for newer messages every second. */
+function useMessages(search, isLive, version) {
+  const [state, setState] = useState({});
+  useEffect(() => {
+    let [isWanted, after] = [true, undefined];
+    setState({});
+    const stop = repeat(isLive && 1, async (isRefresh) => {
+      try {
+        const found = await call('messages', { ...search, after }, { isRefresh });
+        if (found === LATER || !isWanted) return found;
+        const [isFirst, fresh] = [!after, search.start ? found.messages : found.messages.reverse()];
+        after = found.next;
+        setState(({ rows = [], isSampled }) => ({
+          found,
+          rows: [...fresh, ...rows].slice(0, LIVE_ROWS_MAX),
+          isSampled: isSampled || (!isFirst && !found.is_complete),
+        }));
+      } catch (error) {
+        if (isWanted) setState((old) => ({ ...old, error }));
+      }
+    });
+    return () => {
+      isWanted = false;
+      stop();
+    };
+  }, [JSON.stringify(search), isLive, isLive || version]);
+  return state;
+}
+
+function Details({ topic, partition, offset }) {
+  const { data, error } = useData(query('message', { topic, partition, offset }));
+  if (!data) return error ? html`<${Failure} error=${error} />` : html`<${Loading} />`;
+  return html`
+    ${data.problem && html`<${Notice} tone="bad" lines=${[data.problem]} />`}
+    <${Payload} title="Key" of=${data.key} />
+    <${Payload} title="Value" of=${data.value} />
+    ${!data.value && !data.problem && html`<p class="quiet">The value is null.</p>`}
+    ${data.headers.length > 0 && html`
+      <div class="payload">
+        <p>
+          <strong>Headers</strong>
+          ${data.headers_omitted > 0 && html`
+            <span class="quiet"> ${count(data.headers_omitted)} more are not shown</span>`}
+        </p>
+        <dl class="headers">
+          ${data.headers.map(({ name, value }) => html`
+            <dt>${name}</dt><dd><${Preview} of=${value} /></dd>`)}
+        </dl>
+      </div>`}`;
+}
+
+function Row({ topic, message }) {
+  const [isOpen, setOpen] = useState(false);
+  const { partition, offset, timestamp, key, value, problem } = message;
+  // The button's click, also from the keyboard, reaches the row.
+  return html`
+    <tr class="message" onClick=${() => getSelection().isCollapsed && setOpen(!isOpen)}>
+      <td>
+        <button aria-expanded=${String(isOpen)} onClick=${() => getSelection().empty()}>
+          <${Icon} name="open" />${time(timestamp)}
+        </button>
+      </td>
+      <td class="number">${partition}</td>
+      <td class="number">${count(offset)}</td>
+      <td class="bytes"><${Preview} of=${key} /></td>
+      <td class="bytes">${problem ?? html`<${Preview} of=${value} />`}</td>
+      <td class="number quiet">${bytes(value?.size)}</td>
+    </tr>
+    ${isOpen && html`
+      <tr class="details">
+        <td colspan="6"><${Details} topic=${topic} partition=${partition} offset=${offset} /></td>
+      </tr>`}`;
+}
+
+const List = ({ topic, rows }) => html`
+  <div class="scroll">
+    <table class="messages" aria-label="Messages">
+      <thead>
+        <tr>
+          <th>Time</th><th class="number">Partition</th><th class="number">Offset</th>
+          <th>Key</th><th>Value</th><th class="number">Size</th>
+        </tr>
+      </thead>
+      <tbody>
+        ${rows.map((it) => html`<${Row} key=${idOf(it)} topic=${topic} message=${it} />`)}
+      </tbody>
+    </table>
+  </div>`;
+
+function Tools({ topic, form, onSubmit }) {
+  const [draft, setDraft] = useState(form);
+  useEffect(() => setDraft(form), [form]);
+  const bound = (name) => ({
+    value: draft[name],
+    onInput: (event) => setDraft({ ...draft, [name]: event.target.value }),
+  });
+  function submit(event) {
+    event.preventDefault();
+    onSubmit({ ...draft });
+  }
+  const choose = (mode) => onSubmit({ ...draft, mode, at: draft.at || form.at });
+  return html`
+    <form class="tools" onSubmit=${submit}>
+      <${Choice} label="Which messages" options=${MODES} value=${form.mode} onChange=${choose} />
+      ${form.mode === 'offset' && html`
+        <input class="short" type="number" min="0" aria-label="Offset" required
+          ...${bound('offset')} />`}
+      ${form.mode === 'time' && html`
+        <input type="datetime-local" step="1" aria-label="Time" required ...${bound('at')} />`}
+      <input class="short" type="number" min="0" max=${topic.partitions.length - 1}
+        aria-label="Partition" placeholder="All partitions" ...${bound('partition')} />
+      <${Search} label="Filter by text" value=${draft.text}
+        onInput=${(text) => setDraft({ ...draft, text })} />
+      <button class="button">Show</button>
+    </form>`;
+}
+
+function nothing({ mode, text }, found) {
+  if (mode === 'live') return ['Waiting for messages', 'New messages appear here as they arrive.'];
+  if (text) {
+    const where = found.is_complete ? 'Try another text.' : 'Only a part was searched so far.';
+    return ['No message matches', where];
+  }
+  if (mode === 'latest') return ['This topic has no messages', 'Produce one, and it appears here.'];
+  return ['No messages from here on', `Try an earlier ${mode}.`];
+}
+
+function summary({ mode, text }, { found, rows, isSampled }) {
+  if (mode === 'live') {
+    const pace = isSampled ? 'Messages arrive too fast to show all.' : 'The newest come first.';
+    return html`<span class="live">Live. ${pace}</span>`;
+  }
+  const order = mode === 'latest' ? 'the newest first' : 'the oldest first';
+  const searched = text ? ` among ${count(found.searched)} searched` : '';
+  const hasOlder = text && mode === 'latest' && !found.is_complete;
+  const older = hasOlder ? ' To search older ones, start from an offset or a time.' : '';
+  return html`<span>${plural(rows.length, 'message')}${searched}, ${order}.${older}</span>`;
+}
+
+/** `version` changes when the user has produced a message. */
+export function Messages({ topic, version }) {
+  const at = timeInput(Date.now() - 3600e3);
+  const [form, setForm] = useState({ mode: 'latest', partition: '', text: '', offset: '0', at });
+  // The offsets at which each further page begins.
+  const [pages, setPages] = useState([]);
+  const [shows, setShows] = useState(0);
+  const search = searchOf(topic, form);
+  if (pages.length) search.start = { offsets: pages.at(-1) };
+  const result = useMessages(search, form.mode === 'live', version + shows);
+  const { found, rows, error } = result;
+  function show(form) {
+    setForm(form);
+    setPages([]);
+    setShows(shows + 1);
+  }
+  const [title, advice] = found ? nothing(form, found) : [];
+  return html`
+    <${Card} actions=${html`<${Tools} topic=${topic} form=${form} onSubmit=${show} />`}>
+      ${error && html`<${Failure} error=${error} />`}
+      ${!error && !found && html`<${Loading} />`}
+      ${!error && rows?.length === 0 && html`<${Empty} title=${title}>${advice}<//>`}
+      ${found && html`
+        <div class="card-foot">
+          ${summary(form, result)}
+          ${search.start && html`
+            <div class="actions">
+              <button class="button" disabled=${!pages.length}
+                onClick=${() => setPages(pages.slice(0, -1))}>Previous</button>
+              <button class="button" disabled=${found.is_complete}
+                onClick=${() => setPages([...pages, found.next])}>Next</button>
+            </div>`}
+        </div>`}
+      ${rows?.length > 0 && html`<${List} topic=${topic.name} rows=${rows} />`}
+    <//>`;
+}

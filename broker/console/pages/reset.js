@@ -1,0 +1,96 @@
+// The dialog that resets a group's offsets. It shows what it will do first.
+
+import { call } from '../api.js';
+import { count, plural, timeInput } from '../format.js';
+import { Notice, toast } from '../parts/basics.js';
+import { Dialog, Field } from '../parts/forms.js';
+import { Table, numbers } from '../parts/table.js';
+import { html, useState } from '../preact.js';
+
+const TARGETS = {
+  earliest: 'The earliest message',
+  latest: 'The end',
+  time: 'A time',
+  offset: 'An offset',
+  shift: 'Forwards or backwards',
+};
+
+const move = ({ committed, new_offset: offset }) => offset - (committed ?? offset);
+
+const COLUMNS = [
+  { title: 'Partition', kind: 'wide', show: (it) => `${it.topic}-${it.partition}` },
+  numbers('Now', 'committed'),
+  numbers('New', 'new_offset'),
+  { title: 'Change', kind: 'number', show: (it) => (move(it) > 0 ? '+' : '') + count(move(it)) },
+];
+
+function effect({ partitions }) {
+  const sum = (sign) => partitions.reduce((sum, it) => sum + Math.max(sign * move(it), 0), 0);
+  return `The group will read ${plural(sum(-1), 'message')} again, and skip ${count(sum(1))}.`;
+}
+
+export function ResetDialog({ group, onDone, onClose }) {
+  const [form, setForm] = useState({
+    topic: '', kind: 'earliest', time: timeInput(Date.now() - 3600e3), offset: '0', shift: '-100',
+  });
+  const [plan, setPlan] = useState();
+  const bound = (name) => ({
+    value: form[name],
+    onInput(event) {
+      setForm({ ...form, [name]: event.target.value });
+      setPlan();
+    },
+  });
+  const { topic, kind } = form;
+  async function preview() {
+    const number = kind === 'time' ? new Date(form.time).getTime() : Number(form[kind]);
+    const target = kind in form ? { [kind]: number } : kind;
+    const topics = topic ? [{ topic, partitions: [] }] : [];
+    setPlan(await call('group/plan', { name: group.name, topics, target }));
+    return Dialog.STAY;
+  }
+  async function apply() {
+    await call('group/reset', plan);
+    toast(`The offsets of ${group.name} were reset.`);
+    onDone();
+  }
+  const topics = [...new Set(group.partitions.map((it) => it.topic))];
+  const running = `Stop the group's ${plural(group.members.length, 'consumer')} first.`;
+  return html`
+    <${Dialog} title="Reset offsets" action=${plan ? 'Reset' : 'Preview'} isDangerous=${plan}
+      isDisabled=${Boolean(plan) && group.members.length > 0} onSubmit=${plan ? apply : preview}
+      onClose=${onClose}>
+      <div class="fields">
+        <${Field} label="Topic">
+          <select ...${bound('topic')}>
+            <option value="">All topics</option>
+            ${topics.map((name) => html`<option value=${name}>${name}</option>`)}
+          </select>
+        <//>
+        <${Field} label="Move to">
+          <select ...${bound('kind')}>
+            ${Object.entries(TARGETS).map(([id, text]) => html`
+              <option value=${id}>${text}</option>`)}
+          </select>
+        <//>
+      </div>
+      ${kind === 'time' && html`
+        <${Field} label="Time">
+          <input type="datetime-local" step="1" required ...${bound('time')} />
+        <//>`}
+      ${kind === 'offset' && html`
+        <${Field} label="Offset">
+          <input type="number" min="0" required ...${bound('offset')} />
+        <//>`}
+      ${kind === 'shift' && html`
+        <${Field} label="Messages" hint="A negative number moves backwards.">
+          <input type="number" required ...${bound('shift')} />
+        <//>`}
+      ${plan && html`
+        <p role="status"><strong>${effect(plan)}</strong></p>
+        <div class="card">
+          <${Table} label="Preview" columns=${COLUMNS} rows=${plan.partitions} pageSize=${100} />
+        </div>`}
+      ${group.members.length > 0 && html`<${Notice} tone="warn" lines=${[running]} />`}
+    <//>`;
+}

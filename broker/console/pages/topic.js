@@ -1,0 +1,127 @@
+// One topic: its figures, and the tabs with its messages, partitions and settings.
+
+import { call, query, useData } from '../api.js';
+import { bytes, count, plural } from '../format.js';
+import { Card, Check, Empty, Figures, Heading, Health, Loaded, Notice } from '../parts/basics.js';
+import { prose, toast, urgency, worstFirst } from '../parts/basics.js';
+import { DeleteDialog, Dialog, DialogButton, Field } from '../parts/forms.js';
+import { Icon } from '../parts/icons.js';
+import { Table, numbers } from '../parts/table.js';
+import { html, useState } from '../preact.js';
+import { link } from '../route.js';
+import { Messages } from './messages.js';
+import { ProduceDialog } from './produce.js';
+import { Settings } from './settings.js';
+
+const TABS = { messages: 'Messages', partitions: 'Partitions', settings: 'Settings' };
+
+const isUnhealthy = (partition) => partition.health !== 'healthy';
+
+const replicas = ({ replicas, isr }) => replicas.map((id) => (isr.includes(id)
+  ? html`<span class="replica">${id}</span>`
+  : html`<span class="replica behind">${id}<span class="unseen"> (not in sync)</span></span>`));
+
+const COLUMNS = [
+  { title: 'Partition', by: (it) => it.partition, show: (it) => it.partition },
+  { title: 'Leader', by: (it) => it.leader, show: (it) => it.leader ?? 'none' },
+  { title: 'Replicas', show: replicas },
+  {
+    title: 'Health',
+    kind: 'wide',
+    by: (it) => -urgency(it.health),
+    show: (it) => html`
+      <${Health} of=${it.health} />${it.problem && html`<p class="why">${prose(it.problem)}</p>`}`,
+  },
+  numbers('First offset', 'start_offset'),
+  numbers('End offset', 'end_offset'),
+  numbers('Size', 'size_bytes', bytes),
+];
+
+function GrowDialog({ topic: { name, partitions }, onDone, onClose }) {
+  async function grow({ total }) {
+    await call('topic/grow', { name, partitions: Number(total) });
+    toast(`The topic ${name} now has ${total} partitions.`);
+    onDone();
+  }
+  const least = partitions.length + 1;
+  return html`
+    <${Dialog} title="Add partitions" action="Add" onSubmit=${grow} onClose=${onClose}>
+      <p>Keys will go to other partitions than before, and partitions cannot be removed again.</p>
+      <${Field} label="Partitions in all">
+        <input name="total" type="number" required min=${least} max="1000000" />
+      <//>
+    <//>`;
+}
+
+function Partitions({ topic, reload }) {
+  const [onlyUnhealthy, setOnlyUnhealthy] = useState(false);
+  const dialog = (close) => html`
+    <${GrowDialog} topic=${topic} onDone=${reload} onClose=${close} />`;
+  const tools = html`
+    <${Check} label="Only unhealthy" value=${onlyUnhealthy} onChange=${setOnlyUnhealthy} />
+    <${DialogButton} dialog=${dialog}>Add partitions<//>`;
+  return html`
+    <${Card} actions=${tools}>
+      <${Table} label="Partitions" columns=${COLUMNS}
+        rows=${onlyUnhealthy ? topic.partitions.filter(isUnhealthy) : topic.partitions}
+        empty=${html`<${Empty} icon="good" title="All partitions are healthy" />`} />
+    <//>`;
+}
+
+/** The sum of a figure over the partitions, or null if it is known for none. */
+function total(partitions, figure) {
+  const known = partitions.map(figure).filter((value) => value != null);
+  return known.length ? known.reduce((sum, value) => sum + value) : null;
+}
+
+function Summary({ partitions }) {
+  const unhealthy = partitions.filter(isUnhealthy).sort(worstFirst);
+  const messages = (it) => (it.end_offset == null ? null : it.end_offset - it.start_offset);
+  const lines = unhealthy.slice(0, 3).map((it) => `Partition ${it.partition}: ${it.problem}`);
+  return html`
+    ${unhealthy.length > 0 && html`
+      <${Notice} tone=${urgency(unhealthy[0].health) > 1 ? 'bad' : 'warn'} lines=${lines}
+        title=${plural(unhealthy.length, 'unhealthy partition')} />`}
+    <${Figures} items=${[
+      ['Messages', count(total(partitions, messages))],
+      ['Size', bytes(total(partitions, (it) => it.size_bytes))],
+      ['Partitions', count(partitions.length)],
+      ['Replicas', count(partitions[0]?.replicas.length)],
+    ]} />`;
+}
+
+export function Topic({ name, tab: wantedTab }) {
+  const topic = useData(query('topic', { name }), 5);
+  const [produced, setProduced] = useState(0);
+  const tab = Object.hasOwn(TABS, wantedTab) ? wantedTab : 'messages';
+  function onProduced() {
+    setProduced(produced + 1);
+    topic.reload();
+  }
+  const remove = (close) => html`
+    <${DeleteDialog} kind="topic" name=${name} onClose=${close}>
+      All messages of this topic are deleted. This cannot be undone.
+    <//>`;
+  const produce = (close) => html`
+    <${ProduceDialog} topic=${topic.data} onDone=${onProduced} onClose=${close} />`;
+  return html`
+    <${Heading} above="Topics" title=${name}>
+      ${topic.data && html`
+        <${DialogButton} dialog=${remove}>Delete<//>
+        <${DialogButton} kind="primary" dialog=${produce}>
+          <${Icon} name="plus" />Produce a message
+        <//>`}
+    <//>
+    <${Loaded} from=${topic}>${(data) => html`
+      <${Summary} partitions=${data.partitions} />
+      <nav class="tabs" aria-label="Topic">
+        ${Object.entries(TABS).map(([id, label]) => html`
+          <a href=${link('topics', name, id)} aria-current=${id === tab ? 'page' : null}>
+            ${label}
+          </a>`)}
+      </nav>
+      ${tab === 'messages' && html`<${Messages} topic=${data} version=${produced} />`}
+      ${tab === 'partitions' && html`<${Partitions} topic=${data} reload=${topic.reload} />`}
+      ${tab === 'settings' && html`<${Settings} name=${name} />`}`}
+    <//>`;
+}

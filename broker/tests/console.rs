@@ -1,0 +1,368 @@
+//! The console over HTTP: who gets in, with which rights, and what bad input does. The browser's
+//! side is tested in `perf/console`.
+#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files and sockets")]
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::time::Instant;
+
+use ringlog_broker::config::{Config, ConsoleAccess, ConsoleFlag, Flags, ListenerId, Machine};
+use ringlog_broker::serve::{self, Clocks, Server};
+use ringlog_shard::Stream;
+use ringlog_shard::tls::ClientTls;
+use serde_json::{Value, json};
+
+use crate::common::records::batch;
+use crate::common::tls::Authority;
+use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports, now_ms};
+
+const OWN: &str = "Host: localhost\r\nX-Ringlog-Console: user";
+/// PLAIN with the super user `root`, and `bob`, who has no rights.
+const SASL: [&str; 5] = [
+    "sasl.enabled.mechanisms=PLAIN",
+    "listener.name.in.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.\
+     PlainLoginModule required user_root=\"root-secret\" user_bob=\"bob-secret\";",
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users=User:root;User:CN=node",
+    "listener.security.protocol.map=IN:SASL_PLAINTEXT",
+];
+
+fn configure(flags: Flags) -> Result<Config, String> {
+    let (cpus, memory) = (Some("none".into()), Some("512M".into()));
+    let weaker = Flags { cpus, memory, shards: Some(1), ..Flags::default() };
+    let machine =
+        Machine { cpus: vec![0], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
+    Config::resolve(flags, weaker, &machine)
+}
+
+fn settings(lines: &[&str]) -> Flags {
+    Flags { set: lines.iter().map(|it| it.to_string()).collect(), ..Flags::default() }
+}
+
+/// A broker whose one listener is named `IN`.
+struct Node {
+    server: Option<Server>,
+    kafka: SocketAddr,
+    /// What a browser trusts, if the HTTP port has TLS.
+    tls: Option<ClientTls>,
+    _dir: Dir,
+}
+
+struct Response {
+    status: u16,
+    head: String,
+    json: Value,
+}
+
+impl Node {
+    fn start(mut flags: Flags) -> Node {
+        let dir = Dir::fresh();
+        flags.set.insert(0, "listener.security.protocol.map=IN:PLAINTEXT".into());
+        flags.http_listen.get_or_insert("127.0.0.1:0".into());
+        flags.data_dir = Some(dir.path().into());
+        for _ in 0..20 {
+            let kafka = free_ports(1);
+            let config =
+                configure(Flags { listen: Some(format!("IN://{kafka}")), ..flags.clone() });
+            match serve::start(config.unwrap(), Clocks { wall_ms: now_ms, now: Instant::now }) {
+                Ok(server) => {
+                    eventually("the unfencing", || server.has_served().then_some(()));
+                    return Node { server: Some(server), kafka, tls: None, _dir: dir };
+                }
+                // Another test took the port after it was chosen.
+                Err(why) => assert!(why.contains("cannot listen"), "{why}"),
+            }
+        }
+        panic!("no free ports");
+    }
+
+    fn connect(&self) -> TcpStream {
+        let port = self.server.as_ref().unwrap().http_address().unwrap().port();
+        let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream
+    }
+
+    /// `line` is a method and a path.
+    fn send(&self, line: &str, headers: &str, body: &str) -> Response {
+        let mut stream = Stream::open(self.connect(), "localhost:1", self.tls.as_ref()).unwrap();
+        let length = body.len();
+        let head = format!("{line} HTTP/1.1\r\n{headers}\r\nContent-Length: {length}\r\n");
+        stream.write_all(format!("{head}Connection: close\r\n\r\n{body}").as_bytes()).unwrap();
+        let mut bytes = Vec::new();
+        stream.read_to_end(&mut bytes).unwrap();
+        let text = String::from_utf8_lossy(&bytes);
+        let (head, body) = text.split_once("\r\n\r\n").unwrap();
+        let json = serde_json::from_str(body).unwrap_or(body.into());
+        Response { status: head[9..12].parse().unwrap(), head: head.into(), json }
+    }
+
+    fn get(&self, headers: &str, name: &str) -> Response {
+        self.send(&format!("GET /api/{name}"), headers, "")
+    }
+
+    fn post(&self, headers: &str, name: &str, body: Value) -> Response {
+        self.send(&format!("POST /api/{name}"), headers, &body.to_string())
+    }
+
+    fn try_login(&self, user: &str, password: &str) -> Response {
+        self.post(OWN, "login", json!({"mechanism": "PLAIN", "user": user, "password": password}))
+    }
+
+    /// Returns the headers of the new session's requests.
+    fn log_in(&self, user: &str) -> String {
+        let response = self.try_login(user, &format!("{user}-secret"));
+        let cookie = response.head.lines().find_map(|line| line.strip_prefix("Set-Cookie: "));
+        let (cookie, attributes) = cookie.and_then(|it| it.split_once("; ")).expect("a cookie");
+        let secure = if self.tls.is_some() { "; Secure" } else { "" };
+        assert_eq!(attributes, format!("HttpOnly; SameSite=Strict{secure}"));
+        format!("{OWN}\r\nCookie: other=1; {cookie}")
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        let server = self.server.take().unwrap();
+        server.stop();
+        assert!(server.wait().is_ok() || std::thread::panicking());
+    }
+}
+
+impl Response {
+    #[track_caller]
+    fn ok(self) -> Value {
+        assert_eq!(self.status, 200, "{}", self.json);
+        self.json
+    }
+}
+
+fn new_topic(name: &str) -> Value {
+    json!({ "name": name, "partitions": 1 })
+}
+
+#[test]
+fn the_address_and_the_listeners_decide_who_gets_in() {
+    use ConsoleAccess::{Login, Off, Open};
+    let (plain, both) = ("PLAINTEXT://127.0.0.1:1", "PLAINTEXT://127.0.0.1:1,IN://127.0.0.1:2");
+    let access = |listen: &str, http: &str, console| {
+        let map = "listener.security.protocol.map=IN:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT";
+        let has_sasl = listen.contains("IN:");
+        let flags = if has_sasl { settings(&[SASL[0], SASL[1], map]) } else { Flags::default() };
+        let (listen, http_listen) = (Some(listen.into()), Some(http.into()));
+        configure(Flags { listen, http_listen, console, ..flags }).map(|it| it.console.access)
+    };
+    let (first, second) = (ListenerId(0), ListenerId(1));
+    assert_eq!(access(plain, "127.0.0.1:3", None), Ok(Open(first)));
+    assert_eq!(access(both, "127.0.0.1:3", None), Ok(Open(first)));
+    assert_eq!(access(both, ":3", None), Ok(Login(second)));
+    assert_eq!(access("IN://127.0.0.1:2", "127.0.0.1:3", None), Ok(Login(first)));
+    assert_eq!(access(both, "127.0.0.1:3", Some(ConsoleFlag::Login)), Ok(Login(second)));
+    assert_eq!(access(plain, ":3", Some(ConsoleFlag::Open)), Ok(Open(first)));
+    assert_eq!(access(plain, ":3", Some(ConsoleFlag::Off)), Ok(Off));
+    assert!(access(plain, ":3", Some(ConsoleFlag::Login)).unwrap_err().contains("SASL"));
+    assert!(access("IN://127.0.0.1:2", ":3", Some(ConsoleFlag::Open)).is_err());
+    assert!(access(plain, "https://:3", None).unwrap_err().contains("needs a key store"));
+}
+
+#[test]
+fn away_from_loopback_the_console_is_closed_and_says_what_to_set() {
+    let node = Node::start(Flags { http_listen: Some("0.0.0.0:0".into()), ..Flags::default() });
+    assert!(node.get(OWN, "session").ok()["why"].to_string().contains("--console open"));
+    assert_eq!(node.get(OWN, "topics").status, 401);
+    assert_eq!(node.try_login("root", "root-secret").status, 400);
+    assert_eq!(node.send("GET /ready", "Host: anything", "").status, 200);
+    let off = Node::start(Flags { console: Some(ConsoleFlag::Off), ..Flags::default() });
+    assert_eq!([off.send("GET /", OWN, "").status, off.get(OWN, "topics").status], [404; 2]);
+}
+
+#[test]
+fn other_sites_can_neither_read_nor_change() {
+    let node = Node::start(Flags { console_hosts: Some("Kafka.test".into()), ..Flags::default() });
+    for headers in [
+        "Host: localhost".to_string(),
+        format!("{OWN}\r\nOrigin: http://evil.test"),
+        format!("{OWN}\r\nOrigin: http://localhost:8080"),
+        format!("{OWN}\r\nOrigin: null"),
+        format!("{OWN}\r\nSec-Fetch-Site: same-site"),
+        // DNS rebinding.
+        "Host: evil.test\r\nOrigin: http://evil.test\r\nX-Ringlog-Console: user".into(),
+        "Host: localhost.evil.test\r\nX-Ringlog-Console: user".into(),
+        "X-Ringlog-Console: user".into(),
+    ] {
+        assert_eq!(node.post(&headers, "topic/create", new_topic("bad")).status, 403, "{headers}");
+        assert_eq!(node.get(&headers, "topics").status, 403, "{headers}");
+    }
+    let preflight = node.send("OPTIONS /api/topics", "Host: localhost\r\nOrigin: http://a", "");
+    assert!(!preflight.head.contains("Access-Control"), "{}", preflight.head);
+    assert_eq!(node.send("GET /api/topic/create", OWN, &new_topic("bad").to_string()).status, 404);
+    for host in ["kafka.test:80", "10.1.2.3:9644", "[::1]:9644"] {
+        let headers = format!("Host: {host}\r\nOrigin: https://{host}\r\nX-Ringlog-Console: user");
+        assert_eq!(node.get(&headers, "topics").ok(), json!([]));
+    }
+    let page = node.send("GET /", OWN, "").head;
+    assert!(page.contains("script-src 'self';") && page.contains("frame-ancestors 'none'"));
+    let metrics = node.send("GET /metrics", OWN, "").json.to_string();
+    assert!(metrics.contains("ringlog_console_refusals_total 17"));
+}
+
+#[test]
+fn every_file_of_the_pages_is_served() {
+    fn check(node: &Node, path: &str) {
+        let on_disk = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+        let Ok(entries) = on_disk.read_dir() else {
+            let status = node.send(&format!("GET /{path}"), OWN, "").status;
+            return assert_eq!(status == 200, !path.ends_with(".md"), "{path}");
+        };
+        for entry in entries {
+            check(node, &format!("{path}/{}", entry.unwrap().file_name().display()));
+        }
+    }
+    let node = Node::start(Flags::default());
+    check(&node, "console");
+    assert_eq!(node.send("GET /console/../Cargo.toml", OWN, "").status, 404);
+}
+
+#[test]
+fn a_user_has_exactly_their_own_rights() {
+    let node = Node::start(settings(&SASL));
+    let forged = format!("{OWN}\r\nCookie: ringlog_1_0=");
+    assert_eq!([OWN, &forged].map(|headers| node.get(headers, "topics").status), [401; 2]);
+    let (root, bob) = (node.log_in("root"), node.log_in("bob"));
+    node.post(&root, "topic/create", new_topic("secret")).ok();
+    node.post(&root, "produce", json!({"topic": "secret", "value": "x"})).ok();
+    assert_eq!(node.get(&bob, "topics").ok(), json!([]));
+    let about =
+        json!({"name": "secret", "topic": "secret", "set": {"retention.ms": "1"}, "delete": []});
+    for name in ["topic/create", "topic/change", "topic/delete", "messages", "produce"] {
+        assert_eq!(node.post(&bob, name, about.clone()).status, 403, "{name}");
+    }
+    for name in ["overview?minutes=5", "topic?name=secret", "topic/settings?name=secret"] {
+        assert_eq!(node.get(&bob, name).status, 403, "{name}");
+        node.get(&root, name).ok();
+    }
+    node.post(&root, "logout", json!({})).ok();
+    assert_eq!(node.get(&root, "topics").status, 401);
+    assert_eq!(node.get(&bob, "session").ok()["user"], "bob");
+}
+
+#[test]
+fn guessing_passwords_is_stopped_and_sessions_go_on() {
+    let node = Node::start(settings(&SASL));
+    let root = node.log_in("root");
+    let statuses: Vec<_> = (0..12).map(|_| node.try_login("root", "guess").status).collect();
+    assert_eq!(statuses, [&[401; 10][..], &[429; 2]].concat());
+    assert_eq!(node.try_login("root", &"x".repeat(40_000)).status, 413);
+    assert_eq!(node.send("POST /api/login", OWN, "{").status, 400);
+    node.get(&root, "topics").ok();
+}
+
+#[test]
+fn with_tls_the_console_logs_in_but_never_shows_the_nodes_certificate() {
+    let (authority, stores) = (Authority::new("test"), Dir::fresh());
+    std::fs::create_dir_all(stores.path()).unwrap();
+    let store = |name: &str, text: String| {
+        std::fs::write(stores.path().join(name), text).unwrap();
+        format!("ssl.{name}.location={}", stores.path().join(name).display())
+    };
+    let key = store("keystore", authority.issue("node", 3000));
+    let lines = [&SASL[..4], &["listener.security.protocol.map=IN:SASL_SSL", &key]].concat();
+    let https = Some("https://127.0.0.1:0".into());
+    let mut node = Node::start(Flags { http_listen: https, ..settings(&lines) });
+    node.tls = Some(authority.client(None));
+    node.post(&node.log_in("root"), "topic/create", new_topic("orders")).ok();
+    assert_eq!(node.send("GET /ready", OWN, "").status, 200);
+
+    // The node's certificate would make every visitor a super user.
+    let trust = store("truststore", authority.pem());
+    let ssl = ["listener.security.protocol.map=IN:SSL", "ssl.client.auth=requested", &key, &trust];
+    let node = Node::start(settings(&[&SASL[2..4], &ssl].concat()));
+    assert_eq!(node.post(OWN, "topic/create", new_topic("orders")).status, 403);
+}
+
+#[test]
+fn pages_of_messages_miss_none_and_repeat_none() {
+    // Nothing answers at the advertised port, as inside a container.
+    let node = Node::start(Flags { advertised_port: Some(1), ..Flags::default() });
+    let mut client = Client::connect(node.kafka);
+    let topic = client.create("orders", 3);
+    for first in (0..450).step_by(50) {
+        let values: Vec<_> = (first..first + 50).map(|n| format!("Order {n}.")).collect();
+        let values: Vec<_> = values.iter().map(String::as_bytes).collect();
+        client.append(&topic, first / 50 % 3, batch(&values));
+    }
+    let search = |mut body: Value| {
+        body["topic"] = "orders".into();
+        let found = node.post(OWN, "messages", body).ok();
+        let texts =
+            found["messages"].as_array().unwrap().iter().map(|it| it["value"]["text"].to_string());
+        (texts.collect::<Vec<_>>(), found["next"].clone(), found["is_complete"] == true)
+    };
+    let (mut all, mut start) = (Vec::new(), json!("beginning"));
+    for page in 1..=5 {
+        let (texts, next, is_complete) = search(json!({ "start": start }));
+        assert_eq!(is_complete, page == 5);
+        all.extend(texts);
+        start = json!({ "offsets": next });
+    }
+    let distinct: std::collections::BTreeSet<_> = all.iter().collect();
+    assert_eq!((all.len(), distinct.len()), (450, 450));
+    let (newest, next, _) = search(json!({ "partitions": [2] }));
+    assert_eq!(
+        (newest.len(), &*newest[0], &*newest[99]),
+        (100, "\"Order 250.\"", "\"Order 449.\"")
+    );
+    client.append(&topic, 2, batch(&[b"live"]));
+    assert_eq!(search(json!({ "partitions": [2], "after": next })).0, ["\"live\""]);
+    assert_eq!(search(json!({ "text": "oRDER 7." })).0, ["\"Order 7.\""]);
+    search(json!({ "after": { "0": i64::MIN, "1": i64::MAX, "-5": 1 } }));
+    assert_eq!(node.post(OWN, "messages", json!({ "topic": "mistyped" })).status, 404);
+    assert_eq!(node.get(OWN, "topics").ok().as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn only_the_beginning_of_a_huge_message_reaches_the_browser() {
+    const BYTES: usize = 20 << 20;
+    let node = Node::start(settings(&["message.max.bytes=30000000"]));
+    let mut client = Client::connect(node.kafka);
+    let topic = client.create("huge", 1);
+    client.append(&topic, 0, batch(&[&vec![b'x'; BYTES]]));
+    let listed = node.post(OWN, "messages", json!({ "topic": "huge" })).ok()["messages"][0].take();
+    let opened = node.get(OWN, "message?topic=huge&partition=0&offset=0").ok();
+    for (message, shown) in [(listed, 512), (opened, 256 << 10)] {
+        assert_eq!(message["value"]["size"], BYTES);
+        assert_eq!(message["value"]["text"].as_str().unwrap().len(), shown);
+    }
+}
+
+#[test]
+fn the_history_has_the_traffic_and_its_latency() {
+    let node = Node::start(Flags::default());
+    let mut client = Client::connect(node.kafka);
+    let topic = client.create("orders", 1);
+    let history = eventually("a sample with traffic", || {
+        client.append(&topic, 0, batch(&[b"a"]));
+        let history = node.get(OWN, "overview?minutes=60").ok()["history"].take();
+        (history["messages_in"][0].as_f64() > Some(0.0)).then_some(history)
+    });
+    assert!(history["produce"]["p99"][0].is_u64() && history["bytes_in"][0].as_f64() > Some(0.0));
+    assert_eq!(history["shards"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn probes_answer_while_the_console_is_full() {
+    let node = Node::start(Flags::default());
+    // Each of these requests holds its place until its body arrives, which it never does.
+    let mut stalled = Vec::new();
+    eventually("a full console", || {
+        let head = format!("POST /api/messages HTTP/1.1\r\n{OWN}\r\nContent-Length: 9\r\n\r\n");
+        stalled.push(node.connect());
+        stalled.last().unwrap().write_all(head.as_bytes()).unwrap();
+        (node.get(OWN, "topics").status == 429).then_some(())
+    });
+    for path in ["GET /ready", "GET /health", "GET /metrics"] {
+        assert_eq!(node.send(path, OWN, "").status, 200);
+    }
+    drop(stalled);
+    eventually("room", || (node.get(OWN, "topics").status == 200).then_some(()));
+}
