@@ -40,7 +40,7 @@ async function p99(broker) {
 }
 
 const broker = await new Broker().start(['--shards', '1']);
-await broker.command('topic', 'create', 'load', '--partitions', 16);
+await broker.command('topic', 'create', '--topic', 'load', '--partitions', 16);
 await broker.kcat(['-P', '-t', 'load'], 'first\n');
 await broker.consume('readers', 'load');
 const [alone, beside] = [[], []];
