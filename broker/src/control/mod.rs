@@ -323,8 +323,10 @@ impl ControllerThread {
         let (quorum, image) = (&self.node.quorum, self.node.image());
         self.published = image.applied;
         self.requests.watch_acls(image);
-        // In a process with a broker, the broker does this for all listeners.
-        if let Some(tls) = self.requests.inbound.tls.as_ref().filter(|_| self.is_alone) {
+        // In a process with a broker, the broker does this for all listeners. Until the controller
+        // has caught up, the settings that it started with are newer than its image.
+        let is_current = self.is_alone && self.node.is_loaded();
+        if let Some(tls) = self.requests.inbound.tls.as_ref().filter(|_| is_current) {
             tls.reconfigure(image, quorum.config().me.id);
         }
         if is_tick && self.offline.0 != image.applied {

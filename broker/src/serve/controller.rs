@@ -298,6 +298,9 @@ pub(super) fn run(
         let image = loaded.final_image().map_err(in_dir(config))?;
         admission::unenforced_acls(&image, config.is_authorizer_decided()).map_or(Ok(()), Err)?;
         logins.follow(&image);
+        // The static trust store may hold an authority that was removed later.
+        config.tls.reconfigure(&image, config.node_id);
+        starting.watcher.iter().try_for_each(super::Watcher::refresh)?;
     }
     let Loaded { stored, image, initial, repairs } = loaded;
     run_steps(data, &contents.controller_steps).map_err(in_dir(config))?;

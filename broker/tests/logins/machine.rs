@@ -231,6 +231,17 @@ fn scram_refuses_other_nonces_replays_truncations_and_other_identities() {
 }
 
 #[test]
+fn scram_refuses_a_password_that_was_replaced_during_the_login() {
+    // The second listener has another salt for the same user.
+    let (before, after) = (Listener::new(None), Listener::new(None));
+    let (mut connection, bare) = (before.with(SCRAM), "n=alice,r=client");
+    let challenge = connection.say(format!("n,,{bare}")).0.auth_bytes;
+    connection.listener = &after;
+    let proof = scram_proof(Hash::Sha256, "alice-secret", (bare, &challenge), str::to_string);
+    assert!(has_failed(connection.say(proof).1));
+}
+
+#[test]
 fn scram_treats_an_unknown_user_like_a_wrong_password() {
     let attempt = |listener: &Listener, name: &str| {
         let (mut connection, bare) = (listener.with(SCRAM), format!("n={name},r=client"));

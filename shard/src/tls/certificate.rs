@@ -52,6 +52,8 @@ impl Certificate {
         let names = fields.get_extension::<SubjectAltName>()?;
         let common_names = fields.subject().iter().filter(|it| it.oid.to_string() == COMMON_NAME);
         let is_version_1 = fields.version() == x509_cert::Version::V1;
+        // Version 1 cannot say that it is an authority. One that another has signed is a leaf.
+        let is_old_root = is_version_1 && fields.issuer() == fields.subject();
         let constraints = fields.get_extension::<BasicConstraints>()?;
         Ok(Certificate {
             subject: rfc_2253(fields.subject())?,
@@ -59,7 +61,7 @@ impl Certificate {
             expires_seconds: fields.validity().not_after.to_unix_duration().as_secs() as i64,
             hosts: names.iter().flat_map(|(_, names)| &names.0).filter_map(host).collect(),
             is_version_1,
-            is_authority: constraints.map_or(is_version_1, |(_, it)| it.ca),
+            is_authority: constraints.map_or(is_old_root, |(_, it)| it.ca),
             issuer: rfc_2253(fields.issuer())?,
             common_name: common_names.last().and_then(text),
             public_key: fields.subject_public_key_info().to_der()?,

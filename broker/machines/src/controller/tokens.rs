@@ -15,6 +15,8 @@ const TOKENS_FROM: i16 = 14;
 /// The most tokens of a cluster. Every user may create tokens, and finding a token by its secret
 /// takes about 2 µs for each token that exists.
 const TOKENS_MAX: usize = 10_000;
+/// The most tokens that one user may have requested, so that others can still get some.
+const TOKENS_PER_REQUESTER_MAX: usize = 1000;
 /// The most bytes of a token's owner, requester and renewers together.
 const PRINCIPALS_BYTES_MAX: usize = 4096;
 
@@ -75,7 +77,9 @@ impl Controller {
             return Err(ErrorCode::InvalidRequest);
         }
         let hmac = tokens::hmac(&settings.key, &token.token_id);
-        if self.image().security.tokens().count() >= TOKENS_MAX {
+        let all = || self.image().security.tokens();
+        let own = all().filter(|it| it.requester == token.requester);
+        if all().count() >= TOKENS_MAX || own.count() >= TOKENS_PER_REQUESTER_MAX {
             return Err(ErrorCode::PolicyViolation);
         }
         self.append_split(caller.now_ms, vec![token.clone().into()], out);

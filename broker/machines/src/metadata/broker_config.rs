@@ -312,7 +312,10 @@ fn is_per_broker(name: &str) -> bool {
 /// Validates the dynamic settings of a broker or of the cluster. The error is a message for the
 /// user.
 pub fn check(configs: &BTreeMap<&str, &str>, asked: &[&str]) -> Result<(), String> {
-    let fixed: Vec<&str> = asked.iter().copied().filter(|name| is_static(name)).collect();
+    let is_fixed = |name: &&str| {
+        is_static(name) || without_listener(name) == Some("ssl.principal.mapping.rules")
+    };
+    let fixed: Vec<&str> = asked.iter().copied().filter(is_fixed).collect();
     if !fixed.is_empty() {
         return Err(format!("Cannot update these configs dynamically: [{}]", fixed.join(", ")));
     }

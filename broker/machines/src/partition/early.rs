@@ -17,6 +17,7 @@ use ringlog_storage::producer::ProducerTable;
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::BatchHeader;
 
+use crate::access::Principal;
 use crate::partition::TopicPartition;
 
 /// Milliseconds for which a refusal is remembered. This is longer than clients retry by default
@@ -102,18 +103,19 @@ impl EarlyProducers {
 #[derive(Debug, Default)]
 pub struct UnknownPartitions(EarlyProducers);
 
+/// A topic's name and id as a request gives them, and the client that sent the request.
+pub type NamedBy<'a> = (&'a str, Uuid, &'a Principal);
+
 impl UnknownPartitions {
-    /// The table key of a partition. If the request has no topic id, a hash of the name stands in.
-    fn key((name, id): (&str, Uuid), index: i32) -> TopicPartition {
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(name);
-        TopicPartition {
-            topic: if id.is_zero() { Uuid(u128::from(hash).to_be_bytes()) } else { id },
-            index,
-        }
+    /// The table key of a partition. Nobody checks the rights to an unknown topic id, so the key
+    /// includes the client: it must not be able to make another client's batches wait.
+    fn key(topic: NamedBy<'_>, index: i32) -> TopicPartition {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(topic);
+        TopicPartition { topic: Uuid(u128::from(hash).to_be_bytes()), index }
     }
 
-    /// Notes that `records` were refused. `topic` is the name and id from their request.
-    pub fn refused(&mut self, topic: (&str, Uuid), index: i32, records: &[u8], now_ms: i64) {
+    /// Notes that `records` were refused.
+    pub fn refused(&mut self, topic: NamedBy<'_>, index: i32, records: &[u8], now_ms: i64) {
         if let Ok(header) = BatchHeader::parse(records) {
             self.0.refused(Self::key(topic, index), &header, now_ms);
         }
@@ -121,7 +123,7 @@ impl UnknownPartitions {
 
     /// Whether `records` follow a refused batch that has not been retried on this shard yet.
     #[inline]
-    pub fn is_overtaking(&mut self, topic: (&str, Uuid), index: i32, records: &[u8]) -> bool {
+    pub fn is_overtaking(&mut self, topic: NamedBy<'_>, index: i32, records: &[u8]) -> bool {
         !self.0.0.is_empty()
             && BatchHeader::parse(records)
                 .is_ok_and(|header| self.0.must_wait(Self::key(topic, index), &header))
@@ -155,11 +157,13 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_for_an_unknown_topic_is_found_by_its_name() {
-        let (mut unknown, topic) = (UnknownPartitions::default(), ("new", Uuid::ZERO));
+    fn a_refusal_for_an_unknown_topic_is_found_by_its_name_and_its_client() {
+        let (bob, eve) = (Principal::user("bob"), Principal::user("eve"));
+        let (mut unknown, topic) = (UnknownPartitions::default(), ("new", Uuid::ZERO, &bob));
         unknown.refused(topic, 0, &batch(7, 0, 0), 0);
         assert!(unknown.is_overtaking(topic, 0, &batch(7, 0, 1)));
-        assert!(!unknown.is_overtaking(("other", Uuid::ZERO), 0, &batch(7, 0, 1)));
+        assert!(!unknown.is_overtaking(("other", Uuid::ZERO, &bob), 0, &batch(7, 0, 1)));
+        assert!(!unknown.is_overtaking(("new", Uuid::ZERO, &eve), 0, &batch(7, 0, 1)));
         assert!(!unknown.is_overtaking(topic, 0, &batch(7, 0, 0)));
         assert!(!unknown.is_overtaking(topic, 0, &batch(7, 0, 1)));
     }

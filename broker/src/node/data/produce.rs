@@ -326,7 +326,7 @@ impl Produces {
         for partition in view.partitions() {
             let index = partition.index;
             let place = topic.as_ref().and_then(|topic| topic.place(index));
-            let named = (view.name, view.topic_id);
+            let named = (view.name, view.topic_id, request.principal);
             let records = plan.terms.records(partition.records).unwrap_or_default();
             if place.is_none() {
                 self.unknown.refused(named, index, records, cx.core.steady_ms());

@@ -273,7 +273,7 @@ impl Login {
             (_, Expected::Confirmation) => {
                 return Step { reply: refuse(bearer::REFUSAL.into()), closes: true, event: None };
             }
-            (_, Expected::ScramProof(challenge)) => challenge.check(message),
+            (_, Expected::ScramProof(challenge)) => challenge.check(around, message),
             (Mechanism::Plain, Expected::First) => plain::check(credentials, message),
             (Mechanism::Scram(hash), Expected::First) => {
                 scram::begin(credentials, around, hash, message).map(|(challenge, bytes)| {

@@ -25,6 +25,8 @@ pub(super) struct Challenge {
     hash: Hash,
     /// `None` if there is no such user.
     user: Option<(Identity, Keys)>,
+    /// The name of the user, or the id of the token.
+    name: String,
     /// The GS2 header in base64, which the client has to repeat.
     binding: String,
     client_nonce: String,
@@ -110,6 +112,7 @@ pub(super) fn begin(
     let challenge = Challenge {
         hash,
         user,
+        name: first.name,
         binding: STANDARD.encode(first.header),
         client_nonce: first.nonce.into(),
         nonce,
@@ -138,7 +141,11 @@ fn made_up_salt(around: &Surroundings<'_>, hash: Hash, name: &str) -> (Vec<u8>, 
 
 impl Challenge {
     /// Checks the client's second message.
-    pub(super) fn check(self, message: &[u8]) -> Result<Progress, Refusal> {
+    pub(super) fn check(
+        self,
+        around: &Surroundings<'_>,
+        message: &[u8],
+    ) -> Result<Progress, Refusal> {
         let hash = self.hash;
         let parse = || {
             let (proved, proof) = text_of(message)?.rsplit_once(",p=")?;
@@ -159,6 +166,14 @@ impl Challenge {
         // An unknown name is not logged, because it may be a password in the wrong field.
         let (identity, keys) =
             self.user.ok_or_else(|| refusal(hash, "the user has no such credential"))?;
+        let is_current = match identity.principal.is_token {
+            true => around.security.token(&self.name).is_some(),
+            false => (around.security.scram_credential(&self.name, hash.id()))
+                .is_some_and(|it| it.stored_key == keys.stored_key),
+        };
+        if !is_current {
+            return Err(refusal(hash, "the credential was changed or deleted during the login"));
+        }
         if !hash.is_proof(&proof, &keys.stored_key, &transcript) {
             let name = quoted(&identity.principal.name);
             let what = if identity.principal.is_token { "token" } else { "password" };
