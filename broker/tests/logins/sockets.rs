@@ -81,6 +81,17 @@ fn rule_13_both_kinds_of_listener_demand_a_login() {
 }
 
 #[test]
+fn the_connection_of_a_failed_login_outlasts_the_refusal() {
+    let (_dir, node) = Node::start("connection.failed.authentication.delay.ms=300");
+    let mut client = node.client();
+    shake_hands(&mut client, 1, "PLAIN");
+    let begun = Instant::now();
+    let refusal = authenticate(&mut client, b"\0alice\0wrong");
+    assert_eq!(refusal.error_code, ErrorCode::SaslAuthenticationFailed);
+    assert!(client.is_closed() && begun.elapsed() >= Duration::from_millis(550));
+}
+
+#[test]
 fn a_large_request_right_behind_a_login_counts_only_if_the_login_succeeds() {
     let (_dir, node) = Node::start("");
     let mut admin = node.as_user("root");

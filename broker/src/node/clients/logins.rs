@@ -28,6 +28,7 @@ use crate::node::parts::Parts;
 /// The last reply of a connection whose login has failed.
 struct Delayed {
     due: Instant,
+    delay: Duration,
     conn: ConnId,
     sequence: u64,
     reply: Vec<u8>,
@@ -147,17 +148,27 @@ impl Clients {
             return Frame::Handled;
         }
         session.closing = true;
-        let due = cx.core.now() + Duration::from_millis(login.settings().failure_delay_ms as u64);
-        self.logins.delayed.push_back(Delayed { due, conn, sequence, reply });
+        let delay = Duration::from_millis(login.settings().failure_delay_ms as u64);
+        let due = cx.core.now() + delay;
+        self.logins.delayed.push_back(Delayed { due, delay, conn, sequence, reply });
         Frame::Closed
     }
 
-    /// Sends the delayed replies that are due. Each of them closes its connection.
+    /// Sends the delayed replies that are due, and closes their connections after the same delay
+    /// again. kafka-python drops a reply that it reads together with the end of the connection.
     pub fn end_failed_logins(&mut self, cx: &mut Context<'_>) {
         while self.logins.deadline().is_some_and(|due| due <= cx.core.now())
-            && let Some(Delayed { conn, sequence, reply, .. }) = self.logins.delayed.pop_front()
+            && let Some(mut delayed) = self.logins.delayed.pop_front()
         {
-            self.reply(cx, conn, sequence, (!reply.is_empty()).then(|| reply.into()));
+            let (conn, reply) = (delayed.conn, std::mem::take(&mut delayed.reply));
+            let is_next = self.sessions.get(&conn).is_some_and(|it| it.inflight() == 1);
+            if is_next && !reply.is_empty() {
+                cx.core.send(conn, &reply);
+                delayed.due = cx.core.now() + delayed.delay;
+                self.logins.delayed.push_back(delayed);
+            } else {
+                self.reply(cx, conn, delayed.sequence, (!reply.is_empty()).then(|| reply.into()));
+            }
         }
     }
 
