@@ -5,8 +5,8 @@ use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use ringlog_wire::message::Message;
 use ringlog_wire::{client, header};
 
-use crate::control::CLIENT_ID;
-
+/// It differs from the load generator's own, so that the two can have different quotas.
+const CLIENT_ID: &str = "ringlog-raw";
 /// The versions of Produce and Fetch to use. Both still identify topics by name, not by id.
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 12;

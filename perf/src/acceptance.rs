@@ -13,6 +13,7 @@ pub mod exactly_once;
 pub mod hostile;
 pub mod soak;
 
+mod authority;
 mod broker;
 mod connection;
 mod data_dir;

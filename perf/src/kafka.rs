@@ -113,6 +113,12 @@ impl Kafka {
             false => ["java"].into_iter().chain(SHORT_RUN_FLAGS).map(String::from).collect(),
         };
         command.push("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn".into());
+        // Kafka reads signing keys only from the addresses that this property lists.
+        let keys =
+            extra.iter().find_map(|it| it.strip_prefix("sasl.oauthbearer.jwks.endpoint.url="));
+        command.extend(
+            keys.map(|url| format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}")),
+        );
         command.extend(["-cp".into(), self.class_path(), "kafka.Kafka".into(), settings]);
         Server::start(Plan {
             name: "Apache Kafka",

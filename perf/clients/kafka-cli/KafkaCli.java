@@ -6,6 +6,7 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
 import java.io.PrintStream;
+import java.io.StringReader;
 import java.lang.reflect.InvocationTargetException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -13,6 +14,7 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Properties;
 import java.util.Scanner;
 import java.util.TreeSet;
 import java.util.function.Function;
@@ -84,6 +86,7 @@ public final class KafkaCli {
         System.setProperty("org.slf4j.simpleLogger.defaultLogLevel", "error");
         String bootstrap = "127.0.0.1:9092";
         String prefix = "kafka-cli";
+        String attempts = null;
         List<String> chosen = List.of();
         for (int i = 0; i + 1 < arguments.length; i += 2) {
             String value = arguments[i + 1];
@@ -91,6 +94,7 @@ public final class KafkaCli {
                 case "--bootstrap" -> bootstrap = value;
                 case "--prefix" -> prefix = value;
                 case "--only" -> chosen = value.isEmpty() ? List.of() : List.of(value.split(","));
+                case "--attempts" -> attempts = value;
                 default -> throw new IllegalArgumentException(arguments[i]);
             }
         }
@@ -105,6 +109,10 @@ public final class KafkaCli {
         Exit.setShutdownHookAdder((name, hook) -> { });
         if (List.of(arguments).equals(List.of("--serve"))) {
             cli.serve();
+            Runtime.getRuntime().halt(0);
+        }
+        if (attempts != null) {
+            cli.attempt(Path.of(attempts));
             Runtime.getRuntime().halt(0);
         }
         cli.topics();
@@ -126,6 +134,35 @@ public final class KafkaCli {
             List<String> words = List.of(lines.nextLine().split("\t"));
             int exit = invoke("", words.get(0), words.subList(1, words.size()));
             output.printf("[%d,%s]%n", exit, quoted(said));
+        }
+    }
+
+    /** Makes the attempts of a file with the console tools; see perf/clients/README.md. */
+    private void attempt(Path file) throws IOException {
+        for (String line : Files.readAllLines(file)) {
+            String[] words = line.split("\t");
+            Properties settings = new Properties();
+            settings.load(new StringReader(Files.readString(Path.of(words[3]))));
+            System.setProperty("org.apache.kafka.sasl.oauthbearer.allowed.urls",
+                    settings.getProperty("sasl.oauthbearer.token.endpoint.url", ""));
+            List<String> arguments = new ArrayList<>(List.of(
+                    "--bootstrap-server", settings.getProperty("bootstrap.servers"),
+                    "--command-config", words[3], "--topic", words[1]));
+            String outcome;
+            if (words[0].equals("produce")) {
+                arguments.add("--sync");
+                int exit = invoke(words[1] + "\n", TOOLS + "ConsoleProducer", arguments);
+                outcome = exit == 0 ? "written" : "exit " + exit;
+            } else {
+                arguments.addAll(List.of("--group", words[2], "--from-beginning",
+                        "--max-messages", "1", "--timeout-ms", "30000"));
+                invoke("", TOOLS + "consumer.ConsoleConsumer", arguments);
+                // Each of the tool's own lines has several words, and a record has one.
+                outcome = said.lines().filter(it -> it.matches("\\S+")).findFirst()
+                        .map(it -> "read " + it).orElse("nothing");
+            }
+            Matcher error = Pattern.compile("common\\.errors\\.(\\w+Exception)").matcher(said);
+            output.println("outcome: " + (error.find() ? error.group(1) : outcome));
         }
     }
 

@@ -101,13 +101,13 @@ impl Setup<'_> {
 
 fn start_ringlog(binaries: &Path, setup: &Setup<'_>, shards: u16) -> Result<Server, Failure> {
     let mut command = vec![binaries.join("ringlog").display().to_string()];
-    let options = [
-        ("--data-dir", setup.data().display().to_string()),
-        ("--listen", setup.address().to_string()),
-        ("--shards", shards.to_string()),
-    ];
+    let options =
+        [("--data-dir", setup.data().display().to_string()), ("--shards", shards.to_string())];
     for (flag, value) in options {
         command.extend([flag.to_string(), value]);
+    }
+    if !setup.settings.iter().any(|setting| setting.starts_with("listeners=")) {
+        command.extend(["--listen".to_string(), setup.address().to_string()]);
     }
     if !setup.cpus.is_empty() {
         command.extend(["--cpus".to_string(), setup.cpus.to_string()]);

@@ -7,6 +7,8 @@
 //!
 //! Apache Kafka passes the scenario (`--server kafka`), which validates it. Ringlog must give the
 //! same answers as Kafka, except for the differences that are listed with their reasons.
+//!
+//! With `--secure`, the clients run the checks of [`secure`] against a secured broker.
 
 mod answers;
 pub mod install;
@@ -14,6 +16,7 @@ mod kcat;
 mod kcat_group;
 pub mod program;
 mod report;
+mod secure;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -29,7 +32,7 @@ use crate::acceptance::kcat::{CODECS, MESSAGES};
 use crate::kafka::Kafka;
 use crate::place::Place;
 use crate::process::{self, TemporaryFolder};
-use program::{CheckResults, Line, Outcome, Program, Visit};
+use program::{CheckResults, Line, Outcome, Program, Suite, Visit};
 use report::Results;
 
 const PARTITIONS: &str = "num.partitions=4";
@@ -60,6 +63,9 @@ pub struct Arguments {
     /// The broker to test; with `kafka`, its answers are saved as the expected ones
     #[arg(long, default_value = "ringlog")]
     server: ServerName,
+    /// Check TLS, SASL and refusals, in place of the usual checks
+    #[arg(long)]
+    secure: bool,
     /// Only these clients
     #[arg(long, value_delimiter = ',')]
     client: Vec<String>,
@@ -78,6 +84,10 @@ enum ServerName {
 }
 
 impl Arguments {
+    fn suite(&self) -> Suite {
+        if self.secure { Suite::Secure } else { Suite::Open }
+    }
+
     /// Whether all clients run all checks, with no filter.
     fn is_whole(&self) -> bool {
         self.client.is_empty() && self.check.is_empty()
@@ -96,6 +106,7 @@ struct Clients<'a> {
     kafka: &'a Kafka,
     brokers: Brokers<'a>,
     programs: Vec<Program>,
+    suite: Suite,
     only: Vec<String>,
 }
 
@@ -109,12 +120,16 @@ struct Combination<'a> {
 
 /// Runs all clients against all configurations. Returns an error if anything failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
-    let only = program::named(&arguments.check)?;
+    let (suite, only) = (arguments.suite(), program::named(&arguments.check)?);
+    if let Some(check) = only.iter().find(|check| Suite::of(check) != suite) {
+        return Err(format!("--secure runs all checks of security and no others: {check}").into());
+    }
     let kinds = kinds_of(arguments);
     let kafka = Kafka::fetch(place)?;
+    let kafka = if arguments.secure { kafka.unmeasured() } else { kafka };
     let brokers = Brokers::build(place, &kafka, &kinds)?;
     let programs = install::programs(place, &kafka, &arguments.client)?;
-    let clients = Clients { place, kafka: &kafka, brokers, programs, only };
+    let clients = Clients { place, kafka: &kafka, brokers, programs, suite, only };
     let mut problems = Vec::new();
     let mut runs = Vec::new();
     for (kind, shown) in kinds.iter().zip(clients.all_combinations(&kinds)?) {
@@ -124,17 +139,17 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         runs.push(shown.reported);
     }
     match arguments.server {
-        ServerName::Kafka => answers::keep(place, &runs[0], arguments.check.is_empty())?,
+        ServerName::Kafka => answers::keep(place, suite, &runs[0], arguments.check.is_empty())?,
         ServerName::Ringlog => problems.extend(compared(place, arguments, &kinds, &runs)?),
     }
     let names = kinds.iter().map(ToString::to_string).collect();
-    let results = Results::of(&clients.programs, names, &runs);
+    let results = Results::of(suite, &clients.programs, names, &runs);
     println!("\n{}", results.markdown());
     match (arguments.server, arguments.write_readme) {
         (ServerName::Kafka, _) => problems.extend(results.regressions(&Results::default())),
         (ServerName::Ringlog, true) => results.write(place)?,
         (ServerName::Ringlog, false) => {
-            problems.extend(results.regressions(&Results::listed(place)?));
+            problems.extend(results.regressions(&Results::listed(place, suite)?));
         }
     }
     if problems.is_empty() {
@@ -164,8 +179,8 @@ fn compared(
     kinds: &[Kind],
     runs: &[BTreeMap<String, CheckResults>],
 ) -> Result<Vec<String>, Failure> {
-    let of_kafka = answers::of_kafka(place)?;
-    let listed = answers::differences(place)?;
+    let of_kafka = answers::of_kafka(place, arguments.suite())?;
+    let listed = answers::differences(place, arguments.suite())?;
     let mut is_seen = vec![false; listed.len()];
     let mut problems = Vec::new();
     for (kind, reported) in kinds.iter().zip(runs) {
@@ -185,7 +200,11 @@ impl Clients<'_> {
         Ok(std::thread::scope(|scope| {
             let begin = |(kind, port)| {
                 let combination = Combination { clients: self, kind, port };
-                scope.spawn(move || combination.run().map_err(|failure| failure.to_string()))
+                let run = move || match self.suite {
+                    Suite::Open => combination.run(),
+                    Suite::Secure => combination.run_secure(),
+                };
+                scope.spawn(move || run().map_err(|failure| failure.to_string()))
             };
             let begun: Vec<_> = kinds.iter().zip(ports).map(begin).collect();
             begun.into_iter().map(|thread| thread.join().expect("no thread panicked")).collect()
@@ -198,19 +217,37 @@ impl Combination<'_> {
         println!("{}: {text}", self.kind);
     }
 
+    fn folder(&self) -> Result<TemporaryFolder, Failure> {
+        TemporaryFolder::new(self.clients.place.work(), &format!("clients-{}", self.port))
+    }
+
+    fn setup<'s>(&self, folder: &'s TemporaryFolder, settings: &'s [&'s str]) -> Setup<'s> {
+        let (kind, folder) = (self.kind.clone(), folder.path());
+        Setup { kind, folder, port: self.port, cpus: "", settings, arguments: &[] }
+    }
+
+    /// Like [`Combination::run`], for the checks of [`secure`].
+    fn run_secure(&self) -> Result<Shown, Failure> {
+        let (place, folder) = (self.clients.place, self.folder()?);
+        let site = secure::Site::new(place, self.kind, self.port)?;
+        let settings = site.settings();
+        let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
+        let setup = self.setup(&folder, &settings);
+        let mut server = self.clients.brokers.start(&setup)?;
+        site.admit_user()?;
+        let visit =
+            Visit { address: setup.address(), folder: folder.path(), only: &self.clients.only };
+        let reported = self.run_programs(|program| secure::run(place, &site, program, &visit));
+        server.check_alive()?;
+        setup.stop(server)?;
+        Ok(Shown { reported, problems: Vec::new() })
+    }
+
     /// Runs all checks against one broker. Returns an error only if the broker fails to start or
     /// dies. Failed checks are part of the result.
     fn run(&self) -> Result<Shown, Failure> {
-        let name = format!("clients-{}", self.port);
-        let folder = TemporaryFolder::new(self.clients.place.work(), &name)?;
-        let setup = Setup {
-            kind: self.kind.clone(),
-            folder: folder.path(),
-            port: self.port,
-            cpus: "",
-            settings: &settings(),
-            arguments: &[],
-        };
+        let (folder, settings) = (self.folder()?, settings());
+        let setup = self.setup(&folder, &settings);
         let mut server = self.clients.brokers.start(&setup)?;
         let mut problems = Vec::new();
         let mut note = |name: &str, result: Result<String, Failure>| match result {
@@ -222,7 +259,10 @@ impl Combination<'_> {
         };
         let visit =
             Visit { address: setup.address(), folder: folder.path(), only: &self.clients.only };
-        let mut reported = self.run_programs(&visit);
+        let mut reported = self.run_programs(|program| match program.command.is_empty() {
+            true => kcat::run(self.clients.kafka, &visit),
+            false => program::run(program, &visit),
+        });
         server.check_alive()?;
         note("kcat -L", brokers_shown(&setup));
         let mut sent = reported.get(kcat::PREFIX).map_or(0, sent_by_kcat);
@@ -274,7 +314,10 @@ impl Combination<'_> {
     }
 
     /// Runs all client programs: first in parallel, then those that need exclusive use, one by one.
-    fn run_programs(&self, visit: &Visit<'_>) -> BTreeMap<String, CheckResults> {
+    fn run_programs(
+        &self,
+        play: impl Fn(&Program) -> CheckResults + Sync,
+    ) -> BTreeMap<String, CheckResults> {
         let all = Mutex::new(BTreeMap::new());
         for (is_alone, at_once) in [(false, PROGRAMS_AT_ONCE), (true, 1)] {
             let programs = &self.clients.programs;
@@ -283,7 +326,7 @@ impl Combination<'_> {
             let next = || waiting.lock().expect("no thread panicked").pop_front();
             let work = || {
                 while let Some(program) = next() {
-                    let reported = self.played(program, visit);
+                    let reported = self.played(program, &play);
                     all.lock()
                         .expect("no thread panicked")
                         .insert(program.name.to_string(), reported);
@@ -298,12 +341,9 @@ impl Combination<'_> {
         all.into_inner().expect("no thread panicked")
     }
 
-    fn played(&self, program: &Program, visit: &Visit<'_>) -> CheckResults {
+    fn played(&self, program: &Program, play: impl Fn(&Program) -> CheckResults) -> CheckResults {
         let began = Instant::now();
-        let reported = match program.command.is_empty() {
-            true => kcat::run(self.clients.kafka, visit),
-            false => program::run(program, visit),
-        };
+        let reported = play(program);
         let count = |outcome| reported.values().filter(|line| line.result == outcome).count();
         let (passed, absent) = (count(Outcome::Pass), count(Outcome::Absent));
         let mut text = format!("{}: {passed} pass, {absent} absent", program.name);

@@ -9,8 +9,10 @@
 mod fairness;
 mod harness;
 mod idle;
+mod logins;
 mod malformed;
 mod mutate;
+mod neighbours;
 mod overload;
 mod probe;
 mod slow;
@@ -32,7 +34,7 @@ pub struct Arguments {
     /// Run for about a minute in total, and do not enforce latency or throughput limits
     #[arg(long)]
     quick: bool,
-    /// Parts to run
+    /// Parts to run. The parts logins, throttled and handshakes run only if they are named
     #[arg(long, value_delimiter = ',', default_value = "malformed,idle,fairness,overload,slow")]
     parts: Vec<String>,
     /// Malformed frames for each API [default: 1,000,000; quick: 3,000]
@@ -45,12 +47,15 @@ pub struct Arguments {
 
 type Part = fn(&mut Harness<'_>) -> Result<(), Failure>;
 
-const PARTS: [(&str, Part); 5] = [
+const PARTS: [(&str, Part); 8] = [
     ("malformed", malformed::run),
     ("idle", idle::run),
     ("fairness", fairness::run),
     ("overload", overload::run),
     ("slow", slow::run),
+    ("logins", logins::run),
+    ("throttled", neighbours::throttled),
+    ("handshakes", neighbours::handshakes),
 ];
 
 /// Runs the parts. Returns an error if a check failed.
@@ -90,6 +95,7 @@ fn pace(arguments: &Arguments) -> Pace {
     Pace {
         is_quick,
         frames: arguments.frames.unwrap_or(or(3e3, 1e6) as u64),
+        failed_logins: or(1e4, 1e6) as u64,
         seconds: or(3.0, 25.0),
         good_runs: or(3.0, 5.0) as usize,
         idle_connections: or(2e3, 1e4) as usize,

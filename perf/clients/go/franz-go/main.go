@@ -32,6 +32,10 @@ type check = scenario.Check[*broker]
 
 func main() {
 	arguments := scenario.Parse("franz-go")
+	if arguments.Attempts != "" {
+		scenario.PlayAttempts(arguments.Attempts, attemptProduce, attemptConsume, errorName)
+		return
+	}
 	to := &broker{bootstrap: arguments.Bootstrap, prefix: arguments.Prefix}
 	sender, err := to.client()
 	if err != nil {

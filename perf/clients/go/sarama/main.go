@@ -28,6 +28,10 @@ type check = scenario.Check[*broker]
 
 func main() {
 	arguments := scenario.Parse("sarama")
+	if arguments.Attempts != "" {
+		scenario.PlayAttempts(arguments.Attempts, attemptProduce, attemptConsume, errorName)
+		return
+	}
 	client, err := sarama.NewClient([]string{arguments.Bootstrap}, configuration())
 	exitOn(err)
 	admin, err := sarama.NewClusterAdminFromClient(client)
@@ -201,6 +205,8 @@ var names = map[sarama.KError]string{
 	sarama.ErrGroupSubscribedToTopic:   "GROUP_SUBSCRIBED_TO_TOPIC",
 	sarama.ErrFencedInstancedId:        "FENCED_INSTANCE_ID",
 	sarama.ErrInvalidProducerEpoch:     "INVALID_PRODUCER_EPOCH",
+	sarama.ErrTopicAuthorizationFailed: "TOPIC_AUTHORIZATION_FAILED",
+	sarama.ErrGroupAuthorizationFailed: "GROUP_AUTHORIZATION_FAILED",
 	sarama.ErrProducerFenced:           "PRODUCER_FENCED",
 }
 
@@ -210,6 +216,8 @@ func errorName(err error) string {
 	switch {
 	case err == nil:
 		return "NONE"
+	case errors.Is(err, sarama.ErrSASLAuthenticationFailed):
+		return "SASL_AUTHENTICATION_FAILED"
 	case errors.As(err, &code):
 		if name, ok := names[code]; ok {
 			return name

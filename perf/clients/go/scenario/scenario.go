@@ -25,7 +25,9 @@ const shownMax = 3 * time.Second
 type Arguments struct {
 	Bootstrap string
 	Prefix    string
-	chosen    []string
+	// Attempts is the file for PlayAttempts, or empty.
+	Attempts string
+	chosen   []string
 }
 
 // Check is a check of a client: it answers, or tells what went wrong.
@@ -46,8 +48,9 @@ func Parse(client string) Arguments {
 	bootstrap := flag.String("bootstrap", "127.0.0.1:9092", "address of the broker")
 	prefix := flag.String("prefix", client, "what the names of topics begin with")
 	only := flag.String("only", "", "the checks to run, with commas between; all if empty")
+	attempts := flag.String("attempts", "", "a file of attempts to make in place of the checks")
 	flag.Parse()
-	arguments := Arguments{Bootstrap: *bootstrap, Prefix: *prefix}
+	arguments := Arguments{Bootstrap: *bootstrap, Prefix: *prefix, Attempts: *attempts}
 	if *only != "" {
 		arguments.chosen = strings.Split(*only, ",")
 	}

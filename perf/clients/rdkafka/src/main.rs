@@ -3,6 +3,7 @@
 //! ```text
 //! build: cargo build --release --locked        (in this folder; a workspace of its own)
 //! start: client-rdkafka --bootstrap HOST:PORT --prefix PREFIX [--only CHECK,CHECK]
+//!        client-rdkafka --attempts FILE        (see perf/clients/README.md)
 //! ```
 //!
 //! The program prints one line per check: `{"check","result","detail","answer"}`. The answer
@@ -16,6 +17,7 @@
 #![allow(clippy::disallowed_methods)]
 
 mod admin;
+mod attempts;
 mod broker;
 mod failures;
 mod flow;
@@ -67,6 +69,10 @@ fn main() -> ExitCode {
         let at = arguments.iter().position(|argument| argument == name)?;
         arguments.get(at + 1).cloned()
     };
+    if let Some(path) = value("--attempts") {
+        attempts::play(&path);
+        return ExitCode::SUCCESS;
+    }
     let (Some(bootstrap), Some(prefix)) = (value("--bootstrap"), value("--prefix")) else {
         eprintln!("usage: client-rdkafka --bootstrap HOST:PORT --prefix PREFIX [--only CHECK,...]");
         return ExitCode::FAILURE;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::program::{CheckResults, Outcome};
+use super::program::{CheckResults, Outcome, Suite};
 use crate::Failure;
 use crate::place::Place;
 use crate::process;
@@ -45,13 +45,13 @@ struct DifferenceFile {
     difference: Vec<Difference>,
 }
 
-fn answers_path(place: &Place) -> PathBuf {
-    place.root().join("perf/clients/answers-kafka.json")
+fn answers_path(place: &Place, suite: Suite) -> PathBuf {
+    place.root().join(format!("perf/clients/answers-kafka{}.json", suite.suffix()))
 }
 
 /// Loads Kafka's saved answers.
-pub fn of_kafka(place: &Place) -> Result<Answers, Failure> {
-    let path = answers_path(place);
+pub fn of_kafka(place: &Place, suite: Suite) -> Result<Answers, Failure> {
+    let path = answers_path(place, suite);
     if !path.exists() {
         return Ok(Answers::new());
     }
@@ -62,10 +62,11 @@ pub fn of_kafka(place: &Place) -> Result<Answers, Failure> {
 /// With `is_whole`, a client's saved answers are replaced, which drops its obsolete checks.
 pub fn keep(
     place: &Place,
+    suite: Suite,
     reported: &BTreeMap<String, CheckResults>,
     is_whole: bool,
 ) -> Result<(), Failure> {
-    let mut answers = of_kafka(place)?;
+    let mut answers = of_kafka(place, suite)?;
     for (client, reported) in reported {
         let kept = answers.entry(client.clone()).or_default();
         if is_whole {
@@ -77,14 +78,14 @@ pub fn keep(
         }
     }
     let text = serde_json::to_string_pretty(&answers)? + "\n";
-    process::write_file(&answers_path(place), text.as_bytes())
+    process::write_file(&answers_path(place, suite), text.as_bytes())
 }
 
-/// Loads the intended differences.
-pub fn differences(place: &Place) -> Result<Vec<Difference>, Failure> {
+/// Loads the intended differences of a suite.
+pub fn differences(place: &Place, suite: Suite) -> Result<Vec<Difference>, Failure> {
     let path = place.root().join("perf/clients/differences.toml");
     let file: DifferenceFile = toml::from_str(&fs::read_to_string(path)?)?;
-    Ok(file.difference)
+    Ok(file.difference.into_iter().filter(|it| Suite::of(&it.check) == suite).collect())
 }
 
 /// Returns the answers of one run that differ from Kafka's, except the known differences. It marks

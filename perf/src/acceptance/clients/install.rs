@@ -41,6 +41,20 @@ pub fn programs(place: &Place, kafka: &Kafka, wanted: &[String]) -> Result<Vec<P
     Ok(made.into_iter().collect::<Result<_, _>>()?)
 }
 
+/// The command to which `--attempts FILE` is added. Scripts have a separate file for that.
+pub fn attempts_command(place: &Place, program: &Program) -> Vec<String> {
+    let Some((last, before)) = program.command.split_last() else {
+        let script = place.root().join("perf/clients/kcat/attempts.sh");
+        return vec!["bash".into(), script.display().to_string()];
+    };
+    let beside = |name: &str| Path::new(last).with_file_name(name).display().to_string();
+    match Path::new(last).extension().and_then(|it| it.to_str()) {
+        Some("py") => [before, &[beside("attempts.py"), program.name.into()]].concat(),
+        Some("js") => [before, &[beside("attempts.js")]].concat(),
+        _ => program.command.clone(),
+    }
+}
+
 /// The programs that the experiment `exactly-once` runs.
 pub struct ExactlyOnce {
     /// The class path of its Java programs, of Kafka Streams and of Kafka Connect.
@@ -196,7 +210,7 @@ impl<'a> Installer<'a> {
             process::output_of(npm.current_dir(folder)).map(drop)
         })?;
         // Node looks for packages next to a program, so copy the program to the packages.
-        for name in ["main.js", "groups.js"] {
+        for name in ["main.js", "groups.js", "attempts.js"] {
             fs::copy(sources.join(name), folder.join(name))?;
         }
         let program = folder.join("main.js");

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use super::secure;
 use crate::Failure;
 use crate::process;
 
@@ -99,6 +100,39 @@ pub const TOOLS: &str = "cli/";
 /// The name of the failed check that is added when a program passes its checks but then fails.
 const END: &str = "end";
 
+/// A set of checks that has a broker, answers and results of its own.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Suite {
+    /// [`CHECKS`], [`MORE`] and the checks of Kafka's tools, without security.
+    #[default]
+    Open,
+    /// The checks of [`secure`].
+    Secure,
+}
+
+impl Suite {
+    /// The names of the checks in report order, without those of Kafka's tools.
+    pub fn checks(self) -> Vec<&'static str> {
+        match self {
+            Suite::Open => CHECKS.into_iter().chain(MORE).collect(),
+            Suite::Secure => secure::checks().collect(),
+        }
+    }
+
+    /// The suite that a check belongs to.
+    pub fn of(check: &str) -> Suite {
+        if Suite::Secure.checks().contains(&check) { Suite::Secure } else { Suite::Open }
+    }
+
+    /// What the names of the suite's files and tables end with.
+    pub fn suffix(self) -> &'static str {
+        match self {
+            Suite::Open => "",
+            Suite::Secure => "-secure",
+        }
+    }
+}
+
 /// Whether this is a valid name of a check.
 pub fn is_known(check: &str) -> bool {
     CHECKS.contains(&check) || MORE.contains(&check) || check.starts_with(TOOLS)
@@ -106,10 +140,10 @@ pub fn is_known(check: &str) -> bool {
 
 /// Expands a list of check names and family names into check names.
 pub fn named(asked: &[String]) -> Result<Vec<String>, Failure> {
-    let mut names = Vec::new();
+    let (known, mut names) = ([Suite::Open, Suite::Secure].map(Suite::checks).concat(), Vec::new());
     for name in asked {
         let is_meant = |check: &&&str| *check == name || family_of(check) == name;
-        let meant: Vec<_> = CHECKS.iter().chain(&MORE).filter(is_meant).collect();
+        let meant: Vec<_> = known.iter().filter(is_meant).collect();
         names.extend(meant.iter().map(ToString::to_string));
         match (meant.is_empty(), is_known(name)) {
             (true, true) => names.push(name.clone()),
@@ -205,16 +239,13 @@ pub fn failed(check: &str, detail: &str) -> Line {
 }
 
 fn play(program: &Program, visit: &Visit<'_>, reported: &mut CheckResults) -> Result<(), Failure> {
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL"]).args(&program.command);
-    command.args(["--bootstrap", &visit.address.to_string(), "--prefix", program.name]);
+    let mut command = program.command.clone();
+    let arguments = ["--bootstrap", &visit.address.to_string(), "--prefix", program.name];
+    command.extend(arguments.map(String::from));
     if !visit.only.is_empty() {
-        command.args(["--only", &visit.only.join(",")]);
+        command.extend(["--only".into(), visit.only.join(",")]);
     }
-    let output = visit.folder.join(format!("{}.out", program.name));
-    let errors = visit.folder.join(format!("{}.err", program.name));
-    let status = await_end(&mut command, &output, &errors);
-    let text = fs::read_to_string(&output)?;
+    let (text, ended) = output_of(program.name, &command, visit.folder)?;
     for line in text.lines().filter(|line| line.starts_with('{')) {
         let line: Line = serde_json::from_str(line).map_err(|error| format!("{line}: {error}"))?;
         if !is_known(&line.check) {
@@ -224,12 +255,26 @@ fn play(program: &Program, visit: &Visit<'_>, reported: &mut CheckResults) -> Re
             return Err(format!("speaks twice of {}", line.check).into());
         }
     }
-    let problems = fs::read_to_string(&errors)?;
-    match status? {
+    ended
+}
+
+/// Runs a client's command with a time limit. Returns what it printed, and how it ended.
+pub fn output_of(
+    name: &str,
+    words: &[String],
+    folder: &Path,
+) -> Result<(String, Result<(), Failure>), Failure> {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL"]).args(words);
+    let [output, errors] = ["out", "err"].map(|ending| folder.join(format!("{name}.{ending}")));
+    let status = await_end(&mut command, &output, &errors)?;
+    let problems = process::tail(&fs::read_to_string(&errors)?);
+    let ended = match status {
         Some(status) if status.success() => Ok(()),
-        Some(status) => Err(format!("ended with {status}: {}", process::tail(&problems)).into()),
-        None => Err(format!("not done after {TIME_MAX:?}: {}", process::tail(&problems)).into()),
-    }
+        Some(status) => Err(format!("ended with {status}: {problems}").into()),
+        None => Err(format!("not done after {TIME_MAX:?}: {problems}").into()),
+    };
+    Ok((fs::read_to_string(&output)?, ended))
 }
 
 /// Runs a command and waits for it. On timeout, kills its process group and returns `None`.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::program::{CHECKS, CheckResults, MORE, Outcome, Program, TOOLS, family_of};
+use super::program::{CheckResults, Outcome, Program, Suite, TOOLS, family_of};
 use crate::Failure;
 use crate::place::Place;
 use crate::process;
@@ -17,12 +17,12 @@ use crate::table::Table;
 
 /// The file that contains the table.
 const README: &str = "perf/clients/README.md";
-const BEGIN: &str = "<!-- clients:begin -->\n";
-const END: &str = "<!-- clients:end -->";
 
 /// The results of a full run.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Results {
+    #[serde(skip)]
+    suite: Suite,
     /// The Ringlog configurations that were tested. Each check's result is the worst among them.
     combinations: Vec<String>,
     clients: Vec<ClientResults>,
@@ -46,6 +46,7 @@ struct CheckResult {
 impl Results {
     /// Combines the runs, keeping the worst result for each client and check.
     pub fn of(
+        suite: Suite,
         programs: &[Program],
         combinations: Vec<String>,
         runs: &[BTreeMap<String, CheckResults>],
@@ -67,16 +68,16 @@ impl Results {
             let (name, version) = (program.name.to_string(), program.version.clone());
             clients.push(ClientResults { name, version, checks });
         }
-        Self { combinations, clients }
+        Self { suite, combinations, clients }
     }
 
     /// Loads the results that are checked in. They are empty if the file does not exist yet.
-    pub fn listed(place: &Place) -> Result<Self, Failure> {
-        let path = path_of(place);
+    pub fn listed(place: &Place, suite: Suite) -> Result<Self, Failure> {
+        let path = path_of(place, suite);
         if !path.exists() {
             return Ok(Self::default());
         }
-        Ok(serde_json::from_str(&fs::read_to_string(path)?)?)
+        Ok(Self { suite, ..serde_json::from_str(&fs::read_to_string(path)?)? })
     }
 
     /// Returns a message for each check that is worse than in `listed`, or is new and has failed.
@@ -103,21 +104,31 @@ impl Results {
     /// Writes the results and the table.
     pub fn write(&self, place: &Place) -> Result<(), Failure> {
         let text = serde_json::to_string_pretty(self)? + "\n";
-        process::write_file(&path_of(place), text.as_bytes())?;
+        process::write_file(&path_of(place, self.suite), text.as_bytes())?;
         let path = place.root().join(README);
         let readme = fs::read_to_string(&path)?;
-        process::write_file(&path, with_table(&readme, &self.markdown())?.as_bytes())
+        process::write_file(&path, self.within(&readme)?.as_bytes())
+    }
+
+    /// The text of [`README`], with these results as the table of their suite.
+    fn within(&self, readme: &str) -> Result<String, Failure> {
+        let mark = |word| format!("<!-- clients{}:{word} -->", self.suite.suffix());
+        let [begin, end] = ["begin", "end"].map(mark);
+        let missing = || format!("{README} lacks {begin}...{end}");
+        let (before, rest) = readme.split_once(&begin).ok_or_else(missing)?;
+        let (_, after) = rest.split_once(&end).ok_or_else(missing)?;
+        Ok(format!("{before}{begin}\n{}{end}{after}", self.markdown()))
     }
 
     /// A table with a column per family of checks, followed by a list of absent and failed checks.
     pub fn markdown(&self) -> String {
         let mut families: Vec<&str> = Vec::new();
-        for check in CHECKS.iter().chain(&MORE) {
+        for check in self.suite.checks() {
             if !families.contains(&family_of(check)) {
                 families.push(family_of(check));
             }
         }
-        families.push(family_of(TOOLS));
+        families.extend((self.suite == Suite::Open).then(|| family_of(TOOLS)));
         let mut heading = vec!["client"];
         heading.extend(&families);
         let mut table = Table::new(&heading);
@@ -127,13 +138,16 @@ impl Results {
             table.push(row);
         }
         let mut text = table.text();
-        text.push_str(
-            "\nEach cell shows the checks that passed and the checks that ran. A dash means that \
-             the client lacks the feature.\nThe list names the checks that a client cannot run, \
-             and the results for each of Kafka's command line tools.\n\n",
-        );
+        text.push_str(match self.suite {
+            Suite::Open => {
+                "\nEach cell shows the checks that passed and the checks that ran. A dash means \
+                 that the client lacks the feature.\nThe list names the checks that a client \
+                 cannot run, and the results for each of Kafka's command line tools.\n\n"
+            }
+            Suite::Secure => "\n",
+        });
         for client in &self.clients {
-            for (what, checks) in client.remarks() {
+            for (what, checks) in client.remarks(self.suite) {
                 text.push_str(&format!("- {}: {what}: {}.\n", client.name, checks.join(", ")));
             }
             let tools = client.tools();
@@ -172,9 +186,9 @@ impl ClientResults {
     }
 
     /// The absent checks, grouped by reason, and the failed checks.
-    fn remarks(&self) -> Vec<(String, Vec<&str>)> {
+    fn remarks(&self, suite: Suite) -> Vec<(String, Vec<&str>)> {
         let mut remarks = Vec::<(String, Vec<&str>)>::new();
-        let order = |check: &str| CHECKS.iter().chain(&MORE).position(|one| *one == check);
+        let order = |check: &str| suite.checks().iter().position(|one| *one == check);
         let mut checks: Vec<_> = self.checks.iter().collect();
         checks.sort_by_key(|(check, _)| order(check).unwrap_or(usize::MAX));
         for (check, one) in checks {
@@ -197,15 +211,8 @@ fn tool_of(check: &str) -> Option<&str> {
     check.strip_prefix(TOOLS)?.split('/').next()
 }
 
-fn path_of(place: &Place) -> PathBuf {
-    place.root().join("perf/clients/results.json")
-}
-
-fn with_table(readme: &str, table: &str) -> Result<String, Failure> {
-    let missing = || format!("{README} lacks {}...{END}", BEGIN.trim_end());
-    let (before, rest) = readme.split_once(BEGIN).ok_or_else(missing)?;
-    let (_, after) = rest.split_once(END).ok_or_else(missing)?;
-    Ok(format!("{before}{BEGIN}{table}{END}{after}"))
+fn path_of(place: &Place, suite: Suite) -> PathBuf {
+    place.root().join(format!("perf/clients/results{}.json", suite.suffix()))
 }
 
 #[cfg(test)]
@@ -225,7 +232,7 @@ mod tests {
         let program =
             Program { name: "kcat", version: "1".into(), command, has_scenario, is_alone };
         let run = BTreeMap::from([("kcat".to_string(), reported)]);
-        Results::of(&[program], vec!["1 shard".into()], &[run])
+        Results::of(Suite::Open, &[program], vec!["1 shard".into()], &[run])
     }
 
     #[test]
@@ -275,7 +282,9 @@ mod tests {
         let folder = std::env::temp_dir();
         let place = Place::find(Some(folder.clone()), Some(folder), false).unwrap();
         let readme = fs::read_to_string(place.root().join(README)).unwrap();
-        let table = Results::listed(&place).unwrap().markdown();
-        assert!(with_table(&readme, &table).unwrap() == readme, "run perf clients --write-readme");
+        for suite in [Suite::Open, Suite::Secure] {
+            let expected = Results::listed(&place, suite).unwrap().within(&readme).unwrap();
+            assert!(expected == readme, "run perf clients --write-readme for {suite:?}");
+        }
     }
 }

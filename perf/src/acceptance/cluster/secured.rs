@@ -4,17 +4,16 @@
 //! of its ACLs: its Java clients and the load generator log in with SCRAM, and librdkafka with
 //! PLAIN. The clients find their settings through the variables of [`environment`].
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use super::harness::{Cluster, FIRST_CONTROLLER, require};
 use super::sandbox::host;
 use super::tools;
 use crate::Failure;
+use crate::acceptance::authority::Authority;
 use crate::acceptance::promises::Promises;
 use crate::place::Place;
-use crate::process::{self, TemporaryFolder};
+use crate::process::TemporaryFolder;
 
 /// The name of the brokers' listener.
 pub const LISTENER: &str = "SECURED";
@@ -22,7 +21,6 @@ const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule req
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule required";
 /// The PLAIN users. Each has its name as its password. The stranger never gets a right.
 const USERS: &str = "user_node=node user_admin=admin user_rdkafka=rdkafka user_stranger=stranger";
-const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2";
 const FOLDER: &str = "secrets";
 
 /// The variables that point the clients to their settings.
@@ -35,15 +33,14 @@ pub fn environment(place: &Place) -> Result<Vec<(&'static str, PathBuf)>, Failur
 }
 
 /// The keys, certificates and client settings of a cluster.
-pub struct Secrets(TemporaryFolder);
+pub struct Secrets(Authority);
 
 impl Secrets {
     /// Makes a certificate authority, the nodes' certificate and the clients' settings.
     pub fn new(place: &Place) -> Result<Self, Failure> {
-        let secrets = Self(TemporaryFolder::new(&std::path::absolute(place.work())?, FOLDER)?);
-        secrets.openssl(&format!("req -x509 {NEW_KEY} -subj /CN=ca -keyout ca.key -out ca.pem"))?;
+        let secrets = Self(Authority::new(place.work(), FOLDER)?);
         secrets.issue()?;
-        let ca = secrets.file("ca.pem");
+        let ca = secrets.0.file("ca.pem");
         let java = |mechanism: &str, module: &str, user: &str| {
             format!(
                 "security.protocol=SASL_SSL\nssl.truststore.type=PEM\n\
@@ -61,14 +58,14 @@ impl Secrets {
             ("java", java("SCRAM-SHA-512", SCRAM, "java")),
             ("rdkafka", rdkafka),
         ] {
-            process::write_file(Path::new(&secrets.client(name)), text.as_bytes())?;
+            secrets.0.write(&format!("{name}.properties"), &text)?;
         }
         Ok(secrets)
     }
 
     /// The path of a user's properties file.
     pub fn client(&self, user: &str) -> String {
-        self.file(&format!("{user}.properties"))
+        self.0.file(&format!("{user}.properties"))
     }
 
     /// The security settings of every node.
@@ -80,9 +77,9 @@ impl Secrets {
             format!("inter.broker.listener.name={LISTENER}"),
             "controller.listener.names=CONTROLLER".into(),
             "ssl.keystore.type=PEM".into(),
-            format!("ssl.keystore.location={}", self.file("node.pem")),
+            format!("ssl.keystore.location={}", self.0.file("node.pem")),
             "ssl.truststore.type=PEM".into(),
-            format!("ssl.truststore.location={}", self.file("ca.pem")),
+            format!("ssl.truststore.location={}", self.0.file("ca.pem")),
             "sasl.enabled.mechanisms=PLAIN".into(),
             "sasl.mechanism.inter.broker.protocol=PLAIN".into(),
             "sasl.mechanism.controller.protocol=PLAIN".into(),
@@ -101,24 +98,7 @@ impl Secrets {
     fn issue(&self) -> Result<String, Failure> {
         let ids = (1..=9).chain(FIRST_CONTROLLER..FIRST_CONTROLLER + 9);
         let names: Vec<_> = ids.map(|id| format!("IP:{}", host(id))).collect();
-        self.openssl(&format!(
-            "req -x509 {NEW_KEY} -subj /CN=node -CA ca.pem -CAkey ca.key -keyout new.key \
-             -out new.crt -addext basicConstraints=CA:false -addext subjectAltName={}",
-            names.join(",")
-        ))?;
-        let certificate = fs::read_to_string(self.file("new.crt"))?;
-        fs::write(self.file("new.pem"), fs::read_to_string(self.file("new.key"))? + &certificate)?;
-        fs::rename(self.file("new.pem"), self.file("node.pem"))?;
-        Ok(certificate)
-    }
-
-    fn file(&self, name: &str) -> String {
-        self.0.path().join(name).display().to_string()
-    }
-
-    fn openssl(&self, arguments: &str) -> Result<String, Failure> {
-        let mut command = Command::new("openssl");
-        process::output_of(command.args(arguments.split(' ')).current_dir(self.0.path()))
+        self.0.issue("node", &names.join(","))
     }
 }
 
@@ -141,11 +121,11 @@ pub fn change_certificates(cluster: &mut Cluster<'_>, secrets: &Secrets) -> Resu
     let certificate = secrets.issue()?;
     let setting = format!("listener.name.{}.ssl.keystore.location", LISTENER.to_lowercase());
     for id in cluster.ids() {
-        let change = format!("--add-config {setting}={}", secrets.file("node.pem"));
+        let change = format!("--add-config {setting}={}", secrets.0.file("node.pem"));
         let change = format!("--alter --entity-type brokers --entity-name {id} {change}");
         cluster.wait_until("a broker presents its new certificate", |cluster| {
             cluster.tool(tools::CONFIGS, &change)?;
-            let shown = secrets.openssl(&format!("s_client -connect {}", cluster.address(id)))?;
+            let shown = secrets.0.openssl(&format!("s_client -connect {}", cluster.address(id)))?;
             require(shown.contains(certificate.trim()), format!("broker {id} has the old one"))
         })?;
     }

@@ -24,6 +24,7 @@ const GOOD_INTERVAL: Duration = Duration::from_millis(2);
 pub struct Pace {
     pub is_quick: bool,
     pub frames: u64,
+    pub failed_logins: u64,
     pub seconds: f64,
     pub good_runs: usize,
     pub idle_connections: usize,
@@ -97,17 +98,25 @@ impl<'a> Harness<'a> {
     /// Measures a well-behaved producer's latency in several runs, each on a new connection.
     pub fn good_client(&self, setup: &Setup<'_>) -> Result<P99s, Failure> {
         self.create_probe_topic(setup)?;
-        let span = Duration::from_secs_f64(self.pace.seconds / self.pace.good_runs as f64);
-        let runs = (0..self.pace.good_runs).map(|_| {
-            let end = Instant::now() + span;
-            let is_over = |due| due >= end || Instant::now() >= end + span;
-            let samples = probe::run(setup.address(), GOOD_INTERVAL, Overdue::Send, is_over);
-            match samples.iter().all(|sample| sample.latency.is_some()) {
-                true => Ok(probe::p99_us(&samples)),
-                false => Err("a request of the good client failed".into()),
-            }
-        });
+        let runs = (0..self.pace.good_runs).map(|_| self.good_run(setup));
         P99s::new(runs.collect::<Result<_, Failure>>()?)
+    }
+
+    /// How long one run of the well-behaved producer takes.
+    pub fn good_span(&self) -> Duration {
+        Duration::from_secs_f64(self.pace.seconds / self.pace.good_runs as f64)
+    }
+
+    /// The p99 of one such run, in microseconds. The probe's topic must exist.
+    pub fn good_run(&self, setup: &Setup<'_>) -> Result<f64, Failure> {
+        let span = self.good_span();
+        let end = Instant::now() + span;
+        let is_over = |due| due >= end || Instant::now() >= end + span;
+        let samples = probe::run(setup.address(), GOOD_INTERVAL, Overdue::Send, is_over);
+        match samples.iter().all(|sample| sample.latency.is_some()) {
+            true => Ok(probe::p99_us(&samples)),
+            false => Err("a request of the good client failed".into()),
+        }
     }
 
     /// Checks that the well-behaved client's median p99 under attack is at most twice its p99

@@ -34,6 +34,10 @@ public final class Main {
         System.setProperty("org.slf4j.simpleLogger.defaultLogLevel", "error");
         FileOutputStream output = new FileOutputStream(FileDescriptor.out);
         System.setOut(new PrintStream(output, true, StandardCharsets.UTF_8));
+        if (arguments.length == 2 && arguments[0].equals("--attempts")) {
+            Attempts.play(arguments[1]);
+            return;
+        }
         String bootstrap = "127.0.0.1:9092";
         String prefix = "java";
         List<String> chosen = List.of();
