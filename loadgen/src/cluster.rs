@@ -41,6 +41,16 @@ pub struct Cluster {
 impl Cluster {
     /// Asks for the topic, and creates it when it does not exist.
     pub fn open(common: &Common) -> Result<Cluster, Error> {
+        Cluster::find(common, true)
+    }
+
+    /// Asks for a topic that must exist. A reader uses this, so that a mistyped name creates
+    /// nothing.
+    pub fn open_existing(common: &Common) -> Result<Cluster, Error> {
+        Cluster::find(common, false)
+    }
+
+    fn find(common: &Common, may_create: bool) -> Result<Cluster, Error> {
         let bootstrap = common.bootstrap.split(',').map(|address| address.trim().to_owned());
         let mut cluster = Cluster {
             bootstrap: bootstrap.collect(),
@@ -61,6 +71,12 @@ impl Cluster {
                     Ok(()) => return Ok(cluster),
                     Err(_) => ErrorCode::NotLeaderOrFollower,
                 },
+                Ok(Some(ErrorCode::UnknownTopicOrPartition)) if !may_create => {
+                    return Err(Error::Broker(format!(
+                        "topic {} does not exist; check its name, or write to it first",
+                        common.topic
+                    )));
+                }
                 Ok(Some(ErrorCode::UnknownTopicOrPartition)) if !created => {
                     created = true;
                     cluster.create(common)?;

@@ -38,7 +38,7 @@ use reader::{Checks, Reader, Taken, Watch};
 /// recorded in the report.
 pub fn run(options: &ConsumeOptions) -> Result<Report<ConsumeOptions>, Error> {
     options.check()?;
-    let cluster = Cluster::open(&options.common)?;
+    let cluster = Cluster::open_existing(&options.common)?;
     workers::run(&options.common, |worker| read(options, &cluster, worker))
 }
 

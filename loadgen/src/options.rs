@@ -166,7 +166,7 @@ pub struct Common {
     #[arg(value_name = "FILE", value_parser = Security::read)]
     #[serde(skip)]
     pub security: Option<Security>,
-    /// Topic to use; it is created when it does not exist
+    /// Topic to use; every command except `consume` creates it when it does not exist
     #[arg(long, default_value = "loadgen")]
     pub topic: String,
     /// Partitions of the topic if it is created; an existing topic is not changed [default: 4]

@@ -116,6 +116,13 @@ fn a_reader_that_is_left_waiting_says_so() {
 }
 
 #[test]
+fn a_consumer_does_not_create_its_topic() {
+    let broker = Broker::start(1, 2);
+    let error = consume::run(&options::<ConsumeOptions>(&broker, "--topic missing")).unwrap_err();
+    assert!(error.to_string().contains("does not exist"), "{error}");
+}
+
+#[test]
 fn a_count_that_is_not_reached_is_a_failure() {
     let broker = Broker::start(1, 2);
     let produced = produce(&broker, "--messages 1000 --batch-messages 100 --verify").messages;

@@ -220,6 +220,10 @@ fn metadata(
     };
     let partitions = shared.state.lock().unwrap().logs.len();
     let topic = |asked: metadata::MetadataRequestTopic| metadata::MetadataResponseTopic {
+        error_code: match asked.name.as_deref() {
+            Some("missing") => ErrorCode::UnknownTopicOrPartition,
+            _ => ErrorCode::None,
+        },
         name: asked.name,
         topic_id: TOPIC_ID,
         partitions: (0..partitions).map(partition).collect(),
