@@ -9,8 +9,11 @@ use clap_complete::Shell;
 use crate::config::Flags;
 use crate::tool::acl::AclArgs;
 use crate::tool::cluster::ClusterArgs;
+use crate::tool::consume::ConsumeArgs;
+use crate::tool::group::GroupArgs;
 use crate::tool::local::LocalArgs;
 use crate::tool::log::LogArgs;
+use crate::tool::produce::ProduceArgs;
 use crate::tool::quota::QuotaArgs;
 use crate::tool::topic::TopicArgs;
 use crate::tool::user::UserArgs;
@@ -57,6 +60,12 @@ pub enum Command {
     Check(Box<BrokerArgs>),
     /// Create, list, describe, alter and delete topics on Ringlog or any other Kafka broker
     Topic(TopicArgs),
+    /// Write the lines of standard input to a topic
+    Produce(ProduceArgs),
+    /// Print the messages of a topic. This joins no group, and creates no topic
+    Consume(ConsumeArgs),
+    /// List, describe, reset and delete consumer groups
+    Group(GroupArgs),
     /// Add, list and delete the users who log in with SCRAM, and change their passwords
     User(UserArgs),
     /// Add, list and delete the ACLs that say who may do what

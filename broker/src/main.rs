@@ -13,11 +13,14 @@ use clap::error::ContextKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use clap_complete::Shell;
+use ringlog_broker::admin::Error;
 use ringlog_broker::cli::{BrokerArgs, Cli, Command};
 use ringlog_broker::config::{
     Config, Flags, LogFormat, Machine, Network, Sources, canonical_host_name, cores_of_quota,
 };
-use ringlog_broker::tool::{acl, cluster, local, log, quota, topic, user};
+use ringlog_broker::tool::{
+    acl, cluster, consume, group, local, log, output, produce, quota, topic, user,
+};
 use ringlog_broker::{check, loggers, serve};
 use ringlog_shard::placement::Cpus;
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -47,11 +50,16 @@ fn main() -> ExitCode {
         Some(Command::Check(args)) => {
             with_config(*args, matches, |config| Ok(check::run(&config, CLOCKS)))
         }
-        Some(Command::Topic(args)) => run_tool(|out| topic::run(&args, out)),
-        Some(Command::User(args)) => run_tool(|out| user::run(&args, out)),
-        Some(Command::Acl(args)) => run_tool(|out| acl::run(&args, out)),
-        Some(Command::Quota(args)) => run_tool(|out| quota::run(&args, out)),
-        Some(Command::Cluster(args)) => cluster::run(&args).map_err(String::from),
+        Some(Command::Topic(args)) => Ok(run_tool(|out| topic::run(&args, out))),
+        Some(Command::Produce(args)) => Ok(run_tool(|_| produce::run(&args))),
+        Some(Command::Consume(args)) => Ok(run_tool(|_| consume::run(&args))),
+        Some(Command::Group(args)) => Ok(run_tool(|out| group::run(&args, out))),
+        Some(Command::User(args)) => Ok(run_tool(|out| user::run(&args, out))),
+        Some(Command::Acl(args)) => Ok(run_tool(|out| acl::run(&args, out))),
+        Some(Command::Quota(args)) => Ok(run_tool(|out| quota::run(&args, out))),
+        Some(Command::Cluster(args)) => {
+            Ok(cluster::run(&args).unwrap_or_else(|error| output::report(&error)))
+        }
         Some(Command::Local(args)) => local::run(&args).map(|()| ExitCode::SUCCESS),
         Some(Command::ForceQuorum { yes, node }) => with_config(*node, matches, |config| {
             serve::force_quorum(config, CLOCKS, yes).map(|text| print(&text))
@@ -126,11 +134,11 @@ fn with_config(
     action(config).map_err(|error| origins.attribute(&error))
 }
 
-fn run_tool(run: impl FnOnce(&mut String) -> Result<(), String>) -> Result<ExitCode, String> {
+fn run_tool(run: impl FnOnce(&mut String) -> Result<(), Error>) -> ExitCode {
     let mut out = String::new();
     let done = run(&mut out);
     let printed = print(&out);
-    done.map(|()| printed)
+    done.map_or_else(|error| output::report(&error), |()| printed)
 }
 
 fn print_completions(shell: Shell) -> ExitCode {

@@ -413,3 +413,38 @@ fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_
     cluster.kill(1);
     cluster.assert_holds(&topic, &["first", "second"]);
 }
+
+#[test]
+fn the_commands_follow_leaders_and_coordinators_and_say_what_is_wrong() {
+    let mut cluster = Cluster::of_three();
+    let cli = crate::commands::Cli(format!("{},{}", cluster.address(1), cluster.address(2)));
+    cli.out("topic create --topic t --partitions 3 --config min.insync.replicas=2");
+    cli.out("topic create --topic single --partitions 3 --replication-factor 1");
+    let write = |value: &str| {
+        for index in 0..3 {
+            cli.feed(
+                &format!("produce --topic t --partition {index} --timeout 60"),
+                value.as_bytes(),
+            );
+        }
+    };
+    write("before");
+    let groups = ["a", "b", "c", "d", "e", "f"];
+    for group in groups {
+        cli.out(&format!("group reset --group {group} --topic t --to-latest --yes"));
+    }
+    let mut follower = cli.follow("consume --topic t --follow --timeout 60");
+    assert_eq!([(); 3].map(|()| follower.line()), ["before"; 3]);
+    cluster.kill(1);
+    write("after");
+    assert_eq!([(); 3].map(|()| follower.line()), ["after"; 3]);
+    for group in groups {
+        let described = cli.out(&format!("group describe --group {group}"));
+        assert!(described.contains("lag 3\n"), "{described}");
+    }
+    let (code, out, err) = cli.run("topic describe --topic t --topic single --unhealthy", b"");
+    assert!(code == 1 && err.contains("1 offline, 3 under-replicated"), "{out}{err}");
+    assert!(out.contains("read or write it. Broker 1 is stopped"), "{out}");
+    let (code, _, err) = cli.run("consume --topic single --timeout 2", b"");
+    assert!(code == 8 && err.contains("has no leader"), "{code}: {err}");
+}

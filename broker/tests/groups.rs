@@ -77,7 +77,7 @@ fn join(client: &mut Client, group: &str, member: &str) -> JoinGroupResponse {
 }
 
 /// Joins as a new member, which takes 2 JoinGroup requests (rule 68 of `wire/PROTOCOL.md`).
-fn join_new(client: &mut Client, group: &str) -> JoinGroupResponse {
+pub fn join_new(client: &mut Client, group: &str) -> JoinGroupResponse {
     let first = join(client, group, "");
     assert_eq!(first.error_code, ErrorCode::MemberIdRequired);
     join(client, group, &first.member_id)

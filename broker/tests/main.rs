@@ -10,6 +10,7 @@ mod backends;
 mod caches;
 mod clock;
 mod cluster;
+mod commands;
 mod compaction;
 mod configs;
 mod console;

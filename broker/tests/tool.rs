@@ -29,37 +29,37 @@ fn topics_are_looked_after_from_the_command_line() {
         assert_eq!((code, &*err), (0, ""), "{args:?}");
         assert_eq!(out, expected, "{args:?}");
     };
-    let bad = |args: &[&str], expected: &str| {
+    let bad = |args: &[&str], exit_code: i32, expected: &str| {
         let (code, out, err) = topic(&broker, args);
-        assert_eq!((code, &*out), (1, ""), "{args:?}: {err}");
+        assert_eq!((code, &*out), (exit_code, ""), "{args:?}: {err}");
         assert!(err.contains(expected), "{args:?}: {err}");
     };
     good(&["list"], "");
     let setting = "max.message.bytes=2000";
     let create = ["create", "--topic", "orders", "--partitions", "2", "--config", setting];
     good(&create, "created topic orders with 2 partitions of 1 replicas\n");
-    bad(&create, "TOPIC_ALREADY_EXISTS");
+    bad(&create, 7, "TOPIC_ALREADY_EXISTS");
     good(&[&create[..], &["--if-not-exists"]].concat(), "topic orders exists already\n");
-    bad(&["create", "--topic", "b@d"], "INVALID_TOPIC_EXCEPTION");
-    bad(&["create", "--topic", "x", "--config", "no.such=1"], "INVALID_CONFIG");
-    bad(&["create", "--topic", "x", "--config", "nothing"], "KEY=VALUE");
-    bad(&["create", "--topic", "x", "--replication-factor", "3"], "INVALID_REPLICATION_FACTOR");
+    bad(&["create", "--topic", "b@d"], 2, "INVALID_TOPIC_EXCEPTION");
+    bad(&["create", "--topic", "x", "--config", "no.such=1"], 2, "INVALID_CONFIG");
+    bad(&["create", "--topic", "x", "--config", "nothing"], 2, "KEY=VALUE");
+    bad(&["create", "--topic", "x", "--replication-factor", "3"], 2, "INVALID_REPLICATION_FACTOR");
     good(
         &["create", "--topic", "another"],
         "created topic another with 1 partitions of 1 replicas\n",
     );
     good(&["list"], "another\norders\n");
     good(&["alter", "--topic", "orders", "--partitions", "3"], "topic orders has 3 partitions\n");
-    bad(&["alter", "--topic", "orders", "--partitions", "1"], "INVALID_PARTITIONS");
-    bad(&["alter", "--topic", "nope", "--partitions", "1"], "ringlog topic list");
-    bad(&["alter", "--topic", "orders"], "--partitions");
+    bad(&["alter", "--topic", "orders", "--partitions", "1"], 2, "INVALID_PARTITIONS");
+    bad(&["alter", "--topic", "nope", "--partitions", "1"], 6, "ringlog topic list");
+    bad(&["alter", "--topic", "orders"], 2, "--partitions");
     let (code, out, _) = topic(&broker, &["describe", "--topic", "orders"]);
     let lines: Vec<&str> = out.lines().collect();
     assert_eq!((code, lines.len()), (0, 6), "{out}");
     assert!(lines[0].starts_with("topic orders  id ") && lines[0].contains("partitions 3"));
     assert!(lines[2].contains("PARTITION") && lines[2].contains("LEADER"), "{out}");
     assert!(lines[5].trim_start().starts_with("2 "), "{out}");
-    bad(&["describe", "--topic", "nope"], "does not exist");
+    bad(&["describe", "--topic", "nope"], 6, "does not exist");
     let altered = "updated the settings of topic orders\n";
     good(&["alter", "--topic", "orders", "--config", "retention.ms=60000"], altered);
     let own = |expected: &[&str]| {
@@ -70,12 +70,12 @@ fn topics_are_looked_after_from_the_command_line() {
     own(&[setting, "retention.ms=60000"]);
     good(&["alter", "--topic", "orders", "--delete-config", "max.message.bytes"], altered);
     own(&["retention.ms=60000"]);
-    bad(&["alter", "--topic", "orders", "--config", "retention.ms=soon"], "INVALID_CONFIG");
-    bad(&["alter", "--topic", "nope", "--config", "retention.ms=1"], "UNKNOWN_TOPIC_OR_PARTITION");
-    bad(&["alter", "--topic", "orders", "--config", "nothing"], "KEY=VALUE");
+    bad(&["alter", "--topic", "orders", "--config", "retention.ms=soon"], 2, "INVALID_CONFIG");
+    bad(&["alter", "--topic", "nope", "--config", "retention.ms=1"], 6, "does not exist");
+    bad(&["alter", "--topic", "orders", "--config", "nothing"], 2, "KEY=VALUE");
     own(&["retention.ms=60000"]);
     let (code, out, err) = topic(&broker, &["delete", "--topic", "another", "--topic", "nope"]);
-    assert_eq!((code, &*out), (1, "deleted topic another\n"));
+    assert_eq!((code, &*out), (6, "deleted topic another\n"));
     assert!(err.contains("nope does not exist"), "{err}");
     good(&["delete", "--topic", "nope", "--if-exists"], "topic nope does not exist\n");
     good(&["list"], "orders\n");
@@ -87,7 +87,7 @@ fn a_broker_that_is_not_there_is_told_with_what_to_do() {
     let server = free.to_string();
     let args = ["topic", "list", "--bootstrap-server", &server];
     let (code, out, err) = told(Command::new(RINGLOG).args(args));
-    assert_eq!((code, &*out), (1, ""));
+    assert_eq!((code, &*out), (3, ""));
     assert!(err.contains(&server) && err.contains("--bootstrap-server"), "{err}");
     let (code, ..) = told(Command::new(RINGLOG).args(["topic", "destroy"]));
     assert_eq!(code, 2, "a command that is none");
@@ -311,7 +311,7 @@ fn a_broker_that_hangs_up_is_reported_in_plain_words() {
     });
     let create = ["topic", "create", "--topic", "orders", "--bootstrap-server", &bootstrap];
     let (code, _, err) = told(Command::new(RINGLOG).args(create));
-    assert_eq!(code, 1);
+    assert_eq!(code, 3);
     assert!(err.contains("closed the connection without answering"), "{err}");
     peer.join().expect("it does not panic");
 }

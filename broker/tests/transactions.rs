@@ -499,3 +499,18 @@ fn the_coordinators_write_what_apache_kafka_can_write_again() {
     let state = lines.iter().rfind(|it| it["key"]["transactional_id"] == "z");
     assert_eq!(state.expect("the abort")["value"]["client_transaction_version"], 0);
 }
+
+#[test]
+fn the_consume_command_can_leave_out_aborted_and_open_transactions() {
+    let broker = Broker::start();
+    let (topic, cli) = (broker.client().create("t", 1), crate::commands::Cli::of(&broker));
+    let mut producer = init(&broker, "one");
+    for (value, end) in [("a", Some(true)), ("b", Some(false)), ("c", Some(true)), ("d", None)] {
+        assert_eq!(producer.add(&broker, &topic, 0), ErrorCode::None);
+        assert_eq!(producer.produce(&broker, 11, &topic, 0, value), ErrorCode::None);
+        assert!(end.is_none_or(|committed| producer.end(&broker, 4, committed).is_none()));
+    }
+    assert_eq!(cli.out("consume --topic t"), "a\nb\nc\nd\n");
+    assert_eq!(cli.out("consume --topic t --read-committed"), "a\nc\n");
+    assert_eq!(cli.out("consume --topic t --read-committed --last 2"), "a\nc\n");
+}

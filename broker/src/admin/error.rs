@@ -195,7 +195,7 @@ impl From<Error> for String {
 }
 
 /// Formats an error as the broker's message, if there is one, and the name of the error code.
-pub fn refusal(code: ErrorCode, message: Option<&str>) -> String {
+fn refusal(code: ErrorCode, message: Option<&str>) -> String {
     match message.filter(|message| !message.is_empty()) {
         Some(message) => format!("{message} ({})", code.name()),
         None => code.name().to_string(),

@@ -1,7 +1,7 @@
 //! The handle of a cluster: connections to its brokers, who leads which partition, and retries.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ringlog_wire::api::Api;
 use ringlog_wire::api::metadata::{
@@ -36,9 +36,16 @@ pub struct Admin {
     leaders: BTreeMap<String, BTreeMap<i32, i32>>,
 }
 
+/// The steady clock of clients.
 #[allow(clippy::disallowed_methods, reason = "a client runs no shard and is not simulated")]
-pub(super) fn now() -> Instant {
+pub(crate) fn now() -> Instant {
     Instant::now()
+}
+
+/// The time in milliseconds since 1970.
+#[allow(clippy::disallowed_methods, reason = "a client runs no shard and is not simulated")]
+pub(crate) fn wall_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
 /// The name of a topic in a Metadata response.

@@ -5,7 +5,6 @@
 //! failure whose outcome is unknown, the producer takes a new producer id.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
@@ -19,7 +18,7 @@ use ringlog_wire::frame::FRAME_BYTES_MAX;
 use serde::Serialize;
 
 use super::error::{Error, ErrorKind, Result, check, only};
-use super::handle::Admin;
+use super::handle::{Admin, wall_ms};
 
 /// The versions that take the names of topics.
 const PRODUCE: Api = Api { max: 12, ..produce::API };
@@ -86,11 +85,6 @@ struct Pending {
     /// The places of its messages in the caller's slice.
     places: Vec<usize>,
     bytes: Vec<u8>,
-}
-
-#[allow(clippy::disallowed_methods, reason = "a client runs no shard and is not simulated")]
-fn wall_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
 /// MurmurHash2 with the seed of Kafka's Java client.

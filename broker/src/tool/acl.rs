@@ -14,7 +14,7 @@ use ringlog_wire::api::describe_acls::{self, DescribeAclsRequest, DescribeAclsRe
 
 use super::connect::ConnectArgs;
 use super::table;
-use crate::admin::{Client, refusal};
+use crate::admin::{Client, Error};
 
 const HEAD: [&str; 7] =
     ["RESOURCE", "NAME", "PATTERN", "PRINCIPAL", "HOST", "OPERATION", "PERMISSION"];
@@ -217,7 +217,7 @@ impl Selection {
 ///
 /// # Errors
 /// One sentence that says what is wrong, and what to do where that is known.
-pub fn run(args: &AclArgs, out: &mut String) -> Result<(), String> {
+pub fn run(args: &AclArgs, out: &mut String) -> Result<(), Error> {
     let client = &mut Client::connect(&args.connect.bootstrap()?)?;
     let mut rows = BTreeSet::new();
     let done = match &args.command {
@@ -237,8 +237,7 @@ type Rows = BTreeSet<Vec<String>>;
 /// permission, and `texts` are the name, the principal and the host.
 fn row(numbers: [i8; 4], texts: [&str; 3]) -> Vec<String> {
     let [kind, pattern_type, operation, permission] = numbers;
-    // Whoever may create ACLs must not be able to write to the terminal of who lists them.
-    let [name, principal, host] = texts.map(|it| it.replace(char::is_control, "\u{fffd}"));
+    let [name, principal, host] = texts.map(String::from);
     vec![
         ResourceKind::from_code(kind).map_or(kind.to_string(), |it| format!("{it:?}")),
         name,
@@ -250,19 +249,20 @@ fn row(numbers: [i8; 4], texts: [&str; 3]) -> Vec<String> {
     ]
 }
 
-fn check(code: ErrorCode, message: Option<&str>) -> Result<(), String> {
+fn check(code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
     let advice = match code {
         ErrorCode::None => return Ok(()),
-        ErrorCode::SecurityDisabled => "; set authorizer.class.name on every node",
         ErrorCode::ClusterAuthorizationFailed => {
-            "; listing ACLs needs Describe on the cluster, and changing them needs Alter"
+            ". Listing ACLs needs Describe on the cluster, and changing them needs Alter"
         }
         _ => "",
     };
-    Err(format!("{}{advice}", refusal(code, message)))
+    let mut error = Error::of_code(code, message);
+    error.message += advice;
+    Err(error)
 }
 
-fn add(client: &mut Client, selection: &Selection, rows: &mut Rows) -> Result<(), String> {
+fn add(client: &mut Client, selection: &Selection, rows: &mut Rows) -> Result<(), Error> {
     let creation = |it: DeleteAclsFilter| {
         Ok(AclCreation {
             resource_type: it.resource_type_filter,
@@ -276,8 +276,9 @@ fn add(client: &mut Client, selection: &Selection, rows: &mut Rows) -> Result<()
             permission_type: it.permission_type,
         })
     };
-    let creations: Result<_, &str> = selection.filters()?.into_iter().map(creation).collect();
-    let request = CreateAclsRequest { creations: creations? };
+    let creations: Result<_, &str> =
+        selection.filters().map_err(Error::invalid)?.into_iter().map(creation).collect();
+    let request = CreateAclsRequest { creations: creations.map_err(Error::invalid)? };
     let response: CreateAclsResponse = client.call(&create_acls::API, &request)?;
     let results = request.creations.iter().zip(&response.results);
     for (it, _) in results.filter(|(_, result)| result.error_code.is_none()) {
@@ -293,7 +294,7 @@ fn list(
     principal: &Option<String>,
     resources: &Resources,
     rows: &mut Rows,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     for resource in or_any(resources.each()) {
         let request = DescribeAclsRequest {
             resource_type_filter: resource.map_or(ANY, |it| it.kind as i8),
@@ -316,10 +317,10 @@ fn list(
     Ok(())
 }
 
-fn delete(client: &mut Client, selection: &Selection, rows: &mut Rows) -> Result<(), String> {
-    let filters = selection.filters()?;
+fn delete(client: &mut Client, selection: &Selection, rows: &mut Rows) -> Result<(), Error> {
+    let filters = selection.filters().map_err(Error::invalid)?;
     if filters.iter().any(|it| it.resource_name_filter.is_none() && it.principal_filter.is_none()) {
-        return Err("name a resource or a principal whose ACLs are to be deleted".into());
+        return Err(Error::invalid("name a resource or a principal whose ACLs are to be deleted"));
     }
     let response: DeleteAclsResponse =
         client.call(&delete_acls::API, &DeleteAclsRequest { filters })?;

@@ -1,10 +1,12 @@
 //! The options with which the commands reach a cluster.
 
+use std::time::Duration;
+
 use clap::Args;
 use ringlog_shard::tls::ClientTls;
 use ringlog_wire::security::ClientProperties;
 
-use crate::admin::{Bootstrap, Error, Result};
+use crate::admin::{Admin, Bootstrap, Error, Result};
 
 /// The options with which a command reaches a cluster.
 #[derive(Args, Clone, Debug)]
@@ -19,6 +21,15 @@ pub struct ConnectArgs {
         global = true
     )]
     bootstrap_server: String,
+    /// How long to wait for a broker, a leader or a coordinator
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        default_value_t = 30,
+        value_parser = clap::value_parser!(u32).range(1..),
+        global = true
+    )]
+    timeout: u32,
     #[command(flatten)]
     security: SecurityArgs,
 }
@@ -29,7 +40,16 @@ impl ConnectArgs {
     /// # Errors
     /// As for [`SecurityArgs::bootstrap`].
     pub fn bootstrap(&self) -> Result<Bootstrap> {
-        self.security.bootstrap(&self.bootstrap_server)
+        let timeout = Duration::from_secs(self.timeout.into());
+        Ok(self.security.bootstrap(&self.bootstrap_server)?.with_timeout(timeout))
+    }
+
+    /// Connects to the cluster that these options name.
+    ///
+    /// # Errors
+    /// As for [`SecurityArgs::bootstrap`] and [`Admin::connect`].
+    pub fn admin(&self) -> Result<Admin> {
+        Admin::connect(&self.bootstrap()?)
     }
 }
 

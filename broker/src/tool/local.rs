@@ -16,7 +16,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::cluster::wait_until_healthy;
 use super::connect::SecurityArgs;
-use super::now;
+use crate::admin::now;
 
 /// How far above a node's port for clients its controller port and its HTTP port are. With the
 /// default port, the first node gets the usual HTTP port 9644.

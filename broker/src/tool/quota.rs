@@ -12,7 +12,7 @@ use ringlog_wire::api::describe_client_quotas::{
 
 use super::connect::ConnectArgs;
 use super::table;
-use crate::admin::{Client, refusal};
+use crate::admin::{Client, Error, check};
 
 /// How the output names the default of an entity type.
 const DEFAULT: &str = "(default)";
@@ -117,7 +117,7 @@ fn name_and_value(text: &str) -> Result<(String, f64), String> {
 ///
 /// # Errors
 /// One sentence that says what is wrong.
-pub fn run(args: &QuotaArgs, out: &mut String) -> Result<(), String> {
+pub fn run(args: &QuotaArgs, out: &mut String) -> Result<(), Error> {
     let client = &mut Client::connect(&args.connect.bootstrap()?)?;
     match &args.command {
         QuotaCommand::Set { entity, quotas } => {
@@ -126,14 +126,21 @@ pub fn run(args: &QuotaArgs, out: &mut String) -> Result<(), String> {
                 value: *value,
                 remove: false,
             };
-            alter(client, &entity.required()?, quotas.iter().map(set).collect(), out)
+            alter(
+                client,
+                &entity.required().map_err(Error::invalid)?,
+                quotas.iter().map(set).collect(),
+                out,
+            )
         }
         QuotaCommand::List { entity } => list(client, &entity.entity(), out),
-        QuotaCommand::Delete { entity, quotas } => delete(client, &entity.required()?, quotas, out),
+        QuotaCommand::Delete { entity, quotas } => {
+            delete(client, &entity.required().map_err(Error::invalid)?, quotas, out)
+        }
     }
 }
 
-fn list(client: &mut Client, filter: &Entity, out: &mut String) -> Result<(), String> {
+fn list(client: &mut Client, filter: &Entity, out: &mut String) -> Result<(), Error> {
     let row = |(entity, name, value): (Entity, String, f64)| {
         let cell = |kind| entity.name_of(kind).map_or("-", |name| name.unwrap_or(DEFAULT)).into();
         vec![cell(USER), cell(CLIENT_ID), cell(IP), name, value.to_string()]
@@ -149,14 +156,14 @@ fn delete(
     entity: &Entity,
     names: &[String],
     out: &mut String,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let own = describe(client, entity)?.into_iter().filter(|(found, ..)| found == entity);
     let mut present: Vec<String> = own.map(|(_, name, _)| name).collect();
     if let Some(name) = names.iter().find(|name| !present.contains(name)) {
-        return Err(format!("{} has no quota {name}", in_words(entity)));
+        return Err(Error::not_found(format!("{} has no quota {name}", in_words(entity))));
     }
     if present.is_empty() {
-        return Err(format!("{} has no quotas", in_words(entity)));
+        return Err(Error::not_found(format!("{} has no quotas", in_words(entity))));
     }
     present.retain(|name| names.is_empty() || names.contains(name));
     let ops = present.into_iter().map(|key| OpData { key, value: 0.0, remove: true });
@@ -164,7 +171,7 @@ fn delete(
 }
 
 /// The quotas of the entities that have all parts of `filter`, as (entity, name, value).
-fn describe(client: &mut Client, filter: &Entity) -> Result<Vec<(Entity, String, f64)>, String> {
+fn describe(client: &mut Client, filter: &Entity) -> Result<Vec<(Entity, String, f64)>, Error> {
     let components = filter.parts().map(|(kind, name)| ComponentData {
         entity_type: kind.into(),
         match_type: if name.is_some() { MATCH_EXACT } else { MATCH_DEFAULT },
@@ -173,9 +180,7 @@ fn describe(client: &mut Client, filter: &Entity) -> Result<Vec<(Entity, String,
     let request = DescribeClientQuotasRequest { components: components.collect(), strict: false };
     let response: DescribeClientQuotasResponse =
         client.call(&describe_client_quotas::API, &request)?;
-    if !response.error_code.is_none() {
-        return Err(refusal(response.error_code, response.error_message.as_deref()));
-    }
+    check(response.error_code, &response.error_message)?;
     let mut found = Vec::new();
     for entry in response.entries.unwrap_or_default() {
         let parts = entry.entity.iter().map(|it| (&*it.entity_type, it.entity_name.as_deref()));
@@ -190,7 +195,7 @@ fn alter(
     entity: &Entity,
     ops: Vec<OpData>,
     out: &mut String,
-) -> Result<(), String> {
+) -> Result<(), Error> {
     let whose = in_words(entity);
     let line = |op: &OpData| match op.remove {
         true => format!("removed {} from {whose}\n", op.key),
@@ -205,9 +210,7 @@ fn alter(
     let request = AlterClientQuotasRequest { entries, validate_only: false };
     let response: AlterClientQuotasResponse = client.call(&alter_client_quotas::API, &request)?;
     let result = response.entries.first().ok_or("the broker's response has no result")?;
-    if !result.error_code.is_none() {
-        return Err(refusal(result.error_code, result.error_message.as_deref()));
-    }
+    check(result.error_code, &result.error_message)?;
     out.push_str(&done);
     Ok(())
 }

@@ -1,24 +1,36 @@
 //! Prints tables with aligned columns.
 
+use super::output::printable;
+
+/// Whether a cell is a number, with or without a unit of size.
+fn is_number(cell: &str) -> bool {
+    let number = cell.split_once(' ').filter(|(_, unit)| unit.ends_with('B')).map(|it| it.0);
+    number.map_or(cell.parse::<i64>().is_ok(), |number| number.parse::<f64>().is_ok())
+}
+
 /// Formats a table. Each column is as wide as its widest cell, and numeric columns are
-/// right-aligned.
+/// right-aligned. Control characters in cells are escaped.
 pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = head.iter().map(|cell| cell.chars().count()).collect();
-    let mut is_number = vec![!rows.is_empty(); head.len()];
-    for row in rows {
+    let rows: Vec<Vec<String>> =
+        rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
+    let mut is_numeric = vec![None; head.len()];
+    for row in &rows {
         assert!(row.len() == head.len(), "every row has every column");
         for (at, cell) in row.iter().enumerate() {
             widths[at] = widths[at].max(cell.chars().count());
-            is_number[at] &= cell.parse::<i64>().is_ok();
+            if cell != "-" {
+                is_numeric[at] = Some(is_numeric[at] != Some(false) && is_number(cell));
+            }
         }
     }
     let mut out = String::new();
     let head: Vec<String> = head.iter().map(|cell| cell.to_string()).collect();
-    for row in std::iter::once(&head).chain(rows) {
+    for row in std::iter::once(&head).chain(&rows) {
         let mut line = String::new();
         for (at, cell) in row.iter().enumerate() {
             let width = widths[at];
-            match is_number[at] {
+            match is_numeric[at] == Some(true) {
                 true => line.push_str(&format!("{cell:>width$}  ")),
                 false => line.push_str(&format!("{cell:<width$}  ")),
             }

@@ -3,31 +3,15 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use ringlog_wire::Uuid;
-use ringlog_wire::api::create_partitions::{
-    CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
-};
-use ringlog_wire::api::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
-};
-use ringlog_wire::api::delete_topics::{
-    DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
-};
-use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
-use ringlog_wire::api::metadata::{
-    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
-};
-use ringlog_wire::api::{create_partitions, create_topics, delete_topics, metadata};
-use ringlog_wire::error::ErrorCode;
+use ringlog_wire::ErrorCode;
+use serde_json::{Value, json};
 
 use super::connect::ConnectArgs;
-use super::settings::{self, setting};
+use super::output::{each, json_line, numbers, or_dash, printable, size};
 use super::table;
-use crate::admin::{Client, refusal};
-
-/// How long the broker may take over a change, in milliseconds. The connection waits longer, so
-/// that the broker's explanation of a timeout arrives.
-const TIMEOUT_MS: i32 = 15_000;
+use crate::admin::{
+    Admin, Error, ErrorKind, Health, NewTopic, Partition, Result, Topic, TopicSummary,
+};
 
 /// Which broker, and what to do.
 #[derive(Args, Clone, Debug)]
@@ -35,6 +19,9 @@ pub struct TopicArgs {
     /// How to reach the cluster.
     #[command(flatten)]
     pub connect: ConnectArgs,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
     /// What to do
     #[command(subcommand)]
     pub command: TopicCommand,
@@ -50,12 +37,19 @@ pub enum TopicCommand {
         /// Leave out internal topics, such as __consumer_offsets
         #[arg(long)]
         exclude_internal: bool,
+        /// Also show the partitions, messages, size and health of each topic
+        #[arg(long, short)]
+        long: bool,
     },
-    /// Show which brokers hold the partitions of the named topics, or of all topics
+    /// Show the replicas, offsets, size and health of each partition of the named topics, or of all
+    /// topics
     Describe {
         /// The name of a topic. You can repeat this flag
         #[arg(long)]
         topic: Vec<String>,
+        /// Show only the partitions that are not healthy. The exit code is 1 if there are any
+        #[arg(long)]
+        unhealthy: bool,
     },
     /// Add partitions to a topic, or change its settings
     Alter(AlterArgs),
@@ -111,233 +105,203 @@ pub struct AlterArgs {
 /// Runs a command; what it did and found goes to `out`, also when not all could be done.
 ///
 /// # Errors
-/// One sentence that says what is wrong, and what to do where that is known.
-pub fn run(args: &TopicArgs, out: &mut String) -> Result<(), String> {
-    let mut client = Client::connect(&args.connect.bootstrap()?)?;
+/// What is wrong, and what to do where that is known.
+pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
+    let admin = &mut args.connect.admin()?;
+    let mut tell = |text: String, object: Value| match args.json {
+        true => out.push_str(&json_line(&object)),
+        false => out.push_str(&text),
+    };
     match &args.command {
-        TopicCommand::Create(args) => create(&mut client, args, out),
-        TopicCommand::List { exclude_internal } => list(&mut client, !exclude_internal, out),
-        TopicCommand::Describe { topic } => describe(&mut client, topic, out),
-        TopicCommand::Alter(args) => alter(&mut client, args, out),
-        TopicCommand::Delete { topic, if_exists } => delete(&mut client, topic, *if_exists, out),
-    }
-}
-
-fn create(client: &mut Client, args: &CreateArgs, out: &mut String) -> Result<(), String> {
-    let settings: BTreeMap<_, _> =
-        args.settings.iter().map(|text| setting(text)).collect::<Result<_, _>>()?;
-    let configs = settings
-        .into_iter()
-        .map(|(name, value)| CreatableTopicConfig { name, value: Some(value) })
-        .collect();
-    let topic = CreatableTopic {
-        name: args.topic.clone(),
-        num_partitions: args.partitions.unwrap_or(-1),
-        replication_factor: args.replication_factor.unwrap_or(-1),
-        assignments: Vec::new(),
-        configs,
-    };
-    let request =
-        CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, validate_only: false };
-    let answer: CreateTopicsResponse = client.call(&create_topics::API, &request)?;
-    let name = &args.topic;
-    let result = answer.topics.first().ok_or("the broker's answer names no topic")?;
-    match result.error_code {
-        ErrorCode::None if result.num_partitions > 0 => out.push_str(&format!(
-            "created topic {name} with {} partitions of {} replicas\n",
-            result.num_partitions, result.replication_factor
-        )),
-        ErrorCode::None => out.push_str(&format!("created topic {name}\n")),
-        ErrorCode::TopicAlreadyExists if args.if_not_exists => {
-            out.push_str(&format!("topic {name} exists already\n"));
-        }
-        code => {
-            let why = refusal(code, result.error_message.as_deref());
-            return Err(format!("topic {name} was not created: {why}"));
-        }
-    }
-    Ok(())
-}
-
-/// What Metadata says of `names`, or of all topics if there are none; sorted by name.
-fn metadata_of(
-    client: &mut Client,
-    names: &[String],
-) -> Result<(MetadataResponse, Vec<MetadataResponseTopic>), String> {
-    let named =
-        |name: &String| MetadataRequestTopic { topic_id: Uuid::ZERO, name: Some(name.clone()) };
-    let topics = (!names.is_empty()).then(|| names.iter().map(named).collect());
-    let request =
-        MetadataRequest { topics, allow_auto_topic_creation: false, ..MetadataRequest::default() };
-    let mut answer: MetadataResponse = client.call(&metadata::API, &request)?;
-    if !answer.error_code.is_none() {
-        return Err(format!("cannot read the topics' metadata: {}", answer.error_code.name()));
-    }
-    let mut topics = std::mem::take(&mut answer.topics);
-    topics.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok((answer, topics))
-}
-
-fn list(client: &mut Client, with_internal: bool, out: &mut String) -> Result<(), String> {
-    let (_, topics) = metadata_of(client, &[])?;
-    let wanted = topics.iter().filter(|topic| with_internal || !topic.is_internal);
-    for name in wanted.filter_map(|topic| topic.name.as_ref()) {
-        out.push_str(&format!("{name}\n"));
-    }
-    Ok(())
-}
-
-fn numbers(numbers: &[i32]) -> String {
-    let words: Vec<String> = numbers.iter().map(i32::to_string).collect();
-    words.join(",")
-}
-
-fn describe(client: &mut Client, names: &[String], out: &mut String) -> Result<(), String> {
-    let (cluster, topics) = metadata_of(client, names)?;
-    for topic in &topics {
-        let name = topic.name.as_deref().unwrap_or("?");
-        if !topic.error_code.is_none() {
-            return Err(missing(name, topic.error_code));
-        }
-        let replicas =
-            topic.partitions.first().map_or(0, |partition| partition.replica_nodes.len());
-        out.push_str(&format!(
-            "topic {name}  id {}  partitions {}  replicas {replicas}\n",
-            topic.topic_id,
-            topic.partitions.len(),
-        ));
-        for (key, value) in settings::own(client, name)? {
-            out.push_str(&format!("  {key}={value}\n"));
-        }
-        let mut partitions: Vec<_> = topic.partitions.iter().collect();
-        partitions.sort_by_key(|partition| partition.partition_index);
-        let address = |id: i32| {
-            let broker = cluster.brokers.iter().find(|broker| broker.node_id == id);
-            broker.map_or("none".to_string(), |broker| format!("{}:{}", broker.host, broker.port))
-        };
-        let rows: Vec<Vec<String>> = partitions
-            .into_iter()
-            .map(|partition| {
-                vec![
-                    partition.partition_index.to_string(),
-                    partition.leader_id.to_string(),
-                    address(partition.leader_id),
-                    numbers(&partition.replica_nodes),
-                    numbers(&partition.isr_nodes),
-                    numbers(&partition.offline_replicas),
-                ]
-            })
-            .collect();
-        let head = ["PARTITION", "LEADER", "ADDRESS", "REPLICAS", "IN SYNC", "OFFLINE"];
-        for line in table::render(&head, &rows).lines() {
-            out.push_str(&format!("  {line}\n"));
-        }
-    }
-    let partitions = topics.iter().flat_map(|topic| &topic.partitions);
-    // An offline follower does not stop a partition.
-    let offline = partitions
-        .filter(|it| it.leader_id < 0 || it.offline_replicas.contains(&it.leader_id))
-        .count();
-    if offline > 0 {
-        explain_offline(client, offline, out);
-    }
-    Ok(())
-}
-
-/// Prints the broker's free disk space, the only hint that Kafka's protocol gives about why
-/// replicas are offline.
-fn explain_offline(client: &mut Client, count: usize, out: &mut String) {
-    out.push_str(&format!(
-        "{count} offline: writes are refused; see /health and the broker's log\n"
-    ));
-    let request = DescribeLogDirsRequest::default();
-    let dirs: DescribeLogDirsResponse =
-        client.call(&describe_log_dirs::API, &request).unwrap_or_default();
-    for dir in dirs.results.iter().filter(|dir| dir.total_bytes > 0) {
-        let (free, total) = (dir.usable_bytes >> 20, dir.total_bytes >> 20);
-        let is_full = dir.usable_bytes < dir.total_bytes / 100;
-        let verdict = if is_full { "disk full: " } else { "" };
-        out.push_str(&format!("{verdict}{} has {free} of {total} MiB free\n", dir.log_dir));
-    }
-}
-
-fn missing(name: &str, code: ErrorCode) -> String {
-    match code {
-        ErrorCode::UnknownTopicOrPartition => {
-            format!("topic {name} does not exist; `ringlog topic list` shows all topics")
-        }
-        code => format!("topic {name}: {}", code.name()),
-    }
-}
-
-fn alter(client: &mut Client, args: &AlterArgs, out: &mut String) -> Result<(), String> {
-    let AlterArgs { topic, partitions, settings, delete_config } = args;
-    if partitions.is_none() && settings.is_empty() && delete_config.is_empty() {
-        return Err("nothing to alter: give --partitions, --config or --delete-config".into());
-    }
-    if let Some(count) = partitions {
-        grow(client, topic, *count, out)?;
-    }
-    if !settings.is_empty() || !delete_config.is_empty() {
-        let set = settings.iter().map(|text| setting(text)).collect::<Result<_, _>>()?;
-        settings::change(client, topic, set, delete_config)?;
-        out.push_str(&format!("updated the settings of topic {topic}\n"));
-    }
-    Ok(())
-}
-
-fn grow(client: &mut Client, name: &str, count: i32, out: &mut String) -> Result<(), String> {
-    let topic = CreatePartitionsTopic { name: name.into(), count, assignments: None };
-    let request = CreatePartitionsRequest {
-        topics: vec![topic],
-        timeout_ms: TIMEOUT_MS,
-        validate_only: false,
-    };
-    let answer: CreatePartitionsResponse = client.call(&create_partitions::API, &request)?;
-    let result = answer.results.first().ok_or("the broker's answer names no topic")?;
-    match result.error_code {
-        ErrorCode::None => {
-            out.push_str(&format!("topic {name} has {count} partitions\n"));
+        TopicCommand::Create(args) => create(admin, args, &mut tell),
+        TopicCommand::List { exclude_internal, long } if *long || args.json => {
+            let mut topics = admin.list_topics()?;
+            topics.retain(|topic| !(*exclude_internal && topic.is_internal));
+            tell(list(&topics), json!(topics));
             Ok(())
         }
-        code @ ErrorCode::UnknownTopicOrPartition => Err(missing(name, code)),
-        code => Err(format!(
-            "topic {name} was not altered: {}",
-            refusal(code, result.error_message.as_deref())
-        )),
+        TopicCommand::List { exclude_internal, .. } => {
+            let names = admin.topic_names(!exclude_internal)?;
+            out.extend(names.iter().map(|name| printable(name) + "\n"));
+            Ok(())
+        }
+        TopicCommand::Describe { topic, unhealthy } => {
+            describe(admin, topic, *unhealthy, &mut tell)
+        }
+        TopicCommand::Alter(args) => alter(admin, args, &mut tell),
+        TopicCommand::Delete { topic, if_exists } => {
+            each(topic, |name| delete(admin, name, *if_exists, &mut tell))
+        }
     }
 }
 
-fn delete(
-    client: &mut Client,
-    names: &[String],
-    if_exists: bool,
-    out: &mut String,
-) -> Result<(), String> {
-    let state = |name: &String| DeleteTopicState { name: Some(name.clone()), topic_id: Uuid::ZERO };
-    let request = DeleteTopicsRequest {
-        topics: names.iter().map(state).collect(),
-        topic_names: names.to_vec(),
-        timeout_ms: TIMEOUT_MS,
-    };
-    let answer: DeleteTopicsResponse = client.call(&delete_topics::API, &request)?;
-    let mut refused = Vec::new();
-    for result in &answer.responses {
-        let name = result.name.as_deref().unwrap_or("?");
-        match result.error_code {
-            ErrorCode::None => out.push_str(&format!("deleted topic {name}\n")),
-            ErrorCode::UnknownTopicOrPartition if if_exists => {
-                out.push_str(&format!("topic {name} does not exist\n"));
-            }
-            code @ ErrorCode::UnknownTopicOrPartition => refused.push(missing(name, code)),
-            code => refused.push(format!(
-                "topic {name} was not deleted: {}",
-                refusal(code, result.error_message.as_deref())
-            )),
+/// Takes a result as text and as JSON, and prints the form that the user has chosen.
+type Tell<'a> = &'a mut dyn FnMut(String, Value);
+
+/// Reads the `KEY=VALUE` of each `--config`.
+fn settings(texts: &[String]) -> Result<BTreeMap<String, String>> {
+    let setting = |text: &String| match text.split_once('=') {
+        Some((key, value)) if !key.trim().is_empty() => {
+            Ok((key.trim().into(), value.trim().into()))
         }
+        _ => Err(Error::invalid(format!("--config: expected KEY=VALUE, found {text:?}"))),
+    };
+    texts.iter().map(setting).collect()
+}
+
+fn create(admin: &mut Admin, args: &CreateArgs, tell: Tell<'_>) -> Result<()> {
+    let (name, settings) = (&args.topic, settings(&args.settings)?);
+    let CreateArgs { partitions, replication_factor, .. } = *args;
+    let new = NewTopic { name: name.clone(), partitions, replication_factor, settings };
+    match admin.create_topic(&new) {
+        Ok(created) => {
+            let counts = created.partitions.zip(created.replication_factor);
+            let counts = counts.map(|it| format!(" with {} partitions of {} replicas", it.0, it.1));
+            let mut object = json!(created);
+            object["is_created"] = true.into();
+            tell(format!("created topic {name}{}\n", counts.unwrap_or_default()), object);
+        }
+        Err(error) if args.if_not_exists && error.code == Some(ErrorCode::TopicAlreadyExists) => {
+            tell(
+                format!("topic {name} exists already\n"),
+                json!({"name": name, "is_created": false}),
+            );
+        }
+        Err(error) => return Err(error),
     }
-    match refused.is_empty() {
-        true => Ok(()),
-        false => Err(refused.join("; ")),
+    Ok(())
+}
+
+fn in_words(health: Health) -> &'static str {
+    match health {
+        Health::Healthy => "healthy",
+        Health::UnderReplicated => "under-replicated",
+        Health::BelowMinIsr => "below min.insync.replicas",
+        Health::Offline => "offline",
+    }
+}
+
+fn list(topics: &[TopicSummary]) -> String {
+    let row = |it: &TopicSummary| {
+        vec![
+            it.name.clone(),
+            it.partitions.to_string(),
+            it.replication_factor.to_string(),
+            or_dash(it.messages),
+            or_dash(it.size_bytes.map(size)),
+            in_words(it.health).into(),
+        ]
+    };
+    let head = ["TOPIC", "PARTITIONS", "REPLICAS", "MESSAGES", "SIZE", "HEALTH"];
+    table::render(&head, &topics.iter().map(row).collect::<Vec<_>>())
+}
+
+fn describe(
+    admin: &mut Admin,
+    names: &[String],
+    only_unhealthy: bool,
+    tell: Tell<'_>,
+) -> Result<()> {
+    let mut topics = admin.describe_topics(names)?;
+    let (mut text, mut unhealthy) = (String::new(), BTreeMap::<Health, usize>::new());
+    topics.retain_mut(|topic| {
+        let whole = topic.summary();
+        for partition in topic.partitions.iter().filter(|it| it.health != Health::Healthy) {
+            *unhealthy.entry(partition.health).or_default() += 1;
+        }
+        topic.partitions.retain(|it| !only_unhealthy || it.health != Health::Healthy);
+        text.extend((!topic.partitions.is_empty()).then(|| description(topic, &whole)));
+        !topic.partitions.is_empty()
+    });
+    let counts = unhealthy.iter().rev().map(|(it, count)| format!("{count} {}", in_words(*it)));
+    let counts = counts.collect::<Vec<_>>().join(", ");
+    match (unhealthy.is_empty(), only_unhealthy) {
+        (true, true) => text += "All partitions are healthy.\n",
+        (false, false) => text += &format!("Some partitions are not healthy: {counts}.\n"),
+        _ => {}
+    }
+    tell(text, json!(topics));
+    match only_unhealthy && !unhealthy.is_empty() {
+        true => Err(format!("some partitions are not healthy: {counts}").into()),
+        false => Ok(()),
+    }
+}
+
+/// The lines about one topic. `whole` also counts the partitions that are not shown.
+fn description(topic: &Topic, whole: &TopicSummary) -> String {
+    let row = |it: &Partition| {
+        vec![
+            it.partition.to_string(),
+            or_dash(it.leader),
+            numbers(&it.replicas),
+            numbers(&it.isr),
+            or_dash(it.start_offset),
+            or_dash(it.end_offset),
+            or_dash(it.size_bytes.map(size)),
+            in_words(it.health).into(),
+        ]
+    };
+    let head = ["PARTITION", "LEADER", "REPLICAS", "IN SYNC", "START", "END", "SIZE", "HEALTH"];
+    let table = table::render(&head, &topic.partitions.iter().map(row).collect::<Vec<_>>());
+    let mut problems = BTreeMap::<&String, Vec<i32>>::new();
+    for (problem, it) in topic.partitions.iter().filter_map(|it| Some((it.problem.as_ref()?, it))) {
+        problems.entry(problem).or_default().push(it.partition);
+    }
+    let TopicSummary { name, id, partitions, replication_factor: replicas, .. } = whole;
+    let mut lines =
+        vec![format!("topic {name}  id {id}  partitions {partitions}  replicas {replicas}")];
+    lines.extend(topic.settings.iter().map(|(key, value)| format!("  {key}={value}")));
+    lines.extend(table.lines().map(|line| format!("  {line}")));
+    lines.extend(problems.iter().map(|(why, of)| format!("  partition {}: {why}", numbers(of))));
+    lines.iter().map(|line| printable(line) + "\n").collect()
+}
+
+fn alter(admin: &mut Admin, args: &AlterArgs, tell: Tell<'_>) -> Result<()> {
+    let (name, set, delete) = (&args.topic, settings(&args.settings)?, &args.delete_config);
+    if args.partitions.is_none() && set.is_empty() && delete.is_empty() {
+        return Err(Error::invalid(
+            "nothing to alter: give --partitions, --config or --delete-config",
+        ));
+    }
+    if let Some(count) = args.partitions {
+        admin.add_partitions(name, count)?;
+        let object = json!({"name": name, "partitions": count});
+        tell(format!("topic {name} has {count} partitions\n"), object);
+    }
+    if !set.is_empty() || !delete.is_empty() {
+        admin.change_settings(name, &set, delete)?;
+        let object = json!({"name": name, "set": set, "deleted": delete});
+        tell(format!("updated the settings of topic {name}\n"), object);
+    }
+    Ok(())
+}
+
+fn delete(admin: &mut Admin, name: &str, if_exists: bool, tell: Tell<'_>) -> Result<()> {
+    let (text, is_deleted) = match admin.delete_topic(name) {
+        Ok(()) => (format!("deleted topic {name}"), true),
+        Err(error) if if_exists && error.kind == ErrorKind::NotFound => {
+            (format!("topic {name} does not exist"), false)
+        }
+        Err(error) => return Err(error),
+    };
+    tell(printable(&text) + "\n", json!({"name": name, "is_deleted": is_deleted}));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::settings;
+
+    #[test]
+    fn settings_are_read_or_refused() {
+        let read = |text: &str| settings(&[text.into()]).map(Vec::from_iter);
+        let pair = |key: &str, value: &str| Ok(vec![(key.to_string(), value.to_string())]);
+        assert_eq!(read("retention.ms=5"), pair("retention.ms", "5"));
+        assert_eq!(read("cleanup.policy = compact"), pair("cleanup.policy", "compact"));
+        assert_eq!(read("x=a=b"), pair("x", "a=b"));
+        assert_eq!(read("x="), pair("x", ""));
+        for bad in ["retention.ms", "=5", ""] {
+            assert!(read(bad).unwrap_err().message.contains("KEY=VALUE"), "{bad}");
+        }
     }
 }

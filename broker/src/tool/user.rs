@@ -19,7 +19,7 @@ use ringlog_wire::sasl::{Mechanism, Secret};
 
 use super::connect::ConnectArgs;
 use super::table;
-use crate::admin::{Client, refusal};
+use crate::admin::{Client, Error, check};
 
 const PASSWORD_VARIABLE: &str = "RINGLOG_USER_PASSWORD";
 /// The length of a salt. RFC 8018 asks for at least 8 bytes.
@@ -67,12 +67,14 @@ pub struct PasswordArgs {
 ///
 /// # Errors
 /// One sentence that says what is wrong, and what to do where that is known.
-pub fn run(args: &UserArgs, out: &mut String) -> Result<(), String> {
+pub fn run(args: &UserArgs, out: &mut String) -> Result<(), Error> {
     let client = &mut Client::connect(&args.connect.bootstrap()?)?;
     let text = match &args.command {
         UserCommand::Add(user @ PasswordArgs { name, .. }) => {
             if existing(client, name)?.is_some() {
-                return Err(format!("the user {name} exists. Use `ringlog user password`"));
+                return Err(Error::refused(format!(
+                    "the user {name} exists. Use `ringlog user password`"
+                )));
             }
             set_password(client, user).map(|()| format!("Added the user {name}.\n"))
         }
@@ -89,15 +91,15 @@ pub fn run(args: &UserArgs, out: &mut String) -> Result<(), String> {
     Ok(())
 }
 
-fn unknown(name: &str) -> String {
-    format!("there is no user {name}. `ringlog user list` shows the users")
+fn unknown(name: &str) -> Error {
+    Error::not_found(format!("there is no user {name}. `ringlog user list` shows the users"))
 }
 
 /// The users among `names` that exist, or all users if there are no names.
 fn describe(
     client: &mut Client,
     names: &[&str],
-) -> Result<Vec<DescribeUserScramCredentialsResult>, String> {
+) -> Result<Vec<DescribeUserScramCredentialsResult>, Error> {
     let users = Some(names.iter().map(|name| UserName { name: name.to_string() }).collect());
     let request = DescribeUserScramCredentialsRequest { users };
     let mut response: DescribeUserScramCredentialsResponse =
@@ -111,22 +113,18 @@ fn describe(
 fn existing(
     client: &mut Client,
     name: &str,
-) -> Result<Option<DescribeUserScramCredentialsResult>, String> {
+) -> Result<Option<DescribeUserScramCredentialsResult>, Error> {
     Ok(describe(client, &[name])?.pop())
 }
 
-fn check(code: ErrorCode, message: &Option<String>) -> Result<(), String> {
-    if code.is_none() { Ok(()) } else { Err(refusal(code, message.as_deref())) }
-}
-
 /// A request may change each user only once, so each mechanism needs a request of its own.
-fn alter(client: &mut Client, request: AlterUserScramCredentialsRequest) -> Result<(), String> {
+fn alter(client: &mut Client, request: AlterUserScramCredentialsRequest) -> Result<(), Error> {
     let response: AlterUserScramCredentialsResponse =
         client.call(&alter_user_scram_credentials::API, &request)?;
     response.results.iter().try_for_each(|it| check(it.error_code, &it.error_message))
 }
 
-fn set_password(client: &mut Client, user: &PasswordArgs) -> Result<(), String> {
+fn set_password(client: &mut Client, user: &PasswordArgs) -> Result<(), Error> {
     let password = password(user)?;
     [Hash::Sha256, Hash::Sha512].into_iter().try_for_each(|hash| {
         let mut salt = [0; SALT_BYTES];
@@ -136,7 +134,7 @@ fn set_password(client: &mut Client, user: &PasswordArgs) -> Result<(), String> 
     })
 }
 
-fn password(user: &PasswordArgs) -> Result<Secret, String> {
+fn password(user: &PasswordArgs) -> Result<Secret, Error> {
     let text = match (&user.password_file, std::env::var(PASSWORD_VARIABLE)) {
         (Some(path), _) => std::fs::read_to_string(path)
             .map_err(|error| format!("--password-file {}: {error}", path.display()))?,
@@ -148,26 +146,26 @@ fn password(user: &PasswordArgs) -> Result<Secret, String> {
         }
     };
     match text.trim_end_matches(['\r', '\n']) {
-        "" => Err(format!(
+        "" => Err(Error::invalid(format!(
             "there is no password. Give it with --password-file, in {PASSWORD_VARIABLE}, or \
              through a pipe"
-        )),
+        ))),
         password => Ok(password.into()),
     }
 }
 
-fn list(client: &mut Client) -> Result<String, String> {
+fn list(client: &mut Client) -> Result<String, Error> {
     let mut rows = Vec::new();
     for user in describe(client, &[])? {
         let hashes = user.credential_infos.iter().filter_map(|it| Hash::with_id(it.mechanism));
         let mechanisms: Vec<_> = hashes.map(|hash| Mechanism::Scram(hash).name()).collect();
-        rows.push(vec![user.user.replace(char::is_control, "\u{fffd}"), mechanisms.join(", ")]);
+        rows.push(vec![user.user, mechanisms.join(", ")]);
     }
     rows.sort();
     Ok(table::render(&["USER", "MECHANISMS"], &rows))
 }
 
-fn delete(client: &mut Client, name: &str) -> Result<(), String> {
+fn delete(client: &mut Client, name: &str) -> Result<(), Error> {
     let user = existing(client, name)?.ok_or_else(|| unknown(name))?;
     user.credential_infos.iter().try_for_each(|it| {
         let deletions =

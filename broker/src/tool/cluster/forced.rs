@@ -16,10 +16,10 @@ use ringlog_wire::api::list_offsets::{
     ListOffsetsTopic,
 };
 
-use super::moves::{SHOWN_MAX, is_confirmed, reassign};
+use super::moves::{SHOWN_MAX, reassign};
 use crate::admin::view::{Partition, View, address_of};
 use crate::admin::{Bootstrap, Client, Error, Result, check};
-use crate::tool::output::say;
+use crate::tool::output::{is_confirmed, say};
 use crate::tool::table;
 
 /// The end of one replica's log.

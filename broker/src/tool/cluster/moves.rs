@@ -32,7 +32,7 @@ use super::plan::Plan;
 use crate::admin::view::{Partition, Quorum, View, address_of};
 use crate::admin::{Bootstrap, Client, Error, Result, check};
 use crate::config::parse_bytes;
-use crate::tool::output::say;
+use crate::tool::output::{is_confirmed, numbers, say};
 use crate::tool::table;
 
 /// How many moves of a plan are listed.
@@ -233,24 +233,11 @@ fn cancel_moves(bootstrap: &Bootstrap, view: &View, partitions: &[&Partition]) -
     Ok(())
 }
 
-/// Asks the user, unless `--yes` was given. Without a terminal, the answer is no.
-pub fn is_confirmed(question: &str, is_yes: bool) -> bool {
-    let (input, mut answer) = (std::io::stdin(), String::new());
-    if !is_yes && input.is_terminal() {
-        eprint!("{question} [y/N] ");
-        let _ = input.read_line(&mut answer);
-    }
-    let is_confirmed = is_yes || answer.trim().eq_ignore_ascii_case("y");
-    if !is_confirmed {
-        say("Nothing was changed. With --yes, the command does not ask.");
-    }
-    is_confirmed
-}
-
 fn show(moves: &[(&Partition, Vec<i32>)], args: &MoveArgs) {
-    let list = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
-    let rows =
-        moves.iter().take(SHOWN_MAX).map(|(it, to)| vec![it.name(), list(&it.replicas), list(to)]);
+    let rows = moves
+        .iter()
+        .take(SHOWN_MAX)
+        .map(|(it, to)| vec![it.name(), numbers(&it.replicas), numbers(to)]);
     let copies =
         moves.iter().flat_map(|(it, to)| to.iter().filter(|id| !it.replicas.contains(id))).count();
     say(&format!(

@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::admin::{Admin, Bootstrap, ClusterStatus, Health, Result, Voter};
+use crate::admin::{Admin, Bootstrap, ClusterStatus, Health, Result, Voter, now};
 use crate::tool::output::say;
-use crate::tool::{now, table};
+use crate::tool::table;
 
 /// The pause between two looks at the cluster while the command waits.
 const POLL: Duration = Duration::from_millis(250);
