@@ -5,6 +5,7 @@
 
 pub mod clients;
 pub mod cluster;
+pub mod commands;
 pub mod compaction;
 pub mod crash;
 pub mod documents;

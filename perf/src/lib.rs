@@ -9,6 +9,7 @@
 //! | `hostile` | runs malicious and overloading clients alongside well-behaved ones |
 //! | `exactly-once` | runs transactions, Kafka Streams and Kafka Connect while killing the broker |
 //! | `equality` | checks that compaction and retention give the same logs as in Apache Kafka |
+//! | `commands` | checks that Ringlog's commands give the same facts as Kafka's tools |
 //! | `compaction` | compacts 10 million updates and measures a producer's latency |
 //! | `documents` | runs the commands of the README and of the getting-started page |
 //! | `soak` | runs for an hour at half load; memory, descriptors and latency must not drift |
@@ -41,7 +42,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use acceptance::{
-    clients, cluster, compaction, crash, documents, equality, exactly_once, hostile, soak,
+    clients, cluster, commands, compaction, crash, documents, equality, exactly_once, hostile, soak,
 };
 pub use failure::Failure;
 
@@ -86,6 +87,8 @@ enum Experiment {
     Equality(equality::Arguments),
     /// Run the commands of the README and of the getting-started page, and check their output
     Documents,
+    /// Check that Ringlog's commands give the same facts as Kafka's tools, on both brokers
+    Commands,
     /// Compact ten million updates, and measure a producer's latency meanwhile
     Compaction(compaction::Arguments),
     /// Half load with retention and compaction: memory, descriptors and latency must not drift
@@ -112,6 +115,7 @@ pub fn main() -> ExitCode {
         Experiment::ExactlyOnce(arguments) => exactly_once::run(&place, &arguments),
         Experiment::Equality(arguments) => equality::run(&place, &arguments),
         Experiment::Compaction(arguments) => compaction::run(&place, &arguments),
+        Experiment::Commands => commands::run(&place),
         Experiment::Documents => documents::run(&place),
         Experiment::Soak(arguments) => soak::run(&place, &arguments),
         Experiment::Record(arguments) => record::run(&arguments),
