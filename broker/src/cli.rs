@@ -14,6 +14,7 @@ use crate::tool::group::GroupArgs;
 use crate::tool::local::LocalArgs;
 use crate::tool::log::LogArgs;
 use crate::tool::produce::ProduceArgs;
+use crate::tool::probe::ProbeArgs;
 use crate::tool::quota::QuotaArgs;
 use crate::tool::topic::TopicArgs;
 use crate::tool::user::UserArgs;
@@ -58,6 +59,8 @@ pub enum Command {
     /// Check whether the broker can start, and whether the kernel, the resource limits and the
     /// disk suit Ringlog. This command takes the same options as the broker
     Check(Box<BrokerArgs>),
+    /// Ask a running broker whether it is ready or healthy. The exit code is 0 only if it is
+    Probe(ProbeArgs),
     /// Create, list, describe, alter and delete topics on Ringlog or any other Kafka broker
     Topic(TopicArgs),
     /// Write the lines of standard input to a topic

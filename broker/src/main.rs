@@ -21,6 +21,7 @@ use ringlog_broker::config::{
 use ringlog_broker::tool::{
     acl, cluster, consume, group, local, log, output, produce, quota, topic, user,
 };
+use ringlog_broker::tool::{acl, cluster, local, log, probe, quota, topic, user};
 use ringlog_broker::{check, loggers, serve};
 use ringlog_shard::placement::Cpus;
 use rustix::process::{Signal, set_parent_process_death_signal};
@@ -64,6 +65,7 @@ fn main() -> ExitCode {
         Some(Command::ForceQuorum { yes, node }) => with_config(*node, matches, |config| {
             serve::force_quorum(config, CLOCKS, yes).map(|text| print(&text))
         }),
+        Some(Command::Probe(args)) => run_tool(|out| probe::run(&args, out)),
         Some(Command::Log(args)) => Ok(log::run(&args)),
         Some(Command::Completions { shell }) => Ok(print_completions(shell)),
     };

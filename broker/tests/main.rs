@@ -32,6 +32,7 @@ mod metadata_changes;
 mod metadata_snapshots;
 mod offsets;
 mod operating;
+mod probe;
 mod producer_state;
 mod producing;
 mod protocol;

@@ -16,6 +16,7 @@ pub mod local;
 pub mod log;
 pub mod output;
 pub mod produce;
+pub mod probe;
 pub mod quota;
 pub mod table;
 pub mod time;

@@ -1,0 +1,72 @@
+//! `ringlog probe` asks a broker's `/ready` or `/health`. It is the health check of the container
+//! image, which has neither a shell nor curl.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+
+/// How long the probe waits for the whole answer. The broker gives its shards one second, and the
+/// image's health check gives the probe ten.
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The arguments of `ringlog probe`.
+#[derive(Args)]
+pub struct ProbeArgs {
+    /// What to ask
+    #[arg(value_enum, default_value = "ready")]
+    question: Question,
+    /// The broker's --http-listen. The probe does not read the broker's configuration file
+    #[arg(long, env = "RINGLOG_HTTP_LISTEN", value_name = "HOST:PORT")]
+    #[arg(default_value = "127.0.0.1:9644")]
+    http_listen: String,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Question {
+    /// Does this process serve clients?
+    Ready,
+    /// Does everything work, also in the rest of the cluster? Never restart a broker for this
+    Health,
+}
+
+/// Appends the broker's answer to `out`.
+///
+/// # Errors
+/// Fails if the broker does not answer, or answers with another status than 200.
+pub fn run(args: &ProbeArgs, out: &mut String) -> Result<(), String> {
+    if args.http_listen == "none" {
+        return Err("the probe needs the broker's HTTP port, but --http-listen is none".into());
+    }
+    let (path, state) = match args.question {
+        Question::Ready => ("ready", "ready"),
+        Question::Health => ("health", "healthy"),
+    };
+    let url = format!("http://{}/{path}", reachable(&args.http_listen));
+    let agent = ureq::Agent::config_builder()
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .timeout_global(Some(TIMEOUT))
+        .build()
+        .new_agent();
+    let no_answer = |error: ureq::Error| {
+        format!("{url} does not answer ({error}). Start the broker, or give its --http-listen")
+    };
+    let mut response = agent.get(&url).call().map_err(no_answer)?;
+    let body = response.body_mut().read_to_string().map_err(no_answer)?;
+    let _ = writeln!(out, "{}", body.trim_end());
+    match response.status().as_u16() {
+        200 => Ok(()),
+        status => Err(format!("the broker is not {state}: {url} answers {status}")),
+    }
+}
+
+/// The address at which this machine reaches a listener, which may be bound to all addresses.
+fn reachable(listen: &str) -> String {
+    match listen.rsplit_once(':') {
+        Some(("" | "0.0.0.0", port)) => format!("127.0.0.1:{port}"),
+        Some(("[::]", port)) => format!("[::1]:{port}"),
+        _ => listen.into(),
+    }
+}
