@@ -96,6 +96,25 @@ impl Place {
         Ok(&self.binaries)
     }
 
+    /// Builds `ringlog` as it was at a commit or tag of this repository, and returns its path. The
+    /// clone and its build stay in the work folder, so that the next call is quick.
+    pub fn build_commit(&self, commit: &str) -> Result<PathBuf, Failure> {
+        let git = |folder: &Path, arguments: &[&str]| {
+            process::output_of(Command::new("git").current_dir(folder).args(arguments))
+        };
+        let hash = git(&self.root, &["rev-parse", "--verify", &format!("{commit}^{{commit}}")])?;
+        let clone = self.work.join("old-version");
+        std::fs::create_dir_all(&clone)?;
+        git(&clone, &["init", "--quiet"])?;
+        let source = self.root.display().to_string();
+        git(&clone, &["fetch", "--quiet", "--depth", "1", &source, hash.trim()])?;
+        git(&clone, &["checkout", "--quiet", "--force", "--detach", hash.trim()])?;
+        let mut command = cargo();
+        command.current_dir(&clone).args(["build", "--quiet", "--release", "--locked"]);
+        process::output_of(command.args(["--target-dir", "target", "--bin", "ringlog"]))?;
+        Ok(clone.join("target/release/ringlog"))
+    }
+
     /// Builds the librdkafka client, which is no member of the workspace, and returns its path.
     pub fn build_rdkafka_client(&self) -> Result<PathBuf, Failure> {
         let folder = self.root.join("perf/clients/rdkafka");

@@ -24,6 +24,7 @@ mod secured;
 mod stalls;
 mod takeover;
 mod tools;
+mod upgrade;
 mod versions;
 mod workload;
 
@@ -49,6 +50,8 @@ pub enum Experiment {
     Migrate,
     /// Replace three combined Apache nodes by Ringlogs under load, on their directories, and back
     Replace(replace::Arguments),
+    /// Upgrade three nodes from an older Ringlog under load, one at a time, and roll them back
+    Upgrade(upgrade::Arguments),
     /// How soon writes go on after a leader is killed or paused
     Failover(failover::Arguments),
     /// Time, memory and CPU for creating many partitions, failing over and restarting
@@ -79,6 +82,7 @@ pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
         Experiment::Clients(it) => ("clients", clients::run(place, it, &mut promises)),
         Experiment::Migrate => ("migrate", migrate::run(place, &mut promises)),
         Experiment::Replace(it) => ("replace", replace::run(place, it, &mut promises)),
+        Experiment::Upgrade(it) => ("upgrade", upgrade::run(place, it, &mut promises)),
         Experiment::Failover(it) => ("failover", failover::run(place, it, &mut promises)),
         Experiment::Scale(it) => ("scale", failover::scale(place, it, &mut promises)),
         Experiment::Image => ("image", image::run(place, &mut promises)),

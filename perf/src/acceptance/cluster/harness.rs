@@ -134,6 +134,8 @@ pub struct Options {
     pub peer_delay: Option<Duration>,
     /// With these, all listeners of a sandboxed cluster use SASL_SSL and ACLs.
     pub secrets: Option<Rc<Secrets>>,
+    /// The `ringlog` program that nodes start with, in place of the one under test.
+    pub program: Option<PathBuf>,
 }
 
 /// A partition as a broker's Metadata response shows it.
@@ -230,6 +232,11 @@ impl<'a> Cluster<'a> {
         self.await_serving(id)
     }
 
+    /// Sets the program of the Ringlog nodes that start from now on.
+    pub fn use_program(&mut self, program: &Path) {
+        self.options.program = Some(program.into());
+    }
+
     fn spawn_broker(&mut self, id: u8, kind: Kind) -> Result<(), Failure> {
         let mut command = self.sandbox.as_ref().map_or(Vec::new(), |it| it.command_prefix(id));
         command.extend(match kind {
@@ -277,7 +284,9 @@ impl<'a> Cluster<'a> {
         if self.options.release.is_some() || self.quorum != Quorum::Apache {
             flags += &format!(" --cluster-id {CLUSTER_ID}");
         }
-        let mut command = vec![self.place.binaries().join("ringlog").display().to_string()];
+        let under_test = self.place.binaries().join("ringlog");
+        let program = self.options.program.as_ref().unwrap_or(&under_test);
+        let mut command = vec![program.display().to_string()];
         command.extend(flags.split(' ').map(String::from));
         command.extend(["--data-dir".into(), self.data(id).display().to_string()]);
         command.extend(self.settings(id).into_iter().flat_map(|it| ["--set".into(), it]));
