@@ -1,17 +1,38 @@
 # From the root of the repository: docker build -f broker/deploy/Dockerfile -t ringlog .
-# README.md, beside this file, has the `docker run` line.
+# ../docs/containers.md says how to run the image.
+
+# The base has glibc, the public certificate authorities and no shell.
+ARG BASE=gcr.io/distroless/cc-debian13
+
 FROM docker.io/library/rust:1-bookworm AS build
+ARG TARGETARCH
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --bin ringlog
+RUN CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=symbols \
+    cargo build --release --locked --bin ringlog \
+    && install -D target/release/ringlog "/files/$TARGETARCH/ringlog" \
+    && mkdir /files/empty
 
-FROM docker.io/library/debian:bookworm-slim
-COPY --from=build /src/target/release/ringlog /usr/local/bin/ringlog
-RUN install -d -o 9092 -g 9092 /var/lib/ringlog
+# .ci/release replaces this stage with the programs of the release, so nothing is compiled then.
+FROM scratch AS files
+COPY --from=build /files /
+
+FROM $BASE
+ARG TARGETARCH
+LABEL org.opencontainers.image.title="Ringlog" \
+      org.opencontainers.image.description="A message broker for Kafka clients" \
+      org.opencontainers.image.licenses="Apache-2.0"
+COPY --from=files /$TARGETARCH/ringlog /usr/local/bin/ringlog
+# A new volume takes its owner from this directory.
+COPY --from=files --chown=9092:9092 /empty /var/lib/ringlog
 COPY broker/deploy/container.toml /etc/ringlog/container.toml
+COPY LICENSE /usr/share/doc/ringlog/LICENSE
 USER 9092:9092
+# The HTTP address is a variable and not in the file, because the health check reads it too.
 ENV RINGLOG_CONFIG=/etc/ringlog/container.toml \
     RINGLOG_HTTP_LISTEN=0.0.0.0:9644
 VOLUME /var/lib/ringlog
 EXPOSE 9092 9644
-ENTRYPOINT ["ringlog"]
+# A start after a crash checks the logs first, which can take minutes.
+HEALTHCHECK --interval=5s --timeout=10s --start-period=10m --retries=6 CMD ["/usr/local/bin/ringlog", "probe"]
+ENTRYPOINT ["/usr/local/bin/ringlog"]

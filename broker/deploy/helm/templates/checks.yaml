@@ -1,0 +1,14 @@
+{{- /* Combinations of values that the schema cannot refuse. */}}
+{{- with .Values.external }}
+{{- if .enabled }}
+{{- if and (or .hosts (eq .type "LoadBalancer")) (lt (len .hosts) (int $.Values.replicas)) }}
+{{- fail (printf "external.hosts needs a name or an address for each of the %d nodes" (int $.Values.replicas)) }}
+{{- end }}
+{{- if not (or $.Values.sasl.secretName .allowAnonymous) }}
+{{- fail "Outside clients would need no login. Set sasl.secretName, or else external.allowAnonymous" }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if and .Values.tls.combinedKey (not .Values.tls.secretName) }}
+{{- fail "tls.combinedKey needs tls.secretName" }}
+{{- end }}

@@ -1,0 +1,10 @@
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "ringlog.name" . }}
+  labels: {{- include "ringlog.labels" . | nindent 4 }}
+spec:
+  # With three replicas and min.insync.replicas=2, writes go on while one node is away.
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "ringlog.selector" . | nindent 6 }}

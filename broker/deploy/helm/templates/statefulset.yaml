@@ -1,0 +1,142 @@
+{{- $name := include "ringlog.name" . }}
+{{- $host := printf "$(POD_NAME).%s" (include "ringlog.domain" .) }}
+{{- $advertised := printf "INTERNAL://%s:9092" $host }}
+{{- if .Values.external.enabled }}
+{{- $lookUp := "${file:/etc/ringlog/chart/external.properties:%s.$(RINGLOG_NODE_ID)}" }}
+{{- $outside := ternary "$(MACHINE_IP)" (printf $lookUp "host") (empty .Values.external.hosts) }}
+{{- $advertised = printf "%s,EXTERNAL://%s:%s" $advertised $outside (printf $lookUp "port") }}
+{{- end -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "ringlog.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ $name }}-nodes
+  replicas: {{ .Values.replicas }}
+  # No node of a new cluster becomes ready until all of them run. Updates still go one pod at a time.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: {{ .Values.updateStrategy }}
+  minReadySeconds: {{ .Values.minReadySeconds }}
+  selector:
+    matchLabels: {{- include "ringlog.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "ringlog.selector" . | nindent 8 }}
+      annotations:
+        # A node reads its configuration only at its start, so a change must restart the pods.
+        checksum/config: {{ (include (print .Template.BasePath "/configmap.yaml") . | fromYaml).data | toJson | sha256sum }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- range $key := list "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" }}
+      {{- with index $.Values $key }}
+      {{ $key }}: {{ toJson . }}
+      {{- end }}
+      {{- end }}
+      {{- if .Values.oneNodePerMachine }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "ringlog.selector" . | nindent 18 }}
+      {{- end }}
+      containers:
+        - name: ringlog
+          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: MACHINE_IP
+              valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+            - name: RINGLOG_NODE_ID
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+            - name: RINGLOG_CONFIG
+              value: /etc/ringlog/chart/ringlog.toml
+            - name: KAFKA_ADVERTISED_LISTENERS
+              value: {{ quote $advertised }}
+            # YAML reads a bare `off` as false.
+            - name: RINGLOG_CONSOLE
+              value: {{ .Values.console | default "off" | quote }}
+            {{- if .Values.sasl.secretName }}
+            - name: RINGLOG_ADD_USER
+              value: {{ quote .Values.sasl.user }}
+            - name: RINGLOG_ADD_USER_PASSWORD
+              valueFrom: {secretKeyRef: {name: {{ quote .Values.sasl.secretName }}, key: password}}
+            {{- end }}
+            # These are for the commands that you run with `kubectl exec`.
+            - name: RINGLOG_BOOTSTRAP_SERVER
+              value: {{ $host }}:9092
+            {{- if or .Values.sasl.secretName .Values.tls.secretName }}
+            - name: RINGLOG_COMMAND_CONFIG
+              value: /etc/ringlog/{{ if .Values.sasl.secretName }}sasl{{ else }}chart{{ end }}/client.properties
+            {{- end }}
+            {{- with .Values.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports:
+            - {name: kafka, containerPort: 9092}
+            - {name: controller, containerPort: 9093}
+            {{- if .Values.external.enabled }}
+            - {name: external, containerPort: 9094}
+            {{- end }}
+            - {name: http, containerPort: 9644}
+          # No probe may use /health, which also fails when other nodes are down.
+          startupProbe:
+            httpGet: {path: /ready, port: http}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: {{ div .Values.startupSeconds 5 }}
+          readinessProbe:
+            httpGet: {path: /ready, port: http}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 2
+          livenessProbe:
+            httpGet: {path: /ready, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 12
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ringlog}
+            - {name: chart, mountPath: /etc/ringlog/chart, readOnly: true}
+            {{- range $kind := list "tls" "sasl" }}
+            {{- if (index $.Values $kind).secretName }}
+            - {name: {{ $kind }}, mountPath: /etc/ringlog/{{ $kind }}, readOnly: true}
+            {{- end }}
+            {{- end }}
+      volumes:
+        - name: chart
+          configMap: {name: {{ $name }}}
+        {{- range $kind := list "tls" "sasl" }}
+        {{- with (index $.Values $kind).secretName }}
+        - name: {{ $kind }}
+          # 288 is the mode 0440.
+          secret: {secretName: {{ quote . }}, defaultMode: 288}
+        {{- end }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}

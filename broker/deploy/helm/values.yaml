@@ -1,0 +1,97 @@
+# ../../docs/kubernetes.md explains these values.
+
+image:
+  # Where your cluster pulls the image from.
+  repository: ringlog
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The number of nodes, from 1 to 9. Each is a broker and a controller, and its id is the pod's index.
+# Before you lower this number, move the data away with `ringlog cluster decommission`.
+replicas: 3
+
+# Broker settings by Kafka's names, such as `num.partitions: 6`.
+settings: {}
+# Further variables, such as {name: RINGLOG_DURABILITY, value: synced}.
+env: []
+# Who may use the console on port 9644: auto, login, open or off.
+console: auto
+
+# Ringlog runs one shard for each CPU of the limit, and takes a quarter of the memory limit for records.
+# Without limits, it sizes itself for the whole machine.
+resources:
+  requests: {cpu: 2, memory: 4Gi}
+  limits: {cpu: 2, memory: 4Gi}
+
+# Each node's volume. Kubernetes does not let you change these values later.
+storage:
+  size: 50Gi
+  # Default: the cluster's default class.
+  className: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. With it, every Kafka and controller port uses TLS.
+  secretName: ""
+  # A key of that Secret that holds both the private key and the certificates, such as cert-manager's
+  # tls-combined.pem. With it, a renewed certificate needs no restart.
+  combinedKey: ""
+
+sasl:
+  # A Secret with the key `password`. With it, every client logs in with SCRAM-SHA-512, and ACLs apply.
+  secretName: ""
+  # The first user, who may do everything. The nodes log in to each other as this user.
+  user: admin
+
+# One Service for each node, for clients outside Kubernetes.
+external:
+  enabled: false
+  # LoadBalancer or NodePort.
+  type: LoadBalancer
+  # The name or address by which clients reach each node, in the order of the pods. With NodePort,
+  # the default is the address of the pod's machine.
+  hosts: []
+  # With LoadBalancer: the port of every Service.
+  port: 9094
+  # With NodePort: the port of node 0. Node 1 has the next port, and so on.
+  firstNodePort: 30092
+  # Annotations of each Service. "{host}" stands for the node's entry in `hosts`.
+  annotations: {}
+  # With LoadBalancer: the networks that may connect. Default: all.
+  sourceRanges: []
+  # Allow outside clients without `sasl`. Whoever reaches the port can then read and delete everything.
+  allowAnonymous: false
+
+# How long a start may take before Kubernetes restarts the node. After a crash, a node checks its logs first.
+startupSeconds: 1800
+# How long a stop may take. A stop hands the partitions over and flushes all logs.
+terminationGracePeriodSeconds: 120
+# RollingUpdate, or OnDelete to restart each pod yourself.
+updateStrategy: RollingUpdate
+# How long a rolling update lets a restarted node catch up before it stops the next one.
+minReadySeconds: 30
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 9092
+  runAsGroup: 9092
+  fsGroup: 9092
+  fsGroupChangePolicy: OnRootMismatch
+  # The runtime's default profile forbids io_uring, so Ringlog uses epoll.
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# Default: each node needs a machine of its own. With false, nodes may share one, and fail together.
+oneNodePerMachine: true
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+podAnnotations: {}
+clusterDomain: cluster.local
