@@ -25,6 +25,9 @@ jobs:
         part: ${{ fromJSON(needs.parts.outputs.names) }}
     steps:
       - uses: actions/checkout@v4
+        # The part `upgrade` also builds the previous commit.
+        with:
+          fetch-depth: 2
       - run: sudo --preserve-env env "PATH=$PATH" .ci/nightly "$PART"
         env:
           PART: ${{ matrix.part }}

@@ -1,0 +1,100 @@
+"""Builds the image as a release does, sends it through a registry, and runs it without options."""
+
+import json
+import os
+import platform
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+from engine import (REPOSITORY, Client, Container, PublishedPort, http_status, passed, require, run,
+                    wait_until)
+
+NATIVE = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
+REGISTRY = "127.0.0.1:5000"
+
+
+def start_registry(work):
+    run(*"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=registry -addext "
+         "subjectAltName=IP:127.0.0.1 -keyout registry.key -out registry.crt".split(), cwd=work)
+    os.environ["SSL_CERT_FILE"] = str(work / "registry.crt")
+    (work / "registry.yml").write_text(json.dumps({
+        "version": "0.1",
+        "http": {"addr": REGISTRY, "tls": {"certificate": "registry.crt", "key": "registry.key"}},
+        "storage": {"filesystem": {"rootdirectory": f"{work}/registry"}}}))
+    run("ip", "link", "set", "lo", "up")
+    registry = subprocess.Popen(["docker-registry", "serve", "registry.yml"], cwd=work,
+                                stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    wait_until("the registry answers", lambda: http_status(f"http://{REGISTRY}/v2/"))
+    return registry
+
+
+def make_base(files, architectures):
+    """Stands in for the base image, which is on the internet. It has only the program's libraries."""
+    for architecture in architectures:
+        container = run("buildah", "from", "--arch", architecture, "scratch").strip()
+        root = run("buildah", "mount", container).strip()
+        libraries = re.findall(r"/\S+", run("ldd", files / NATIVE / "ringlog"))
+        run("cp", "--parents", "--dereference", *(libraries if architecture == NATIVE else ["/etc/passwd"]), root)
+        run("buildah", "config", "--arch", architecture, "--env", "PATH=/usr/local/bin:/usr/bin:/bin", container)
+        run("buildah", "commit", "--rm", "--manifest", f"{REGISTRY}/base", container)
+    run("buildah", "manifest", "push", "--all", f"{REGISTRY}/base", f"docker://{REGISTRY}/base")
+
+
+def build(work, program):
+    """Returns the root directory and the configuration of the image for this machine."""
+    files = REPOSITORY / "target/image-files"
+    if program:
+        files = work / "files"
+        (files / "empty").mkdir(parents=True)
+        (files / NATIVE).mkdir()
+        shutil.copy(program, files / NATIVE / "ringlog")
+    require((files / NATIVE).exists(), "Run `.ci/release archives` first, or give --program.")
+    architectures = sorted(it.parent.name for it in files.glob("*/ringlog"))
+    storage = work / "storage.conf"
+    storage.write_text(f'[storage]\ndriver="vfs"\ngraphroot="{work}/images"\nrunroot="{work}/images-run"')
+    os.environ["CONTAINERS_STORAGE_CONF"] = str(storage)
+    registry = start_registry(work)
+    make_base(files, architectures)
+    name = f"{REGISTRY}/ringlog:trial"
+    variables = os.environ | {"RELEASE_BASE": f"{REGISTRY}/base", "RELEASE_IMAGE_FILES": str(files)}
+    for command in "image", "push":
+        run(REPOSITORY / ".ci/release", command, name, env=variables)
+    run("buildah", "rmi", "--all", "--force")
+    for architecture in sorted(architectures, key=lambda it: it == NATIVE):
+        container = run("buildah", "from", "--pull-always", "--arch", architecture, name).strip()
+        root = Path(run("buildah", "mount", container).strip())
+        run("cmp", root / "usr/local/bin/ringlog", files / architecture / "ringlog")
+    registry.kill()
+    passed(f"a registry returns the right program for {' and '.join(architectures)} under one name")
+    return root, json.loads(run("buildah", "inspect", container))["Docker"]["config"]
+
+
+def check(engine):
+    container = Container(engine, "plain")
+    engine.network.set_names([("plain", container.address)])
+    wait_until("the container is healthy", container.is_healthy)
+    status = Path(f"/proc/{container.pid()}/status").read_text()
+    for line in "Uid:\t9092", "CapEff:\t0000000000000000", "Seccomp:\t2":
+        require(line in status, f"the process lacks {line!r}")
+    require(not container.uses_io_uring(), "the default filter allows io_uring")
+    client = Client("plain:9092", engine.network.inside())
+    client.write("trial", 1, "plain")
+    client.require_records("trial", 1, ["plain"])
+    container.stop()
+    passed("the image serves without any option, as user 9092 and without io_uring")
+
+    profile = json.loads((REPOSITORY / "broker/deploy/seccomp.json").read_text())
+    container = Container(engine, "tuned", arguments=["--advertised-host", "127.0.0.1"], seccomp=profile,
+                          cpus=0.5, memory_bytes=1 << 30)
+    port = PublishedPort("127.0.0.1", 9092, lambda: (container.address, 9092))
+    wait_until("the container is healthy", container.is_healthy)
+    require(container.uses_io_uring(), "seccomp.json does not allow io_uring")
+    container.require_size(shards=1, memory_mib=256)
+    client = Client("127.0.0.1:9092")
+    client.write("trial", 1, "tuned")
+    client.require_records("trial", 1, ["tuned"])
+    container.stop()
+    port.close()
+    passed("it uses io_uring under seccomp.json, sizes itself by the limits, and serves the host")
