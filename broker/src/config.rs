@@ -59,6 +59,8 @@ const INDEX_MEMORY_SHARE: u64 = 16;
 /// The default time that an idle shard spins before it sleeps, in microseconds. A client on the
 /// same machine needs about this long to send its next request after a response.
 const SPIN_MICROS: u64 = 30;
+/// The default of `--group-series`: enough for 2,000 groups that read one topic each.
+const GROUP_SERIES: usize = 10_000;
 /// The least memory that a shard needs, in bytes. The broker refuses to start with less.
 pub const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
 
@@ -107,6 +109,8 @@ pub struct Config {
     pub http_listen: Option<HttpListen>,
     /// Who may use the console.
     pub console: ConsoleConfig,
+    /// The most series in /metrics that name a group. With 0, groups have no metrics.
+    pub group_series: usize,
     /// Broker defaults under Kafka's names.
     pub defaults: BrokerDefaults,
     /// Present if this node enforces ACLs.
@@ -422,6 +426,7 @@ impl Config {
             spin: Duration::from_micros(flags.spin_micros.unwrap_or(SPIN_MICROS)),
             http_listen,
             console,
+            group_series: flags.group_series.unwrap_or(GROUP_SERIES),
             authorizer: Authorizer::configured(&defaults).map(Arc::new),
             defaults,
             statics,

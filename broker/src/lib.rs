@@ -17,6 +17,7 @@ pub mod config;
 pub mod connections;
 mod control;
 pub mod http;
+mod lag;
 pub mod loggers;
 pub mod metrics;
 pub mod node;

@@ -19,9 +19,8 @@ use ringlog_broker::config::{
     Config, Flags, LogFormat, Machine, Network, Sources, canonical_host_name, cores_of_quota,
 };
 use ringlog_broker::tool::{
-    acl, cluster, consume, group, local, log, output, produce, quota, topic, user,
+    acl, cluster, consume, group, local, log, output, probe, produce, quota, topic, user,
 };
-use ringlog_broker::tool::{acl, cluster, local, log, probe, quota, topic, user};
 use ringlog_broker::{check, loggers, serve};
 use ringlog_shard::placement::Cpus;
 use rustix::process::{Signal, set_parent_process_death_signal};

@@ -2,6 +2,7 @@
 //! faults and the speed of a failover are tested in the simulation (`sim`).
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
@@ -14,9 +15,11 @@ use ringlog_wire::header::RequestHeader;
 use serde_json::Value;
 
 use crate::common::client::Topic;
+use crate::common::exposition::{Page, exchange};
 use crate::common::records::{batch, values};
 use crate::common::tls::Authority;
 use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports};
+use crate::monitoring::commit_all;
 
 const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
 const NODES_MAX: u16 = 4;
@@ -33,6 +36,8 @@ struct Cluster {
     listen: Option<String>,
     /// Further settings of the next node, as `name=value`.
     settings: Vec<String>,
+    /// Whether the next node serves HTTP.
+    has_http: bool,
 }
 
 impl Drop for Cluster {
@@ -46,7 +51,7 @@ impl Drop for Cluster {
 
 impl Cluster {
     fn new() -> Cluster {
-        let (dir, first_port) = (Dir::fresh(), free_ports(3 * NODES_MAX as usize).port());
+        let (dir, first_port) = (Dir::fresh(), free_ports(4 * NODES_MAX as usize).port());
         fs::create_dir_all(dir.path()).unwrap();
         Cluster {
             running: BTreeMap::new(),
@@ -55,6 +60,7 @@ impl Cluster {
             session_ms: 15_000,
             listen: None,
             settings: Vec::new(),
+            has_http: false,
         }
     }
 
@@ -73,6 +79,10 @@ impl Cluster {
         self.address(id + NODES_MAX)
     }
 
+    fn http_address(&self, id: u16) -> SocketAddr {
+        self.address(id + 3 * NODES_MAX)
+    }
+
     fn data(&self, id: u16) -> PathBuf {
         self.dir.path().join(id.to_string())
     }
@@ -85,9 +95,10 @@ impl Cluster {
     fn command(&self, words: &str, id: u16, voters: &[u16]) -> Command {
         let mut command = Command::new(RINGLOG);
         let flags = format!(
-            "{words} --node-id {id} --listen {} --http-listen none --shards {} --cpus none \
+            "{words} --node-id {id} --listen {} --http-listen {} --shards {} --cpus none \
              --memory 128M --spin-micros 0 --set log.retention.ms=-1",
             self.listen.clone().unwrap_or(self.address(id).to_string()),
+            if self.has_http { self.http_address(id).to_string() } else { "none".into() },
             1 + id % 2
         );
         command.args(flags.split_whitespace()).arg("--data-dir").arg(self.data(id));
@@ -175,6 +186,31 @@ impl Cluster {
                 .is_none()
                 .then_some(())
         });
+    }
+
+    /// Waits until the nodes together report this lag for all groups, and know all ends.
+    fn await_lag(&self, lag: i32) {
+        let scrape = |id: &u16| {
+            let request = b"GET /metrics HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n";
+            let (head, body) = exchange(self.http_address(*id), request);
+            head.starts_with("HTTP/1.1 200").then(|| Page::read(&body))
+        };
+        eventually("the lag", || {
+            let pages: Vec<_> = self.running.keys().map(scrape).collect::<Option<_>>()?;
+            let sum = |name| pages.iter().map(|page| page.sum(name, &[])).sum::<f64>();
+            let found = (sum("ringlog_group_lag"), sum("ringlog_group_lag_unknown_partitions"));
+            (found == (lag.into(), 0.0)).then_some(())
+        });
+    }
+
+    /// The sum of the end offsets of a topic's partitions.
+    fn records(&self, topic: &Topic) -> i32 {
+        let sum = Cell::new(0);
+        self.on_leaders("the end offset", |client, index| {
+            let found = client.offset_as(7, topic, index, -1);
+            found.error_code.is_none().then(|| sum.set(sum.get() + found.offset as i32))
+        });
+        sum.get()
     }
 
     fn assert_holds(&self, topic: &Topic, expected: &[&str]) {
@@ -397,10 +433,15 @@ fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_
         ];
         cluster.start(id, &[1, 2, 3]);
     };
+    cluster.has_http = true;
     (1..=3).for_each(|id| start(&mut cluster, id, "right"));
     cluster.await_healthy(3);
     let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
     cluster.write(&topic, "first");
+    // The group's coordinator has to ask the other nodes for the ends of their partitions.
+    let commit = |id| commit_all(&mut Client::connect(cluster.address(id)), "g", "orders", 3, 0);
+    eventually("a commit", || (1..=3).any(commit).then_some(()));
+    cluster.await_lag(cluster.records(&topic));
     cluster.kill(3);
     start(&mut cluster, 3, "wrong");
     eventually("the reason", || cluster.log(3).contains("login with PLAIN failed").then_some(()));
@@ -412,6 +453,7 @@ fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_
     cluster.await_healthy(3);
     cluster.kill(1);
     cluster.assert_holds(&topic, &["first", "second"]);
+    cluster.await_lag(cluster.records(&topic));
 }
 
 #[test]

@@ -30,7 +30,7 @@ use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use ringlog_wire::error::ErrorCode;
 
 /// Disables the initial rebalance delay, so that the first member's join completes immediately.
-const AT_ONCE: &str = "group.initial.rebalance.delay.ms=0";
+pub const AT_ONCE: &str = "group.initial.rebalance.delay.ms=0";
 
 fn options(shards: usize) -> Options {
     Options { shards, set: vec![AT_ONCE], ..Options::default() }
@@ -83,7 +83,7 @@ pub fn join_new(client: &mut Client, group: &str) -> JoinGroupResponse {
     join(client, group, &first.member_id)
 }
 
-fn sync(client: &mut Client, group: &str, joined: &JoinGroupResponse) -> SyncGroupResponse {
+pub fn sync(client: &mut Client, group: &str, joined: &JoinGroupResponse) -> SyncGroupResponse {
     let assignments = joined.members.iter().map(|member| SyncGroupRequestAssignment {
         member_id: member.member_id.clone(),
         assignment: format!("part of {}", member.member_id).into_bytes(),

@@ -30,6 +30,7 @@ mod log_tool;
 mod logins;
 mod metadata_changes;
 mod metadata_snapshots;
+mod monitoring;
 mod offsets;
 mod operating;
 mod probe;

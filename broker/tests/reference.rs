@@ -17,7 +17,8 @@ use ringlog_wire::ErrorCode;
 
 use crate::common::exposition::{Page, get};
 use crate::common::records::batch;
-use crate::common::{Broker, Options};
+use crate::common::{Broker, Options, eventually};
+use crate::monitoring::commit_all;
 
 const UPDATE: &str = "UPDATE_REFERENCE=1 cargo test --test broker reference";
 
@@ -218,9 +219,9 @@ fn metrics_of_a_broker() -> String {
     let topic = client.create("counted", 1);
     client.append(&topic, 0, batch(&[b"value".as_slice()]));
     assert_eq!(client.fetch(&topic, 0, 77).error_code, ErrorCode::OffsetOutOfRange);
-    let (status, text) = get(&broker, "/metrics");
-    assert_eq!(status, 200, "{text}");
-    text
+    eventually("a commit", || commit_all(&mut client, "g", "counted", 1, 0).then_some(()));
+    let page = || Some(get(&broker, "/metrics").1).filter(|it| it.contains("ringlog_group_lag{"));
+    eventually("the metrics of the group", page)
 }
 
 /// The metrics of the process, including those that this machine's kernel may not provide.
@@ -230,7 +231,8 @@ fn metrics_of_the_process() -> String {
     (process.open_files, process.open_files_max) = (Some(0), Some(0));
     (process.threads, process.cpu_seconds) = (Some(0), Some(0.0));
     let status = ProcessStatus { controller: Some(Default::default()), ..Default::default() };
-    report::page(&[], &ProcessInfo { process, started_seconds: 0.0, node_id: 1, status })
+    let info = ProcessInfo { process, started_seconds: 0.0, node_id: 1, is_healthy: true, status };
+    report::page(&[], &info)
 }
 
 #[test]

@@ -98,3 +98,11 @@ def check(engine):
     container.stop()
     port.close()
     passed("it uses io_uring under seccomp.json, sizes itself by the limits, and serves the host")
+
+    keys = engine.work / "keys.pem"
+    keys.write_text("".join((engine.work / f"registry.{it}").read_text() for it in ("key", "crt")))
+    container = Container(engine, "https", mounts=[(str(keys), "/keys.pem", "ro")], environment={
+        "RINGLOG_HTTP_LISTEN": "https://0.0.0.0:9644", "KAFKA_SSL_KEYSTORE_LOCATION": "/keys.pem"})
+    wait_until("the container is healthy", container.is_healthy)
+    container.stop()
+    passed("the health check also works when the HTTP port has TLS")

@@ -241,6 +241,10 @@ pub struct Flags {
     /// SASL if users log in, and otherwise the one between brokers or the first without SASL]
     #[arg(long, env = "RINGLOG_CONSOLE_LISTENER", value_name = "NAME", help_heading = MONITORING)]
     pub console_listener: Option<String>,
+    /// The most series in /metrics that name a consumer group. Active groups with the largest lag
+    /// come first. With 0, /metrics shows nothing about groups [default: 10000]
+    #[arg(long, env = "RINGLOG_GROUP_SERIES", value_name = "COUNT", help_heading = MONITORING)]
+    pub group_series: Option<usize>,
 }
 
 impl Flags {
@@ -280,6 +284,7 @@ impl Flags {
             console: self.console.or(weaker.console),
             console_hosts: self.console_hosts.or(weaker.console_hosts),
             console_listener: self.console_listener.or(weaker.console_listener),
+            group_series: self.group_series.or(weaker.group_series),
             set: [weaker.set, self.set].concat(),
         }
     }

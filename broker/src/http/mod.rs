@@ -114,7 +114,7 @@ impl Http {
         let entered = runtime.enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let remote = Arc::new(OnceLock::new());
-        let shards = Shards::new(remote.clone(), status.clone(), config.node_id, clocks);
+        let shards = Shards::new(remote.clone(), status.clone(), config, clocks);
         let endpoints = Endpoints::start(shards)?;
         let console = (config.console.access != ConsoleAccess::Off).then(|| {
             let listen = HttpListen { address, ..listen };

@@ -16,6 +16,8 @@ use tokio::sync::oneshot;
 use super::health::{self, Survey, Verdict};
 use super::reply::{JSON, Reply, reply};
 use crate::clocks::Clocks;
+use crate::config::Config;
+use crate::lag::GroupMetrics;
 use crate::metrics::report::{self, PARTITIONS_MAX, ProcessInfo};
 use crate::metrics::{Detail, Snapshot};
 use crate::node::Message;
@@ -113,18 +115,20 @@ pub(super) struct Shards {
     page: Option<Kept<Bytes>>,
     survey: Option<Kept<Survey>>,
     was_ready: bool,
+    groups: Option<GroupMetrics>,
 }
 
 impl Shards {
     pub(super) fn new(
         remote: Arc<OnceLock<Remote<Message>>>,
         status: Arc<SharedStatus>,
-        node_id: i32,
+        config: &Config,
         clocks: Clocks,
     ) -> Shards {
         let started_seconds = (clocks.wall_ms)() as f64 / 1e3;
-        let (page, survey) = (None, None);
-        Shards { remote, status, clocks, node_id, started_seconds, page, survey, was_ready: false }
+        let (node_id, groups) = (config.node_id, GroupMetrics::start(config, clocks));
+        let (page, survey, was_ready) = (None, None, false);
+        Shards { remote, status, clocks, node_id, started_seconds, page, survey, was_ready, groups }
     }
 
     fn is_fresh<T>(&self, kept: &Kept<T>) -> bool {
@@ -143,13 +147,20 @@ impl Shards {
             // Sums that lack one shard would look like counters that were reset.
             return Answer::of_silent_shard();
         }
+        let (shards, status) = (self.shards(), self.status.lock().clone());
+        let survey = Survey { shards, snapshots, status, was_ready: self.was_ready };
         let info = ProcessInfo {
             process: process::stats(),
             started_seconds: self.started_seconds,
             node_id: self.node_id,
-            status: self.status.lock().clone(),
+            is_healthy: health::health(&survey).is_good,
+            status: survey.status,
         };
-        let page: Bytes = report::page(&snapshots, &info).into();
+        let mut page = report::page(&survey.snapshots, &info);
+        if let (Some(groups), Some(remote)) = (&mut self.groups, self.remote.get()) {
+            page += &groups.page(remote);
+        }
+        let page: Bytes = page.into();
         self.page = Some(Kept { at: (self.clocks.now)(), what: page.clone() });
         Answer { is_good: true, kind: TEXT, body: page }
     }

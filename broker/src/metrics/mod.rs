@@ -10,6 +10,7 @@
 //! begins and ends within one turn has latency 0. Named limits bound the number of series.
 
 pub mod counters;
+pub mod groups;
 pub mod histogram;
 pub mod replication;
 pub mod report;

@@ -36,6 +36,8 @@ pub struct ProcessInfo {
     pub started_seconds: f64,
     /// The broker's id.
     pub node_id: i32,
+    /// Whether `/health` answers 200.
+    pub is_healthy: bool,
     /// What the process knows outside its shards.
     pub status: ProcessStatus,
 }
@@ -684,6 +686,8 @@ fn process(text: &mut Text, info: &ProcessInfo) {
         let help = "Processor time of all threads.";
         text.single("process_cpu_seconds_total", Kind::Counter, help, seconds);
     }
+    let help = "1 while /health reports no problem.";
+    text.single("ringlog_healthy", Kind::Gauge, help, u8::from(info.is_healthy));
     let help = "When the process started, seconds since 1970.";
     text.single("process_start_time_seconds", Kind::Gauge, help, info.started_seconds);
     if let Some(backend) = info.status.io_backend {

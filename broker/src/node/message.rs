@@ -33,6 +33,7 @@ use ringlog_wire::link::{Push, Report};
 use crate::api::fetch::{Fetched, PartitionFetch, Requester};
 use crate::api::outcome::{Failure, Wrapped};
 use crate::api::partitions::{Answer, OffsetFound, OffsetLookup, PartitionRequest};
+use crate::metrics::groups::GroupQuery;
 use crate::metrics::{Detail, Snapshot, Totals};
 use crate::node::disk::handles::FileJob;
 use crate::node::disk::read::{BlockingRead, ColdRead};
@@ -274,6 +275,8 @@ pub enum Message {
     Snapshot { detail: Detail, to: Sender<Snapshot> },
     /// The console asks for the figures of its charts.
     Totals(Sender<Totals>),
+    /// The thread that collects the metrics of groups has a question.
+    Groups(Box<GroupQuery>),
     /// Write what is dirty, close the logs, and stop.
     Stop,
 }

@@ -238,6 +238,7 @@ impl Service for NodeShard {
             }
             // As above, nobody may be waiting any more.
             Message::Totals(to) => drop(to.send(snapshot::totals(cx))),
+            Message::Groups(query) => snapshot::answer_about_groups(cx, parts, *query),
             Message::Delta(_) => {
                 parts.message(cx, from.index(), message);
                 clients.throttles.follow_metadata(cx);

@@ -6,11 +6,13 @@
 use std::collections::HashMap;
 
 use ringlog_machines::cluster::availability::Unavailable;
+use ringlog_machines::partition::{Isolation, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::{fetch, produce};
 
+use crate::metrics::groups::GroupQuery;
 use crate::metrics::snapshot::{Figures, HeldBack, MemoryUse};
 use crate::metrics::{
     Detail, DiskKindOf, PartitionFigures, Snapshot, TopicCounters, TopicFigures, Totals,
@@ -99,6 +101,27 @@ pub fn totals(cx: &mut Context<'_>) -> Totals {
         memory_used: cx.core.pool().used_bytes() as u64,
         memory_budget: cx.core.pool().budget_bytes() as u64,
     }
+}
+
+/// Answers a question for the metrics of groups. The thread that asks may have given up waiting.
+pub fn answer_about_groups(cx: &Context<'_>, parts: &Parts, query: GroupQuery) {
+    match query {
+        GroupQuery::Groups(after, to) => {
+            let _ = to.send(parts.coordinators.page_of_groups(cx, after.as_ref()));
+        }
+        GroupQuery::Ends(partitions, to) => {
+            let ends = partitions.into_iter().filter_map(|of| Some((of, end_offset(cx, of)?)));
+            let _ = to.send(ends.collect());
+        }
+    }
+}
+
+/// The end of a partition as ListOffsets tells it to a consumer, if this shard leads it.
+fn end_offset(cx: &Context<'_>, of: TopicPartition) -> Option<i64> {
+    let Place::Leader(slot) = cx.world.place(of)? else { return None };
+    let partition = &cx.logs.get(slot)?.partition;
+    let is_known = !partition.is_high_watermark_stale();
+    is_known.then(|| partition.readable_offset(Isolation::Uncommitted))
 }
 
 fn is_failed(cx: &Context<'_>, slot: Key) -> bool {

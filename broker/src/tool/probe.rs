@@ -2,9 +2,11 @@
 //! image, which has neither a shell nor curl.
 
 use std::fmt::Write;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use ureq::tls::TlsConfig;
 
 /// How long the probe waits for the whole answer. The broker gives its shards one second, and the
 /// image's health check gives the probe ten.
@@ -16,7 +18,8 @@ pub struct ProbeArgs {
     /// What to ask
     #[arg(value_enum, default_value = "ready")]
     question: Question,
-    /// The broker's --http-listen. The probe does not read the broker's configuration file
+    /// The broker's --http-listen. The probe does not read the broker's configuration file, and
+    /// with `https://` it does not check the certificate
     #[arg(long, env = "RINGLOG_HTTP_LISTEN", value_name = "HOST:PORT")]
     #[arg(default_value = "127.0.0.1:9644")]
     http_listen: String,
@@ -42,8 +45,17 @@ pub fn run(args: &ProbeArgs, out: &mut String) -> Result<(), String> {
         Question::Ready => ("ready", "ready"),
         Question::Health => ("health", "healthy"),
     };
-    let url = format!("http://{}/{path}", reachable(&args.http_listen));
+    let (scheme, listen) =
+        args.http_listen.split_once("://").unwrap_or(("http", &args.http_listen));
+    let url = format!("{scheme}://{}/{path}", reachable(listen));
+    // A certificate rarely names the loopback address, and the probe sends no secret. The probes of
+    // Kubernetes do not check certificates either.
+    let tls = TlsConfig::builder()
+        .disable_verification(true)
+        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+        .build();
     let agent = ureq::Agent::config_builder()
+        .tls_config(tls)
         .proxy(None)
         .max_redirects(0)
         .http_status_as_error(false)

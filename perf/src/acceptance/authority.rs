@@ -7,7 +7,9 @@ use std::process::Command;
 use crate::Failure;
 use crate::process::{self, TemporaryFolder};
 
-const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2";
+const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
+/// For how many days certificates are valid: so long that no alert warns of their end.
+pub const VALID_DAYS: u32 = 90;
 
 /// An authority whose certificate is `ca.pem`, and the folder with all keys and certificates.
 pub struct Authority(TemporaryFolder);
@@ -16,17 +18,24 @@ impl Authority {
     /// Makes an authority in a new temporary folder, which [`TemporaryFolder::path_in`] names.
     pub fn new(parent: &Path, name: &str) -> Result<Self, Failure> {
         let authority = Self(TemporaryFolder::new(&std::path::absolute(parent)?, name)?);
-        authority
-            .openssl(&format!("req -x509 {NEW_KEY} -subj /CN=ca -keyout ca.key -out ca.pem"))?;
+        authority.openssl(&format!(
+            "req -x509 {NEW_KEY} -days {VALID_DAYS} -subj /CN=ca -keyout ca.key -out ca.pem"
+        ))?;
         Ok(authority)
     }
 
     /// Issues a certificate for `CN=name` and for `hosts`, such as `IP:127.0.0.1`, and returns it.
     /// `NAME.pem` is replaced in one step, and has both the key and the certificate.
     pub fn issue(&self, name: &str, hosts: &str) -> Result<String, Failure> {
+        self.issue_for(VALID_DAYS, name, hosts)
+    }
+
+    /// Like [`Authority::issue`], for a certificate that is valid for so many `days`.
+    pub fn issue_for(&self, days: u32, name: &str, hosts: &str) -> Result<String, Failure> {
         self.openssl(&format!(
-            "req -x509 {NEW_KEY} -subj /CN={name} -CA ca.pem -CAkey ca.key -keyout new.key \
-             -out new.crt -addext basicConstraints=CA:false -addext subjectAltName={hosts}"
+            "req -x509 {NEW_KEY} -days {days} -subj /CN={name} -CA ca.pem -CAkey ca.key \
+             -keyout new.key -out new.crt -addext basicConstraints=CA:false \
+             -addext subjectAltName={hosts}"
         ))?;
         let certificate = fs::read_to_string(self.file("new.crt"))?;
         fs::write(self.file("new.pem"), fs::read_to_string(self.file("new.key"))? + &certificate)?;

@@ -14,6 +14,7 @@ mod harness;
 mod history;
 mod image;
 mod migrate;
+mod monitoring;
 mod relay;
 mod repair;
 mod replace;
@@ -64,6 +65,8 @@ pub enum Experiment {
     Chaos(chaos::Arguments),
     /// Rate, latency and CPU of three Ringlogs, against three Apache brokers or against Fetch
     Bench(bench::Arguments),
+    /// Check the lag, the alerts and the dashboard with a real Prometheus (needs root)
+    Monitoring(monitoring::Arguments),
     /// Flip a bit in each of three replicas; a consumer must read everything
     Repair(Topology),
     /// How long writes stall with thousands of partitions, and when a follower's disk fails
@@ -89,6 +92,7 @@ pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
         Experiment::Saturation(it) => ("saturation", saturation::run(place, it, &mut promises)),
         Experiment::Chaos(it) => ("chaos", chaos::run(place, it, &mut promises)),
         Experiment::Bench(it) => (it.name(), bench::run(place, it, &mut promises)),
+        Experiment::Monitoring(it) => ("monitoring", monitoring::run(place, it, &mut promises)),
         Experiment::Repair(it) => ("repair", repair::run(place, it, &mut promises)),
         Experiment::Stalls(it) => ("stalls", stalls::run(place, it, &mut promises)),
         Experiment::Versions => ("versions", versions::run(place, &mut promises)),

@@ -192,6 +192,14 @@ impl Machine {
         }
     }
 
+    /// The groups, if this coordinator manages groups.
+    pub fn groups(&self) -> Option<&Groups> {
+        match &self.state {
+            State::Groups(groups) => Some(groups),
+            State::Transactions(_) => None,
+        }
+    }
+
     /// The approximate memory use, in bytes.
     pub fn bytes(&self) -> usize {
         match &self.state {

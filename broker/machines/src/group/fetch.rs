@@ -41,7 +41,7 @@ fn partition_bytes(told: &OffsetFetchResponsePartitions) -> usize {
 /// Whether an offset's topic was deleted; `current_id` is the id of the topic that has the name
 /// now. Such an offset stays until it expires if the coordinator missed the deletion: it was
 /// loading, or the process died before the tombstones were written.
-fn is_of_deleted_topic(committed: &Committed, current_id: Option<Uuid>) -> bool {
+pub(super) fn is_of_deleted_topic(committed: &Committed, current_id: Option<Uuid>) -> bool {
     !committed.topic_id.is_zero() && Some(committed.topic_id) != current_id
 }
 

@@ -36,6 +36,7 @@ mod kind;
 mod members;
 mod offsets;
 mod records;
+mod summary;
 mod timers;
 
 #[cfg(test)]
@@ -54,6 +55,7 @@ pub use event::{Client, Command, DeletedTopic, Event, Filters, Output, Response}
 use kind::Group;
 use offsets::{Committed, Offsets};
 pub use records::GroupRecord;
+pub use summary::{GroupSummary, TopicOffsets};
 use timers::{Timer, Timers};
 
 use crate::coordinator::{Ticket, TopicsView};

@@ -12,6 +12,7 @@ mod loading;
 mod offsets;
 mod producer_ids;
 mod stalls;
+mod summaries;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -34,7 +34,8 @@ const COMBINED_PORT: u16 = 9093;
 /// relay through which they reach it.
 const PEERS_PORT: u16 = 9094;
 const RELAY_PORT: u16 = 9095;
-const HTTP_PORT: u16 = 9644;
+/// The port of `/metrics`, `/health` and `/ready`.
+pub const HTTP_PORT: u16 = 9644;
 /// How long any awaited condition may take, on a machine that is busy with other runs.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

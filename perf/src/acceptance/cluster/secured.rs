@@ -1,4 +1,5 @@
-//! A sandboxed cluster with SASL_SSL and ACLs on every listener, for `chaos --secure`.
+//! A sandboxed cluster with SASL_SSL and ACLs on every listener, for `chaos --secure` and
+//! `monitoring`.
 //!
 //! Nodes and Kafka's tools log in with PLAIN as super users. The workload has no rights but those
 //! of its ACLs: its Java clients and the load generator log in with SCRAM, and librdkafka with
@@ -11,6 +12,7 @@ use super::sandbox::host;
 use super::tools;
 use crate::Failure;
 use crate::acceptance::authority::Authority;
+pub use crate::acceptance::authority::VALID_DAYS;
 use crate::acceptance::promises::Promises;
 use crate::place::Place;
 use crate::process::TemporaryFolder;
@@ -39,7 +41,7 @@ impl Secrets {
     /// Makes a certificate authority, the nodes' certificate and the clients' settings.
     pub fn new(place: &Place) -> Result<Self, Failure> {
         let secrets = Self(Authority::new(place.work(), FOLDER)?);
-        secrets.issue()?;
+        secrets.issue(VALID_DAYS)?;
         let ca = secrets.0.file("ca.pem");
         let java = |mechanism: &str, module: &str, user: &str| {
             format!(
@@ -95,10 +97,15 @@ impl Secrets {
     }
 
     /// Replaces the key and the certificate that all nodes use, and returns the certificate.
-    fn issue(&self) -> Result<String, Failure> {
+    pub fn issue(&self, days: u32) -> Result<String, Failure> {
         let ids = (1..=9).chain(FIRST_CONTROLLER..FIRST_CONTROLLER + 9);
         let names: Vec<_> = ids.map(|id| format!("IP:{}", host(id))).collect();
-        self.0.issue("node", &names.join(","))
+        self.0.issue_for(days, "node", &names.join(","))
+    }
+
+    /// The path of one of the files.
+    pub fn file(&self, name: &str) -> String {
+        self.0.file(name)
     }
 }
 
@@ -118,7 +125,7 @@ pub fn admit_workload(cluster: &mut Cluster<'_>) -> Result<(), Failure> {
 
 /// Gives the brokers a new certificate as Kafka's manual says, and waits until each presents it.
 pub fn change_certificates(cluster: &mut Cluster<'_>, secrets: &Secrets) -> Result<(), Failure> {
-    let certificate = secrets.issue()?;
+    let certificate = secrets.issue(VALID_DAYS)?;
     let setting = format!("listener.name.{}.ssl.keystore.location", LISTENER.to_lowercase());
     for id in cluster.ids() {
         let change = format!("--add-config {setting}={}", secrets.0.file("node.pem"));

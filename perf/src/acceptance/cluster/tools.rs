@@ -15,6 +15,7 @@ pub const DELETE_RECORDS: &str = "org.apache.kafka.tools.DeleteRecordsCommand";
 pub const DUMP_LOG: &str = "org.apache.kafka.tools.DumpLogSegments";
 pub const ELECTION: &str = "org.apache.kafka.tools.LeaderElectionCommand";
 pub const FEATURES: &str = "org.apache.kafka.tools.FeatureCommand";
+pub const GROUPS: &str = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand";
 /// This one is ours, in `perf/clients/kafka-cli`.
 pub const IMAGE: &str = "MetadataImageDump";
 pub const OFFSETS: &str = "org.apache.kafka.tools.GetOffsetShell";

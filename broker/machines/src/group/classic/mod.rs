@@ -169,6 +169,10 @@ impl ClassicGroup {
         self.state
     }
 
+    pub fn generation(&self) -> i32 {
+        self.generation
+    }
+
     pub fn state_since_ms(&self) -> Option<i64> {
         self.state_since_ms
     }

@@ -1,0 +1,167 @@
+# Prometheus alert rules for Ringlog. See ../../docs/monitoring.md.
+#
+# The rules expect one scrape job for each cluster, with "ringlog" in its name.
+# A critical alert means that clients fail or that a node is gone. A warning gives you hours.
+groups:
+  - name: ringlog-cluster
+    rules:
+      - alert: RinglogNodeDown
+        expr: up{job=~".*ringlog.*"} == 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The node {{ $labels.instance }} does not answer."
+          description: >-
+            The process has died or hangs, or Prometheus cannot reach it. Read the end of the node's
+            log, and start it again. Do not restart other nodes until it is back in sync.
+
+      - alert: RinglogNoActiveController
+        expr: sum by (job) (ringlog_cluster_controller_missing) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} brokers of {{ $labels.job }} cannot reach an active controller."
+          description: >-
+            No leader can be elected and no topic can change, so writes stop wherever a broker has
+            failed. Bring a majority of the controllers back. If they run, /health on a broker names
+            the address that it cannot reach. Do not restart the surviving brokers.
+
+      - alert: RinglogPartitionsOffline
+        expr: max by (job) (ringlog_cluster_offline_partitions) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} have no leader."
+          description: >-
+            Nobody can read or write these partitions. `ringlog cluster status` names them and the
+            missing brokers. Start those brokers. Only if their data is gone for good, run
+            `ringlog cluster force-leaders`, which loses the newest records.
+
+      - alert: RinglogBelowMinInSyncReplicas
+        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount{job=~".*ringlog.*"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} refuse writes with acks=all."
+          description: >-
+            These partitions have fewer replicas in sync than min.insync.replicas.
+            `ringlog cluster status` names the brokers that are missing or behind. Start them, or
+            read their /health if they run.
+
+      - alert: RinglogUnderReplicated
+        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions{job=~".*ringlog.*"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} have replicas that are not in sync."
+          description: >-
+            One more failure may stop writes. `ringlog cluster status` names the brokers that are
+            missing or behind. Start them, or look at their disk and network. The alert is expected
+            while partitions are being moved.
+
+  - name: ringlog-node
+    rules:
+      - alert: RinglogDiskFull
+        expr: ringlog_disk_full == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The data volume of {{ $labels.instance }} is full."
+          description: >-
+            The broker refuses producers. Enlarge the volume, lower the retention of large topics,
+            or delete topics. Never delete files in the data directory. Writing resumes by itself.
+
+      - alert: RinglogDiskFillingUp
+        expr: ringlog_disk_available_bytes + 4 * delta(ringlog_disk_available_bytes[1h]) < 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The data volume of {{ $labels.instance }} will be full within 4 hours."
+          description: >-
+            At the rate of the last hour, the broker will soon refuse producers. Find the largest
+            topics on the dashboard and lower their retention, or enlarge the volume.
+
+      - alert: RinglogReplicasOffline
+        expr: kafka_server_replicamanager_offlinereplicacount{job=~".*ringlog.*"} > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the logs of {{ $value }} partitions."
+          description: >-
+            The disk fails, or a partition's directory is unusable. /health on this node names the
+            partitions and the cause, and says whether a restart is needed. Check the disk (dmesg).
+
+      - alert: RinglogDamagedRecords
+        expr: increase(ringlog_corrupt_reads_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has read damaged records from its disk."
+          description: >-
+            The broker repairs them from another replica, and /health on this node says if it
+            cannot. Its log names the file. Check the disk (dmesg), because more damage may follow.
+
+      # A trust store may keep authorities that have expired long ago.
+      - alert: RinglogCertificateExpiring
+        expr: >-
+          ringlog_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          unless ringlog_tls_certificate_expiry_timestamp_seconds{store="truststore"} < time()
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            A certificate in the {{ $labels.store }} of the listener {{ $labels.listener }} on
+            {{ $labels.instance }} has less than 14 days left.
+          description: >-
+            New connections fail once the certificate {{ $labels.subject }} has expired. Replace
+            the store's file. The node loads it without a restart.
+
+      - alert: RinglogNodeUnhealthy
+        expr: ringlog_healthy == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "/health on {{ $labels.instance }} reports a problem."
+          description: >-
+            This covers the problems that have no alert of their own, such as a fenced broker, a
+            controller that has lost its vote, or a key store that cannot be loaded. Read
+            /health on this node: it says what is wrong and what to do.
+
+  - name: ringlog-groups
+    rules:
+      # Change the threshold to suit your topics. Kafka's console consumer leaves its groups behind.
+      - alert: RinglogConsumerLag
+        expr: max by (job, group, topic) (ringlog_group_lag{group!~"console-consumer-.*"}) > 100000
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The group {{ $labels.group }} is {{ $value | humanize }} records behind in the topic
+            {{ $labels.topic }}.
+          description: >-
+            Its consumers are stopped, stuck or too slow, and retention may delete records that
+            they have not read. `ringlog group describe` shows the members and each partition's
+            lag. Restart or add consumers. If nobody uses the group, run `ringlog group delete`.
+
+      - alert: RinglogConsumerLagUnknown
+        expr: ringlog_group_lag_unknown_partitions > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot measure the lag in {{ $value }} partitions."
+          description: >-
+            The lag of its groups may be larger than reported. If no partition is offline, this
+            node's log says why the leaders do not answer. With ACLs, the nodes' principal needs
+            Describe on all topics.

@@ -1,0 +1,178 @@
+//! The metrics of groups, and the files of `deploy/monitoring`. `cargo perf cluster monitoring`
+//! tries both with a real Prometheus.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ringlog_broker::metrics::groups::{self, EndOffsets};
+use ringlog_machines::group::{GroupSummary, TopicOffsets};
+use ringlog_machines::partition::TopicPartition;
+use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
+use ringlog_wire::api::offset_commit::{
+    self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+};
+use ringlog_wire::message::Message;
+use ringlog_wire::{ErrorCode, Uuid};
+
+use crate::common::exposition::{Page, scrape};
+use crate::common::process::Launch;
+use crate::common::records::batch;
+use crate::common::{Broker, Client, Options, eventually};
+use crate::groups::{AT_ONCE, commit, coordinator, join_new, sync};
+
+const LAG: &str = "ringlog_group_lag";
+const NOT_LISTED: &str = "ringlog_group_series_not_listed";
+
+/// Commits `offset` in the first partitions of a topic. Returns whether that has succeeded.
+pub fn commit_all(client: &mut Client, group: &str, topic: &str, count: i32, offset: i64) -> bool {
+    // The lookup creates `__consumer_offsets`.
+    let lookup = FindCoordinatorRequest { key: group.into(), ..Default::default() };
+    let _: FindCoordinatorResponse = client.call(&find_coordinator::API, 3, &lookup);
+    let partition = |partition_index| OffsetCommitRequestPartition {
+        partition_index,
+        committed_offset: offset,
+        ..Default::default()
+    };
+    let (name, partitions) = (topic.into(), (0..count).map(partition).collect());
+    let topics = vec![OffsetCommitRequestTopic { name, partitions, ..Default::default() }];
+    let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
+    let response: OffsetCommitResponse = client.call(&offset_commit::API, 7, &request);
+    response.errors().iter().all(|code| code.is_none())
+}
+
+fn start() -> Broker {
+    let set = vec![AT_ONCE, "offsets.topic.num.partitions=4"];
+    Broker::start_with(Options { http: "127.0.0.1:0", set, ..Options::two_shards() })
+}
+
+fn await_page(broker: &Broker, what: &str, check: impl Fn(&Page) -> bool) -> Page {
+    eventually(what, || Some(scrape(broker)).filter(&check))
+}
+
+#[test]
+fn the_metrics_follow_a_group_until_its_topic_is_deleted() {
+    let broker = start();
+    let topic = broker.client().create("t", 1);
+    broker.client().append(&topic, 0, batch(&[b"value".as_slice(); 10]));
+    let mut client = coordinator(&broker, "g");
+    let joined = join_new(&mut client, "g");
+    sync(&mut client, "g", &joined);
+    assert_eq!(commit(&mut client, "g", Some(&joined), 3), ErrorCode::None);
+    let labels = [("group", "g"), ("topic", "t")];
+    let page = await_page(&broker, "the lag", |page| page.get(LAG, &labels) == Some(7.0));
+    assert_eq!(page.get("ringlog_group_committed_offsets", &labels), Some(3.0));
+    assert_eq!(page.get("ringlog_group_lag_unknown_partitions", &[]), Some(0.0));
+    assert_eq!(page.get("ringlog_healthy", &[]), Some(1.0));
+    assert_eq!(page.sum("ringlog_groups", &[]), 1.0);
+    // On a slow machine the member's session may have ended, which is one more rebalance.
+    let value = |name| page.sum(name, &labels[..1]);
+    let is_stable = page.get("ringlog_group_state", &[labels[0], ("state", "Stable")]).is_some();
+    let expected = if is_stable { (1.0, 1.0) } else { (0.0, 2.0) };
+    assert_eq!((value("ringlog_group_members"), value("ringlog_group_rebalances_total")), expected);
+
+    broker.client().delete("t");
+    broker.client().create("t", 1);
+    await_page(&broker, "no lag in the new topic", |page| page.get(LAG, &labels).is_none());
+}
+
+#[test]
+fn groups_that_need_several_pages_are_each_counted_once() {
+    const PARTITIONS: i32 = 50;
+    const GROUPS: usize = 300;
+    let broker = start();
+    let topic = broker.client().create("t", PARTITIONS);
+    broker.client().append_to_all(&topic, 0..PARTITIONS, &batch(&[b"value".as_slice(); 3]));
+    let mut client = broker.client();
+    for group in (0..GROUPS).map(|at| format!("group-{at}")) {
+        eventually("a commit", || {
+            commit_all(&mut client, &group, "t", PARTITIONS, 1).then_some(())
+        });
+    }
+    let all = GROUPS as f64 * f64::from(2 * PARTITIONS);
+    let page = await_page(&broker, "all groups", |page| page.sum(LAG, &[]) == all);
+    assert_eq!(page.get("ringlog_groups", &[("state", "Empty")]), Some(GROUPS as f64));
+    assert_eq!(page.get(NOT_LISTED, &[]), Some(0.0));
+}
+
+#[test]
+fn a_limit_of_zero_keeps_groups_private() {
+    let process = Launch { flags: "--group-series 0", ..Launch::default() }.start();
+    let mut client = process.client();
+    client.create("t", 1);
+    eventually("a commit", || commit_all(&mut client, "secret", "t", 1, 0).then_some(()));
+    let (_, text) = eventually("a page", || Some(process.get("/metrics")).filter(|it| it.0 == 200));
+    assert!(!text.contains("ringlog_group") && !text.contains("secret"), "{text}");
+}
+
+/// A group that has committed these offsets in the topic `t`.
+fn group(id: &str, is_active: bool, offsets: &[i64]) -> GroupSummary {
+    let offsets = (0..).zip(offsets.iter().copied()).collect();
+    let topics = vec![TopicOffsets { name: Arc::from("t"), id: Uuid::ZERO, offsets }];
+    GroupSummary { id: id.into(), state: "Empty", members: 0, epoch: 0, is_active, topics }
+}
+
+/// The page of these groups. Partitions 0 and 1 of `t` end at offset 100, and others are unknown.
+fn page_of(groups: &[GroupSummary], series_max: usize) -> Page {
+    let ends = [0, 1].map(|index| (TopicPartition { topic: Uuid::ZERO, index }, 100));
+    Page::read(&groups::page(groups, &EndOffsets::from(ends), 0, series_max))
+}
+
+/// The label `group` of each series that has one.
+fn named(page: &Page) -> Vec<&str> {
+    page.samples.keys().filter_map(|(_, labels)| labels.get("group").map(String::as_str)).collect()
+}
+
+#[test]
+fn the_limit_keeps_the_active_groups_with_the_largest_lag() {
+    let groups = [
+        group("abandoned", false, &[0]),
+        group("current", true, &[100]),
+        group("late", true, &[10]),
+        group("slow", true, &[50]),
+    ];
+    let order = ["late", "slow", "current", "abandoned"];
+    for series_max in 1..=21 {
+        let page = page_of(&groups, series_max);
+        let (named, fitting) = (named(&page), series_max / 5);
+        assert_eq!(named.len(), 5 * fitting);
+        assert_eq!(BTreeSet::from_iter(named), order[..fitting].iter().copied().collect());
+        assert_eq!(page.get(NOT_LISTED, &[]), Some((20 - 5 * fitting) as f64));
+        assert_eq!(page.sum("ringlog_groups", &[]), 4.0);
+    }
+}
+
+#[test]
+fn offsets_beyond_the_end_and_unknown_ends_add_no_lag() {
+    let groups = [group("beyond", true, &[i64::MAX, 90, i64::MAX])];
+    assert_eq!(page_of(&groups, 100).sum(LAG, &[]), 10.0);
+    let unknown = Page::read(&groups::page(&groups, &EndOffsets::new(), 3, 100));
+    assert_eq!(unknown.get(LAG, &[("group", "beyond"), ("topic", "t")]), None);
+}
+
+#[test]
+fn a_name_is_escaped_or_left_out() {
+    let (longest, too_long) = ("x".repeat(255), "x".repeat(256));
+    let shown = [r#"a",topic="b"} 1 \"#, "gruppe-ä", "", &longest];
+    let hidden = ["a\nringlog_healthy 0", "\u{1b}[2J", "a\0", "\u{9b}2J", &too_long];
+    let groups: Vec<_> = shown.iter().chain(&hidden).map(|id| group(id, true, &[0])).collect();
+    let page = page_of(&groups, 1000);
+    assert_eq!(BTreeSet::from_iter(named(&page)), BTreeSet::from(shown));
+    assert_eq!(page.get(NOT_LISTED, &[]), Some(5.0 * hidden.len() as f64));
+}
+
+#[test]
+fn the_dashboard_and_the_alerts_name_only_metrics_that_exist() {
+    let broker = start();
+    let page = await_page(&broker, "the metrics of groups", |page| page.kinds.contains_key(LAG));
+    let dashboard = include_str!("../deploy/monitoring/dashboard.json");
+    serde_json::from_str::<serde_json::Value>(dashboard).expect("the dashboard is JSON");
+    for text in [dashboard, include_str!("../deploy/monitoring/alerts.yml")] {
+        let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let prefixes = ["ringlog_", "kafka_", "process_"];
+        let names = words.filter(|word| prefixes.iter().any(|it| word.starts_with(it)));
+        let names: BTreeSet<_> = names.map(|name| name.trim_end_matches("_bucket")).collect();
+        let missing: Vec<_> = names.iter().filter(|it| !page.kinds.contains_key(**it)).collect();
+        assert!(names.len() > 10 && missing.is_empty(), "{missing:?} of {names:?}");
+    }
+}

@@ -1,0 +1,158 @@
+//! The real fault behind each alert. The alert must be silent before its fault, and fire after it.
+
+use std::collections::BTreeSet;
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+
+use super::prometheus::Prometheus;
+use super::{ORDERS, write};
+use crate::Failure;
+use crate::acceptance::cluster::harness::{Cluster, Kind, require, words};
+use crate::acceptance::cluster::secured::{self, Secrets};
+use crate::acceptance::promises::Promises;
+use crate::process::{self, Server};
+
+/// The topics that the faults need, with their arguments for `kafka-topics`.
+pub const TOPICS: [(&str, &str); 3] = [
+    ("rot", "--replica-assignment 1:2:3"),
+    ("pair", "--replica-assignment 1:3"),
+    ("single", "--replica-assignment 3 --config min.insync.replicas=1"),
+];
+const FIRST_SEGMENT: &str = "00000000000000000000.log";
+/// More records than the rule about lag allows.
+const BACKLOG: u64 = 120_000;
+
+/// A cluster, its Prometheus, and the alerts that have fired for their faults.
+pub struct Trial<'a, 'p> {
+    pub cluster: &'a mut Cluster<'p>,
+    pub prometheus: &'a Prometheus,
+    pub promises: &'a mut Promises,
+    pub fired: BTreeSet<String>,
+}
+
+impl Trial<'_, '_> {
+    /// Causes and repairs every fault. `consumer` reads [`ORDERS`] in a group.
+    pub fn run(&mut self, consumer: &Server, secrets: &Secrets) -> Result<(), Failure> {
+        self.broken_files()?;
+        self.stuck_consumer(consumer)?;
+        self.full_disk()?;
+        self.dead_nodes()?;
+        self.bad_certificates(secrets)?;
+        let names: Vec<_> = self.prometheus.rules()?.into_keys().collect();
+        self.await_silence(&names.iter().map(String::as_str).collect::<Vec<_>>())?;
+        let untried: Vec<_> = names.iter().filter(|it| !self.fired.contains(*it)).collect();
+        let what = "alerts that no fault has tried";
+        self.promises.row(what, format!("{untried:?}"), "none".into(), untried.is_empty());
+        Ok(())
+    }
+
+    fn await_silence(&mut self, alerts: &[&str]) -> Result<(), Failure> {
+        self.cluster.wait_until("the alerts are silent", |_| {
+            let rules = self.prometheus.rules()?;
+            alerts.iter().try_for_each(|name| {
+                let rule = rules.get(*name).ok_or_else(|| format!("there is no rule {name}"))?;
+                require(rule.firing.is_none(), format!("{name} fires"))
+            })
+        })?;
+        Ok(())
+    }
+
+    /// Checks that `fault` makes these alerts fire, and that their texts have no gaps.
+    fn expect(
+        &mut self,
+        alerts: &[&str],
+        fault: impl FnOnce(&mut Cluster<'_>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.await_silence(alerts)?;
+        fault(self.cluster)?;
+        for name in alerts {
+            self.cluster.wait_until(&format!("{name} fires"), |_| {
+                let rule = self.prometheus.rules()?.remove(*name);
+                let told = rule.and_then(|rule| rule.firing).ok_or("it is silent")?;
+                // A label that the alert lacks leaves only the space or the full stop around it.
+                let text = format!(" {} {}", told.summary, told.description);
+                let is_whole = !["  ", " .", "<"].iter().any(|gap| text.contains(gap));
+                self.promises.row(name, told.summary, "fires".into(), is_whole);
+                Ok(())
+            })?;
+            self.fired.insert(name.to_string());
+        }
+        Ok(())
+    }
+
+    /// One segment has a flipped bit, and another cannot be written.
+    fn broken_files(&mut self) -> Result<(), Failure> {
+        write(self.cluster, "rot", "--messages 1000")?;
+        let data = self.cluster.data(1);
+        let locked = data.join(format!("{ORDERS}-0")).join(FIRST_SEGMENT);
+        let chattr = |flag| process::output_of(Command::new("chattr").arg(flag).arg(&locked));
+        self.expect(&["RinglogDamagedRecords", "RinglogReplicasOffline"], |cluster| {
+            // The restart empties the broker's cache.
+            cluster.stop_broker(1)?;
+            let damaged = data.join("rot-0").join(FIRST_SEGMENT);
+            let (file, mut byte) = (OpenOptions::new().read(true).write(true).open(damaged)?, [0]);
+            file.read_exact_at(&mut byte, 1000)?;
+            file.write_all_at(&[byte[0] ^ 1], 1000)?;
+            cluster.start_broker(1, Kind::Ringlog)?;
+            cluster.elect_preferred()?;
+            let read = format!("-C -b {} -t rot -e -q -f %o", cluster.bootstrap());
+            process::run("kcat", words(&read))?;
+            cluster.stop_broker(1)?;
+            chattr("+i")?;
+            cluster.start_broker(1, Kind::Ringlog)?;
+            // The broker notices the fault only when it has something to write.
+            write(cluster, ORDERS, "--messages 3000 --timeout 120")
+        })?;
+        chattr("-i")?;
+        self.cluster.elect_preferred()
+    }
+
+    fn stuck_consumer(&mut self, consumer: &Server) -> Result<(), Failure> {
+        let signal = |name: &str| process::run("kill", [name, &consumer.id().to_string()]);
+        self.expect(&["RinglogConsumerLag"], |cluster| {
+            signal("-STOP")?;
+            write(cluster, ORDERS, &format!("--messages {BACKLOG}"))
+        })?;
+        signal("-CONT").map(drop)
+    }
+
+    /// Another program fills the volume of broker 2.
+    fn full_disk(&mut self) -> Result<(), Failure> {
+        let host = self.cluster.address(2).ip();
+        let series = format!("ringlog_disk_available_bytes{{instance=~\"{host}:.*\"}}");
+        let available = self.prometheus.query(&series)?.first().ok_or("no disk space")?.1 as u64;
+        let filler = self.cluster.data(2).with_file_name("filler");
+        let fill = |bytes: u64| {
+            let mut command = Command::new("fallocate");
+            process::output_of(command.args(["-l", &bytes.to_string()]).arg(&filler)).map(drop)
+        };
+        self.expect(&["RinglogDiskFillingUp"], |_| fill(available / 10 * 9))?;
+        self.expect(&["RinglogDiskFull"], |_| fill(available + (100 << 20)))?;
+        Ok(fs::remove_file(filler)?)
+    }
+
+    /// Node 3 dies, and then node 2, which leaves no majority.
+    fn dead_nodes(&mut self) -> Result<(), Failure> {
+        let alerts = [
+            "RinglogNodeDown",
+            "RinglogPartitionsOffline",
+            "RinglogBelowMinInSyncReplicas",
+            "RinglogUnderReplicated",
+            "RinglogConsumerLagUnknown",
+        ];
+        self.expect(&alerts, |cluster| cluster.kill_broker(3))?;
+        self.expect(&["RinglogNoActiveController"], |cluster| cluster.kill_broker(2))?;
+        for id in [2, 3] {
+            self.cluster.start_broker(id, Kind::Ringlog)?;
+        }
+        self.cluster.elect_preferred()
+    }
+
+    fn bad_certificates(&mut self, secrets: &Secrets) -> Result<(), Failure> {
+        self.expect(&["RinglogCertificateExpiring"], |_| secrets.issue(7).map(drop))?;
+        let damage = |_: &mut Cluster<'_>| Ok(fs::write(secrets.file("node.pem"), "no key")?);
+        self.expect(&["RinglogNodeUnhealthy"], damage)?;
+        secrets.issue(secured::VALID_DAYS).map(drop)
+    }
+}
