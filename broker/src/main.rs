@@ -64,7 +64,12 @@ fn main() -> ExitCode {
         Some(Command::ForceQuorum { yes, node }) => with_config(*node, matches, |config| {
             serve::force_quorum(config, CLOCKS, yes).map(|text| print(&text))
         }),
-        Some(Command::Probe(args)) => run_tool(|out| probe::run(&args, out)),
+        Some(Command::Probe(args)) => {
+            // Docker knows only the exit codes 0 and 1 for a health check.
+            let mut answer = String::new();
+            let verdict = probe::run(&args, &mut answer);
+            verdict.and(Ok(print(&answer)))
+        }
         Some(Command::Log(args)) => Ok(log::run(&args)),
         Some(Command::Completions { shell }) => Ok(print_completions(shell)),
     };

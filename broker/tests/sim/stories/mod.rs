@@ -219,7 +219,13 @@ impl Story {
         sim::sleep(POLL).await;
         let Survey { snapshots, status, .. } = finish();
         let process = ringlog_shard::process::stats();
-        let info = report::ProcessInfo { process, started_seconds: 0.0, node_id: broker, status };
+        let info = report::ProcessInfo {
+            process,
+            started_seconds: 0.0,
+            node_id: broker,
+            is_healthy: true,
+            status,
+        };
         let page = report::page(&snapshots, &info);
         let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("there is no metric {name}"))

@@ -26,8 +26,10 @@ use crate::place::Place;
 use crate::process::{Plan, Server};
 
 const FILES: &str = "broker/deploy/monitoring";
-/// The topic of the steady load. Every broker leads some of its partitions.
+/// The topic of the steady load.
 const ORDERS: &str = "orders";
+/// A topic that is written once, so that its lags stand still. Every broker leads a part of it.
+const LEDGER: &str = "ledger";
 /// A group id that would add a label or end the line if it were not escaped.
 const HOSTILE_GROUP: &str = r#"a",job="b"}\n{{.}}<i>\"#;
 
@@ -53,11 +55,13 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         Options { is_sandboxed: true, secrets: Some(secrets.clone()), ..Options::default() };
     let mut cluster = Cluster::start(place, &topology, options)?;
     secured::admit_workload(&mut cluster)?;
-    cluster.create_topic(ORDERS, "--partitions 6")?;
+    for topic in [ORDERS, LEDGER] {
+        cluster.create_topic(topic, "--partitions 6")?;
+    }
     for (topic, arguments) in faults::TOPICS {
         cluster.create_topic(topic, arguments)?;
     }
-    write(&cluster, ORDERS, "--messages 6000")?;
+    write(&cluster, LEDGER, "--messages 6000")?;
     commit(&mut cluster, "archive", "single", 0)?;
 
     let ringlogs = cluster.ids().into_iter().filter(|id| cluster.kind(*id) == Kind::Ringlog);
@@ -71,7 +75,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         stay_healthy(&cluster, &prometheus, promises)?;
         let fired = BTreeSet::new();
         Trial { cluster: &mut cluster, prometheus: &prometheus, promises, fired }
-            .run(&consumer, &secrets)?;
+            .run(consumer, &secrets)?;
         promises.part = "dashboard";
         let dashboard = serde_json::from_slice(&fs::read(files.join("dashboard.json"))?)?;
         query_panels(&dashboard, &prometheus, promises)?;
@@ -115,7 +119,7 @@ fn compare_lags(
     for (at, group) in
         ["audit", "fraud", "mail", "search", "stock", HOSTILE_GROUP].iter().enumerate()
     {
-        commit(cluster, group, ORDERS, 10 * at)?;
+        commit(cluster, group, LEDGER, 10 * at)?;
         let state = cluster.tool(tools::GROUPS, &format!("--describe --state --group {group}"))?;
         let coordinator = cluster.ids().into_iter().find(|id| state.contains(&format!("({id})")));
         let coordinator = coordinator.ok_or_else(|| format!("no coordinator in {state}"))?;
@@ -127,7 +131,7 @@ fn compare_lags(
         }
     }
     cluster.wait_until("Prometheus has the lags that Kafka's tool shows", |_| {
-        let samples = prometheus.query(&format!("ringlog_group_lag{{topic=\"{ORDERS}\"}}"))?;
+        let samples = prometheus.query(&format!("ringlog_group_lag{{topic=\"{LEDGER}\"}}"))?;
         let found: BTreeMap<_, _> = samples
             .into_iter()
             .map(|(labels, lag)| ((labels["group"].clone(), labels["instance"].clone()), lag))

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::process::Command;
 
 use super::prometheus::Prometheus;
-use super::{ORDERS, write};
+use super::{ORDERS, start_consumer, write};
 use crate::Failure;
 use crate::acceptance::cluster::harness::{Cluster, Kind, require, words};
 use crate::acceptance::cluster::secured::{self, Secrets};
@@ -33,9 +33,9 @@ pub struct Trial<'a, 'p> {
 
 impl Trial<'_, '_> {
     /// Causes and repairs every fault. `consumer` reads [`ORDERS`] in a group.
-    pub fn run(&mut self, consumer: &Server, secrets: &Secrets) -> Result<(), Failure> {
+    pub fn run(&mut self, consumer: Server, secrets: &Secrets) -> Result<(), Failure> {
         self.broken_files()?;
-        self.stuck_consumer(consumer)?;
+        let _consumer = self.stopped_consumer(consumer)?;
         self.full_disk()?;
         self.dead_nodes()?;
         self.bad_certificates(secrets)?;
@@ -108,13 +108,13 @@ impl Trial<'_, '_> {
         self.cluster.elect_preferred()
     }
 
-    fn stuck_consumer(&mut self, consumer: &Server) -> Result<(), Failure> {
-        let signal = |name: &str| process::run("kill", [name, &consumer.id().to_string()]);
+    /// The group's only consumer stops. Returns the one that replaces it.
+    fn stopped_consumer(&mut self, consumer: Server) -> Result<Server, Failure> {
         self.expect(&["RinglogConsumerLag"], |cluster| {
-            signal("-STOP")?;
+            consumer.stop()?;
             write(cluster, ORDERS, &format!("--messages {BACKLOG}"))
         })?;
-        signal("-CONT").map(drop)
+        start_consumer(self.cluster)
     }
 
     /// Another program fills the volume of broker 2.
