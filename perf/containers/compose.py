@@ -53,7 +53,8 @@ def check_file(engine, file):
     inside, outside = Client(f"{first}:9092", engine.network.inside()), Client("127.0.0.1:9092")
     exchange_records(containers[first], nodes, inside, outside)
     for url in consoles:
-        require(http_status(f"{url}/api/topics") == 200, f"the console at {url} is not open")
+        status = http_status(f"{url}/api/topics", {"X-Ringlog-Console": "1"})
+        require(status == 200, f"the console at {url} answers {status}")
     if nodes > 1:
         containers[first].require_size(shards=1, memory_mib=512)
     down(containers)

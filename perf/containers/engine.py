@@ -61,10 +61,10 @@ def wait_until(what, condition):
         time.sleep(0.5)
 
 
-def http_status(url):
+def http_status(url, headers=()):
     """The status of the answer to a GET request, or None if there is no answer."""
     try:
-        with urllib.request.urlopen(url, timeout=5) as response:
+        with urllib.request.urlopen(urllib.request.Request(url, headers=dict(headers)), timeout=30) as response:
             return response.status
     except urllib.error.HTTPError as error:
         return error.code
