@@ -46,9 +46,9 @@ fn partition_of(end: &LogEnd) -> TopicPartition {
 
 /// Whether `other` has records that the last leader has lost. A longer log from an older epoch
 /// ends with records that were never committed. So may one from a newer epoch, unless the last
-/// leader is known to have lost records.
+/// leader is known to have lost records, or has none that the election could cost.
 fn continues(other: &LogEnd, last: &LogEnd) -> bool {
-    let is_newer = last.is_damaged && other.last_epoch > last.last_epoch;
+    let is_newer = (last.is_damaged || last.last_epoch < 0) && other.last_epoch > last.last_epoch;
     other.end_offset > last.end_offset && (other.last_epoch == last.last_epoch || is_newer)
 }
 

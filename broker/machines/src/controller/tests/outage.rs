@@ -43,11 +43,13 @@ fn report(cluster: &mut Cluster, broker_id: i32, (last_epoch, end_offset, is_dam
 
 #[test]
 fn a_log_that_continues_the_last_leaders_log_is_elected() {
-    let cases: [([End; 3], i32); 6] = [
+    let cases: [([End; 3], i32); 7] = [
         ([(2, 50, false), (2, 50, false), (2, 40, false)], 1),
         ([(2, 50, false), (2, 60, false), (2, 70, false)], 3),
         ([(2, 10, true), (2, 50, false), (2, 40, false)], 2),
         ([(1, 10, true), (1, 90, false), (2, 50, false)], 3),
+        // The last leader's files were deleted, which leaves no sign of damage.
+        ([(-1, 0, false), (0, 12, false), (0, 8, false)], 2),
         // These longer logs end with records that were never committed.
         ([(2, 50, true), (1, 90, false), (2, 50, false)], 1),
         ([(1, 50, false), (2, 90, false), (1, 50, false)], 1),
