@@ -116,17 +116,17 @@ fn compare_lags(
     promises: &mut Promises,
 ) -> Result<(), Failure> {
     let (mut expected, mut coordinators) = (BTreeMap::new(), BTreeSet::new());
-    for (at, group) in
-        ["audit", "fraud", "mail", "search", "stock", HOSTILE_GROUP].iter().enumerate()
-    {
-        commit(cluster, group, LEDGER, 10 * at)?;
+    // Ids that differ only in their last digit go to each of the 3 coordinators in turn.
+    let groups = (1..=6).map(|team| format!("team-{team}")).chain([HOSTILE_GROUP.into()]);
+    for (at, group) in groups.enumerate() {
+        commit(cluster, &group, LEDGER, 10 * at)?;
         let state = cluster.tool(tools::GROUPS, &format!("--describe --state --group {group}"))?;
         let coordinator = cluster.ids().into_iter().find(|id| state.contains(&format!("({id})")));
         let coordinator = coordinator.ok_or_else(|| format!("no coordinator in {state}"))?;
         let table = cluster.tool(tools::GROUPS, &format!("--describe --group {group}"))?;
         let lags = table.lines().filter_map(|it| it.split_whitespace().nth(5)?.parse::<f64>().ok());
         if cluster.kind(coordinator) == Kind::Ringlog {
-            expected.insert((group.to_string(), instance(cluster, coordinator)), lags.sum::<f64>());
+            expected.insert((group, instance(cluster, coordinator)), lags.sum::<f64>());
             coordinators.insert(coordinator);
         }
     }
