@@ -42,14 +42,12 @@ fn resident_bytes() -> u64 {
     pages * 4096
 }
 
-/// The brokers' threads. Ignores the kernel's io_uring workers and the threads that replace them
-/// on epoll, because their number varies.
+/// The brokers' permanent threads. Pools of helpers are left out, because their size varies.
 fn threads() -> Vec<std::path::PathBuf> {
     let tasks = std::fs::read_dir("/proc/self/task").expect("Linux").flatten().map(|it| it.path());
     let name = |task: &std::path::Path| std::fs::read_to_string(task.join("comm"));
-    let counts = |name: String| {
-        name.starts_with("ringlog-") && !matches!(name.trim(), "ringlog-disk" | "ringlog-flush")
-    };
+    let permanent = ["ringlog-shard", "ringlog-memory", "ringlog-http", "ringlog-metrics"];
+    let counts = |name: String| permanent.iter().any(|it| name.starts_with(it));
     tasks.filter(|task| name(task).is_ok_and(counts)).collect()
 }
 

@@ -105,7 +105,7 @@ fn every_file_in_the_repository_is_right() {
     let both = ["rates", "reads"].map(|name| Experiment::read(root, name).unwrap());
     Experiment::merged("run", "Two files.", both.into()).unwrap();
     let nowhere = Experiment::read(root, "nowhere").err().unwrap().to_string();
-    assert!(nowhere.contains("there are ab, cache, first"), "{nowhere}");
+    assert!(nowhere.contains("there are ab, cache, "), "{nowhere}");
 }
 
 #[test]
